@@ -23,6 +23,7 @@
 #   SKIFF_INSTALL_SKIP_DOWNLOAD "true": keep the installed binary
 #   SKIFF_INSTALL_SKIP_CHECK    "true": do not run `skiff check` first
 #   SKIFF_INSTALL_SKIP_ROLLBACK "true": keep a new binary that does not become ready
+#   SKIFF_INSTALL_SKIP_PLANS    "true": do not let Plan objects upgrade this machine
 #   SKIFF_INSTALL_SKIP_K3S      "true": ignore the variables and configuration files of k3s
 #   SKIFF_INSTALL_SYMLINK       "skip": do not link kubectl, crictl and ctr; "force": also if they are elsewhere in PATH
 #   SKIFF_INSTALL_EXEC          arguments of skiff, with shell quoting but without expansion
@@ -48,6 +49,7 @@ say() { printf '[skiff] %s\n' "$*"; }
 fail() { printf '[skiff] error: %s\n' "$*" >&2; exit 1; }
 is_true() { [ "${1:-}" = true ] || [ "${1:-}" = 1 ]; }
 have() { command -v "$1" >/dev/null 2>&1; }
+is_piped() { case ${0##*/} in sh | ash | dash | bash | zsh | ksh) ;; *) return 1 ;; esac; }
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")" && pwd)
 etc_dir=/etc/skiff
@@ -300,7 +302,7 @@ install_packages() {
 stage_binary() {
     version=
     # A released script that is piped into a shell has no directory; files in the working directory are not trusted.
-    case ${0##*/} in sh | ash | dash | bash | zsh | ksh) piped_url=$release_url ;; *) piped_url= ;; esac
+    if is_piped; then piped_url=$release_url; else piped_url=; fi
     if [ -n "${SKIFF_INSTALL_BINARY:-}" ]; then
         [ -f "$SKIFF_INSTALL_BINARY" ] || fail "SKIFF_INSTALL_BINARY: $SKIFF_INSTALL_BINARY does not exist"
         binary=$SKIFF_INSTALL_BINARY
@@ -328,7 +330,8 @@ stage_binary() {
     [ -z "$version" ] || [ "$found" = "skiff $version" ] || fail "$release contains '$found', not $version; check the mirror"
 }
 
-download_release() {
+# Sets `version`, and `release` to its address.
+find_release() {
     url=${SKIFF_INSTALL_URL:-$release_url}
     url=${url%/}
     [ -n "$url" ] || fail "no skiff binary beside this script and no address to download one; set SKIFF_INSTALL_BINARY or SKIFF_INSTALL_URL"
@@ -341,6 +344,10 @@ download_release() {
     version=v${version#v}
     case $version in v | *[!A-Za-z0-9.+-]*) fail "invalid version; set SKIFF_INSTALL_VERSION to one such as v1.36.2+skiff0.1.0" ;; esac
     release=$url/$(printf %s "$version" | sed 's/+/%2B/g')
+}
+
+download_release() {
+    find_release
     download "$release/sha256sum.txt" "$staging/sha256sum.txt"
     if ! is_true "${SKIFF_INSTALL_SKIP_SIGNATURE:-}"; then
         [ -n "${SKIFF_INSTALL_PUBLIC_KEY:-}$release_key" ] ||
@@ -348,6 +355,8 @@ download_release() {
         download "$release/sha256sum.txt.sig" "$staging/sha256sum.txt.sig"
         have openssl || install_packages 'openssl openssl openssl openssl openssl'
         verify_signature "$staging/sha256sum.txt"
+        # Only Plans need it, and a mirror may lack it.
+        (download_installer) 2>/dev/null || rm -f "$staging/install.sh"
     fi
     find_checksum "$staging/sha256sum.txt" "skiff-$arch"
     binary=$bin_dir/skiff
@@ -360,6 +369,12 @@ download_release() {
     has_checksum "$part" || { rm -f "$part"; fail "wrong checksum of $release/skiff-$arch; run this again, or check the mirror or proxy"; }
     binary=$staging/skiff
     attempt "write to $bin_dir" "$bin_advice" mv "$part" "$binary"
+}
+
+download_installer() {
+    find_checksum "$staging/sha256sum.txt" install.sh
+    download "$release/install.sh" "$staging/install.sh"
+    has_checksum "$staging/install.sh"
 }
 
 # Downloads $1 to the file $2, continuing after the bytes that the file already has.
@@ -393,11 +408,13 @@ transfer() {
     fi
 }
 
+release_key_pem() { printf '%s\n' '-----BEGIN PUBLIC KEY-----' "$release_key" '-----END PUBLIC KEY-----' | fold -w 64; }
+
 # Verifies the file $1 with $1.sig.
 verify_signature() {
     have openssl || fail "verifying the signature requires openssl; install it, or set SKIFF_INSTALL_SKIP_SIGNATURE=true"
     key=${SKIFF_INSTALL_PUBLIC_KEY:-$staging/key.pem}
-    printf '%s\n' '-----BEGIN PUBLIC KEY-----' "$release_key" '-----END PUBLIC KEY-----' | fold -w 64 >"$staging/key.pem"
+    release_key_pem >"$staging/key.pem"
     openssl pkey -pubin -in "$key" -noout 2>/dev/null || fail "$key is not a public key in PEM format; check SKIFF_INSTALL_PUBLIC_KEY"
     [ -f "$1.sig" ] || fail "$1.sig does not exist; copy it from the release"
     openssl dgst -sha256 -verify "$key" -signature "$1.sig" "$1" >/dev/null 2>&1 ||
@@ -518,6 +535,9 @@ each_file() {
     "$1" "$2/uninstall" "$bin_dir/skiff-uninstall.sh"
     "$1" "$2/environment" "$etc_dir/$name.env"
     "$1" "$2/runner" "$etc_dir/$name.run"
+    "$1" "$2/upgrade" "$etc_dir/$name.upgrade"
+    "$1" "$2/install.sh" "$lib_dir/install.sh"
+    "$1" "$2/release.pem" "$lib_dir/release.pem"
     case $supervisor in
     systemd) "$1" "$2/unit" "$systemd_dir/$name.service" ;;
     openrc) "$1" "$2/openrc" "/etc/init.d/$name" ;;
@@ -619,6 +639,7 @@ write_environment() {
         [ "$uses_k3s_variables" = false ] || echo "$k3s_marker"
         [ ! -d "$lib_dir/runtime" ] || echo "PATH=$(quote_value "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$bin_dir")"
         echo "SKIFF_READY_FILE=/run/$name.ready"
+        [ ! -f "$etc_dir/$name.upgrade" ] || echo "SKIFF_UPGRADE_COMMAND=$etc_dir/$name.upgrade"
         for variable in $(service_variables); do
             eval "value=\$$variable"
             printf '%s=%s\n' "$variable" "$(quote_value "$value")"
@@ -640,6 +661,39 @@ exec $(quote "$bin_dir/skiff") $shell_arguments
 SCRIPT
     chmod 0700 "$runner.new"
     mv -f "$runner.new" "$runner"
+}
+
+# Lets Plans upgrade this machine, if it has a source of signed releases: keeps the address, the key and an installer.
+write_upgrade_command() {
+    command=$etc_dir/$name.upgrade url=${SKIFF_INSTALL_URL:-$release_url}
+    rm -f "$command"
+    if is_true "${SKIFF_INSTALL_SKIP_PLANS:-}" || [ -z "$url" ] || [ -z "${SKIFF_INSTALL_PUBLIC_KEY:-}$release_key" ]; then return; fi
+    if [ ! -f "$staging/install.sh" ]; then
+        if is_piped || [ ! -f "$0" ]; then say "warning: Plans cannot upgrade this machine: found no verified install.sh to keep"; return; fi
+        cp "$0" "$staging/install.sh"
+    fi
+    if [ -n "${SKIFF_INSTALL_PUBLIC_KEY:-}" ]; then cat "$SKIFF_INSTALL_PUBLIC_KEY"; else release_key_pem; fi >"$staging/release.pem"
+    keep_file install.sh
+    keep_file release.pem
+    mkdir -p "$etc_dir"
+    (umask 077; cat >"$command.new") <<SCRIPT
+#!/bin/sh
+# $name runs this for Plans, with its own variables: resolve CHANNEL, download VERSION or install VERSION.
+export SKIFF_INSTALL_URL=$(quote "$url") SKIFF_INSTALL_PUBLIC_KEY=$(quote "$lib_dir/release.pem")
+export SKIFF_INSTALL_NAME=$name SKIFF_INSTALL_BIN_DIR=$(quote "$bin_dir") SKIFF_INSTALL_SYSTEMD_DIR=$(quote "$systemd_dir")
+export SKIFF_INSTALL_WAIT_SECS=$seconds SKIFF_INSTALL_SKIP_CHECK=$(quote "${SKIFF_INSTALL_SKIP_CHECK:-}") SKIFF_INSTALL_SYMLINK=$(quote "${SKIFF_INSTALL_SYMLINK:-}")
+exec sh $(quote "$lib_dir/install.sh") plan "\$1" "\$2" $shell_arguments
+SCRIPT
+    chmod 0700 "$command.new"
+    mv -f "$command.new" "$command"
+}
+
+# Moves the staged file $1, if there is one, to its place.
+keep_file() {
+    [ -f "$staging/$1" ] || return 0
+    chmod 0644 "$staging/$1"
+    sync "$staging/$1" 2>/dev/null || true
+    mv -f "$staging/$1" "$lib_dir/$1"
 }
 
 install_scripts() {
@@ -762,7 +816,7 @@ for name in $services; do
     systemd) systemctl disable "$name.service" 2>/dev/null; rm -f "$systemd_dir/$name.service" ;;
     openrc) rc-update delete "$name" default 2>/dev/null; rm -f "/etc/init.d/$name" ;;
     esac
-    rm -f "/var/log/$name.log" "$etc_dir/$name.env" "$etc_dir/$name.run"
+    rm -f "/var/log/$name.log" "$etc_dir/$name.env" "$etc_dir/$name.run" "$etc_dir/$name.upgrade"
 done
 [ "$supervisor" = systemd ] && systemctl daemon-reload
 rm -rf "$data_dir"
@@ -901,7 +955,7 @@ undo() {
     rm -rf "$lib_dir/previous"
     [ ! -d "$staging/older" ] || mv "$staging/older" "$lib_dir/previous"
     if start_service; then outcome="is ready"; else outcome="is not ready either"; fi
-    fail "rolled back to $("$bin_dir/skiff" --version), which $outcome; $(log_hint)"
+    fail "not ready within $seconds s: rolled back to $("$bin_dir/skiff" --version), which $outcome; $(log_hint)"
 }
 
 log_hint() {
@@ -935,10 +989,49 @@ install() {
     install_images
     is_changing=true
     install_binary
+    write_upgrade_command
     write_environment
     install_scripts
     install_service
     is_changing=false copied_k3s_files=false
+    [ "$is_upgrade" = false ] || keep_previous
+    activate
+}
+
+# Runs the step $1 of a Plan for the channel or version $2; the arguments of the service follow. Only the binary and
+# this script are replaced, so that changes to the unit and the environment file remain.
+plan_step() {
+    step=$1 SKIFF_INSTALL_CHANNEL=$2 SKIFF_INSTALL_VERSION=$2 SKIFF_INSTALL_SKIP_PACKAGES=true
+    case $2 in "" | .* | *[!A-Za-z0-9.+-]*) fail "invalid version or channel" ;; esac
+    shift 2
+    # Without an init system, the service has inherited the variables of the first installation.
+    for key in BINARY BUNDLE SKIP_DOWNLOAD SKIP_SIGNATURE SKIP_ROLLBACK SKIP_START SKIP_ENABLE; do unset "SKIFF_INSTALL_$key"; done
+    case $step in
+    resolve)
+        staging=$(mktemp -d) SKIFF_INSTALL_VERSION=
+        trap 'rm -rf "$staging"' EXIT
+        find_release
+        printf '%s\n' "$version"
+        return ;;
+    download | install) ;;
+    *) fail "expected resolve, download or install, not '$step'" ;;
+    esac
+    read_arguments "$@"
+    check_machine
+    begin_staging
+    stage_binary
+    run_check
+    is_upgrade=false
+    is_same "$staging/skiff" "$bin_dir/skiff" || is_upgrade=true
+    if [ "$step" = download ]; then
+        [ "$is_upgrade" = false ] || attempt "write to $cache_dir" "free some space" mv "$staging/skiff" "$part"
+        return
+    fi
+    save_files "$staging/before"
+    is_changing=true
+    install_binary
+    keep_file install.sh
+    is_changing=false
     [ "$is_upgrade" = false ] || keep_previous
     activate
 }
@@ -981,5 +1074,6 @@ build)
     build
     printf '%s\n' "$binary" ;;
 rollback) rollback ;;
+plan) shift; plan_step "$@" ;;
 *) install "$@" ;;
 esac

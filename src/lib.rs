@@ -24,6 +24,7 @@ pub mod security;
 pub mod sim;
 pub mod store;
 pub mod tunnel;
+pub mod upgrade;
 
 /// The version that clients see: that of Kubernetes, then that of skiff.
 pub const VERSION: &str = concat!("v", env!("SKIFF_KUBERNETES_VERSION"), "+skiff", env!("CARGO_PKG_VERSION"));

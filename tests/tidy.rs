@@ -29,6 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("network", &["base", "object", "client", "security"]),
     ("kubelet", &["base", "object", "client", "security"]),
     ("tunnel", &["base", "object", "client"]),
+    ("upgrade", &["base", "object", "client", "controllers"]),
 ];
 
 /// Modules that may use everything.
@@ -134,6 +135,7 @@ const PURE: &[&str] = &[
     "src/network/policy/model.rs",
     "src/network/policy/ruleset.rs",
     "src/tunnel/choice.rs",
+    "src/upgrade/controller/",
 ];
 
 /// What a pure file does not say.

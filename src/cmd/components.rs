@@ -59,6 +59,14 @@ pub static METRICS_SERVER: Component = Component {
     manifest: Some(Manifest { file: "metrics.yaml", template: include_str!("../../manifests/metrics.yaml") }),
     ..Component::named("metrics-server")
 };
+/// Upgrades of nodes by Plan objects.
+pub static UPGRADE_CONTROLLER: Component = Component {
+    manifest: Some(Manifest {
+        file: "skiff-upgrade.yaml",
+        template: include_str!("../../manifests/skiff-upgrade.yaml"),
+    }),
+    ..Component::named("upgrade-controller")
+};
 /// The DNS server on every node.
 pub static COREDNS: Component = Component {
     name: "coredns",
@@ -66,8 +74,17 @@ pub static COREDNS: Component = Component {
     manifest: Some(Manifest { file: "dns.yaml", template: include_str!("../../manifests/dns.yaml") }),
 };
 
-pub static COMPONENTS: &[&Component] =
-    &[&COREDNS, &DASHBOARD, &GATEWAY_API, &HELM_CONTROLLER, &LOCAL_STORAGE, &METRICS_SERVER, &SERVICELB, &TRAEFIK];
+pub static COMPONENTS: &[&Component] = &[
+    &COREDNS,
+    &DASHBOARD,
+    &GATEWAY_API,
+    &HELM_CONTROLLER,
+    &LOCAL_STORAGE,
+    &METRICS_SERVER,
+    &SERVICELB,
+    &TRAEFIK,
+    &UPGRADE_CONTROLLER,
+];
 
 /// Which components are enabled: all but those that were named.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

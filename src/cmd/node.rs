@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::components::{COREDNS, Components, TRAEFIK};
+use super::components::{COREDNS, Components, TRAEFIK, UPGRADE_CONTROLLER};
 use super::config::{self, NetworkConfig, NodeConfig};
 use crate::base::clock::ClockRef;
 use crate::base::error::ErrorChain;
@@ -24,7 +24,7 @@ use crate::network::{PodNetwork, overlay, policy};
 use crate::object::User;
 use crate::object::view::Node;
 use crate::security::dynamic_certificate::DynamicCertificate;
-use crate::{ingress, kubelet, network, proxy, security};
+use crate::{ingress, kubelet, network, proxy, security, upgrade};
 
 const NETWORK_RETRY: Duration = Duration::from_secs(2);
 /// Time without a pod CIDR after which the node reports a problem.
@@ -68,6 +68,9 @@ impl Setup {
         if self.components.has(&TRAEFIK) {
             self.ingress(client.clone(), recorder.clone()).start(scope);
         }
+        if self.components.has(&UPGRADE_CONTROLLER) {
+            self.upgrader(client.clone()).start(scope);
+        }
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
         kubelet::start(scope, self.kubelet(), client, self.cache.clone(), self.clock.clone(), network_failure);
@@ -90,6 +93,17 @@ impl Setup {
     fn ingress(&self, client: Client, recorder: EventRecorder) -> ingress::node::Setup {
         let (node, cache, clock) = (self.node.name.clone(), self.cache.clone(), self.clock.clone());
         ingress::node::Setup { node, cache, has_full_cache: self.control_plane, client, recorder, clock }
+    }
+
+    fn upgrader(&self, client: Client) -> upgrade::NodeUpgrader {
+        let (node, command) = (self.node.name.clone(), self.node.upgrade_command.clone());
+        upgrade::NodeUpgrader {
+            node,
+            command,
+            dir: self.data_dir.join("agent/upgrade"),
+            cache: self.cache.clone(),
+            client,
+        }
     }
 
     fn kubelet(&self) -> Config {

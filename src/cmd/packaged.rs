@@ -1,8 +1,8 @@
-//! The parts of ingress, Gateway API and Helm charts that run on the leader.
+//! The parts of ingress, Gateway API, Helm charts and upgrades that run on the leader.
 
 use std::sync::Arc;
 
-use super::components::{Component, Components, GATEWAY_API, HELM_CONTROLLER, TRAEFIK};
+use super::components::{Component, Components, GATEWAY_API, HELM_CONTROLLER, TRAEFIK, UPGRADE_CONTROLLER};
 use super::config::ServerConfig;
 use crate::base::service::Scope;
 use crate::client::{Cache, Client, EventRecorder};
@@ -12,9 +12,14 @@ use crate::controllers::runtime::{self, Settings};
 use crate::ingress;
 use crate::object::User;
 use crate::object::view::gateway;
+use crate::upgrade;
 
 /// Definitions, with the components that all have to be enabled for them.
-static DEFINITIONS: [(&[&Component], Definitions); 2] = [
+static DEFINITIONS: [(&[&Component], Definitions); 3] = [
+    (
+        &[&UPGRADE_CONTROLLER],
+        Definitions { kinds: &[&upgrade::PLAN], schemas: include_str!("../../manifests/definitions/upgrade.yaml") },
+    ),
     (
         &[&HELM_CONTROLLER],
         Definitions {
@@ -33,6 +38,7 @@ const PROXY_VARIABLES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "ht
 pub struct PackagedControllers {
     components: Components,
     helm: helm::JobSettings,
+    upgrade_command: upgrade::UpgradeCommand,
 }
 
 impl PackagedControllers {
@@ -41,6 +47,7 @@ impl PackagedControllers {
         Self {
             components: config.components.clone(),
             helm: helm::JobSettings { image, api_port: config.port, proxy_variables },
+            upgrade_command: config.node.upgrade_command.clone(),
         }
     }
 
@@ -53,6 +60,9 @@ impl PackagedControllers {
         }
         if self.components.has(&TRAEFIK) {
             ingress::controller::start(scope, cache, client, recorder);
+        }
+        if self.components.has(&UPGRADE_CONTROLLER) {
+            upgrade::start(scope, cache, client, recorder, self.upgrade_command.clone());
         }
         if self.components.has(&HELM_CONTROLLER) {
             let settings = Settings { helm: self.helm.clone(), ..Settings::default() };

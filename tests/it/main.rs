@@ -22,6 +22,7 @@ mod migrate;
 mod objects;
 mod server;
 mod servers;
+mod upgrade;
 #[path = "../common/watch.rs"]
 mod watch;
 #[path = "../common/writer.rs"]

@@ -613,6 +613,9 @@ pub struct NodeFlags {
     /// File to create once this process has reported its node as Ready, or has started without a node
     #[arg(long, value_name = "FILE", env = "SKIFF_READY_FILE")]
     pub ready_file: Option<PathBuf>,
+    /// Program that downloads and installs releases for Plan objects; install.sh sets it
+    #[arg(long, value_name = "FILE", env = "SKIFF_UPGRADE_COMMAND")]
+    pub upgrade_command: Option<PathBuf>,
     /// CRI socket of an existing container runtime [default: skiff runs containerd]
     #[arg(long, value_name = "SOCKET", env = "SKIFF_CONTAINER_RUNTIME_ENDPOINT")]
     pub container_runtime_endpoint: Option<String>,

@@ -192,6 +192,7 @@ pub struct NodeConfig {
     pub resolv_conf: Option<PathBuf>,
     /// Created when this process is ready, with its node if it has one.
     pub ready_file: Option<PathBuf>,
+    pub upgrade_command: crate::upgrade::UpgradeCommand,
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<String>,
     pub pause_image: Option<String>,
@@ -402,6 +403,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         pods_max: flags.max_pods,
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,
+        upgrade_command: crate::upgrade::UpgradeCommand(flags.upgrade_command),
         images: flags.images.read(flags.container_runtime_endpoint.is_none())?,
         runtime_endpoint: flags.container_runtime_endpoint,
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),

@@ -32,6 +32,11 @@ fields! {
         daemon_endpoints: DaemonEndpoints,
         volumes_attached: Vec<AttachedVolume>,
         volumes_in_use: Vec<String>,
+        node_info: NodeSystemInfo,
+    }
+
+    NodeSystemInfo {
+        kubelet_version: String,
     }
 
     NodeAddress {

@@ -137,3 +137,24 @@ fn the_real_binary_checks_the_machine_and_reports_when_it_is_ready() {
     m.run("kubectl --kubeconfig data/skiff.yaml get --raw /api/v1/endpoints");
     assert!(m.run(&format!("bin/skiff check -q server {flags}")).contains("v1 Endpoints is deprecated"));
 }
+
+#[test]
+fn the_upgrade_command_installs_only_signed_releases_and_keeps_the_settings() {
+    let m = Machine::start();
+    m.run("release v2 --channel latest; release v1 --channel stable; curl -sfL $url/install.sh | bare -s - --tls-san 'a b'");
+    m.run("echo '# edited' >>/etc/skiff/skiff-test.env");
+    let upgrade = ". /etc/skiff/skiff-test.env; SKIFF_INSTALL_SKIP_SIGNATURE=true bare $SKIFF_UPGRADE_COMMAND";
+    assert_eq!(m.run(&format!("{upgrade} resolve latest")), "v2");
+    m.fails(&format!("{upgrade} resolve ../install.sh"), "invalid version or channel");
+    m.fails(&format!("cp -a site/v2 site/v3; echo >>site/v3/sha256sum.txt; {upgrade} install v3"), "wrong signature");
+    m.run(&format!(
+        "{upgrade} download v2; cmp v1 bin/skiff; rm site/v2/skiff-$arch; echo '# modified' >>site/v2/install.sh"
+    ));
+    m.run(&format!(
+        "{upgrade} install v2; grep edited /etc/skiff/skiff-test.env; cmp site/install.sh bin/.skiff/install.sh"
+    ));
+    assert_eq!(m.read("running"), "v2 server --tls-san a b");
+    m.run("bare bin/.skiff/install.sh rollback");
+    assert_eq!(m.read("running"), "v1 server --tls-san a b");
+    m.run("SKIFF_INSTALL_SKIP_PLANS=true bare site/install.sh; ! grep -ri upgrade /etc/skiff");
+}

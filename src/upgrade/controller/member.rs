@@ -1,0 +1,77 @@
+//! A node as the controller sees it, and the writes to it.
+
+use crate::client::{ObjectView, Snapshot};
+use crate::controllers::runtime::Plan;
+use crate::object::kind::NODE;
+use crate::object::tree::json;
+use crate::object::view::Node;
+use crate::object::{PatchKind, Timestamp, Tree, TreePath};
+use crate::upgrade::request::{Annotation, Phase, Request, Response};
+use crate::upgrade::version::Version;
+
+const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
+/// A node that runs skiff.
+pub struct Member {
+    pub node: ObjectView<Node>,
+    pub version: Version,
+    /// Includes a request that this reconcile has planned.
+    pub request: Option<Request>,
+}
+
+impl Member {
+    /// Servers first, then by name.
+    pub fn all(snap: &Snapshot) -> Vec<Self> {
+        let read = |node: ObjectView<Node>| {
+            let version = Version::parse(&node.status.node_info.kubelet_version)?;
+            Some(Self { version, request: Request::of(node.meta()), node })
+        };
+        let (mut servers, agents): (Vec<_>, Vec<_>) =
+            snap.list::<Node>("").into_iter().filter_map(read).partition(Self::is_server);
+        servers.extend(agents);
+        servers
+    }
+
+    pub fn name(&self) -> &str {
+        self.node.name()
+    }
+
+    pub fn is_server(&self) -> bool {
+        self.node.meta().label(SERVER_LABEL).is_some()
+    }
+
+    pub fn is_available(&self) -> bool {
+        self.request.is_none() && self.node.is_ready()
+    }
+
+    /// Writes the request, and cordons or uncordons the node in the same write.
+    pub fn send(&mut self, request: Request, plan: &mut Plan) {
+        self.write(request.patch(), request.cordoned, plan);
+        self.request = Some(request);
+    }
+
+    /// Ends the upgrade of this node. It counts as busy until the next reconcile.
+    pub fn release(&self, plan: &mut Plan) {
+        let (request, response) = (Request::NAME, Response::NAME);
+        self.write(json!({"metadata": {"annotations": {request: null, response: null}}}), false, plan);
+    }
+
+    /// Withdraws the request, but lets a running installation end first.
+    pub fn cancel(&self, now: Timestamp, plan: &mut Plan) {
+        let Some(request) = &self.request else { return };
+        let is_installing = request.phase == Phase::Install && request.response(self.node.meta()).is_none();
+        match request.deadline {
+            None if is_installing => (),
+            Some(deadline) if is_installing && now < deadline => plan.again_after(deadline.since(now)),
+            _ => self.release(plan),
+        }
+    }
+
+    fn write(&self, mut patch: Tree, cordoned: bool, plan: &mut Plan) {
+        patch.set("metadata.resourceVersion", self.node.object().revision().to_string());
+        if cordoned != self.request.as_ref().is_some_and(|old| old.cordoned) {
+            patch.set("spec.unschedulable", cordoned);
+        }
+        plan.patch(&NODE, self.node.key(), PatchKind::Merge, patch);
+    }
+}
