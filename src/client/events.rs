@@ -16,6 +16,8 @@ use crate::object::view::Reference;
 use crate::object::{Kind, ObjectRef, PatchKind, Reason, Timestamp, Tree, TreePath};
 
 const QUEUE_NOTES_MAX: usize = 1024;
+/// Time for queued events after the scope stops. Each takes an fsync, so a full queue would delay the shutdown.
+const FLUSH_LIMIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
@@ -96,10 +98,21 @@ impl EventRecorder {
     /// Starts the task that writes the events of this recorder and of its copies.
     pub fn start(scope: &Scope, client: Client, clock: ClockRef, component: &str, host: &str) -> Self {
         let (queue, mut notes) = mpsc::channel::<(Arc<Source>, ObjectEvent)>(QUEUE_NOTES_MAX);
-        scope.spawn("events", async move {
+        let writing = async move {
             let mut writer = Writer { client, clock, correlator: Correlator::default() };
             while let Some((source, note)) = notes.recv().await {
                 writer.write(&source, note).await;
+            }
+        };
+        let inner = scope.clone();
+        scope.spawn("events", async move {
+            let flush_limit = async {
+                inner.stopping().await;
+                tokio::time::sleep(FLUSH_LIMIT).await;
+            };
+            tokio::select! {
+                () = writing => (),
+                () = flush_limit => (),
             }
         });
         Self { queue, source: Arc::new(Source { component: component.into(), host: host.into() }) }
