@@ -20,17 +20,13 @@ pub struct LoadBalancerFlags {
     /// Virtual IP of the API: an unused address of the servers' network, which one healthy server holds
     #[arg(long, value_name = "IP", env = "SKIFF_CONTROL_PLANE_VIP", value_delimiter = ',')]
     pub control_plane_vip: Vec<IpAddr>,
-    /// Leave LoadBalancer Services to an external cloud controller manager
-    #[arg(long, env = "SKIFF_DISABLE_CLOUD_CONTROLLER")]
-    pub disable_cloud_controller: bool,
 }
 
 impl ServerConfig {
     /// Configuration of the load balancer controller; `None` if it is disabled.
     pub fn servicelb(&self) -> Option<Config> {
         let flags = &self.load_balancer;
-        let has_cloud = flags.disable_cloud_controller || self.node.cloud.is_external;
-        (self.components.has(&SERVICELB) && !has_cloud).then(|| Config {
+        (self.components.has(&SERVICELB) && !self.node.cloud.is_external).then(|| Config {
             pools: flags.servicelb_pool.clone(),
             control_plane_vips: flags.control_plane_vip.clone(),
             api_port: self.port,
@@ -88,7 +84,8 @@ mod tests {
     #[test]
     fn a_cloud_controller_replaces_servicelb() {
         assert!(server_of("--servicelb-pool 203.0.113.0/28").unwrap().servicelb().is_some());
-        for args in ["--disable servicelb", "--disable-cloud-controller", "--cloud-provider external"] {
+        assert!(server_of("--disable-cloud-controller").unwrap().servicelb().is_some(), "as in k3s");
+        for args in ["--disable servicelb", "--cloud-provider external"] {
             assert!(server_of(args).unwrap().servicelb().is_none(), "{args}");
         }
     }

@@ -46,9 +46,13 @@ pub fn boolean(flag: &str, value: &str) -> Result<bool> {
     }
 }
 
+fn is_list(command: &Command, name: &str) -> bool {
+    find_flag(command, name).is_some_and(|arg| matches!(arg.get_action(), ArgAction::Append))
+}
+
 impl Merged {
     fn add_command_line(&mut self, command: &Command, args: Vec<OsString>) -> Result<()> {
-        let mut args = args.into_iter();
+        let (mut args, mut translated) = (args.into_iter(), Vec::<(String, String)>::new());
         while let Some(arg) = args.next() {
             let text = arg.to_str().unwrap_or_default();
             let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
@@ -65,10 +69,18 @@ impl Merged {
                         bail!("a value is required for '--{name}'");
                     };
                     if let Some((name, value)) = self.translate(command, &flag, &value)? {
-                        self.push(command, &name, &value)?;
+                        translated.retain(|(other, _)| *other != name || is_list(command, &name));
+                        translated.push((name, value));
                     }
                 }
                 _ => self.args.push(arg),
+            }
+        }
+        // Several settings of k3s may stand for one flag, which must not be repeated.
+        for (name, value) in translated {
+            let mut given = self.args.iter().filter_map(|arg| arg.to_str()?.strip_prefix("--")?.split('=').next());
+            if is_list(command, &name) || !given.any(|flag| flag == name) {
+                self.push(command, &name, &value)?;
             }
         }
         Ok(())
@@ -107,8 +119,7 @@ impl Merged {
             };
             for value in values {
                 let Some((name, value)) = self.translate(command, &flag, &value)? else { continue };
-                let is_list =
-                    find_flag(command, &name).is_some_and(|arg| matches!(arg.get_action(), ArgAction::Append));
+                let is_list = is_list(command, &name);
                 let values = translated.entry(name).or_default();
                 values.retain(|_| is_list);
                 values.push(value);

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow};
 
 use super::merge::{boolean, find_flag};
 use super::values::DurationValue;
-use table::{OPTIONS, RENAMED_ARGUMENTS, Rule, SWITCHES};
+use table::{ANY, ARGUMENTS, OPTIONS, Rule, SWITCHES};
 
 /// A flag that only k3s has.
 pub struct Flag {
@@ -34,42 +34,50 @@ impl Flag {
 
     /// What this flag with `value` means to the subcommand `command`.
     pub fn translate(&self, value: &str, command: &clap::Command) -> Result<Translation> {
-        let name = self.name;
-        let set = |flag: &str, value: &str| Translation::Set(flag.into(), value.into());
-        let invalid = |why: String| anyhow!("invalid value '{value}' for '--{name}': {why}");
-        let is_off = self.is_switch && !boolean(name, value)?;
-        Ok(match self.rule {
-            Rule::Renamed(flag) => set(flag, value),
-            Rule::Implied => Translation::Nothing,
-            _ if is_off => Translation::Nothing,
-            Rule::Sets(flag, value) => set(flag, value),
-            Rule::Seconds(flag) => set(flag, &value.parse::<DurationValue>().map_err(invalid)?.0.as_secs().to_string()),
-            Rule::Verbosity => match value.parse::<u32>().map_err(|_| invalid("expected a number".into()))? {
-                0..=3 => Translation::Nothing,
-                4.. => set("log-level", "info,skiff=debug"),
-            },
-            Rule::Ignored(advice) => Translation::Warning(format!("ignoring --{name}: {advice}")),
-            Rule::Arguments(prefixes) => self.argument(prefixes, value, command),
-        })
-    }
-
-    fn argument(&self, prefixes: &[&str], argument: &str, command: &clap::Command) -> Translation {
-        let argument = argument.trim().trim_start_matches('-');
-        let (key, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
-        let renamed = RENAMED_ARGUMENTS.iter().find(|row| (row.0, row.1) == (self.name, key)).map(|row| row.2);
-        let flag = renamed.or_else(|| prefixes.iter().any(|prefix| key.starts_with(prefix)).then_some(key));
-        // Users of k3s pass the kubelet an unspecified address to have it detected.
-        let is_default = key == "node-ip" && matches!(value, "0.0.0.0" | "::");
-        match flag.filter(|flag| find_flag(command, flag).is_some()) {
-            Some(_) if is_default || value.is_empty() => Translation::Nothing,
-            Some(flag) => Translation::Set(flag.into(), value.into()),
-            None => Translation::Warning(format!(
-                "ignoring --{} {key}: skiff has no equivalent; `skiff {} --help` lists its settings",
-                self.name,
-                command.get_name()
-            )),
+        let is_off = self.is_switch && !boolean(self.name, value)?;
+        if is_off && !matches!(self.rule, Rule::Renamed(_)) {
+            return Ok(Translation::Nothing);
         }
+        apply(self.rule, self.name, value, command)
     }
+}
+
+fn apply(rule: Rule, name: &str, value: &str, command: &clap::Command) -> Result<Translation> {
+    let set = |flag: &str, value: &str| Translation::Set(flag.into(), value.into());
+    let invalid = |why: String| anyhow!("invalid value '{value}' for '--{name}': {why}");
+    Ok(match rule {
+        Rule::Renamed(flag) => set(flag, value),
+        Rule::Implied => Translation::Nothing,
+        Rule::Sets(flag, value) => set(flag, value),
+        Rule::Seconds(flag) => set(flag, &value.parse::<DurationValue>().map_err(invalid)?.0.as_secs().to_string()),
+        Rule::Verbosity => match value.parse::<u32>().map_err(|_| invalid("expected a number".into()))? {
+            0..=3 => Translation::Nothing,
+            4.. => set("log-level", "info,skiff=debug"),
+        },
+        Rule::Ignored(advice) => Translation::Warning(format!("ignoring --{name}: {advice}")),
+        Rule::Arguments(prefixes) => argument(name, prefixes, value, command)?,
+    })
+}
+
+fn argument(name: &str, prefixes: &[&str], argument: &str, command: &clap::Command) -> Result<Translation> {
+    let argument = argument.trim().trim_start_matches('-');
+    let (key, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
+    // Users of k3s pass the kubelet an unspecified address to have it detected.
+    if value.is_empty() || (key == "node-ip" && matches!(value, "0.0.0.0" | "::")) {
+        return Ok(Translation::Nothing);
+    }
+    let setting = format!("{key}={value}");
+    let translation = match ARGUMENTS.iter().find(|row| [name, ANY].contains(&row.0) && setting.starts_with(row.1)) {
+        Some(row) => Some(apply(row.2, &format!("{name} {key}"), value, command)?),
+        None => {
+            prefixes.iter().any(|prefix| key.starts_with(prefix)).then(|| Translation::Set(key.into(), value.into()))
+        }
+    };
+    let is_usable = |it: &Translation| !matches!(it, Translation::Set(flag, _) if find_flag(command, flag).is_none());
+    Ok(translation.filter(is_usable).unwrap_or_else(|| {
+        let help = format!("`skiff {} --help` lists its settings", command.get_name());
+        Translation::Warning(format!("ignoring --{name} {key}: skiff has no equivalent; {help}"))
+    }))
 }
 
 #[cfg(test)]

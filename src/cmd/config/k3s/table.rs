@@ -29,7 +29,13 @@ const NO_CLOUD: Rule = Ignored("skiff has no cloud controller manager; deploy th
 const CREDENTIALS: Rule = Ignored("use imagePullSecrets or registries.yaml");
 const VPN: Rule = Ignored("start the VPN yourself and set --flannel-iface, or use --flannel-backend wireguard-native");
 const ADDRESSES: Rule = Ignored("use --node-ip and --node-external-ip");
-const CONTROLLERS: Rule = Arguments(&["cluster-cidr"]);
+const CONTROLLERS: Rule = Arguments(&[
+    "cluster-cidr",
+    "large-cluster-size-threshold",
+    "node-eviction-rate",
+    "secondary-node-eviction-rate",
+    "unhealthy-zone-threshold",
+]);
 
 /// Flags without a value.
 pub static SWITCHES: &[(&str, Rule)] = &[
@@ -38,6 +44,10 @@ pub static SWITCHES: &[(&str, Rule)] = &[
     ("debug", Sets("log-level", "info,skiff=debug")),
     ("disable-apiserver", Ignored("use --witness for a server that only votes")),
     ("disable-apiserver-lb", Ignored("agents always connect to all servers; remove it")),
+    (
+        "disable-cloud-controller",
+        Ignored("skiff has none; for an external one, set --cloud-provider external on all nodes"),
+    ),
     ("disable-etcd", Ignored("every server stores the state, unless --datastore-endpoint is set")),
     ("disable-kube-proxy", Ignored("the service proxy always runs; turn off its replacement in your CNI plugin")),
     ("disable-selinux", Implied),
@@ -52,6 +62,7 @@ pub static SWITCHES: &[(&str, Rule)] = &[
     ("flannel-external-ip", Ignored("--flannel-backend wireguard-native always uses --node-external-ip")),
     ("flannel-ipv6-masq", Ignored("pods are masqueraded if --cluster-cidr is a private range")),
     ("kine-tls", Ignored("skiff does not use kine; remove it")),
+    ("multi-cluster-cidr", Ignored("Kubernetes no longer has ClusterCIDR objects; use --cluster-cidr")),
     ("no-flannel", Sets("flannel-backend", "none")),
     ("nonroot-devices", OWN_RUNTIME),
     ("prefer-bundled-bin", Ignored("skiff uses the programs in PATH")),
@@ -95,7 +106,7 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("etcd-snapshot-schedule-cron", Renamed("snapshot-schedule-cron")),
     ("flannel-cni-conf", OWN_NETWORK),
     ("flannel-conf", OWN_NETWORK),
-    ("helm-controller-arg", Ignored("set the image with --helm-job-image, and the rest in the HelmChart")),
+    ("helm-controller-arg", Arguments(&[])),
     ("image-credential-provider-bin-dir", CREDENTIALS),
     ("image-credential-provider-config", CREDENTIALS),
     ("image-service-endpoint", Ignored("--container-runtime-endpoint must serve images too")),
@@ -123,6 +134,7 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("vpn-auth", VPN),
     ("vpn-auth-file", VPN),
     ("write-kubeconfig-group", Ignored("use --write-kubeconfig with a setgid directory of that group")),
+    ("write-kubeconfig-name", Ignored("use `kubectl config rename-context` on a copy of the kubeconfig")),
 ];
 
 const API_SERVER: &[&str] = &[
@@ -156,12 +168,45 @@ const KUBELET: &[&str] = &[
     "system-reserved",
 ];
 
-/// Arguments of components that skiff has under another name: flag of k3s, argument, flag of skiff.
-pub static RENAMED_ARGUMENTS: &[(&str, &str, &str)] = &[
-    ("kube-apiserver-arg", "service-cluster-ip-range", "service-cidr"),
-    ("kubelet-arg", "hostname-override", "node-name"),
-    ("kubelet-arg", "node-labels", "node-label"),
-    ("kubelet-arg", "pod-infra-container-image", "pause-image"),
-    ("kubelet-arg", "port", "kubelet-port"),
-    ("kubelet-arg", "register-with-taints", "node-taint"),
+/// Stands for the flags of all components in [`ARGUMENTS`].
+pub const ANY: &str = "*";
+const PROXY: &str = "kube-proxy-arg";
+const SCHEDULER: &str = "kube-scheduler-arg";
+const CONNTRACK: Rule = Ignored("skiff leaves the limits of conntrack alone; set net.netfilter.* in /etc/sysctl.d");
+const NFTABLES: Rule = Ignored("the service proxy always uses nftables");
+
+/// Arguments of components that are no flags of skiff: flag of k3s, start of `NAME=VALUE`, rule. The first match applies.
+pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
+    (ANY, "leader-elect", Implied),
+    (ANY, "logging-format=", Renamed("log-format")),
+    (ANY, "profiling=false", Implied),
+    (ANY, "v=", Verbosity),
+    ("helm-controller-arg", "default-job-image=", Renamed("helm-job-image")),
+    ("kube-apiserver-arg", "service-cluster-ip-range=", Renamed("service-cidr")),
+    ("kube-controller-manager-arg", "bind-address=", METRICS),
+    ("kubelet-arg", "hostname-override=", Renamed("node-name")),
+    ("kubelet-arg", "node-labels=", Renamed("node-label")),
+    ("kubelet-arg", "pod-infra-container-image=", Renamed("pause-image")),
+    ("kubelet-arg", "port=", Renamed("kubelet-port")),
+    ("kubelet-arg", "register-with-taints=", Renamed("node-taint")),
+    (PROXY, "cluster-cidr=", Ignored("the service proxy uses --cluster-cidr of the servers")),
+    (PROXY, "conntrack-max-per-core=0", Implied),
+    (PROXY, "conntrack-", CONNTRACK),
+    (PROXY, "detect-local-mode=ClusterCIDR", Implied),
+    (PROXY, "healthz-bind-address=", Ignored("the service proxy answers on port 10256 of all addresses")),
+    (PROXY, "hostname-override=", Ignored("the service proxy uses --node-name")),
+    (PROXY, "iptables-", NFTABLES),
+    (PROXY, "ipvs-", NFTABLES),
+    (PROXY, "masquerade-all=false", Implied),
+    (PROXY, "metrics-bind-address=", Ignored("the service proxy has no metrics port; remove its scrape target")),
+    (PROXY, "nodeport-addresses=", Ignored("node ports are open on all addresses but loopback; use a firewall")),
+    (PROXY, "proxy-mode=nftables", Implied),
+    (PROXY, "proxy-mode=", NFTABLES),
+    (SCHEDULER, "bind-address=", METRICS),
+    (
+        SCHEDULER,
+        "config=",
+        Ignored("for other profiles than the default, run kube-scheduler and set --disable-scheduler"),
+    ),
+    (SCHEDULER, "secure-port=", METRICS),
 ];

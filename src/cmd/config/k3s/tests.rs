@@ -21,13 +21,32 @@ fn merged(args: &str, file: &str) -> (String, Vec<String>) {
 #[test]
 fn every_row_leads_to_a_flag_that_exists() {
     let cli = Cli::command();
-    let targets = SWITCHES.iter().chain(OPTIONS).filter_map(|(_, rule)| match rule {
-        Rule::Renamed(flag) | Rule::Seconds(flag) | Rule::Sets(flag, _) => Some(*flag),
-        _ => None,
-    });
-    for flag in targets.chain(RENAMED_ARGUMENTS.iter().map(|row| row.2)) {
+    let targets =
+        SWITCHES.iter().chain(OPTIONS).map(|row| &row.1).chain(ARGUMENTS.iter().map(|row| &row.2)).filter_map(|rule| {
+            match rule {
+                Rule::Renamed(flag) | Rule::Seconds(flag) | Rule::Sets(flag, _) => Some(*flag),
+                _ => None,
+            }
+        });
+    for flag in targets {
         assert!(find_flag(cli.find_subcommand("server").unwrap(), flag).is_some(), "{flag}");
     }
+}
+
+/// Prints the numbers for `docs/k3s.md`.
+#[test]
+fn every_flag_of_k3s_is_known() {
+    let cli = Cli::command();
+    let (mut same, mut translated, mut ignored) = (0, 0, 0);
+    for name in include_str!("flags.txt").split_whitespace() {
+        match find_flag(cli.find_subcommand("server").unwrap(), name) {
+            Some(_) => same += 1,
+            None if matches!(Flag::named(name).expect(name).rule, Rule::Ignored(_)) => ignored += 1,
+            None => translated += 1,
+        }
+    }
+    assert_eq!(same + translated + ignored, 128);
+    println!("{same} flags have the same name, {translated} are translated, {ignored} are ignored");
 }
 
 #[test]
@@ -37,6 +56,10 @@ fn settings_are_translated_and_the_command_line_wins() {
         ("--kubelet-arg --max-pods=20 --kube-apiserver-arg=event-ttl=5m", "", "--max-pods=20 --event-ttl=5m"),
         ("--etcd-snapshot-retention 2", "snapshot-retention: 3", "--snapshot-retention=2"),
         ("--max-pods=1", "kubelet-arg: [max-pods=2, port=3, node-ip=0.0.0.0]", "--max-pods=1 --kubelet-port=3"),
+        ("--kube-scheduler-arg v=5 --kube-proxy-arg v=4 --debug", "", "--log-level=info,skiff=debug"),
+        ("--kube-proxy-arg v=4 --log-level warn", "", "--log-level warn"),
+        ("", "kube-proxy-arg: [proxy-mode=nftables, logging-format=json]", "--log-format=json"),
+        ("", "kube-controller-manager-arg: [leader-elect=false, node-eviction-rate=1]", "--node-eviction-rate=1"),
         ("--secrets-encryption=false", "secrets-encryption: true", ""),
         (
             "",
