@@ -74,7 +74,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
     follow_servers(root, config.clone(), pool, cache.clone());
     let setup = node::Setup {
         data_dir: config.data_dir.clone(),
-        node: config.node.clone(),
+        node: joined.images.apply(config.node.clone()),
         network: joined.network,
         components: joined.components,
         control_plane: false,

@@ -21,6 +21,7 @@ use super::certificate_manager::{CertificateManager, ServerCertificates};
 use super::cluster::{self, ClusterServer, Member, MemberDirectory, PeerClient, RemoteLeader};
 use super::components::METRICS_SERVER;
 use super::config::ServerConfig;
+use super::config::images::ClusterImages;
 use super::controller_manager::{self, ControllerManager};
 use super::damage::DamageReporter;
 use super::datastore::{self, OpenedDatastore};
@@ -236,6 +237,7 @@ async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<St
         pki: pki.clone(),
         network: config.network.clone(),
         components: config.components.clone(),
+        images: ClusterImages::of(&config.node),
         client: client.clone(),
         clock: clock.clone(),
         cluster,

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
+use serde::{Deserialize, Serialize};
 
+use super::NodeConfig;
 use crate::kubelet::config::ImageSources;
 use crate::kubelet::images::auth;
 use crate::kubelet::registries::{self, Registries};
@@ -21,10 +23,10 @@ pub struct ImageFlags {
     /// Do not fall back to a registry when its mirrors fail
     #[arg(long, env = "SKIFF_DISABLE_DEFAULT_REGISTRY_ENDPOINT")]
     pub disable_default_registry_endpoint: bool,
-    /// Registry of a --pause-image that names none. Imported images also get a name in it
+    /// Registry of a --pause-image that names none. Imported images also get a name in it. Agents inherit it
     #[arg(long, value_name = "HOST[:PORT]", env = "SKIFF_SYSTEM_DEFAULT_REGISTRY", value_parser = registry)]
     pub system_default_registry: Option<String>,
-    /// Share images with the other nodes that have this flag
+    /// Share images with the other nodes that have this flag. Agents inherit it from the server
     #[arg(long, env = "SKIFF_EMBEDDED_REGISTRY")]
     pub embedded_registry: bool,
 }
@@ -40,10 +42,7 @@ impl ImageFlags {
 
     /// Adds --system-default-registry to an image that names no registry.
     pub fn system_image(&self, image: String) -> String {
-        match &self.system_default_registry {
-            Some(registry) if auth::split(&image).1 == image => format!("{registry}/{image}"),
-            _ => image,
-        }
+        in_registry(self.system_default_registry.as_deref(), image)
     }
 
     fn registries(&self) -> Result<Registries> {
@@ -59,6 +58,38 @@ impl ImageFlags {
     }
 }
 
+/// The settings that agents inherit from the server that they join, as in k3s.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterImages {
+    embedded_registry: bool,
+    system_default_registry: Option<String>,
+}
+
+impl ClusterImages {
+    pub fn of(server: &NodeConfig) -> Self {
+        Self {
+            embedded_registry: server.images.has_peers,
+            system_default_registry: server.images.default_registry.clone(),
+        }
+    }
+
+    /// An agent's own registry wins.
+    pub fn apply(self, mut agent: NodeConfig) -> NodeConfig {
+        agent.images.has_peers |= self.embedded_registry;
+        agent.images.default_registry = agent.images.default_registry.or(self.system_default_registry);
+        agent.pause_image = agent.pause_image.map(|image| in_registry(agent.images.default_registry.as_deref(), image));
+        agent
+    }
+}
+
+fn in_registry(registry: Option<&str>, image: String) -> String {
+    match registry {
+        Some(registry) if auth::split(&image).1 == image => format!("{registry}/{image}"),
+        _ => image,
+    }
+}
+
 fn registry(text: &str) -> Result<String, String> {
     let host = text.trim_end_matches('/').to_ascii_lowercase();
     let is_valid = registries::is_host(&host) && (host.contains(['.', ':']) || host == "localhost");
@@ -68,6 +99,19 @@ fn registry(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::super::tests::server_of;
+
+    #[test]
+    fn agents_inherit_what_they_do_not_set() {
+        let node = |args| server_of(args).unwrap().node;
+        let cluster = super::ClusterImages::of(&node("--embedded-registry --system-default-registry r.example"));
+        for (args, pause) in [
+            ("--pause-image p", "r.example/p"),
+            ("--pause-image p --system-default-registry own.example", "own.example/p"),
+        ] {
+            let agent = cluster.clone().apply(node(args));
+            assert_eq!((agent.images.has_peers, agent.pause_image.as_deref()), (true, Some(pause)));
+        }
+    }
 
     #[test]
     fn the_default_registry_completes_the_pause_image() {

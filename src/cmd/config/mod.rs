@@ -8,7 +8,7 @@ mod authn;
 mod authz;
 pub(super) mod file;
 pub mod flags;
-mod images;
+pub mod images;
 mod k3s;
 mod load_balancer;
 mod merge;

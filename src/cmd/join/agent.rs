@@ -15,6 +15,7 @@ use crate::base::clock::SystemClock;
 use crate::base::fs;
 use crate::client::remote::{Endpoint, RemoteBackend, read};
 use crate::cmd::components::Components;
+use crate::cmd::config::images::ClusterImages;
 use crate::cmd::config::{AgentConfig, NetworkConfig};
 use crate::object::{Reason, Status, Timestamp};
 use crate::security::dynamic_certificate::DynamicCertificate;
@@ -46,6 +47,7 @@ pub struct JoinedNode {
     pub client_ca: String,
     pub network: NetworkConfig,
     pub components: Components,
+    pub images: ClusterImages,
 }
 
 /// Certificates of a node, and the connections that use them. Clones share them.
@@ -386,6 +388,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
         client_ca: answer.client_ca,
         network: answer.network.into(),
         components: answer.disabled,
+        images: answer.images,
     })
 }
 

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::components::Components;
 use super::config::NetworkConfig;
+use super::config::images::ClusterImages;
 use crate::network::overlay::Backend;
 
 pub const AUTHORITIES: &str = "/v1-skiff/cacerts";
@@ -54,6 +55,8 @@ struct JoinResponse {
     /// Packaged components that the servers disable.
     #[serde(default)]
     disabled: Components,
+    #[serde(default)]
+    images: ClusterImages,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

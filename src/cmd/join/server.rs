@@ -20,6 +20,7 @@ use crate::cmd::certificate_manager;
 use crate::cmd::cluster::{ClusterServer, SERVER};
 use crate::cmd::components::{self, Components};
 use crate::cmd::config::NetworkConfig;
+use crate::cmd::config::images::ClusterImages;
 use crate::cmd::dashboard;
 use crate::cmd::tunnel::TunnelServer;
 use crate::object::kind::SECRET;
@@ -40,6 +41,7 @@ pub struct JoinServer {
     pub pki: Arc<Pki>,
     pub network: NetworkConfig,
     pub components: Components,
+    pub images: ClusterImages,
     /// Has access to the Secrets with the node passwords.
     pub client: Client,
     pub clock: ClockRef,
@@ -137,6 +139,7 @@ impl JoinServer {
             client_ca: self.pki.client_ca.anchors_pem(),
             network: (&self.network).into(),
             disabled: self.components.clone(),
+            images: self.images.clone(),
         };
         tracing::info!(node = name, "node joined");
         Ok(answer)

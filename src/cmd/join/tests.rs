@@ -51,6 +51,7 @@ fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBo
             client_ca: pki.client_ca.pem().to_owned(),
             network: (&network).into(),
             disabled: Components::default(),
+            images: Default::default(),
         };
         Some(serde_json::to_string(&answer).unwrap())
     })

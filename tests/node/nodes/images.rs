@@ -86,7 +86,7 @@ fn images_arrive_from_archives_other_nodes_and_mirrors() {
     );
     fs::write(&file, registries).unwrap();
     let flag = format!("--private-registry={}", file.display());
-    restart(&mut site, 2, &["--embedded-registry", "--disable-default-registry-endpoint", &flag]);
+    restart(&mut site, 2, &["--disable-default-registry-endpoint", &flag]);
     site.wait("a service account", |site| site.try_kubectl("get serviceaccount default").is_ok());
 
     archives_are_imported(&site);
