@@ -25,6 +25,8 @@ use source::Source;
 
 /// The copy of the source's EncryptionConfiguration in [`Plan::files`].
 pub const ENCRYPTION_CONFIG: &str = "encryption-config.yaml";
+/// The copy of k3s's `registries.yaml` in [`Plan::files`].
+pub const REGISTRIES: &str = "registries.yaml";
 
 /// Resources whose controllers are part of the source, and the consequence.
 const UNMANAGED: &[(&str, &str)] = &[
@@ -33,6 +35,7 @@ const UNMANAGED: &[(&str, &str)] = &[
         "k3s's server/manifests is not copied: its objects remain; copy your own files to keep them applied",
     ),
     ("helmcharts.helm.cattle.io", "HelmCharts are no longer reconciled: their releases remain; upgrade them with helm"),
+    ("plans.upgrade.cattle.io", "Plans are kept: delete those that upgrade k3s"),
     ("charts.helm.k0sproject.io", "Charts are no longer reconciled: their releases remain; upgrade them with helm"),
 ];
 
@@ -98,6 +101,7 @@ impl Plan {
         plan.files = source.credentials(&plan.flags, &mut plan.warnings)?;
         settings::add_networks(&mut plan.flags, &plan.objects);
         plan.check(source)?;
+        plan.add_registries(source)?;
 
         let has_servicelb =
             source.distribution == Distribution::K3s && !plan.flags.items("disable").any(|name| name == "servicelb");
@@ -140,15 +144,25 @@ impl Plan {
         source.server_names().iter().for_each(|name| self.flags.add("tls-san", name));
     }
 
+    /// Copies the file, since uninstalling k3s deletes it.
+    fn add_registries(&mut self, source: &Source) -> Result<(), MigrateError> {
+        let path = source.path(self.flags.last("private-registry").unwrap_or("/etc/rancher/k3s/registries.yaml"));
+        if source.distribution != Distribution::K3s || !path.exists() {
+            return Ok(());
+        }
+        let text = source::read(&path)?;
+        if text.contains("/rancher/k3s/") {
+            self.warnings
+                .push("registries.yaml names files in the directories of k3s: uninstalling it deletes them".into());
+        }
+        self.files.insert(REGISTRIES.into(), text);
+        Ok(())
+    }
+
     fn check(&mut self, source: &Source) -> Result<(), MigrateError> {
         self.warnings.extend(settings::check_networks(&self.flags, &self.objects));
         let unmanaged = UNMANAGED.iter().filter(|(resource, _)| of_resource(&self.objects, resource).next().is_some());
         self.warnings.extend(unmanaged.map(|(_, warning)| (*warning).to_owned()));
-        if source.distribution == Distribution::K3s && source.path("/etc/rancher/k3s/registries.yaml").exists() {
-            self.warnings.push(
-                "/etc/rancher/k3s/registries.yaml is not copied: pods may need its mirrors and credentials".into(),
-            );
-        }
         for volume in of_resource(&self.objects, "persistentvolumes").map(|volume| volume.tree()) {
             let is_inside = |path: &&str| !path.is_empty() && source.path(path).starts_with(&source.dir);
             if let Some(path) =

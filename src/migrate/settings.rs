@@ -31,6 +31,7 @@ const CONSUMED: &[&str] = &[
     "etcd-servers",
     "kubelet-client-*",
     "kubelet-preferred-address-types",
+    "private-registry",
     "proxy-client-*",
     "requestheader-*",
     "secrets-encryption*",

@@ -86,7 +86,8 @@ def kubeadm_pki(pki, work, rsa=False):
 
 def k3s_objects():
     packaged = {"annotations": {"objectset.rio.cattle.io/owner-name": "coredns"}}
-    args = ["server", "--service-cidr", "10.7.0.0/16", "--token", "********", "--no-such-flag", "--kube-apiserver-arg", "event-ttl=2h"]
+    args = ["server", "--service-cidr", "10.7.0.0/16", "--token", "********", "--no-such-flag", "--kube-apiserver-arg", "event-ttl=2h",
+            "--kubelet-arg", "max-pods=33", "--etcd-s3", "--etcd-s3-secret-key", "********", "--etcd-snapshot-retention", "9"]
     return [
         ACCOUNT, ("compact_rev_key", None), ("/bootstrap/0123", b"opaque"), ("/registry/health", b'{"health":"true"}'),
         entry("minions", "v1", "Node", "edge", {"annotations": {"k3s.io/node-args": json.dumps(args)}, "finalizers": ["wrangler.cattle.io/node", "a.test/keep"]}),
@@ -115,6 +116,8 @@ def k3s_with_sqlite(work):
     write(home / "tls/service.key", keys[0].read_text() + keys[1].read_text())
     write(home / "token", f"K10{hashlib.sha256(ca.read_bytes()).hexdigest()}::server:sesame\n")
     write(root / "etc/rancher/k3s/config.yaml", "cluster-cidr: 10.6.0.0/16\r\ncluster-init: false\r\n".encode("utf-16"))
+    mirrors = "mirrors: {a.test: {endpoint: ['https://mirror.test']}}"
+    write(root / "etc/rancher/k3s/registries.yaml", mirrors.encode("utf-16"))
     secret, iv = os.urandom(32), os.urandom(16)
     write(home / "cred/encryption-config.json", json.dumps(
         {"resources": [{"resources": ["secrets"], "providers": [{"aescbc": {"keys": [{"name": "k", "secret": b64(secret)}]}}]}]}))
@@ -144,10 +147,12 @@ def k3s_with_sqlite(work):
     assert migrate(root, data) == report
     assert report["settings"] == {
         "api-audiences": f"{ISSUER},k3s", "cluster-cidr": "10.6.0.0/16", "cluster-dns": "10.7.0.53", "data-dir": str(data),
-        "event-ttl": "2h", "node-name": "edge", "secrets-encryption": "true", "service-cidr": "10.7.0.0/16"}, report
+        "event-ttl": "2h", "node-name": "edge", "secrets-encryption": "true", "service-cidr": "10.7.0.0/16",
+        "max-pods": "33", "private-registry": str(data / "server/registries.yaml"), "snapshot-retention": "9"}, report
+    assert (data / "server/registries.yaml").read_text() == mirrors
     assert list(report["omitted"].values()) == [
         ["deployments.apps/kube-system/coredns", "replicasets.apps/kube-system/coredns-1", "services/kube-system/kube-dns"]], report
-    assert len(report["warnings"]) == 1 and "no-such-flag" in report["warnings"][0], report
+    assert len(report["warnings"]) == 2 and "s3-bucket" in report["warnings"][0] and "no-such-flag" in report["warnings"][1], report
     assert report["objects"]["sensors.a.test"] == 1
     (snapshot,) = data.rglob("*.snapshot")
     skiff_fails("cannot decrypt", "snapshot", "get", snapshot, "secrets/default/pin", "-d", work / "without-keys")

@@ -110,7 +110,8 @@ impl Merged {
         Ok(())
     }
 
-    fn translate_settings(&mut self, command: &Command, settings: file::Settings) -> Result<file::Settings> {
+    /// Replaces the settings of k3s by those of skiff.
+    pub fn translate_settings(&mut self, command: &Command, settings: file::Settings) -> Result<file::Settings> {
         let (mut own, mut translated) = (file::Settings::new(), file::Settings::new());
         for (key, values) in settings {
             let Some(flag) = k3s::Flag::named(&key).filter(|_| find_flag(command, &key).is_none()) else {

@@ -11,7 +11,7 @@ pub mod flags;
 pub mod images;
 mod k3s;
 mod load_balancer;
-mod merge;
+pub mod merge;
 mod node_lifecycle;
 mod resources;
 mod snapshots;

@@ -90,7 +90,7 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
     let (datastore, entries) = read_datastore(&source, &settings, &flags).await?;
     let mut plan = Plan::new(&source, settings, entries, flags.source.encryption_provider_config.as_deref())?;
     plan.warnings.extend(obstacle.map(|error| format!("{error:#}")));
-    target.adapt_flags(&mut plan);
+    target.adapt_flags(&mut plan)?;
 
     let report = Report::new(&datastore, &plan);
     match flags.output.as_str() {

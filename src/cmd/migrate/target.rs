@@ -10,10 +10,11 @@ use crate::base::clock::SystemClock;
 use crate::base::rand::SystemRand;
 use crate::base::{fs, text};
 use crate::cmd::config::flags::Cli;
+use crate::cmd::config::merge::Merged;
 use crate::cmd::config::{CONFIG_FILE, DATA_DIR, EncryptionConfig};
 use crate::cmd::encryption;
 use crate::migrate::source::Source;
-use crate::migrate::{ENCRYPTION_CONFIG, Plan};
+use crate::migrate::{ENCRYPTION_CONFIG, Plan, REGISTRIES};
 use crate::store::{self, files::SystemDisk};
 
 const CONFIG_HEADER: &str = "# Written by skiff migrate.\n";
@@ -60,9 +61,21 @@ impl Target {
         Ok(())
     }
 
-    /// Replaces the flags that `skiff server` rejects by warnings, and adds those that name the target's files.
-    pub fn adapt_flags(&self, plan: &mut Plan) {
+    /// Translates the flags of k3s, replaces those that `skiff server` rejects by warnings, and adds those that name the
+    /// target's files.
+    pub fn adapt_flags(&self, plan: &mut Plan) -> Result<()> {
         let mut server = Cli::command().find_subcommand("server").cloned().unwrap_or_default();
+        let mut merged = Merged::default();
+        plan.flags.0 = merged
+            .translate_settings(&server, std::mem::take(&mut plan.flags.0))
+            .context("cannot use the source's settings")?;
+        plan.warnings.extend(merged.warnings);
+        // The server would not start. k3s may have these in a Secret, in variables, or masked in its command line.
+        let lacks_bucket =
+            ["s3-bucket", "s3-access-key", "s3-secret-key"].iter().any(|name| plan.flags.last(name).is_none());
+        if lacks_bucket && plan.flags.0.remove("s3").is_some() {
+            plan.warnings.push("snapshots are not uploaded until you set s3, s3-bucket and the keys".into());
+        }
         plan.flags.0.retain(|name, values| {
             let Some(arg) = server.get_arguments().find(|arg| arg.get_long() == Some(name)).cloned() else {
                 plan.warnings.push(format!("the setting {name} is not carried over: skiff has no such flag"));
@@ -89,10 +102,12 @@ impl Target {
         if self.data_dir != Path::new(DATA_DIR) {
             plan.flags.add("data-dir", &self.data_dir.to_string_lossy());
         }
-        if plan.files.contains_key(ENCRYPTION_CONFIG) {
-            let path = self.data_dir.join("server").join(ENCRYPTION_CONFIG);
-            plan.flags.add("encryption-provider-config", &path.to_string_lossy());
+        for (flag, file) in [("encryption-provider-config", ENCRYPTION_CONFIG), ("private-registry", REGISTRIES)] {
+            if plan.files.contains_key(file) {
+                plan.flags.add(flag, &self.data_dir.join("server").join(file).to_string_lossy());
+            }
         }
+        Ok(())
     }
 
     pub async fn write(&self, plan: Plan) -> Result<()> {
