@@ -117,6 +117,7 @@ impl Setup {
             taints: node.taints.iter().map(taint).collect(),
             control_plane: self.control_plane,
             data_dir: self.data_dir.clone(),
+            root_dir: node.kubelet_root_dir.clone(),
             cluster_dns: self.network.cluster_dns.clone(),
             cluster_domain: self.network.cluster_domain.clone(),
             runtime_endpoint: node.runtime_endpoint.as_deref().map(socket_path),

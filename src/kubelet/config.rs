@@ -27,6 +27,8 @@ pub struct Config {
     /// Whether this node also runs the control plane.
     pub control_plane: bool,
     pub data_dir: PathBuf,
+    /// Replaces [`Paths::kubelet`].
+    pub root_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     /// Socket of an existing container runtime; `None` starts a containerd.
@@ -164,7 +166,10 @@ impl Paths {
 
 impl Config {
     pub fn paths(&self) -> Paths {
-        let paths = Paths::of(&self.data_dir);
+        let mut paths = Paths::of(&self.data_dir);
+        if let Some(dir) = &self.root_dir {
+            (paths.kubelet, paths.seccomp) = (dir.clone(), dir.join("seccomp"));
+        }
         if !self.has_external_cni {
             return paths;
         }

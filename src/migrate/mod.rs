@@ -7,6 +7,7 @@ mod convert;
 pub mod database;
 mod decrypt;
 mod filter;
+pub mod runtime;
 pub mod settings;
 pub mod source;
 mod sqlite;

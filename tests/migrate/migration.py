@@ -5,6 +5,7 @@ import hashlib
 import json
 import os
 import random
+import stat
 import subprocess
 import time
 from pathlib import Path
@@ -201,6 +202,18 @@ def kubeadm_with_etcd(work):
             compare(Client(port, pki / "ca.crt", admin), expected)
             assert Client(port, pki / "ca.crt", token=token(work / "old.key")).user() == "system:serviceaccount:default:bot"
     assert fingerprint(root) == before
+
+    def runtime_settings(*args):
+        found = migrate(root, work / "none", "--dry-run", *args)["settings"]
+        return [found.get(name) for name in ("container-runtime-endpoint", "kubelet-root-dir", "cgroup-driver", "max-pods")]
+
+    write(root / "var/lib/kubelet/kubeadm-flags.env", 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///cri.sock"\r\n')
+    write(root / "var/lib/kubelet/config.yaml", "{containerRuntimeEndpoint: '', cgroupDriver: systemd, maxPods: 200}")
+    (root / "var/lib/kubelet/pods").mkdir()
+    assert not any(runtime_settings())
+    os.mknod(root / "cri.sock", stat.S_IFSOCK)
+    assert runtime_settings() == ["unix:///cri.sock", "/var/lib/kubelet", "systemd", "200"]
+    assert not any(runtime_settings("--skip-containers"))
     for message, content in (("checksum", snapshot.replace(b"map-77", b"map-88")), ("truncated", snapshot[:16384])):
         write(work / "bad.db", content)
         skiff_fails(message, "migrate", "--root", root, "-d", work / "none", "--snapshot", work / "bad.db")

@@ -619,6 +619,10 @@ pub struct NodeFlags {
     /// CRI socket of an existing container runtime [default: skiff runs containerd]
     #[arg(long, value_name = "SOCKET", env = "SKIFF_CONTAINER_RUNTIME_ENDPOINT")]
     pub container_runtime_endpoint: Option<String>,
+    /// Directory for the volumes of pods. That of a previous kubelet keeps them for its containers
+    /// [default: agent/kubelet in the data directory]
+    #[arg(long, value_name = "DIR", env = "SKIFF_KUBELET_ROOT_DIR")]
+    pub kubelet_root_dir: Option<PathBuf>,
     /// Image of the pause container [default: built in]
     #[arg(long, value_name = "IMAGE", env = "SKIFF_PAUSE_IMAGE")]
     pub pause_image: Option<String>,

@@ -187,6 +187,7 @@ pub struct NodeConfig {
     pub taints: Vec<NodeTaint>,
     pub resources: resources::ResourceConfig,
     pub kubelet_port: u16,
+    pub kubelet_root_dir: Option<PathBuf>,
     pub pods_max: u32,
     /// `None` uses that of the machine.
     pub resolv_conf: Option<PathBuf>,
@@ -400,6 +401,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         taints: flags.node_taint,
         resources: resources::read(&flags.resources),
         kubelet_port: flags.kubelet_port,
+        kubelet_root_dir: flags.kubelet_root_dir.as_deref().map(absolute).transpose()?,
         pods_max: flags.max_pods,
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,

@@ -36,6 +36,9 @@ pub struct MigrateFlags {
     /// Leave out objects that cannot be decrypted or decoded, instead of failing
     #[arg(long)]
     skip_unreadable: bool,
+    /// Start all pods again in skiff's own containerd, even if the source's container runtime could be kept
+    #[arg(long)]
+    skip_containers: bool,
     /// Format of the report; json lists all affected objects
     #[arg(short, long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
     output: String,
@@ -90,6 +93,7 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
     let (datastore, entries) = read_datastore(&source, &settings, &flags).await?;
     let mut plan = Plan::new(&source, settings, entries, flags.source.encryption_provider_config.as_deref())?;
     plan.warnings.extend(obstacle.map(|error| format!("{error:#}")));
+    let adopts = !flags.skip_containers && migrate::runtime::adopt(&source, &mut plan)?;
     target.adapt_flags(&mut plan)?;
 
     let report = Report::new(&datastore, &plan);
@@ -106,7 +110,8 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
         return Ok(());
     }
     target.write(plan).await?;
-    eprintln!("Migrated. Stop the source and its containers, then start skiff: {}", target.start_command());
+    let rest = if adopts { "the kubelet, its static pods and kube-proxy" } else { "the source and its containers" };
+    eprintln!("Migrated. Stop {rest}, then start skiff: {}", target.start_command());
     Ok(())
 }
 

@@ -324,7 +324,7 @@ impl<'a> Planner<'a> {
                 None if done_before => continue,
                 None => self.start(container, Role::Main),
                 Some(instance) => match &instance.state {
-                    State::Running { .. } if instance.spec_hash != spec_hash(container) => {
+                    State::Running { .. } if !is_hash_of(&instance.spec_hash, container) => {
                         self.kill(instance, KillReason::SpecChanged, None);
                     }
                     State::Running { .. } => self.kill_if_failed(instance),
@@ -413,6 +413,19 @@ pub fn spec_hash(container: &Container) -> String {
     let digest =
         Sha256::new().chain_update(&container.name).chain_update([0]).chain_update(&container.image).finalize();
     digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Accepts the hash of upstream's kubelet too, so that its containers keep running after a migration.
+fn is_hash_of(hash: &str, container: &Container) -> bool {
+    hash == spec_hash(container) || hash == upstream_hash(&container.name, &container.image)
+}
+
+/// Since Kubernetes 1.31: FNV-1a of Go's dump of the bytes of a JSON object.
+fn upstream_hash(name: &str, image: &str) -> String {
+    let bytes: Vec<String> =
+        format!(r#"{{"image":"{image}","name":"{name}"}}"#).bytes().map(|byte| byte.to_string()).collect();
+    let dump = format!("([]uint8)[{}]", bytes.join(" "));
+    format!("{:x}", dump.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
 }
 
 #[cfg(test)]

@@ -210,3 +210,10 @@ fn ephemeral_containers_are_started_once() {
     check("Always", "c1 e1", "ready", "c1=running", expect!["start e1"]);
     check("Always", "c1 e1", "ready", "c1=running e1=1", expect![""]);
 }
+
+#[test]
+fn a_container_of_upstreams_kubelet_is_unchanged_until_its_image_is() {
+    let container = |image| serde_json::from_value(json!({"name": "test_container", "image": image})).unwrap();
+    assert!(is_hash_of("8e45cbd0", &container("foo/image:v1")));
+    assert!(!is_hash_of("8e45cbd0", &container("foo/image:v2")));
+}
