@@ -939,7 +939,9 @@ start_in_background() {
 wait_ready() {
     [ "$has_node" = false ] || say "waiting for the node to become Ready"
     if grep -qs ^SKIFF_READY_FILE= "$etc_dir/$name.env" && "$bin_dir/skiff" "$role" --help 2>/dev/null | grep -q -e --ready-file; then
-        for _ in $(seq $((seconds * 10))); do [ ! -e "$ready_file" ] || break; sleep 0.1; done
+        # Short pauses only at first: on a slow machine, starting `sleep` takes longer than they do.
+        for _ in $(seq 10); do [ -e "$ready_file" ] || sleep 0.1; done
+        for _ in $(seq 2 "$seconds"); do [ -e "$ready_file" ] || sleep 1; done
         [ -e "$ready_file" ]
     elif [ "$role" = server ] && [ "$has_node" = true ]; then
         "$bin_dir/skiff" wait --kubeconfig "$kubeconfig" --timeout-secs "$seconds"
