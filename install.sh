@@ -890,7 +890,8 @@ output_log="/var/log/$name.log"
 error_log="/var/log/$name.log"
 respawn_delay=2
 respawn_max=0
-depend() { need net; use dns; after firewall; }
+# Not every distribution has a service that provides net.
+depend() { want net; use dns; after firewall networking; }
 SCRIPT
 }
 
