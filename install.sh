@@ -775,7 +775,10 @@ done
 for file in $namespaces; do umount -l "$file" 2>/dev/null; rm -f "$file"; done
 
 for link in "$bridge" $tunnels; do ip link delete "$link" 2>/dev/null; done
-for family in -4 -6; do ip "$family" route flush proto 83 2>/dev/null; done
+# BusyBox's ip ignores the protocol and would flush all routes of the machine.
+if ip -V 2>/dev/null | grep -q iproute2; then
+    for family in -4 -6; do ip "$family" route flush proto 83 2>/dev/null; done
+fi
 for name in "ip $table" "ip6 $table" "inet $table-policy"; do nft "delete table $name" 2>/dev/null; done
 # Cached CNI results of the removed pods.
 for result in /var/lib/cni/results/"$bridge"-*-eth0; do
@@ -787,6 +790,12 @@ rmdir /var/lib/cni/results /var/lib/cni 2>/dev/null
 [ "$supervisor" = systemd ] && systemctl stop "$(echo "$pods" | tr - _).slice" 2>/dev/null
 for root in /sys/fs/cgroup/$pods /sys/fs/cgroup/*/$pods /sys/fs/cgroup/*/*/$pods; do
     [ -d "$root" ] && find "$root" -depth -type d -exec rmdir {} + 2>/dev/null
+done
+# runc's state and the shims' sockets are in directories that all containerds share.
+for task in "$run"/containerd/io.containerd.runtime.v2.task/k8s.io/*; do
+    [ -d "$task" ] || continue
+    socket=$(printf %s "$run/containerd/containerd.sock/k8s.io/${task##*/}" | sha256sum | cut -c1-64)
+    rm -rf "/run/containerd/runc/k8s.io/${task##*/}" "/run/containerd/s/$socket"
 done
 rm -rf "$run"
 exit 0
@@ -822,7 +831,7 @@ done
 rm -rf "$data_dir"
 rm -f "$kubeconfig"
 if [ "$data_dir" = /var/lib/skiff ]; then rm -rf "$etc_dir" /var/log/pods /var/log/containers; fi
-rmdir "$etc_dir" 2>/dev/null
+rmdir "$etc_dir" /opt/containerd/bin /opt/containerd/lib /opt/containerd 2>/dev/null
 for link in $links; do
     case $(readlink "$bin_dir/$link") in skiff | .skiff/*) rm -f "$bin_dir/$link" ;; esac
 done

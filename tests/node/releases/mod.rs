@@ -158,3 +158,10 @@ fn the_upgrade_command_installs_only_signed_releases_and_keeps_the_settings() {
     assert_eq!(m.read("running"), "v1 server --tls-san a b");
     m.run("SKIFF_INSTALL_SKIP_PLANS=true bare site/install.sh; ! grep -ri upgrade /etc/skiff");
 }
+
+#[test]
+fn uninstalling_with_busybox_keeps_the_routes_of_the_machine() {
+    let m = Machine::start();
+    m.run("ip route add 192.0.2.0/24 dev lo; program v1; install v1; bare bin/skiff-uninstall.sh");
+    assert!(m.run("ip route").contains("192.0.2.0/24"));
+}
