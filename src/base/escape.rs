@@ -1,4 +1,16 @@
-//! Decodes escaped bytes: `%2F` in URLs, `\040` in `/proc/mounts`.
+//! Escaped bytes: `%2F` in URLs, `\040` in `/proc/mounts`.
+
+/// Percent-encodes everything except unreserved characters and `:`.
+pub fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b':' => escaped.push(byte.into()),
+            other => escaped.push_str(&format!("%{other:02X}")),
+        }
+    }
+    escaped
+}
 
 /// Replaces every `mark` followed by `digits` digits in base `radix` by the byte that they encode. Invalid escapes are
 /// kept.

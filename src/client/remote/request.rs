@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 
+use crate::base::escape::escape;
 use crate::object::{Body, Call, Encoding, Options, PatchKind, Status, Target, Tree, Verb};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -99,16 +100,4 @@ fn query(verb: Verb, options: &Options) -> String {
     pairs.extend(options.other.iter().map(|(name, value)| (name.as_str(), value.clone())));
     let pairs: Vec<String> = pairs.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect();
     pairs.join("&")
-}
-
-/// Percent-encodes everything except unreserved characters and `:`.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b':' => escaped.push(byte.into()),
-            other => escaped.push_str(&format!("%{other:02X}")),
-        }
-    }
-    escaped
 }
