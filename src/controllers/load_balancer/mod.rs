@@ -17,7 +17,7 @@ use crate::controllers::runtime::{Controller, Plan, Wake};
 use crate::controllers::shared::conditions::{Conditions, condition};
 use crate::object::kind::{ENDPOINT_SLICE, NODE, POD, SERVICE};
 use crate::object::tree::json;
-use crate::object::view::servicelb::{self, ADDRESS_POOL, CONDITION, NODE_ADDRESSES, OTHER_CONTROLLER};
+use crate::object::view::servicelb::{self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OTHER_CONTROLLER};
 use crate::object::view::{Node, Pod, Service};
 use crate::object::{Key, ObjectRef, Tree, TreePath};
 
@@ -33,9 +33,6 @@ pub static CONTROLLER: Controller = Controller {
     ],
     reconcile,
 };
-
-/// The `loadBalancerClass` that selects this controller even if another one is active.
-const CLASS: &str = "skiff.io/servicelb";
 
 #[derive(Clone, Debug, Default)]
 pub struct Config {

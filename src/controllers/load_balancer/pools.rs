@@ -8,15 +8,8 @@ use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv6AddrRange};
 
 use super::{Pending, family};
 use crate::client::ObjectView;
-use crate::object::view::{Service, servicelb};
-
-const POOL_ANNOTATION: &str = "skiff.io/address-pool";
-/// Requested addresses, separated by commas: `spec.loadBalancerIP` has room for one family.
-const IPS_ANNOTATION: &str = "skiff.io/load-balancer-ips";
-/// The pool of Services that name none.
-const DEFAULT: &str = "default";
-/// In place of a pool's name: use node addresses.
-const NODES: &str = "nodes";
+use crate::object::view::Service;
+use crate::object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
 
 /// `[NAME=]FIRST-LAST`, `[NAME=]CIDR` or `[NAME=]IP`. Ranges of the same name are one pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +23,9 @@ impl FromStr for PoolRange {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (pool, range) = text.split_once('=').unwrap_or((DEFAULT, text));
+        let (pool, range) = text.split_once('=').unwrap_or((DEFAULT_POOL, text));
         let pool = pool.trim().to_ascii_lowercase();
-        if pool.is_empty() || pool == NODES {
+        if pool.is_empty() || pool == NODES_POOL {
             return Err("expected a pool name other than 'nodes' before '='");
         }
         let (first, last) = bounds(range.trim())
@@ -90,8 +83,8 @@ impl PoolAllocator<'_> {
         let requested: Vec<&str> = requested.split(',').map(str::trim).filter(|ip| !ip.is_empty()).collect();
         let first = requested.first().and_then(|ip| ip.parse().ok());
         let implied = self.ranges.iter().find(|range| first.is_some_and(|ip| range.contains(ip)));
-        let implied = implied.or_else(|| self.ranges.iter().find(|range| range.pool == DEFAULT));
-        let pool = named.or_else(|| Some(implied?.pool.clone())).filter(|pool| pool != NODES)?;
+        let implied = implied.or_else(|| self.ranges.iter().find(|range| range.pool == DEFAULT_POOL));
+        let pool = named.or_else(|| Some(implied?.pool.clone())).filter(|pool| pool != NODES_POOL)?;
         let assigned = self.choose(service, &pool, &requested);
         self.used.extend(assigned.iter().flatten());
         Some(assigned.map_err(|message| Pending { reason: "AllocationFailed", message }))

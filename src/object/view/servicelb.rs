@@ -7,6 +7,16 @@ use std::net::IpAddr;
 
 use super::{EndpointSlice, Service, condition};
 
+/// The `loadBalancerClass` that selects the built-in controller even if another one is active.
+pub const CLASS: &str = "skiff.io/servicelb";
+pub const POOL_ANNOTATION: &str = "skiff.io/address-pool";
+/// Requested addresses, separated by commas: `spec.loadBalancerIP` has room for one family.
+pub const IPS_ANNOTATION: &str = "skiff.io/load-balancer-ips";
+/// The pool of Services that name none.
+pub const DEFAULT_POOL: &str = "default";
+/// In place of a pool's name: use node addresses.
+pub const NODES_POOL: &str = "nodes";
+
 pub const CONDITION: &str = "skiff.io/LoadBalancer";
 /// Reason of the condition: the addresses are those of nodes.
 pub const NODE_ADDRESSES: &str = "NodeAddresses";
