@@ -1,4 +1,4 @@
-# Every node reads the routes. The controller grants access to their Secrets by name.
+# Every node reads the routes. The controller grants access to their Secrets and ConfigMaps by name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -11,7 +11,7 @@ rules:
   resources: [ingresses, ingressclasses]
   verbs: [list, watch]
 - apiGroups: [gateway.networking.k8s.io]
-  resources: [gatewayclasses, gateways, httproutes, grpcroutes, tlsroutes, referencegrants]
+  resources: [gatewayclasses, gateways, listenersets, httproutes, grpcroutes, tlsroutes, tcproutes, backendtlspolicies, referencegrants]
   verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -31,7 +31,8 @@ rules:
   resources: [ingresses/status]
   verbs: [update]
 - apiGroups: [gateway.networking.k8s.io]
-  resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tlsroutes/status]
+  resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tlsroutes/status,
+    tcproutes/status, listenersets/status, backendtlspolicies/status]
   verbs: [update]
 - apiGroups: [gateway.networking.k8s.io]
   resources: [gatewayclasses]
@@ -42,8 +43,11 @@ rules:
   resourceNames: ["system:skiff:ingress-certificates"]
   verbs: [create, patch, delete, bind]
 - apiGroups: [""]
-  resources: [secrets]
+  resources: [secrets, configmaps]
   verbs: [list, watch]
+- apiGroups: [""]
+  resources: [services]
+  verbs: [create, patch, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,5 +1,6 @@
 # Schemas of gateway.networking.k8s.io, in the format of src/controllers/addons/definitions.rs.
 # They have the fields and defaults of the standard channel. To stay small, they have no descriptions and no CEL rules.
+revision: 1
 annotations:
   api-approved.kubernetes.io: unapproved, compact schema packaged with skiff
 
@@ -82,6 +83,22 @@ shared:
           exposeHeaders: *texts
           allowCredentials: {type: boolean}
           maxAge: {<<: *count, default: 5}
+- &selector
+  type: object
+  properties:
+    matchLabels: *labels
+    matchExpressions: {type: array, items: {type: object, required: [key, operator], properties: {key: *text, operator: *text, values: *texts}}}
+- &secret {type: object, required: [name], properties: {group: *coreGroup, kind: {type: string, default: Secret}, name: *name, namespace: *namespace}}
+- &local {group: *text, kind: *name, name: *name}
+- &frontend
+  type: object
+  properties:
+    validation:
+      type: object
+      required: [caCertificateRefs]
+      properties:
+        caCertificateRefs: {type: array, minItems: 1, maxItems: 16, items: *reference}
+        mode: {type: string, default: AllowValidOnly, enum: [AllowValidOnly, AllowInsecureFallback]}
 - &routeColumns [{name: Hostnames, type: string, jsonPath: .spec.hostnames}]
 
 GatewayClass:
@@ -110,9 +127,21 @@ Gateway:
         gatewayClassName: *name
         addresses: {type: array, maxItems: 16, items: {type: object, properties: {type: {type: string, default: IPAddress}, value: *text}}}
         infrastructure: {type: object, properties: {labels: *labels, annotations: *labels, parametersRef: *reference}}
-        allowedListeners: *any
-        tls: *any
-        listeners:
+        allowedListeners:
+          type: object
+          properties:
+            namespaces: {type: object, properties: {from: {type: string, default: None, enum: [None, Same, All, Selector]}, selector: *selector}}
+        tls:
+          type: object
+          properties:
+            backend: {type: object, properties: {clientCertificateRef: *secret}}
+            frontend:
+              type: object
+              required: [default]
+              properties:
+                default: *frontend
+                perPort: {type: array, maxItems: 64, items: {type: object, required: [port, tls], properties: {port: *port, tls: *frontend}}}
+        listeners: &listeners
           type: array
           minItems: 1
           maxItems: 64
@@ -131,13 +160,7 @@ Gateway:
                 properties:
                   mode: {type: string, default: Terminate, enum: [Terminate, Passthrough]}
                   options: *labels
-                  certificateRefs:
-                    type: array
-                    maxItems: 64
-                    items:
-                      type: object
-                      required: [name]
-                      properties: {group: *coreGroup, kind: {type: string, default: Secret}, name: *name, namespace: *namespace}
+                  certificateRefs: {type: array, maxItems: 64, items: *secret}
               allowedRoutes:
                 type: object
                 default: {namespaces: {from: Same}}
@@ -148,13 +171,22 @@ Gateway:
                     default: {from: Same}
                     properties:
                       from: {type: string, default: Same, enum: [Same, All, Selector]}
-                      selector:
-                        type: object
-                        properties:
-                          matchLabels: *labels
-                          matchExpressions:
-                            type: array
-                            items: {type: object, required: [key, operator], properties: {key: *text, operator: *text, values: *texts}}
+                      selector: *selector
+
+ListenerSet:
+  versions: [v1]
+  names: {shortNames: [lset], categories: [gateway-api]}
+  columns:
+  - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+  - {name: Programmed, type: string, jsonPath: '.status.conditions[?(@.type=="Programmed")].status'}
+  properties:
+    status: *any
+    spec:
+      type: object
+      required: [parentRef, listeners]
+      properties:
+        parentRef: {type: object, required: [name], properties: {group: *ownGroup, kind: {type: string, default: Gateway}, name: *name, namespace: *namespace}}
+        listeners: *listeners
 
 HTTPRoute:
   versions: [v1, v1beta1]
@@ -236,7 +268,7 @@ TLSRoute:
       properties:
         parentRefs: *parents
         hostnames: *hosts
-        rules:
+        rules: &streamRules
           type: array
           minItems: 1
           maxItems: 1
@@ -246,6 +278,36 @@ TLSRoute:
             properties:
               name: *name
               backendRefs: {type: array, maxItems: 16, items: {type: object, required: [name], properties: *backend}}
+
+TCPRoute:
+  versions: [v1, v1alpha2]
+  names: {categories: [gateway-api]}
+  properties:
+    status: *any
+    spec: {type: object, required: [rules], properties: {parentRefs: *parents, rules: *streamRules}}
+
+BackendTLSPolicy:
+  versions: [v1]
+  names: {shortNames: [btlspolicy], categories: [gateway-api]}
+  properties:
+    status: *any
+    spec:
+      type: object
+      required: [targetRefs, validation]
+      properties:
+        options: *labels
+        targetRefs: {type: array, minItems: 1, maxItems: 16, items: {type: object, required: [group, kind, name], properties: {<<: *local, sectionName: *name}}}
+        validation:
+          type: object
+          required: [hostname]
+          properties:
+            hostname: *host
+            wellKnownCACertificates: *name
+            caCertificateRefs: {type: array, maxItems: 8, items: {type: object, required: [group, kind, name], properties: *local}}
+            subjectAltNames:
+              type: array
+              maxItems: 5
+              items: {type: object, required: [type], properties: {type: {type: string, enum: [Hostname, URI]}, hostname: *host, uri: *name}}
 
 ReferenceGrant:
   versions: [v1, v1beta1]

@@ -92,7 +92,16 @@ impl Setup {
 
     fn ingress(&self, client: Client, recorder: EventRecorder) -> ingress::node::Setup {
         let (node, cache, clock) = (self.node.name.clone(), self.cache.clone(), self.clock.clone());
-        ingress::node::Setup { node, cache, has_full_cache: self.control_plane, client, recorder, clock }
+        let cluster_domain = self.network.cluster_domain.clone();
+        ingress::node::Setup {
+            node,
+            cluster_domain,
+            cache,
+            has_full_cache: self.control_plane,
+            client,
+            recorder,
+            clock,
+        }
     }
 
     fn upgrader(&self, client: Client) -> upgrade::NodeUpgrader {

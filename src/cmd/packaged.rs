@@ -37,6 +37,7 @@ const PROXY_VARIABLES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "ht
 
 pub struct PackagedControllers {
     components: Components,
+    cluster_domain: String,
     helm: helm::JobSettings,
     upgrade_command: upgrade::UpgradeCommand,
 }
@@ -46,6 +47,7 @@ impl PackagedControllers {
         let (image, proxy_variables) = (config.helm_job_image.clone(), proxy_variables(config));
         Self {
             components: config.components.clone(),
+            cluster_domain: config.network.cluster_domain.clone(),
             helm: helm::JobSettings { image, api_port: config.port, proxy_variables },
             upgrade_command: config.node.upgrade_command.clone(),
         }
@@ -59,7 +61,7 @@ impl PackagedControllers {
             }
         }
         if self.components.has(&TRAEFIK) {
-            ingress::controller::start(scope, cache, client, recorder);
+            ingress::controller::start(scope, cache, client, recorder, &self.cluster_domain);
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
             upgrade::start(scope, cache, client, recorder, self.upgrade_command.clone());

@@ -1,6 +1,7 @@
-//! The controller on the leader: writes statuses and events, and lets nodes read the Secrets that routes reference.
+//! The controller on the leader: writes statuses and events, lets nodes read the Secrets that routes reference, and
+//! keeps the Services that reserve addresses for Gateways.
 //!
-//! Its objects are owned by the packaged IngressClass, so they are collected when the component is disabled.
+//! Its other objects are owned by the packaged IngressClass, so they are collected when the component is disabled.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::convert::Infallible;
@@ -12,16 +13,17 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use super::rule::Source;
-use super::translate::{Inputs, Memo, References, Translation, route_kinds, translate};
+use super::translate::{Inputs, Memo, References, Translation, addresses, has_gateway_api, route_kinds, translate};
 use super::{CLASS, COMPONENT, CONTROLLER, status};
 use crate::base::backoff::Backoff;
 use crate::base::service::Scope;
 use crate::client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, Snapshot};
 use crate::object::kind::{
-    CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, ROLE, ROLE_BINDING, SECRET, SERVICE,
+    CONFIG_MAP, CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, ROLE, ROLE_BINDING, SECRET,
+    SERVICE,
 };
 use crate::object::tree::json;
-use crate::object::view::gateway::{GATEWAY_CLASS, GROUP, KINDS};
+use crate::object::view::gateway::{GATEWAY_CLASS, GROUP};
 use crate::object::{Key, Kind, ObjectRef, Reason, Revision, Status, Tree, TreePath, User};
 
 /// Name of the Role and RoleBinding in each namespace with referenced Secrets.
@@ -33,10 +35,11 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_s
 const PARALLEL_WRITES_MAX: usize = 16;
 
 /// Runs the controller in `scope`. `cache` watches all resources.
-pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder) {
+pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, cluster_domain: &str) {
     let client = client.acting_as(User::named("system:skiff:ingress-controller", &["system:authenticated"]));
     let (cache, recorder) = (cache.clone(), recorder.reporting_as(COMPONENT));
-    scope.supervise("ingress controller", move || run(cache.clone(), client.clone(), recorder.clone()));
+    let domain = cluster_domain.to_owned();
+    scope.supervise("ingress controller", move || run(cache.clone(), client.clone(), recorder.clone(), domain.clone()));
 }
 
 enum Write {
@@ -57,14 +60,20 @@ struct State {
     warnings: HashSet<u64>,
 }
 
-async fn run(cache: Arc<Cache>, client: Client, recorder: EventRecorder) -> Result<(), Infallible> {
+async fn run(
+    cache: Arc<Cache>,
+    client: Client,
+    recorder: EventRecorder,
+    cluster_domain: String,
+) -> Result<(), Infallible> {
     cache.synced().await;
-    let others = [&SERVICE, &ENDPOINT_SLICE, &SECRET, &NODE, &ROLE, &ROLE_BINDING, &CUSTOM_RESOURCE_DEFINITION];
+    let others =
+        [&SERVICE, &ENDPOINT_SLICE, &SECRET, &CONFIG_MAP, &NODE, &ROLE, &ROLE_BINDING, &CUSTOM_RESOURCE_DEFINITION];
     let mut changes = cache.subscribe(&[&route_kinds()[..], &others].concat());
     let (mut state, mut failures) = (State::default(), 0);
     loop {
         let _ = tokio::time::timeout(SYNC_TIMEOUT, cache.until(|snap| has_gateway_api(snap).then_some(()))).await;
-        let (writes, events) = state.plan(&cache.snapshot());
+        let (writes, events) = state.plan(&cache.snapshot(), &cluster_domain);
         events.into_iter().for_each(|event| recorder.record(event));
         failures = if execute(&client, writes).await { 0 } else { failures + 1 };
         tokio::time::sleep(PASS_INTERVAL_MIN).await;
@@ -73,14 +82,6 @@ async fn run(cache: Arc<Cache>, client: Client, recorder: EventRecorder) -> Resu
             () = tokio::time::sleep(RETRY.delay(failures)), if failures > 0 => (),
         }
     }
-}
-
-/// Whether every defined Gateway API resource has been listed.
-fn has_gateway_api(snap: &Snapshot) -> bool {
-    KINDS.iter().map(|kind| kind.resource()).all(|resource| {
-        snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).is_none()
-            || snap.has_reached(&resource, Revision(1))
-    })
 }
 
 /// Returns whether all writes succeeded.
@@ -109,17 +110,20 @@ impl State {
             resource if NODE.is(resource) => addresses(&change.before) != addresses(&change.after),
             resource if ROLE.is(resource) || ROLE_BINDING.is(resource) => key.name() == SECRETS_ROLE,
             resource if CUSTOM_RESOURCE_DEFINITION.is(resource) => key.name().ends_with(GROUP),
+            resource if SERVICE.is(resource) && change.states().any(addresses::is_load_balancer) => true,
             _ => self.references.is_affected_by(entry),
         }
     }
 
-    fn plan(&mut self, snap: &Snapshot) -> (Vec<Write>, Vec<ObjectEvent>) {
+    fn plan(&mut self, snap: &Snapshot, cluster_domain: &str) -> (Vec<Write>, Vec<ObjectEvent>) {
         let addresses = status::addresses(snap);
         let secrets = |key: &Key| snap.object(key).cloned();
-        let inputs = Inputs { routes: snap, services: snap, secrets: &secrets, addresses: Some(&addresses) };
-        let Translation { statuses, mut warnings, references, .. } = translate(inputs, &mut self.memo);
+        let inputs =
+            Inputs { routes: snap, services: snap, secrets: &secrets, cluster_domain, addresses: Some(&addresses) };
+        let Translation { statuses, mut warnings, references, services, .. } = translate(inputs, &mut self.memo);
         let mut writes = secret_access(snap, &references.secrets);
         writes.extend(gateway_class(snap));
+        writes.extend(address_services(snap, services));
         writes.extend(self.statuses(snap, statuses));
         let recorded = std::mem::take(&mut self.warnings);
         warnings.retain(|event| {
@@ -156,20 +160,37 @@ impl State {
     }
 }
 
-/// The writes after which nodes can read exactly these Secrets.
+/// The writes after which exactly these Services reserve addresses.
+fn address_services(snap: &Snapshot, wanted: BTreeMap<Key, Tree>) -> Vec<Write> {
+    let prefix = SERVICE.resource().prefix();
+    let unused = snap.range(&prefix).filter(|it| addresses::is_generated(it) && !wanted.contains_key(it.key()));
+    let unused = unused.filter(|_| has_gateway_api(snap));
+    let mut writes: Vec<Write> = unused.map(|it| Write::Delete(&SERVICE, it.key().clone())).collect();
+    for (key, service) in wanted {
+        if snap.object(&key).is_none_or(|stored| !addresses::is_current(stored, &service)) {
+            writes.push(Write::Apply(SERVICE.clone(), service));
+        }
+    }
+    writes
+}
+
+/// The writes after which nodes can read exactly these Secrets and ConfigMaps.
 fn secret_access(snap: &Snapshot, secrets: &BTreeSet<Key>) -> Vec<Write> {
-    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    secrets.iter().for_each(|key| names.entry(key.namespace()).or_default().push(key.name()));
+    let mut names: BTreeMap<&str, Vec<&Key>> = BTreeMap::new();
+    secrets.iter().for_each(|key| names.entry(key.namespace()).or_default().push(key));
     let mut writes = Vec::new();
-    for (namespace, names) in &names {
-        let rule =
-            json!({"apiGroups": [""], "resources": ["secrets"], "resourceNames": names, "verbs": ["list", "watch"]});
+    for (namespace, keys) in &names {
+        let rule = |keys: &[&Key]| {
+            let (resource, names) = (keys[0].resource(), keys.iter().map(|key| key.name()).collect::<Vec<_>>());
+            json!({"apiGroups": [""], "resources": [resource], "resourceNames": names, "verbs": ["list", "watch"]})
+        };
+        let rules: Vec<Tree> = keys.chunk_by(|a, b| a.resource() == b.resource()).map(rule).collect();
         let binding = json!({
             "roleRef": {"apiGroup": ROLE.group, "kind": "Role", "name": SECRETS_ROLE},
             "subjects": [{"apiGroup": ROLE.group, "kind": "Group", "name": "system:nodes"}],
         });
         for (kind, field, mut wanted) in
-            [(&ROLE, "rules", json!({"rules": [rule]})), (&ROLE_BINDING, "subjects", binding)]
+            [(&ROLE, "rules", json!({"rules": rules})), (&ROLE_BINDING, "subjects", binding)]
         {
             if snap.object(&kind.key(namespace, SECRETS_ROLE)).is_none_or(|it| it.tree().at(field) != wanted.at(field))
             {

@@ -3,7 +3,9 @@
 //! Both run the same pure function, `translate`, from API objects to a routing table, statuses and warnings. A [`node`]
 //! serves the table. The [`controller`] writes the rest, and lets nodes read the Secrets that the table needs.
 
+mod auth;
 pub mod controller;
+mod htpasswd;
 pub mod node;
 mod path;
 mod rule;
@@ -15,6 +17,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod translate;
+mod trust;
 
 pub use server::write_metrics;
 

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use super::secrets::SecretWatches;
 use super::server::{Listeners, Server};
-use super::translate::{Inputs, Memo, Translation, route_kinds, translate};
+use super::translate::{Inputs, Memo, Translation, has_gateway_api, route_kinds, translate};
 use crate::base::backoff::Backoff;
 use crate::base::clock::ClockRef;
 use crate::base::service::Scope;
 use crate::client::{Cache, Client, EventRecorder, WatchSelector};
-use crate::object::kind::{ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, SECRET, SERVICE};
+use crate::object::kind::{CONFIG_MAP, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, SECRET, SERVICE};
 use crate::object::view::gateway::{GATEWAY, Gateway, KINDS};
 use crate::object::{Key, Kind, Options, Reason};
 
 /// Changes within this time are applied together.
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// How long the first table waits for its certificates.
-const SECRETS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the first table waits for the Gateway API resources, and for its certificates.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Versions in which releases of Gateway API serve a resource, the newest first.
 const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
@@ -26,6 +26,7 @@ const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 /// Dependencies of the proxy on a node.
 pub struct Setup {
     pub node: String,
+    pub cluster_domain: String,
     /// Watches at least Services and EndpointSlices.
     pub cache: Arc<Cache>,
     /// Whether `cache` watches all resources. Otherwise the rest is watched with `client`.
@@ -55,14 +56,18 @@ impl Setup {
         let routes = if self.has_full_cache { self.cache.clone() } else { self.watch_routes(scope) };
         self.cache.synced().await;
         routes.synced().await;
+        // A route that is served before its BackendTLSPolicy is known would send plain text.
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, routes.until(|snap| has_gateway_api(snap).then_some(()))).await;
         let mut route_changes = routes.subscribe(&route_kinds());
-        let mut other_changes = self.cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &SECRET]);
+        let mut other_changes = self.cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &SECRET, &CONFIG_MAP]);
         let mut secrets = SecretWatches::new(scope.clone(), self.client.clone(), self.clock.clone());
         let mut memo = Memo::default();
         let mut build = |secrets: &mut SecretWatches| {
             let (routes, services) = (&routes.snapshot(), &self.cache.snapshot());
             let secret = |key: &Key| services.object(key).cloned().or_else(|| secrets.get(key));
-            let translation = translate(Inputs { routes, services, secrets: &secret, addresses: None }, &mut memo);
+            let cluster_domain = &self.cluster_domain;
+            let inputs = Inputs { routes, services, secrets: &secret, cluster_domain, addresses: None };
+            let translation = translate(inputs, &mut memo);
             if !self.has_full_cache
                 && let Err(message) = secrets.watch(&translation.references.secrets)
             {
@@ -72,7 +77,7 @@ impl Setup {
         };
         // After a restart, clients should not meet the self-signed certificate.
         build(&mut secrets);
-        let _ = tokio::time::timeout(SECRETS_TIMEOUT, secrets.synced()).await;
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, secrets.synced()).await;
         loop {
             let Translation { table, references, .. } = build(&mut secrets);
             listeners.serve(table);
@@ -111,6 +116,7 @@ async fn watch_gateway_api(cache: &Arc<Cache>) {
     cache.follow(WatchSelector::all(&NAMESPACE));
     for kind in KINDS.into_iter().rev() {
         cache.follow(WatchSelector::all(&served_version(cache.client(), kind).await));
+        cache.synced().await;
     }
 }
 

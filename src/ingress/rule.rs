@@ -2,14 +2,18 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode};
 use ipnet::IpNet;
 
+use super::auth::Auth;
 use super::path::PathRewrite;
+use super::table::TextMatch;
+use super::trust::BackendTls;
+use crate::base::metrics::Histogram;
 use crate::client::ObjectEvent;
 use crate::object::view::Reference;
 use crate::object::{Kind, ObjectRef};
@@ -27,6 +31,8 @@ pub struct Rule {
     pub backends: Vec<Backend>,
     pub policy: Policy,
     pub sequence: Sequence,
+    /// The metric of responses with status 200, which saves most requests the lookup.
+    pub successes: OnceLock<Arc<Histogram>>,
 }
 
 #[derive(Clone)]
@@ -40,6 +46,15 @@ pub struct Policy {
     pub body_bytes_max: u64,
     /// Name of the cookie that keeps a client on one endpoint.
     pub affinity_cookie: Option<String>,
+    /// Lets requests choose between the first backend and the second, which is a canary.
+    pub canary: Option<Arc<Canary>>,
+}
+
+pub struct Canary {
+    pub header: Option<HeaderName>,
+    /// Without it, the header has to be `always` or `never`, like the cookie.
+    pub header_value: Option<TextMatch>,
+    pub cookie: Option<String>,
 }
 
 pub struct Backend {
@@ -49,15 +64,19 @@ pub struct Backend {
     pub upstream: Result<Arc<Upstream>, StatusCode>,
 }
 
-/// The usable endpoints of a Service port.
+/// The usable endpoints of a Service port, or a host outside the cluster.
 pub struct Upstream {
     pub service: String,
     pub endpoints: Vec<SocketAddr>,
+    /// Host and port, to be resolved in place of `endpoints`.
+    pub external: Option<(String, u16)>,
     pub protocol: Protocol,
+    /// Without it, certificates are not verified.
+    pub tls: Option<Arc<BackendTls>>,
     pub sequence: Sequence,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     Http,
     Https,
@@ -70,6 +89,7 @@ pub enum Filter {
     Respond(StatusCode),
     Allow(Vec<IpNet>),
     Deny(Vec<IpNet>),
+    Auth(Arc<Auth>),
     /// Redirects plain HTTP to this port.
     RequireTls(u16),
     /// Redirects `/` to this path.
@@ -158,6 +178,7 @@ impl Default for Policy {
             tries: 3,
             body_bytes_max: u64::MAX,
             affinity_cookie: None,
+            canary: None,
         }
     }
 }

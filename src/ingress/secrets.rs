@@ -1,4 +1,4 @@
-//! Watches the referenced Secrets one by one, on nodes that may not list Secrets.
+//! Watches the referenced Secrets and ConfigMaps one by one, on nodes that may not list them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use futures_util::future::select_all;
 use crate::base::clock::ClockRef;
 use crate::base::service::Scope;
 use crate::client::{Cache, Client, Subscription, WatchSelector};
-use crate::object::kind::SECRET;
+use crate::object::kind::{CONFIG_MAP, SECRET};
 use crate::object::{Key, ObjectRef};
 
 /// Each watch takes one of the streams of the node's connection, which the kubelet needs too.
@@ -44,12 +44,15 @@ impl SecretWatches {
                 continue;
             }
             if self.watches.len() == WATCHES_MAX {
-                return Err(format!("an agent loads at most {WATCHES_MAX} certificates; routes use {}", keys.len()));
+                return Err(format!(
+                    "an agent loads at most {WATCHES_MAX} Secrets and ConfigMaps; routes use {}",
+                    keys.len()
+                ));
             }
             let selector = WatchSelector {
                 namespace: key.namespace().into(),
                 field_selector: format!("metadata.name={}", key.name()),
-                ..WatchSelector::all(&SECRET)
+                ..WatchSelector::all(if SECRET.is(key.resource()) { &SECRET } else { &CONFIG_MAP })
             };
             let scope = self.scope.child("secret");
             let cache = Cache::start(&scope, self.client.clone(), self.clock.clone(), vec![selector]);

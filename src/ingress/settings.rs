@@ -12,6 +12,7 @@ pub struct Settings {
     pub http_port: u16,
     pub https_port: u16,
     pub has_access_log: bool,
+    pub allows_external_names: bool,
     /// Peers whose connections start with a PROXY protocol header.
     pub proxy_protocol: Vec<IpNet>,
     /// Peers whose `X-Forwarded-*` headers are trusted.
@@ -25,6 +26,7 @@ impl Settings {
             http_port: annotations.take("http-port", port).unwrap_or(80),
             https_port: annotations.take("https-port", port).unwrap_or(443),
             has_access_log: annotations.take("access-log", boolean).unwrap_or(false),
+            allows_external_names: annotations.take("external-names", boolean).unwrap_or(true),
             proxy_protocol: annotations.take("proxy-protocol", networks).unwrap_or_default(),
             trusted_proxies: annotations.take("trusted-proxies", networks).unwrap_or_default(),
         }
@@ -67,6 +69,10 @@ impl<'a> Annotations<'a> {
             self.unread.into_iter().map(|(name, _)| (name, "UnsupportedAnnotation", "is not supported".into()));
         invalid.chain(unread).map(move |(name, reason, why)| (name, reason, format!("{}{name} {why}", self.prefix)))
     }
+}
+
+pub fn string(text: &str) -> Parsed<String> {
+    Ok(text.to_owned())
 }
 
 pub fn boolean(text: &str) -> Parsed<bool> {

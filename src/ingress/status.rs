@@ -67,12 +67,13 @@ pub fn merge(object: &Tree, mut status: Tree, now: Timestamp) -> Tree {
             stamp(new, object.items("status.listeners").iter().find(|old| old.at("name") == new.at("name")));
         }
     }
-    if let Some(Tree::Array(parents)) = status.at_mut("parents") {
+    for (list, reference) in [("parents", "parentRef"), ("ancestors", "ancestorRef")] {
+        let Some(Tree::Array(parents)) = status.at_mut(list) else { continue };
         let mut own = std::mem::take(parents);
-        for old in object.items("status.parents") {
+        for old in object.items(&format!("status.{list}")) {
             if old.text("controllerName") != CONTROLLER {
                 parents.push(old.clone());
-            } else if let Some(index) = own.iter().position(|new| new.at("parentRef") == old.at("parentRef")) {
+            } else if let Some(index) = own.iter().position(|new| new.at(reference) == old.at(reference)) {
                 stamp(&mut own[index], Some(old));
                 parents.push(own.remove(index));
             }

@@ -1,6 +1,7 @@
 //! The routing table: from port, host name and request to a [`Rule`]. Immutable; a change replaces the whole table.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::request::Parts;
@@ -9,6 +10,7 @@ use http::{HeaderName, Method, StatusCode};
 use super::path::{self, PathMatch};
 use super::rule::{Rule, Source};
 use super::settings::Settings;
+use super::trust::{ClientValidation, Fingerprint};
 use crate::object::regexp::Regexp;
 use crate::security::dynamic_certificate::DynamicCertificate;
 
@@ -16,14 +18,42 @@ use crate::security::dynamic_certificate::DynamicCertificate;
 pub struct Table {
     pub settings: Settings,
     /// The ports to listen on.
-    pub ports: BTreeMap<u16, Port>,
+    pub ports: BTreeMap<(u16, Frontend), Port>,
+    /// The addresses that belong to one Gateway each.
+    pub addresses: BTreeMap<IpAddr, Frontend>,
     /// Routes of Ingresses, which are the same for HTTP and HTTPS.
     pub ingress_routes: HostMap<Vec<Route>>,
     pub ingress_tls: HostMap<Tls>,
 }
 
+/// A set of addresses with its own ports.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Frontend {
+    /// The addresses of the nodes.
+    #[default]
+    Shared,
+    /// The addresses of the Gateway with this index.
+    Dedicated(usize),
+}
+
+/// What clients send first.
+#[derive(Clone, Copy, PartialEq)]
+pub enum PortProtocol {
+    Http,
+    Tls,
+    Tcp,
+}
+
+/// What a TLS handshake established.
+pub struct Session {
+    /// Empty if the client sent none.
+    pub server_name: String,
+    /// The [`ClientValidation`] that the client passed.
+    pub validation: Option<Fingerprint>,
+}
+
 pub struct Port {
-    pub is_tls: bool,
+    pub protocol: PortProtocol,
     /// The first object that needs the port. It gets the event if the port is in use.
     pub source: Source,
     pub serves_ingresses: bool,
@@ -33,9 +63,10 @@ pub struct Port {
 
 #[derive(Default)]
 pub struct Listener {
-    /// Whether its routes are TLSRoutes.
+    /// Whether its routes are TLSRoutes or TCPRoutes.
     pub is_stream: bool,
     pub certificate: Option<Arc<DynamicCertificate>>,
+    pub validation: Option<Arc<ClientValidation>>,
     pub routes: HostMap<Vec<Route>>,
 }
 
@@ -44,6 +75,8 @@ pub struct Listener {
 pub enum Tls {
     /// Serve HTTP. Without a certificate, a self-signed one is used.
     Http(Option<Arc<DynamicCertificate>>),
+    /// Request a client certificate, then serve HTTP.
+    Mutual(Arc<DynamicCertificate>, Arc<ClientValidation>),
     /// Relay the bytes: decrypted if there is a certificate, else as they are.
     Stream(Option<Arc<DynamicCertificate>>, Arc<Rule>),
 }
@@ -79,21 +112,25 @@ impl Table {
     /// Ingress rules with a host come first, then Gateways, then Ingress rules without a host.
     pub fn route(
         &self,
-        port: u16,
-        sni: Option<&str>,
+        local: SocketAddr,
+        session: Option<&Session>,
         host: &str,
         path: &str,
         head: &Parts,
     ) -> Result<&Route, StatusCode> {
-        let port = self.ports.get(&port).filter(|port| port.is_tls == sni.is_some()).ok_or(StatusCode::NOT_FOUND)?;
+        let protocol = if session.is_some() { PortProtocol::Tls } else { PortProtocol::Http };
+        let port = self.port(local).filter(|port| port.protocol == protocol).ok_or(StatusCode::NOT_FOUND)?;
         let matches = |route: &&Route| route.path.matches(path) && route.conditions.iter().all(|c| c.holds(head));
         let ingresses = port.serves_ingresses.then_some(&self.ingress_routes);
         if let Some(route) = ingresses.and_then(|routes| routes.named(host).flatten().find(matches)) {
             return Ok(route);
         }
         if let Some(listener) = port.listeners.matching(host).next() {
-            let is_negotiated = |sni| port.listeners.matching(sni).next().is_some_and(|it| std::ptr::eq(it, listener));
-            if listener.is_stream || !sni.is_none_or(is_negotiated) {
+            let is_negotiated = |session: &Session| {
+                port.listeners.matching(&session.server_name).next().is_some_and(|it| std::ptr::eq(it, listener))
+                    && listener.validation.as_ref().is_none_or(|required| session.validation == Some(required.id))
+            };
+            if listener.is_stream || !session.is_none_or(is_negotiated) {
                 return Err(StatusCode::MISDIRECTED_REQUEST);
             }
             if let Some(route) = listener.routes.matching(host).flatten().find(matches) {
@@ -104,8 +141,8 @@ impl Table {
     }
 
     /// How to handle a TLS connection for a server name; `None` to close it.
-    pub fn tls(&self, port: u16, sni: &str) -> Option<Tls> {
-        let port = self.ports.get(&port)?;
+    pub fn tls(&self, local: SocketAddr, sni: &str) -> Option<Tls> {
+        let port = self.port(local)?;
         let ingresses = port.serves_ingresses.then_some(&self.ingress_tls);
         if let Some(tls) = ingresses.and_then(|hosts| hosts.named(sni).next()) {
             return Some(tls.clone());
@@ -115,15 +152,34 @@ impl Table {
                 let route = listener.routes.matching(sni).flatten().next()?;
                 Some(Tls::Stream(listener.certificate.clone(), route.rule.clone()))
             }
+            Some(Listener { certificate: Some(certificate), validation: Some(validation), .. }) => {
+                Some(Tls::Mutual(certificate.clone(), validation.clone()))
+            }
             Some(listener) => Some(Tls::Http(listener.certificate.clone())),
             None => ingresses.map(|_| Tls::Http(None)),
         }
     }
 
-    /// The port with this number, added if it is new. `None` if it already serves the other protocol.
-    pub fn open(&mut self, number: u16, is_tls: bool, source: &Source) -> Option<&mut Port> {
-        let new = || Port { is_tls, source: source.clone(), serves_ingresses: false, listeners: HostMap::default() };
-        Some(self.ports.entry(number).or_insert_with(new)).filter(|port| port.is_tls == is_tls)
+    /// Where to relay a connection to a TCP listener.
+    pub fn tcp(&self, local: SocketAddr) -> Option<Arc<Rule>> {
+        Some(self.port(local)?.listeners.get("")?.routes.get("")?.first()?.rule.clone())
+    }
+
+    /// The port that serves connections to this address.
+    pub fn port(&self, local: SocketAddr) -> Option<&Port> {
+        self.ports.get(&(local.port(), self.addresses.get(&local.ip()).copied().unwrap_or_default()))
+    }
+
+    /// The first object that needs a port, at any address.
+    pub fn user_of(&self, number: u16) -> Option<&Source> {
+        let ((found, _), port) = self.ports.range((number, Frontend::Shared)..).next()?;
+        (*found == number).then_some(&port.source)
+    }
+
+    /// The port with this key, added if it is new. `None` if it already serves another protocol.
+    pub fn open(&mut self, key: (u16, Frontend), protocol: PortProtocol, source: &Source) -> Option<&mut Port> {
+        let new = || Port { protocol, source: source.clone(), serves_ingresses: false, listeners: HostMap::default() };
+        Some(self.ports.entry(key).or_insert_with(new)).filter(|port| port.protocol == protocol)
     }
 }
 
@@ -150,7 +206,7 @@ impl Condition {
 }
 
 impl TextMatch {
-    fn matches(&self, text: &str) -> bool {
+    pub fn matches(&self, text: &str) -> bool {
         match self {
             Self::Exact(exact) => exact == text,
             Self::Regex(regex) => regex.is_match(text),

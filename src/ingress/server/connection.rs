@@ -1,11 +1,12 @@
 //! One client connection: PROXY protocol, TLS, and then HTTP or a relay of bytes.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -16,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::super::rule::Rule;
 use super::super::settings::contains;
-use super::super::table::Tls;
+use super::super::table::{PortProtocol, Session, Tls};
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
 use crate::base::service::Scope;
@@ -26,6 +27,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an idle connection gets to close in order.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const HTTP_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 const HTTP2_STREAMS_MAX: u32 = 128;
 
 /// A connection with or without TLS. One type for both keeps the binary small.
@@ -37,12 +39,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub struct Connection {
     pub server: Arc<Server>,
     pub peer: IpAddr,
-    pub port: u16,
-    /// `peer` and `port` as header values.
+    pub local: SocketAddr,
+    /// `peer` and the local port as header values.
     pub peer_text: HeaderValue,
     pub port_text: HeaderValue,
-    /// The server name, which may be empty; `None` without TLS.
-    pub sni: Option<String>,
+    /// `None` without TLS.
+    pub session: Option<Session>,
     /// Set when a request ends.
     pub was_used: AtomicBool,
     _permit: OwnedSemaphorePermit,
@@ -68,7 +70,8 @@ async fn handshake(
     mut stream: TcpStream,
     _permit: OwnedSemaphorePermit,
 ) -> io::Result<(Connection, Stream, Option<Relay>)> {
-    let (mut peer, port) = (stream.peer_addr()?.ip().to_canonical(), stream.local_addr()?.port());
+    let (mut peer, mut local) = (stream.peer_addr()?.ip().to_canonical(), stream.local_addr()?);
+    local.set_ip(local.ip().to_canonical());
     if contains(&server.table.load().settings.proxy_protocol, peer) {
         let client = proxy_protocol::read(&mut stream).await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {
@@ -77,20 +80,30 @@ async fn handshake(
         });
         peer = client?.unwrap_or(peer).to_canonical();
     }
-    let is_tls = server.table.load().ports.get(&port).is_some_and(|port| port.is_tls);
-    let (peer_text, port_text, was_used) = (headers::address(peer), port.into(), AtomicBool::new(false));
-    let mut connection = Connection { server, peer, port, peer_text, port_text, sni: None, was_used, _permit };
-    if !is_tls {
-        return Ok((connection, Box::new(stream), None));
-    }
-    let hello = Hello::read(&mut stream).await?;
-    let tls = connection.server.table.load().tls(port, connection.sni.insert(hello.server_name()));
-    let (certificate, protocols, relay) = match tls.ok_or_else(|| io::Error::other("no route for the server name"))? {
-        Tls::Stream(None, rule) => return Ok((connection, Box::new(stream), Some((rule, hello.bytes)))),
-        Tls::Stream(certificate, rule) => (certificate, &[][..], Some((rule, Vec::new()))),
-        Tls::Http(certificate) => (certificate, &["h2", "http/1.1"][..], None),
+    let no_route = || io::Error::other("no route for the address or the server name");
+    let protocol = server.table.load().port(local).ok_or_else(no_route)?.protocol;
+    let (peer_text, port_text, was_used) = (headers::address(peer), local.port().into(), AtomicBool::new(false));
+    let mut connection = Connection { server, peer, local, peer_text, port_text, session: None, was_used, _permit };
+    let hello = match protocol {
+        PortProtocol::Http => return Ok((connection, Box::new(stream), None)),
+        PortProtocol::Tcp => {
+            let rule = connection.server.table.load().tcp(local).ok_or_else(no_route)?;
+            return Ok((connection, Box::new(stream), Some((rule, Vec::new()))));
+        }
+        PortProtocol::Tls => Hello::read(&mut stream).await?,
     };
-    Ok((connection, Box::new(hello.terminate(stream, certificate, protocols).await?), relay))
+    let server_name = hello.server_name();
+    let tls = connection.server.table.load().tls(local, &server_name).ok_or_else(no_route)?;
+    let (certificate, validation, relay) = match tls {
+        Tls::Stream(None, rule) => return Ok((connection, Box::new(stream), Some((rule, hello.bytes)))),
+        Tls::Stream(certificate, rule) => (certificate, None, Some((rule, Vec::new()))),
+        Tls::Http(certificate) => (certificate, None, None),
+        Tls::Mutual(certificate, validation) => (Some(certificate), Some(validation), None),
+    };
+    let protocols = if relay.is_none() { HTTP_PROTOCOLS } else { &[] };
+    let stream = hello.terminate(stream, certificate, validation.as_deref(), protocols).await?;
+    connection.session = Some(Session { server_name, validation: validation.map(|passed| passed.id) });
+    Ok((connection, Box::new(stream), relay))
 }
 
 async fn relay(connection: &Connection, mut client: Stream, (rule, read): Relay) -> io::Result<()> {
@@ -98,7 +111,7 @@ async fn relay(connection: &Connection, mut client: Stream, (rule, read): Relay)
     let Some(Ok(upstream)) = rule.backend().filter(|_| is_allowed).map(|backend| &backend.upstream) else {
         return Ok(());
     };
-    match forward::connect(upstream, &rule.policy).await {
+    match forward::connect(&connection.server.pool, upstream, &rule.policy).await {
         Ok(mut backend) => {
             backend.write_all(&read).await?;
             copy_bidirectional(&mut client, &mut backend).await?;
@@ -115,11 +128,17 @@ async fn http(connection: Arc<Connection>, scope: &Scope, stream: Stream) {
     let service = service_fn(|request| request::handle(connection.clone(), request));
     let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(served);
+    // In a set, the future has its own waker: it is not polled, with its locks, for every packet.
+    let mut closing = FuturesUnordered::from_iter([async {
+        tokio::select! {
+            () = idle(&connection, IDLE_INTERVAL) => (),
+            () = scope.stopping() => (),
+        }
+    }]);
     let mut result = tokio::select! {
         biased;
         result = served.as_mut() => Some(result),
-        () = idle(&connection, IDLE_INTERVAL) => None,
-        () = scope.stopping() => None,
+        _ = closing.next() => None,
     };
     if result.is_none() {
         served.as_mut().graceful_shutdown();

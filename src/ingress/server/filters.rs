@@ -10,6 +10,7 @@ use http::{HeaderMap, StatusCode, Uri};
 use super::super::path::{PathMatch, PathRewrite};
 use super::super::rule::{Filter, HeaderEdit, Redirect, Upstream};
 use super::super::settings::contains;
+use super::auth::Check;
 use super::headers::Origin;
 use super::{cors, headers};
 
@@ -20,6 +21,8 @@ const ACME_PATH: &str = "/.well-known/acme-challenge/";
 #[derive(Default)]
 pub struct Effects {
     pub response_edits: Vec<HeaderEdit>,
+    /// Run after all filters, unless one of them answers the request.
+    pub checks: Vec<Check>,
     pub mirrors: Vec<Arc<Upstream>>,
 }
 
@@ -27,6 +30,8 @@ pub struct Effects {
 pub fn refusal(filter: &Filter, client: IpAddr) -> Option<StatusCode> {
     match filter {
         Filter::Respond(status) => Some(*status),
+        // Only HTTP requests can be authenticated.
+        Filter::Auth(_) => Some(StatusCode::UNAUTHORIZED),
         Filter::Allow(networks) if !contains(networks, client) => Some(StatusCode::FORBIDDEN),
         Filter::Deny(networks) if contains(networks, client) => Some(StatusCode::FORBIDDEN),
         _ => None,
@@ -71,6 +76,7 @@ impl Effects {
                     self.response_edits.push(HeaderEdit::Set(LOCATION, root.clone()));
                     return Err(StatusCode::FOUND);
                 }
+                Filter::Auth(auth) => self.checks.push(Check::new(auth.clone(), origin, head)),
                 Filter::Rewrite(rewrite) => {
                     head.uri = target(Some(rewrite))?.try_into().map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
                 }

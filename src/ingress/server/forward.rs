@@ -2,14 +2,15 @@
 //!
 //! A request is tried again if none of it was sent, or if it is idempotent and its body is empty or in memory.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, COOKIE, HOST, SET_COOKIE, TRANSFER_ENCODING};
+use http::header::{CONTENT_LENGTH, HOST, SET_COOKIE, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, Version};
 use http_body::Body;
-use http_body_util::Either;
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpStream;
@@ -24,6 +25,8 @@ use crate::base::hex::hex;
 pub enum ForwardError {
     #[error("no endpoint is ready")]
     NoEndpoints,
+    #[error("cannot resolve the name: {0}")]
+    Resolve(String),
     #[error("cannot connect to {0}")]
     Connect(SocketAddr, #[source] io::Error),
     #[error("timed out waiting for the response")]
@@ -43,7 +46,7 @@ impl ForwardError {
     pub fn classify(&self) -> (StatusCode, &'static str) {
         match self {
             Self::NoEndpoints => (StatusCode::SERVICE_UNAVAILABLE, "NoEndpoints"),
-            Self::Connect(..) => (StatusCode::BAD_GATEWAY, "BackendUnreachable"),
+            Self::Resolve(_) | Self::Connect(..) => (StatusCode::BAD_GATEWAY, "BackendUnreachable"),
             Self::Timeout => (StatusCode::GATEWAY_TIMEOUT, "BackendTimeout"),
             Self::Response(_) | Self::Unexpected(_) => (StatusCode::BAD_GATEWAY, "InvalidResponse"),
             Self::BodyTooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "BodyTooLarge"),
@@ -52,16 +55,16 @@ impl ForwardError {
     }
 }
 
+/// Uses up `request`. It is borrowed because every nested future would hold and move a copy of it.
 pub async fn send(
     pool: &Arc<Pool>,
     upstream: &Arc<Upstream>,
     policy: &Policy,
     mut timeouts: Timeouts,
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
 ) -> Result<Response<Download>, ForwardError> {
-    set_protocol(&mut request, upstream.protocol);
-    let attempts = attempt(pool, upstream, policy, request);
-    tokio::pin!(attempts);
+    set_protocol(request, upstream.protocol);
+    let mut attempts = std::pin::pin!(attempt(pool, upstream, policy, request));
     let (mut response, _lease) = loop {
         match tokio::time::timeout_at(timeouts.wait_until(), attempts.as_mut()).await {
             Ok(result) => break result.map_err(|error| timeouts.upload_error().unwrap_or(error))?,
@@ -79,9 +82,10 @@ pub async fn send(
 }
 
 /// Opens a TCP connection to one of the endpoints.
-pub async fn connect(upstream: &Upstream, policy: &Policy) -> Result<TcpStream, ForwardError> {
+pub async fn connect(pool: &Pool, upstream: &Upstream, policy: &Policy) -> Result<TcpStream, ForwardError> {
     let mut failure = ForwardError::NoEndpoints;
-    for address in candidates(upstream, None).take(policy.tries) {
+    let endpoints = endpoints(pool, upstream, policy).await?;
+    for address in candidates(upstream, &endpoints, None).take(policy.tries) {
         match connect_in_time(address, policy, pool::tcp(address)).await {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,
@@ -105,16 +109,17 @@ async fn attempt(
     pool: &Arc<Pool>,
     upstream: &Upstream,
     policy: &Policy,
-    mut request: Request<RequestBody>,
+    request: &mut Request<RequestBody>,
 ) -> Result<(Response<Incoming>, Lease), ForwardError> {
-    let pinned = policy.affinity_cookie.as_ref().and_then(|name| pinned_endpoint(upstream, name, request.headers()));
+    let endpoints = endpoints(pool, upstream, policy).await?;
+    let (pinned, tls) = (pinned_endpoint(&endpoints, policy, request.headers()), upstream.tls.as_deref());
     let mut failure = ForwardError::NoEndpoints;
-    for (number, address) in candidates(upstream, pinned).take(policy.tries).enumerate() {
-        let endpoint = (address, upstream.protocol);
+    for (number, address) in candidates(upstream, &endpoints, pinned).take(policy.tries).enumerate() {
+        let endpoint = (address, upstream.protocol, tls.map(|tls| tls.id));
         // A retry takes a new connection: if one idle connection was stale, others may be.
         let mut sender = match (number == 0).then(|| pool.reuse(endpoint)).flatten() {
             Some(sender) => sender,
-            None => match connect_in_time(address, policy, Box::pin(pool.connect(endpoint))).await {
+            None => match Box::pin(connect_in_time(address, policy, pool.connect(endpoint, tls))).await {
                 Ok(sender) => sender,
                 Err(error) => {
                     failure = error;
@@ -122,8 +127,10 @@ async fn attempt(
                 }
             },
         };
-        let spare = request.method().is_idempotent().then(|| copy(&request)).flatten();
-        match sender.send(request).await {
+        let is_repeatable = request.method().is_idempotent() && matches!(request.body(), Either::Left(_));
+        let spare = is_repeatable.then(|| copy(request)).flatten();
+        let spare = spare.unwrap_or_else(|| Request::new(Either::Left(Full::default())));
+        match sender.send(std::mem::replace(request, spare)).await {
             Ok(mut response) => {
                 if let Some(name) = policy.affinity_cookie.as_ref().filter(|_| pinned.is_none() || number > 0)
                     && let Ok(cookie) = format!("{name}={}; Path=/; HttpOnly", affinity_id(address)).try_into()
@@ -133,20 +140,33 @@ async fn attempt(
                 return Ok((response, pool.lease(endpoint, sender)));
             }
             Err(mut error) => {
-                let again = error.take_message().or(spare);
+                let unsent = error.take_message();
                 failure = error.into_error().into();
-                let Some(again) = again else { break };
-                request = again;
+                match unsent {
+                    Some(unsent) => *request = unsent,
+                    None if is_repeatable => (),
+                    None => break,
+                }
             }
         }
     }
     Err(failure)
 }
 
+async fn endpoints<'u>(
+    pool: &Pool,
+    upstream: &'u Upstream,
+    policy: &Policy,
+) -> Result<Cow<'u, [SocketAddr]>, ForwardError> {
+    let Some(host) = &upstream.external else { return Ok(Cow::Borrowed(&upstream.endpoints)) };
+    let answer = Box::pin(tokio::time::timeout(policy.connect_timeout, pool.resolver.resolve(host))).await;
+    answer.unwrap_or_else(|_| Err("timed out".into())).map(Cow::Owned).map_err(ForwardError::Resolve)
+}
+
 /// The endpoints in the order to try them: round robin, unless `first` is given.
-fn candidates(upstream: &Upstream, first: Option<usize>) -> impl Iterator<Item = SocketAddr> {
-    let first = first.unwrap_or_else(|| upstream.sequence.advance() as usize % upstream.endpoints.len().max(1));
-    upstream.endpoints.iter().copied().cycle().skip(first)
+fn candidates(upstream: &Upstream, endpoints: &[SocketAddr], first: Option<usize>) -> impl Iterator<Item = SocketAddr> {
+    let first = first.unwrap_or_else(|| upstream.sequence.advance() as usize % endpoints.len().max(1));
+    endpoints.iter().copied().cycle().skip(first)
 }
 
 async fn connect_in_time<T>(
@@ -179,10 +199,10 @@ fn set_protocol(request: &mut Request<RequestBody>, protocol: Protocol) {
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
 }
 
-fn pinned_endpoint(upstream: &Upstream, cookie: &str, headers: &HeaderMap) -> Option<usize> {
-    let cookies = String::from_utf8_lossy(headers.get(COOKIE)?.as_bytes());
-    let id = cookies.split(';').find_map(|pair| pair.trim().strip_prefix(cookie)?.strip_prefix('='))?;
-    upstream.endpoints.iter().position(|address| affinity_id(*address) == id)
+/// The index of the endpoint in the request's affinity cookie.
+pub fn pinned_endpoint(endpoints: &[SocketAddr], policy: &Policy, request: &HeaderMap) -> Option<usize> {
+    let id = headers::cookie(request, policy.affinity_cookie.as_ref()?)?;
+    endpoints.iter().position(|address| affinity_id(*address) == id)
 }
 
 /// The same on all nodes.

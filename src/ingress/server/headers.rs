@@ -15,6 +15,7 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const PROXY: HeaderName = HeaderName::from_static("proxy");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Who sent a request to where, as seen by the first trusted proxy.
@@ -36,6 +37,19 @@ pub fn prepare(head: &mut Parts, connection: &Connection, trusted: &[IpNet]) -> 
     }
     let (authority, host) = authority(head, connection)?;
     let headers = &mut head.headers;
+    if headers.keys().any(is_hop_by_hop) {
+        replace_hop_by_hop(headers);
+    }
+    join(headers, COOKIE, b"; ");
+    headers.insert(HOST, authority.clone());
+    let (client, is_tls) = forwarded(headers, connection, trusted, authority);
+    // A proxy in front that terminates TLS does not listen on our port.
+    let port = if is_tls && connection.session.is_none() { 443 } else { connection.local.port() };
+    Ok(Origin { client, is_tls, host, port })
+}
+
+/// Keeps only what a backend needs of them: upgrades, and that the client accepts trailers.
+fn replace_hop_by_hop(headers: &mut HeaderMap) {
     // After an upgrade to h2c, further requests would bypass the routes.
     let is_upgrade = tokens(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"))
         && !tokens(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("h2c"));
@@ -49,12 +63,6 @@ pub fn prepare(head: &mut Parts, connection: &Connection, trusted: &[IpNet]) -> 
     if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    join(headers, COOKIE, b"; ");
-    headers.insert(HOST, authority.clone());
-    let (client, is_tls) = forwarded(headers, connection, trusted, authority);
-    // A proxy in front that terminates TLS does not listen on our port.
-    let port = if is_tls && connection.sni.is_none() { 443 } else { connection.port };
-    Ok(Origin { client, is_tls, host, port })
 }
 
 /// The value for `Host`, and the name to route by.
@@ -65,11 +73,16 @@ fn authority(head: &Parts, connection: &Connection) -> Result<(HeaderValue, Stri
         (Some(authority), _, None) => authority.as_str().parse().map_err(|_| INVALID)?,
         (None, Some(host), None) => host.clone(),
         (None, None, _) if head.version == Version::HTTP_10 => {
-            let name = connection.sni.as_deref().filter(|name| !name.is_empty());
+            let name = connection.session.as_ref().map(|it| it.server_name.as_str()).filter(|name| !name.is_empty());
             name.unwrap_or("unknown.invalid").parse().map_err(|_| INVALID)?
         }
         _ => return Err(INVALID),
     };
+    let name = value.to_str().map_err(|_| INVALID)?;
+    if !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-')) {
+        let name = name.trim_end_matches('.').to_ascii_lowercase();
+        return Ok((value, name));
+    }
     let parsed = Authority::try_from(value.as_bytes()).ok().filter(|it| !it.as_str().contains('@')).ok_or(INVALID)?;
     Ok((value, parsed.host().trim_end_matches('.').to_ascii_lowercase()))
 }
@@ -90,14 +103,14 @@ fn forwarded(headers: &mut HeaderMap, connection: &Connection, trusted: &[IpNet]
         remove_if(headers, |name| name == FORWARDED || is_forwarding(name.as_str()));
     }
     // CGI programs would see it as the variable HTTP_PROXY.
-    headers.remove(HeaderName::from_static("proxy"));
+    headers.remove(PROXY);
     if headers.append(FORWARDED_FOR, connection.peer_text.clone()) {
         join(headers, FORWARDED_FOR, b", ");
     }
     headers.insert(REAL_IP, if client == connection.peer { connection.peer_text.clone() } else { address(client) });
     headers.entry(FORWARDED_HOST).or_insert(host);
     headers.entry(FORWARDED_PORT).or_insert_with(|| connection.port_text.clone());
-    let scheme = HeaderValue::from_static(if connection.sni.is_some() { "https" } else { "http" });
+    let scheme = HeaderValue::from_static(if connection.session.is_some() { "https" } else { "http" });
     (client, *headers.entry(FORWARDED_PROTO).or_insert(scheme) == "https")
 }
 
@@ -115,14 +128,22 @@ pub fn has_unknown_framing(headers: &HeaderMap) -> bool {
 }
 
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let named = tokens(headers, &CONNECTION).filter(|token| *token != "keep-alive");
+    let values = headers.get_all(CONNECTION).iter().filter(|value| *value != "keep-alive");
+    let named = values.filter_map(|value| value.to_str().ok()).flat_map(list);
     let named: Vec<HeaderName> = named.filter_map(|token| token.parse().ok()).collect();
-    remove_if(headers, |name| {
-        matches!(
-            name.as_str(),
-            "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade"
-        ) || named.contains(name)
-    });
+    // Usually the only one, so that nothing is allocated below.
+    headers.remove(CONNECTION);
+    remove_if(headers, |name| is_hop_by_hop(name) || named.contains(name));
+}
+
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    matches!(name.as_str(), "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade")
+}
+
+/// The value of a cookie in a prepared request.
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let mut pairs = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
+    pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 pub fn address(ip: IpAddr) -> HeaderValue {
@@ -139,7 +160,7 @@ pub fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     }
 }
 
-fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+pub fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
     for name in headers.keys().filter(|name| is_unwanted(name)).cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -39,11 +39,11 @@ impl Listeners {
     pub fn serve(&mut self, table: Table) {
         let table = Arc::new(table);
         self.server.table.store(table.clone());
-        for (port, scope) in self.ports.extract_if(.., |port, _| !table.ports.contains_key(port)) {
+        for (port, scope) in self.ports.extract_if(.., |port, _| table.user_of(*port).is_none()) {
             tracing::info!(port, "ingress no longer needs this port");
             scope.cancel();
         }
-        for port in table.ports.keys() {
+        for (port, _) in table.ports.keys() {
             self.ports.entry(*port).or_insert_with(|| start(self.server.clone(), SocketAddr::new(self.address, *port)));
         }
     }
@@ -91,13 +91,9 @@ async fn bind_when_free(server: &Server, address: SocketAddr) -> TcpListener {
         };
         failures += 1;
         // The first failure may be our own previous listener, which is still closing.
-        if let Some(wanted) = server.table.load().ports.get(&port).filter(|_| failures > 1) {
+        if let Some(source) = server.table.load().user_of(port).filter(|_| failures > 1) {
             let advice = "free the port, choose another one, or start the servers with --disable traefik";
-            server.reporter.warn(
-                &wanted.source,
-                "PortUnavailable",
-                format!("cannot listen on port {port}: {error}; {advice}"),
-            );
+            server.reporter.warn(source, "PortUnavailable", format!("cannot listen on port {port}: {error}; {advice}"));
         }
         tokio::time::sleep(BIND_RETRY.delay(failures)).await;
     }

@@ -2,7 +2,9 @@
 //!
 //! Every request reads the current table, so a change applies to open connections and interrupts none.
 
+mod auth;
 mod body;
+mod canary;
 mod connection;
 mod cors;
 mod filters;
@@ -13,6 +15,7 @@ mod pool;
 mod proxy_protocol;
 mod report;
 mod request;
+mod resolver;
 mod tls;
 
 use std::sync::Arc;
@@ -37,6 +40,7 @@ pub struct Server {
     pub reporter: report::Reporter,
     table: ArcSwap<Table>,
     pool: Arc<pool::Pool>,
+    passwords: auth::Passwords,
     connections: Arc<Semaphore>,
     mirrors: Arc<Semaphore>,
     scope: Scope,
@@ -49,6 +53,7 @@ impl Server {
             reporter: report::Reporter::new(node, events),
             table: ArcSwap::default(),
             pool: pool::Pool::new(scope.clone()),
+            passwords: auth::Passwords::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             mirrors: Arc::new(Semaphore::new(MIRRORS_MAX)),
             scope,

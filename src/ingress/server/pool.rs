@@ -1,11 +1,12 @@
 //! Connections to backends, kept for reuse.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
@@ -15,8 +16,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::super::rule::Protocol;
+use super::super::trust::{BackendTls, Fingerprint};
 use super::body::RequestBody;
 use super::connection::Stream;
+use super::resolver::Resolver;
 use super::{Executor, HEAD_BYTES_MAX};
 use crate::base::service::Scope;
 use crate::security::tls;
@@ -27,12 +30,14 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Requests on one HTTP/2 connection. Servers commonly allow 100.
 const STREAMS_MAX: usize = 64;
 
-/// As in ingress-nginx, the certificates of pods are not verified.
+/// As in ingress-nginx, the certificates of pods are not verified by default.
 static TLS: LazyLock<Option<ClientConfig>> = LazyLock::new(|| tls::unverified_client_config(None).ok());
 
-pub type Endpoint = (SocketAddr, Protocol);
+/// Requests share connections only if they have the same TLS settings.
+pub type Endpoint = (SocketAddr, Protocol, Option<Fingerprint>);
 
 pub struct Pool {
+    pub resolver: Resolver,
     scope: Scope,
     idle: Mutex<Idle>,
 }
@@ -40,7 +45,7 @@ pub struct Pool {
 #[derive(Default)]
 struct Idle {
     /// Each with whether it was used since the last sweep.
-    senders: HashMap<Endpoint, Vec<(Sender, bool)>>,
+    senders: BTreeMap<Endpoint, Vec<(Sender, bool)>>,
     count: usize,
     has_sweeper: bool,
 }
@@ -60,7 +65,7 @@ pub struct Lease {
 
 impl Pool {
     pub fn new(scope: Scope) -> Arc<Self> {
-        Arc::new(Self { scope, idle: Mutex::default() })
+        Arc::new(Self { resolver: Resolver::default(), scope, idle: Mutex::default() })
     }
 
     /// The most recently used connection that can take a request.
@@ -76,18 +81,22 @@ impl Pool {
         Some(senders.remove(index).0)
     }
 
-    pub async fn connect(self: &Arc<Self>, endpoint: Endpoint) -> io::Result<Sender> {
-        let (address, protocol) = endpoint;
+    pub async fn connect(self: &Arc<Self>, endpoint: Endpoint, tls: Option<&BackendTls>) -> io::Result<Sender> {
+        let (address, protocol, _) = endpoint;
         let mut stream: Stream = Box::new(tcp(address).await?);
         if matches!(protocol, Protocol::Https | Protocol::H2) {
-            let mut config = TLS.clone().ok_or_else(|| io::Error::other("cannot configure TLS"))?;
+            let (mut config, name) = match tls {
+                Some(tls) => (tls.config()?, tls.server_name.clone().try_into().map_err(io::Error::other)?),
+                None => (TLS.clone().ok_or_else(|| io::Error::other("cannot configure TLS"))?, address.ip().into()),
+            };
             config.alpn_protocols.extend((protocol == Protocol::H2).then(|| b"h2".to_vec()));
-            stream = Box::new(TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream).await?);
+            stream = Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?);
         }
         // Errors of a connection also reach its requests.
         if matches!(protocol, Protocol::Http | Protocol::Https) {
             let mut builder = http1::Builder::new();
-            builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
+            // Most requests are only a head, for which `send` is cheaper than `writev`.
+            builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true).writev(false);
             let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
             self.scope.spawn("backend", async { _ = connection.with_upgrades().await });
             return Ok(Sender::Http1(sender));
@@ -138,13 +147,14 @@ impl Pool {
 }
 
 impl Sender {
-    pub async fn send(
+    /// Queues the request at once, so that the future does not have to hold it.
+    pub fn send(
         &mut self,
         request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, Box<TrySendError<Request<RequestBody>>>> {
+    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>> {
         match self {
-            Self::Http1(sender) => sender.try_send_request(request).await.map_err(Box::new),
-            Self::Http2(shared) => (**shared).clone().try_send_request(request).await.map_err(Box::new),
+            Self::Http1(sender) => Either::Left(sender.try_send_request(request)),
+            Self::Http2(shared) => Either::Right((**shared).clone().try_send_request(request)),
         }
     }
 

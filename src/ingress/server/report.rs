@@ -114,7 +114,11 @@ impl Drop for RequestRecord {
         let source = self.rule.as_ref().map(|rule| &rule.source);
         let [kind, namespace, name] =
             source.map_or([""; 3], |it| [&it.kind.kind, it.namespace(), it.object.key().name()]);
-        DURATIONS.with(&[kind, namespace, name, status]).observe(took);
+        let series = || DURATIONS.with(&[kind, namespace, name, status]);
+        match &self.rule {
+            Some(rule) if self.status == Some(StatusCode::OK) => rule.successes.get_or_init(series).observe(took),
+            _ => series().observe(took),
+        }
         if let Some((client, request)) = &self.log {
             let bytes = self.bytes;
             tracing::info!(target: "skiff::ingress::access", %client, request, %status, bytes, ?took, kind, namespace, name);

@@ -1,4 +1,4 @@
-//! The way of one request: check, route, filter, forward, respond.
+//! The way of one request: check, route, filter, authenticate, forward, respond.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::connection::Connection;
 use super::filters::{self, Effects};
 use super::forward::{self, ForwardError};
 use super::report::RequestRecord;
-use super::{Server, headers};
+use super::{Server, auth, canary, headers};
 
 /// Requests with a larger body, or one of unknown size, are not mirrored.
 const MIRROR_BYTES_MAX: u64 = 64 << 10;
@@ -32,9 +32,14 @@ pub async fn handle(
     let (mut head, body) = request.into_parts();
     let (mut record, mut effects) = (RequestRecord::start(connection), Effects::default());
     let is_grpc = head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-    let result = match route(&mut head, &mut record, &mut effects) {
+    let mut routed = route(&mut head, &mut record, &mut effects);
+    if routed.is_ok() && !effects.checks.is_empty() {
+        routed = Box::pin(auth::run(&mut head, &record, &mut effects)).await.and(routed);
+    }
+    let result = match routed {
         Ok((rule, upstream)) => {
-            let proxied = proxy(&record.connection, &rule.policy, &upstream, &effects.mirrors, head, body).await;
+            let request = &mut Request::from_parts(head, Either::Left(Full::default()));
+            let proxied = proxy(&record.connection, &rule.policy, &upstream, &effects.mirrors, request, body).await;
             proxied.inspect_err(|error| record.failed(&upstream, error)).map_err(|error| error.classify().0)
         }
         Err(status) => Err(status),
@@ -67,10 +72,11 @@ fn route(
         effects.response_edits.push(HeaderEdit::Set(CONNECTION, HeaderValue::from_static("close")));
         StatusCode::BAD_REQUEST
     })?;
-    let route = table.route(connection.port, connection.sni.as_deref(), &origin.host, &path, head)?;
+    let route = table.route(connection.local, connection.session.as_ref(), &origin.host, &path, head)?;
     record.rule = Some(route.rule.clone());
     effects.apply(&route.rule.filters, &route.path, &origin, head)?;
-    let backend = route.rule.backend().ok_or(StatusCode::INTERNAL_SERVER_ERROR)?;
+    let backend = canary::select(&route.rule, &head.headers).or_else(|| route.rule.backend());
+    let backend = backend.ok_or(StatusCode::INTERNAL_SERVER_ERROR)?;
     effects.apply(&backend.filters, &route.path, &origin, head)?;
     Ok((route.rule.clone(), backend.upstream.clone()?))
 }
@@ -80,22 +86,21 @@ async fn proxy(
     policy: &Policy,
     upstream: &Arc<Upstream>,
     mirrors: &[Arc<Upstream>],
-    mut head: Parts,
+    request: &mut Request<RequestBody>,
     body: Incoming,
 ) -> Result<Response<Download>, ForwardError> {
     let mut timeouts = Timeouts::start(policy);
-    let body = match body.size_hint().exact() {
+    *request.body_mut() = match body.size_hint().exact() {
         _ if body.is_end_stream() => Either::Left(Full::default()),
         Some(bytes) if bytes > policy.body_bytes_max => return Err(ForwardError::BodyTooLarge),
         Some(..=MIRROR_BYTES_MAX) if !mirrors.is_empty() => {
-            let read = tokio::time::timeout_at(timeouts.wait_until(), body.collect()).await;
+            let read = Box::pin(tokio::time::timeout_at(timeouts.wait_until(), body.collect())).await;
             Either::Left(Full::new(read.ok().and_then(Result::ok).ok_or(ForwardError::BodyInvalid)?.to_bytes()))
         }
         _ => timeouts.upload(body, policy.body_bytes_max),
     };
-    let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| head.headers.contains_key(UPGRADE));
-    let request = Request::from_parts(head, body);
-    mirrors.iter().for_each(|to| mirror(&connection.server, to.clone(), &request));
+    let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| request.headers().contains_key(UPGRADE));
+    mirrors.iter().for_each(|to| mirror(&connection.server, to.clone(), request));
     let mut response = forward::send(&connection.server.pool, upstream, policy, timeouts, request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let client = upgrade.ok_or(ForwardError::Unexpected("status 101 without a request to upgrade"))?;
@@ -116,12 +121,12 @@ async fn tunnel(_connection: Arc<Connection>, client: OnUpgrade, backend: OnUpgr
 }
 
 fn mirror(server: &Server, upstream: Arc<Upstream>, request: &Request<RequestBody>) {
-    let (Some(request), Ok(permit)) = (forward::copy(request), server.mirrors.clone().try_acquire_owned()) else {
+    let (Some(mut request), Ok(permit)) = (forward::copy(request), server.mirrors.clone().try_acquire_owned()) else {
         return;
     };
     let (pool, policy) = (server.pool.clone(), Policy::default());
     server.scope.spawn("mirror", async move {
-        let _ = forward::send(&pool, &upstream, &policy, Timeouts::start(&policy), request).await;
+        let _ = forward::send(&pool, &upstream, &policy, Timeouts::start(&policy), &mut request).await;
         drop(permit);
     });
 }

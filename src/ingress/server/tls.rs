@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
+use super::super::trust::ClientValidation;
 use crate::security::dynamic_certificate::DynamicCertificate;
 use crate::security::{Identity, tls};
 
@@ -53,13 +54,16 @@ impl Hello {
         self,
         stream: TcpStream,
         certificate: Option<Arc<DynamicCertificate>>,
+        validation: Option<&ClientValidation>,
         protocols: &[&str],
     ) -> io::Result<TlsStream<TcpStream>> {
         let mut config = DEFAULT.as_ref().map_err(|error| io::Error::other(error.to_string()))?.clone();
-        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        if let Some(certificate) = certificate {
-            config.cert_resolver = certificate;
+        match (certificate, validation) {
+            (Some(certificate), Some(validation)) => config = validation.config(certificate)?,
+            (Some(certificate), None) => config.cert_resolver = certificate,
+            (None, _) => (),
         }
+        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         StartHandshake::from_parts(self.accepted, stream).into_stream(Arc::new(config)).await
     }
 }

@@ -2,14 +2,14 @@
 
 use super::*;
 
-const PLAIN: &str = "{name: http, port: $http, protocol: HTTP}";
+pub const PLAIN: &str = "{name: http, port: $http, protocol: HTTP}";
 
-fn gateway(listeners: &[&str]) -> String {
+pub fn gateway(listeners: &[&str]) -> String {
     format!("- {{kind: Gateway, name: gw, spec: {{gatewayClassName: skiff, listeners: [{}]}}}}\n", listeners.join(", "))
 }
 
 /// A route from `KIND NAME [HOST [LISTENER]]`, and rules as backend and other fields.
-fn route(line: &str, rules: &[(&str, &str)]) -> String {
+pub fn route(line: &str, rules: &[(&str, &str)]) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     let host = words.get(2).map_or(String::new(), |host| format!("'{host}'"));
     let section = words.get(3).map_or(String::new(), |name| format!("sectionName: {name}"));
@@ -21,11 +21,26 @@ fn route(line: &str, rules: &[(&str, &str)]) -> String {
     )
 }
 
-/// The reasons of the conditions of a route's parents or a Gateway's listeners.
-fn reasons(proxy: &Proxy, name: &str) -> Vec<String> {
-    let (_, status) = proxy.translation.statuses.iter().find(|(it, _)| it.object.key().name() == name).unwrap();
-    let line = |part: &Tree| part.items("conditions").iter().map(|it| it.text("reason")).collect::<Vec<_>>().join(" ");
-    status.items("parents").iter().chain(status.items("listeners")).map(line).collect()
+pub fn status<'a>(proxy: &'a Proxy, name: &str) -> &'a Tree {
+    &proxy.translation.statuses.iter().find(|(it, _)| it.object.key().name() == name).unwrap().1
+}
+
+pub fn own_reasons(status: &Tree) -> String {
+    status.items("conditions").iter().map(|it| it.text("reason")).collect::<Vec<_>>().join(" ")
+}
+
+/// The reasons of the conditions of a route's parents, a policy's ancestors or a Gateway's listeners.
+pub fn reasons(proxy: &Proxy, name: &str) -> Vec<String> {
+    ["parents", "ancestors", "listeners"]
+        .iter()
+        .flat_map(|list| status(proxy, name).items(list))
+        .map(own_reasons)
+        .collect()
+}
+
+/// A Gateway with more fields for its spec.
+pub fn gateway_with(listeners: &[&str], fields: &str) -> String {
+    gateway(listeners).replacen("spec: {", &format!("spec: {{{fields}, "), 1)
 }
 
 #[tokio::test]
@@ -153,4 +168,41 @@ async fn one_port_serves_https_and_tls_routes_by_server_name() {
         "UnsupportedProtocol ResolvedRefs Invalid NoConflicts",
     ];
     assert_eq!(reasons(&proxy, "gw")[3..], rejected);
+}
+
+#[tokio::test]
+async fn a_tcp_listener_relays_to_its_oldest_route() {
+    let mut proxy = Proxy::new().await;
+    proxy.base += &gateway(&["{name: tcp, port: $http, protocol: TCP}"]);
+    proxy.apply(
+        &[route("HTTP h", &[("a", "")]), route("TCP old", &[("b", "")]), route("TCP new", &[("c", "")])].concat(),
+    );
+    let response = proxy.get("web/").await;
+    assert!(response.contains("<b>") && !response.contains("x-forwarded"), "{response}");
+    assert_eq!(reasons(&proxy, "h"), ["NotAllowedByListeners ResolvedRefs"]);
+}
+
+#[tokio::test]
+async fn listener_sets_extend_a_gateway_that_allows_them() {
+    let mut proxy = Proxy::new().await;
+    for name in ["other/foreign", "first", "second"] {
+        proxy.base += &format!(
+            "- {{kind: ListenerSet, name: {name}, spec: {{parentRef: {{name: gw, namespace: default}}, \
+             listeners: [{{name: shop, hostname: shop, port: $http, protocol: HTTP}}]}}}}\n"
+        );
+    }
+    proxy.base += &route("HTTP main", &[("a", "")]);
+    proxy.base += &route("HTTP shop", &[("b", "")]).replace("name: gw", "kind: ListenerSet, name: first");
+    proxy.apply(&gateway(&[PLAIN]));
+    proxy.check(&[("shop/", "<a>")]).await;
+    assert_eq!(own_reasons(status(&proxy, "first")), "NotAllowed NotAllowed");
+
+    proxy.apply(&gateway_with(&[PLAIN], "allowedListeners: {namespaces: {from: Same}}"));
+    proxy.check(&[("shop/", "<b>"), ("web/", "<a>")]).await;
+    assert_eq!(
+        ["foreign", "first", "second"].map(|name| own_reasons(status(&proxy, name))),
+        ["NotAllowed NotAllowed", "Accepted Programmed", "ListenersNotValid ListenersNotValid"]
+    );
+    assert_eq!(reasons(&proxy, "second"), ["HostnameConflict ResolvedRefs HostnameConflict HostnameConflict"]);
+    assert_eq!(status(&proxy, "gw").int("attachedListenerSets"), Some(1));
 }

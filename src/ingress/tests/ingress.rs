@@ -131,3 +131,51 @@ async fn certificates_are_chosen_by_name_and_replaced_without_closing_connection
     proxy.warned("web InvalidCertificateRef: Secret default/web: tls.key cannot be used with tls.crt").await;
     assert!(exchange(proxy.tls("shop", &shop, "http/1.1").await.unwrap(), &request("shop/")).await.contains("<b>"));
 }
+
+#[tokio::test]
+async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
+    let mut proxy = Proxy::new().await;
+    proxy.service("empty", &[]);
+    proxy.base += &ingress("other/foreign", "web/ c canary=true canary-weight=100", "");
+    for (canary, headers, expected) in [
+        ("b canary-by-header=X", "|X: always", "<b>"),
+        ("b canary-by-header=X canary-by-cookie=c", "|X: never|Cookie: c=always", "<a>"),
+        ("b canary-by-header=X canary-by-cookie=c", "|X: other|Cookie: c=always", "<b>"),
+        ("b canary-by-cookie=c canary-weight=100", "|Cookie: c=never", "<a>"),
+        ("b canary-by-header=X canary-by-header-value=v2", "|X: v2", "<b>"),
+        ("b canary-by-header=X canary-by-header-value=v2", "|X: always", "<a>"),
+        ("b canary-by-header=X canary-by-header-pattern=^v[2-9]", "|X: v3.1", "<b>"),
+        ("b canary-weight=half", "", "<a>"),
+        ("empty canary-weight=100", "", "<a>"),
+        ("b canary-weight=250 canary-weight-total=1000", "", "200 OK"),
+    ] {
+        proxy.apply(&ingresses(&[&format!("web/ {canary} canary=True"), "web/ a affinity=cookie"]));
+        proxy.check(&[(&format!("web/{headers}"), expected)]).await;
+    }
+    let mut chosen = Vec::new();
+    for _ in 0..40 {
+        chosen.extend(Some(proxy.get("web/").await).filter(|response| response.contains("<b>")));
+    }
+    assert!(matches!(chosen.len(), 8..=12), "{}", chosen.len());
+    let cookie = chosen[0].split("Set-Cookie: ").nth(1).unwrap().split(';').next().unwrap();
+    proxy.check(&[(format!("web/|Cookie: {cookie}").as_str(), "<b>"); 4]).await;
+    proxy.warned("foreign UnusedCanary: no Ingress in this namespace serves prefix web").await;
+}
+
+#[tokio::test]
+async fn external_names_lead_to_services_but_not_to_the_loopback_interface() {
+    let mut proxy = Proxy::new().await;
+    for (name, host, port) in
+        [("alias", "b.default.svc.cluster.local.", 80), ("local", "127.0.0.1", backend::echo("x").await)]
+    {
+        proxy.base += &format!(
+            "- {{kind: Service, name: {name}, spec: {{type: ExternalName, externalName: {host}, ports: [{{port: 80, targetPort: {port}}}]}}}}\n"
+        );
+        proxy.base += &ingress(name, &format!("{name}/ {name}"), "");
+    }
+    proxy.apply("");
+    proxy.check(&[("alias/", "<b>"), ("local/", "502 Bad")]).await;
+    proxy.warned("loopback and link-local addresses are not allowed").await;
+    proxy.apply(&class("ingress.skiff.io/external-names: 'false'"));
+    proxy.check(&[("alias/", "503 Service")]).await;
+}

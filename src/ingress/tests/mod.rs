@@ -1,9 +1,12 @@
 //! Tests from YAML to responses: the translation, the real server and real backends on the loopback interface.
 
+mod addresses;
+mod auth;
 mod backend;
 mod gateway;
 mod ingress;
 mod protocols;
+mod trust;
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -95,7 +98,13 @@ impl Proxy {
         });
         let snap = Snapshot::of(objects, Timestamp::from_secs(NOW));
         let (secrets, addresses) = (|key: &Key| snap.object(key).cloned(), [[192, 0, 2, 1].into()]);
-        let inputs = Inputs { routes: &snap, services: &snap, secrets: &secrets, addresses: Some(&addresses) };
+        let inputs = Inputs {
+            routes: &snap,
+            services: &snap,
+            secrets: &secrets,
+            cluster_domain: "cluster.local",
+            addresses: Some(&addresses),
+        };
         self.translation = translate(inputs, &mut self.memo);
         self.listeners.serve(std::mem::take(&mut self.translation.table));
     }

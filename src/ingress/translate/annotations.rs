@@ -10,15 +10,20 @@ use super::super::path::PathRewrite;
 use super::super::rule::{Cors, Filter, HeaderEdit, Policy, Protocol};
 use super::super::settings::{Annotations, Parsed, boolean, list, networks, number};
 use super::Problem;
+use super::auth::AuthOptions;
 use crate::object::StringMap;
 
+pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 /// Parts of the names of annotations that may restrict access. Ignoring one would expose the application.
 const RESTRICTING: &[&str] = &["auth-", "-source-range", "-snippet", "router.middlewares", "router.tls.options"];
+/// Exceptions to these, which only tune performance.
+const TUNING: &[&str] = &["auth-cache-", "auth-keepalive"];
 const TRIES_MAX: usize = 10;
 
 /// What the annotations of one Ingress ask for.
 pub struct Options {
     pub filters: Vec<Filter>,
+    pub auth: AuthOptions,
     pub policy: Policy,
     pub protocol: Option<Protocol>,
     pub uses_regex: bool,
@@ -30,11 +35,12 @@ pub struct Options {
 }
 
 pub fn read(all: &StringMap) -> (Options, Vec<Problem>) {
-    let mut nginx = Annotations::new(all, "nginx.ingress.kubernetes.io/");
+    let mut nginx = Annotations::new(all, PREFIX);
     let filters = filters(&mut nginx);
     let rewrites = filters.iter().any(|filter| matches!(filter, Filter::Rewrite(_)));
     let mut options = Options {
         filters,
+        auth: AuthOptions::read(&mut nginx),
         policy: policy(&mut nginx),
         protocol: nginx.take("backend-protocol", protocol),
         uses_regex: nginx.take("use-regex", boolean).unwrap_or(false) || rewrites,
@@ -42,10 +48,11 @@ pub fn read(all: &StringMap) -> (Options, Vec<Problem>) {
         redirects_to_tls: nginx.take("ssl-redirect", boolean).unwrap_or(true),
         forces_tls: nginx.take("force-ssl-redirect", boolean).unwrap_or(false),
     };
+    nginx.take("canary", boolean);
     let traefik = Annotations::new(all, "traefik.ingress.kubernetes.io/");
     let mut problems = Vec::new();
     for (name, reason, mut message) in nginx.problems().chain(traefik.problems()) {
-        if RESTRICTING.iter().any(|part| name.contains(part)) {
+        if RESTRICTING.iter().any(|part| name.contains(part)) && !TUNING.iter().any(|start| name.starts_with(start)) {
             options.filters = vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
             message.push_str("; it may restrict access, so all requests get status 503");
         }
@@ -91,6 +98,7 @@ fn policy(from: &mut Annotations<'_>) -> Policy {
         },
         body_bytes_max: from.take("proxy-body-size", size).filter(|size| *size > 0).unwrap_or(default.body_bytes_max),
         affinity_cookie: affinity.map(|()| cookie.unwrap_or_else(|| "INGRESSCOOKIE".into())),
+        canary: None,
     }
 }
 

@@ -1,69 +1,64 @@
-//! Translates GatewayClasses and Gateways.
-//!
-//! All Gateways share the addresses of the nodes. Listeners with the same port and host name are merged if they agree
-//! on protocol and certificate.
+//! Translates Gateways and their ListenerSets.
 
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use super::super::CONTROLLER;
 use super::super::rule::Source;
 use super::super::status::{condition, outcome};
-use super::super::table;
-use super::{Problem, Translator};
-use crate::object::kind::SECRET;
+use super::super::table::Frontend;
+use super::class::no_parameters;
+use super::listener::{ListenerState, is_insecure};
+use super::{Problem, Translator, addresses};
+use crate::object::kind::{NAMESPACE, SECRET};
 use crate::object::tree::json;
 use crate::object::view::gateway::{
-    GATEWAY, GATEWAY_CLASS, GROUP, GRPC_ROUTE, Gateway, GatewayClass, GatewaySpec, HTTP_ROUTE, Listener,
-    ObjectReference, ReferenceGrant, TLS_ROUTE,
+    GATEWAY, GRPC_ROUTE, Gateway, GatewaySpec, GatewayTls, HTTP_ROUTE, LISTENER_SET, ListenerSet, ObjectReference,
+    ReferenceGrant, RouteNamespaces, TCP_ROUTE, TLS_ROUTE,
 };
-use crate::object::{Kind, Tree};
+use crate::object::{Kind, ObjectRef, Tree, TreePath};
 use crate::security::dynamic_certificate::DynamicCertificate;
 
+/// What a Gateway decides for all its listeners and routes.
 pub struct GatewayState {
     pub source: Source,
+    pub frontend: Frontend,
+    pub tls: GatewayTls,
+    /// Presented to backends.
+    pub client_certificate: Result<Option<Arc<DynamicCertificate>>, Problem>,
+    dedicated: Option<Result<Vec<IpAddr>, Problem>>,
+}
+
+/// What routes attach to: a Gateway or a ListenerSet.
+pub struct Parent {
+    pub source: Source,
+    pub gateway: Rc<GatewayState>,
     pub listeners: Vec<ListenerState>,
     pub rejected: Option<Problem>,
 }
 
-#[derive(Default)]
-pub struct ListenerState {
-    pub spec: Listener,
-    pub kinds: Vec<&'static Kind>,
-    pub attached_routes: usize,
-    /// Whether the listener is in the table.
-    pub is_programmed: bool,
-    rejected: Option<Problem>,
-    conflict: Option<Problem>,
-    unresolved: Option<Problem>,
-}
-
 impl Translator<'_> {
     pub(super) fn gateways(&mut self) {
-        let mut classes = Vec::new();
-        for source in self.oldest_first(&[&GATEWAY_CLASS]) {
-            let spec = &source.object.view::<GatewayClass>().spec;
-            if spec.controller_name == CONTROLLER {
-                let rejected = spec.parameters_ref.as_ref().map(|_| no_parameters());
-                self.status(&source, |_| json!({"conditions": [outcome("Accepted", rejected.as_ref())]}));
-                classes.extend(rejected.is_none().then(|| source.object.key().name().to_owned()));
-            }
-        }
-        let mut gateways = Vec::new();
+        let (classes, mut parents) = (self.gateway_classes(), Vec::new());
         for source in self.oldest_first(&[&GATEWAY]) {
             let spec = &source.object.view::<Gateway>().spec;
-            if classes.contains(&spec.gateway_class_name) {
-                let rejected = unsupported(spec);
-                let listeners =
-                    spec.listeners.iter().map(|it| self.listener(&source, it, rejected.is_none())).collect();
-                gateways.push(GatewayState { source, listeners, rejected });
+            if let Some(class) = classes.iter().find(|class| class.key().name() == spec.gateway_class_name) {
+                parents.push(self.gateway(&source, spec, class, parents.len()));
             }
         }
-        for source in self.oldest_first(&[&HTTP_ROUTE, &GRPC_ROUTE, &TLS_ROUTE]) {
-            self.route(&source, &mut gateways);
+        for source in self.oldest_first(&[&LISTENER_SET]) {
+            parents.extend(self.listener_set(&source, &parents));
         }
-        for gateway in &gateways {
-            self.status(&gateway.source, |addresses| gateway.status(addresses));
+        self.read_tls_policies();
+        for source in self.oldest_first(&[&HTTP_ROUTE, &GRPC_ROUTE, &TLS_ROUTE, &TCP_ROUTE]) {
+            self.route(&source, &mut parents);
+        }
+        self.report_tls_policies();
+        for parent in &parents {
+            self.status(&parent.source, |nodes| match parent.is_set() {
+                true => parent.set_status(),
+                false => parent.gateway_status(nodes, &parents),
+            });
         }
     }
 
@@ -89,128 +84,139 @@ impl Translator<'_> {
         ))
     }
 
-    fn listener(&mut self, source: &Source, spec: &Listener, is_accepted: bool) -> ListenerState {
-        let mut state = ListenerState { spec: spec.clone(), ..ListenerState::default() };
-        let (is_tls, is_stream) = match spec.protocol.as_str() {
-            "HTTP" => (false, false),
-            "HTTPS" => (true, false),
-            "TLS" => (true, true),
-            other => {
-                state.rejected = Some(Problem("UnsupportedProtocol", format!("{other} is not HTTP, HTTPS or TLS")));
-                return state;
+    /// Whether `owner` lets `other` attach to it.
+    pub(super) fn admits(&mut self, owner: &Source, allowed: &RouteNamespaces, other: &Source) -> bool {
+        match (allowed.from.as_str(), &allowed.selector) {
+            ("All", _) => true,
+            ("Same" | "", _) => other.namespace() == owner.namespace(),
+            ("Selector", Some(selector)) => {
+                self.out.references.has_namespaces = true;
+                let namespace = self.inputs.routes.object(&NAMESPACE.key("", other.namespace()));
+                namespace.is_some_and(|namespace| selector.matches(&namespace.meta().labels))
             }
+            _ => false,
+        }
+    }
+
+    fn gateway(&mut self, source: &Source, spec: &GatewaySpec, class: &ObjectRef, index: usize) -> Parent {
+        let (rejected, dedicated) = (unsupported(spec), self.dedicated_addresses(source, spec, class));
+        let frontend = if dedicated.is_some() { Frontend::Dedicated(index) } else { Frontend::Shared };
+        self.out.table.addresses.extend(dedicated.iter().flatten().flatten().map(|address| (*address, frontend)));
+        let client = spec.tls.backend.client_certificate_ref.as_ref();
+        let client_certificate = client.map(|secret| self.client_certificate(source, secret)).transpose();
+        let state =
+            GatewayState { source: source.clone(), frontend, tls: spec.tls.clone(), client_certificate, dedicated };
+        let mut parent = Parent { source: source.clone(), gateway: Rc::new(state), listeners: Vec::new(), rejected };
+        self.add_listeners(&mut parent, &spec.listeners, &[]);
+        parent
+    }
+
+    fn client_certificate(
+        &mut self,
+        source: &Source,
+        to: &ObjectReference,
+    ) -> Result<Arc<DynamicCertificate>, Problem> {
+        const INVALID: &str = "InvalidClientCertificateRef";
+        if !to.is(&SECRET) {
+            return Err(Problem(INVALID, "clientCertificateRef must name a Secret".into()));
+        }
+        let certificate = self.certificate(self.permit(source, &SECRET, to)?, &to.name);
+        certificate.map(|it| it.served).map_err(|Problem(_, message)| Problem(INVALID, message))
+    }
+
+    /// `None` if the set belongs to no served Gateway.
+    fn listener_set(&mut self, source: &Source, older: &[Parent]) -> Option<Parent> {
+        let spec = &source.object.view::<ListenerSet>().spec;
+        let owner = older.iter().find(|it| !it.is_set() && it.is_named_by(source, &spec.parent_ref))?;
+        let allowed = &owner.source.object.view::<Gateway>().spec.allowed_listeners.namespaces;
+        let rejected = if allowed.from.is_empty() || !self.admits(&owner.source, allowed, source) {
+            Some(Problem("NotAllowed", "the Gateway's allowedListeners do not include this namespace".into()))
+        } else {
+            owner.rejected.as_ref().map(|Problem(_, why)| Problem("ParentNotAccepted", why.clone()))
         };
-        let wanted = &spec.allowed_routes.kinds;
-        state.kinds = if is_stream { vec![&TLS_ROUTE] } else { vec![&HTTP_ROUTE, &GRPC_ROUTE] };
-        state.kinds.retain(|kind| wanted.is_empty() || wanted.iter().any(|it| it.is(kind)));
-        if let Some(other) = wanted.iter().find(|it| !state.kinds.iter().any(|kind| it.is(kind))) {
-            let message = format!("{} listeners do not support {}", spec.protocol, other.kind.as_deref().unwrap_or(""));
-            state.unresolved = Some(Problem("InvalidRouteKinds", message));
-        }
-        if !is_accepted {
-            return state;
-        }
-        let terminates = is_tls && !(is_stream && spec.tls.mode == "Passthrough");
-        match terminates.then(|| self.listener_certificate(source, spec)).transpose() {
-            Ok(certificate) => {
-                let listener = table::Listener { is_stream, certificate, ..Default::default() };
-                state.conflict = self.program(source, spec, is_tls, listener).err();
-                state.is_programmed = state.conflict.is_none();
-            }
-            Err(problem) => state.unresolved = Some(problem),
-        }
-        state
+        let mut set =
+            Parent { source: source.clone(), gateway: owner.gateway.clone(), listeners: Vec::new(), rejected };
+        self.add_listeners(&mut set, &spec.listeners, older);
+        Some(set)
     }
-
-    fn listener_certificate(&mut self, source: &Source, spec: &Listener) -> Result<Arc<DynamicCertificate>, Problem> {
-        let secret = spec.tls.certificate_refs.first().filter(|reference| reference.is(&SECRET));
-        let secret = secret.ok_or(Problem("InvalidCertificateRef", "tls.certificateRefs must name a Secret".into()))?;
-        let certificate = self.certificate(self.permit(source, &SECRET, secret)?, &secret.name)?;
-        self.check_certificate(source, &secret.name, &certificate, &spec.hostname);
-        if spec.tls.certificate_refs.len() > 1 {
-            self.warn(
-                source,
-                Problem("UnsupportedValue", format!("listener {} uses only its first certificate", spec.name)),
-            );
-        }
-        Ok(certificate.served)
-    }
-
-    fn program(&mut self, source: &Source, spec: &Listener, is_tls: bool, new: table::Listener) -> Result<(), Problem> {
-        let Some(port) = self.out.table.open(spec.port, is_tls, source) else {
-            let owner = &self.out.table.ports[&spec.port].source;
-            return Err(Problem("ProtocolConflict", format!("{owner} uses port {} with another protocol", spec.port)));
-        };
-        let identity = |it: &table::Listener| (it.is_stream, it.certificate.as_ref().map(Arc::as_ptr));
-        if identity(&new) != identity(port.listeners.get_or_insert(&spec.hostname, || new)) {
-            let message = "an older listener has this port and host name, with another protocol or certificate";
-            return Err(Problem("HostnameConflict", message.into()));
-        }
-        Ok(())
-    }
-}
-
-fn no_parameters() -> Problem {
-    Problem("InvalidParameters", "parametersRef is not supported".into())
 }
 
 /// Why the Gateway cannot be served as specified.
 fn unsupported(spec: &GatewaySpec) -> Option<Problem> {
-    if spec.addresses.iter().any(|address| !address.value.is_empty()) {
-        return Some(Problem("UnsupportedAddress", "Gateways use the nodes' addresses: remove spec.addresses".into()));
+    if spec.listeners.iter().any(|listener| listener.tls.frontend_validation.is_some()) {
+        return Some(Problem("Invalid", "frontendValidation is not supported: use spec.tls.frontend".into()));
     }
-    if spec.tls.is_some() || spec.listeners.iter().any(|listener| listener.tls.frontend_validation.is_some()) {
-        return Some(Problem("Invalid", "client certificates are not supported".into()));
-    }
-    spec.infrastructure.parameters_ref.as_ref().map(|_| no_parameters())
+    addresses::requested(spec).err().or(spec.infrastructure.parameters_ref.as_ref().map(|_| no_parameters()))
 }
 
-impl GatewayState {
-    fn status(&self, addresses: &[IpAddr]) -> Tree {
-        let invalid = self.listeners.iter().filter(|listener| listener.rejection().is_some());
-        let invalid: Vec<&str> = invalid.map(|listener| listener.spec.name.as_str()).collect();
-        let accepted = if self.rejected.is_some() || invalid.is_empty() {
-            outcome("Accepted", self.rejected.as_ref())
-        } else {
-            let message = format!("invalid listeners: {}", invalid.join(", "));
-            condition("Accepted", invalid.len() < self.listeners.len(), "ListenersNotValid", &message)
-        };
-        let pending = if self.listeners.iter().any(|listener| listener.is_programmed) {
-            addresses.is_empty().then(|| Problem("AddressNotAssigned", "no node is ready".into()))
-        } else {
-            Some(Problem("Invalid", "no listener is programmed".into()))
-        };
-        let addresses = addresses.iter().filter(|_| self.rejected.is_none());
-        json!({
-            "addresses": addresses.map(|ip| json!({"type": "IPAddress", "value": ip.to_string()})).collect::<Vec<_>>(),
-            "conditions": [accepted, outcome("Programmed", pending.as_ref())],
-            "listeners": self.listeners.iter().map(ListenerState::status).collect::<Vec<_>>(),
-        })
-    }
-}
-
-impl ListenerState {
-    fn rejection(&self) -> Option<&Problem> {
-        self.rejected.as_ref().or(self.conflict.as_ref())
+impl Parent {
+    pub fn is_named_by(&self, from: &Source, reference: &ObjectReference) -> bool {
+        reference.name == self.source.object.key().name()
+            && reference.namespace.as_deref().unwrap_or(from.namespace()) == self.source.namespace()
+            && reference.is(self.source.kind)
     }
 
-    fn status(&self) -> Tree {
-        let cause = self.rejection().or(self.unresolved.as_ref()).map_or("the Gateway is not accepted", |it| &it.1);
-        let invalid = (!self.is_programmed).then(|| Problem("Invalid", cause.into()));
-        let conflicted = match &self.conflict {
-            Some(Problem(reason, message)) => condition("Conflicted", true, reason, message),
-            None => condition("Conflicted", false, "NoConflicts", ""),
+    pub fn is_set(&self) -> bool {
+        *self.source.kind == LISTENER_SET
+    }
+
+    pub fn shares_gateway(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.gateway, &other.gateway)
+    }
+
+    fn is_programmed(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.is_programmed)
+    }
+
+    fn accepted(&self, is_invalid: fn(&&ListenerState) -> bool) -> Tree {
+        let invalid: Vec<&str> = self.listeners.iter().filter(is_invalid).map(|it| it.spec.name.as_str()).collect();
+        if self.rejected.is_some() || invalid.is_empty() {
+            return outcome("Accepted", self.rejected.as_ref());
+        }
+        let message = format!("invalid listeners: {}", invalid.join(", "));
+        condition("Accepted", invalid.len() < self.listeners.len(), "ListenersNotValid", &message)
+    }
+
+    fn status(&self, conditions: Vec<Tree>) -> Tree {
+        let listeners: Vec<Tree> = self.listeners.iter().map(|listener| listener.status(self.is_set())).collect();
+        json!({"conditions": conditions, "listeners": listeners})
+    }
+
+    fn set_status(&self) -> Tree {
+        let invalid = (!self.is_programmed()).then(|| Problem("ListenersNotValid", "no listener is programmed".into()));
+        let programmed = outcome("Programmed", self.rejected.as_ref().or(invalid.as_ref()));
+        self.status(vec![self.accepted(|listener| !listener.is_programmed), programmed])
+    }
+
+    fn gateway_status(&self, nodes: &[IpAddr], all: &[Self]) -> Tree {
+        let GatewayState { dedicated, client_certificate, tls, .. } = &*self.gateway;
+        let sets = all.iter().filter(|it| it.shares_gateway(self) && it.is_set() && it.is_programmed()).count();
+        let addresses = dedicated.as_ref().map_or(Ok(nodes), Result::as_deref);
+        let pending = match addresses {
+            _ if !self.is_programmed() && sets == 0 => Some(Problem("Invalid", "no listener is programmed".into())),
+            Ok([]) => Some(Problem("AddressNotAssigned", "no node is ready".into())),
+            other => other.err().cloned(),
         };
-        json!({
-            "name": self.spec.name,
-            "attachedRoutes": self.attached_routes,
-            "supportedKinds": self.kinds.iter().map(|it| json!({"group": GROUP, "kind": it.kind})).collect::<Vec<_>>(),
-            "conditions": [
-                outcome("Accepted", self.rejection()),
-                outcome("ResolvedRefs", self.unresolved.as_ref()),
-                outcome("Programmed", invalid.as_ref()),
-                conflicted,
-            ],
-        })
+        let unresolved = self.listeners.iter().find(|listener| listener.unresolved.is_some());
+        let unresolved = unresolved.map(|it| Problem("ListenersNotResolved", format!("see listener {}", it.spec.name)));
+        let mut conditions = vec![
+            self.accepted(|listener| listener.rejection().is_some()),
+            outcome("Programmed", pending.as_ref()),
+            outcome("ResolvedRefs", client_certificate.as_ref().err().or(unresolved.as_ref())),
+        ];
+        if is_insecure(&tls.frontend.default) || tls.frontend.per_port.iter().any(|port| is_insecure(&port.tls)) {
+            let message = "clients need no valid certificate";
+            conditions.push(condition("InsecureFrontendValidationMode", true, "ConfigurationChanged", message));
+        }
+        let addresses = addresses.unwrap_or_default().iter().filter(|_| self.rejected.is_none());
+        let mut status = self.status(conditions);
+        status.set(
+            "addresses",
+            Vec::from_iter(addresses.map(|ip| json!({"type": "IPAddress", "value": ip.to_string()}))),
+        );
+        if sets > 0 {
+            status.set("attachedListenerSets", sets);
+        }
+        status
     }
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use http::StatusCode;
 
 use super::super::path::PathMatch;
-use super::super::rule::{Backend, Filter, Rule, Source};
-use super::super::table::{Route, Tls};
+use super::super::rule::{Backend, Filter, Policy, Rule, Source};
+use super::super::table::{Frontend, PortProtocol, Route, Tls};
 use super::super::{CLASS, CONTROLLER, status};
 use super::annotations::{self, Options};
+use super::canary::{CanaryPath, is_canary};
 use super::references::covers;
 use super::{Problem, Translator};
 use crate::client::ObjectView;
@@ -42,20 +43,27 @@ fn is_served(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -> bool 
     matches!(name, None | Some("traefik")) && (classes.iter().any(is_default) || (is_new && classes.iter().all(is_own)))
 }
 
+/// Equal for paths that compete with each other.
+pub fn describe(host: &str, path: &IngressPath) -> String {
+    let host = if host.is_empty() { "*" } else { host };
+    match path.path_type.as_str() {
+        "Exact" => format!("path {host}{}", path.path),
+        _ => format!("prefix {host}{}", path.path.trim_end_matches('/')),
+    }
+}
+
 impl Translator<'_> {
     pub(super) fn ingresses(&mut self) {
         let classes = self.inputs.routes.list::<IngressClass>("");
         let mut claims = Claims::new();
-        for source in self.oldest_first(&[&INGRESS]).iter().filter(|source| is_served(&source.object, &classes)) {
-            // Served as a normal Ingress, a canary could take all the traffic.
-            if source.object.meta().annotation("nginx.ingress.kubernetes.io/canary") == Some("true") {
-                let message = "canary Ingresses are not served: use an HTTPRoute with weights";
-                self.warn(source, Problem("UnsupportedAnnotation", message.into()));
-                continue;
-            }
+        let served = self.oldest_first(&[&INGRESS]).into_iter().filter(|source| is_served(&source.object, &classes));
+        let (canaries, others): (Vec<_>, Vec<_>) = served.partition(is_canary);
+        canaries.iter().for_each(|source| self.read_canary(source));
+        for source in &others {
             self.ingress(source, &mut claims);
             self.status(source, status::of_ingress);
         }
+        self.report_unused_canaries();
     }
 
     fn ingress(&mut self, source: &Source, claims: &mut Claims) {
@@ -73,13 +81,12 @@ impl Translator<'_> {
             let host = rule.host.as_str();
             let has_tls = spec.tls.iter().flat_map(|tls| &tls.hosts).any(|name| covers(name, host));
             let shown = if host.is_empty() { "*" } else { host };
+            let filters = self.ingress_filters(source, &options, host, has_tls || options.is_passthrough);
             for path in rule.http.iter().flat_map(|http| &http.paths) {
-                let (kind, text) = match path.path_type.as_str() {
-                    "Exact" => ("path", path.path.as_str()),
-                    _ => ("prefix", path.path.trim_end_matches('/')),
-                };
-                if self.claim(source, format!("{kind} {shown}{text}"), claims) {
-                    let rule = self.ingress_rule(source, &options, &path.backend, has_tls || options.is_passthrough);
+                let description = describe(host, path);
+                if self.claim(source, description.clone(), claims) {
+                    let canary = self.take_canary(source, &description);
+                    let rule = self.ingress_rule(source, &options, filters.clone(), &path.backend, canary);
                     if options.is_passthrough && self.claim(source, format!("TLS for {shown}"), claims) {
                         self.out.table.ingress_tls.get_or_insert(host, || Tls::Stream(None, rule.clone()));
                     }
@@ -87,14 +94,15 @@ impl Translator<'_> {
                 }
             }
             if let Some(backend) = &spec.default_backend {
-                let rule = self.ingress_rule(source, &options, backend, has_tls);
+                let rule = self.ingress_rule(source, &options, filters, backend, None);
                 self.out.table.ingress_routes.add(host, Route::fallback(rule));
             }
         }
         if let Some(backend) = &spec.default_backend
             && self.claim(source, "the default backend for other hosts".into(), claims)
         {
-            let rule = self.ingress_rule(source, &options, backend, false);
+            let filters = self.ingress_filters(source, &options, "", false);
+            let rule = self.ingress_rule(source, &options, filters, backend, None);
             self.out.table.ingress_routes.add("", Route::fallback(rule));
         }
     }
@@ -102,7 +110,8 @@ impl Translator<'_> {
     fn listen(&mut self, source: &Source, is_tls: bool) {
         let settings = &self.out.table.settings;
         let number = if is_tls { settings.https_port } else { settings.http_port };
-        match self.out.table.open(number, is_tls, source) {
+        let protocol = if is_tls { PortProtocol::Tls } else { PortProtocol::Http };
+        match self.out.table.open((number, Frontend::Shared), protocol, source) {
             Some(port) => port.serves_ingresses = true,
             None => self.warn(source, Problem("Conflict", format!("port {number} is set for both HTTP and HTTPS"))),
         }
@@ -138,19 +147,28 @@ impl Translator<'_> {
         self.out.table.ingress_routes.add(host, Route { path: matched, conditions: Vec::new(), precedence, rule });
     }
 
-    fn ingress_rule(&mut self, source: &Source, options: &Options, to: &IngressBackend, has_tls: bool) -> Arc<Rule> {
-        let upstream = match &to.service {
-            Some(service) => self.upstream(source.namespace(), &service.name, &service.port, options.protocol),
-            None => Err(Problem("InvalidKind", "only Services are supported as backends".into())),
-        };
-        let upstream = upstream.map_err(|problem| {
+    fn ingress_filters(&mut self, source: &Source, options: &Options, host: &str, has_tls: bool) -> Vec<Filter> {
+        let requires_tls = options.forces_tls || (has_tls && options.redirects_to_tls);
+        let redirect = requires_tls.then_some(Filter::RequireTls(self.out.table.settings.https_port));
+        let auth = self.auth_filters(source, &options.auth, host);
+        redirect.into_iter().chain(auth).chain(options.filters.iter().cloned()).collect()
+    }
+
+    fn ingress_rule(
+        &mut self,
+        source: &Source,
+        options: &Options,
+        filters: Vec<Filter>,
+        to: &IngressBackend,
+        canary: Option<CanaryPath>,
+    ) -> Arc<Rule> {
+        let upstream = self.ingress_upstream(source, to, options.protocol).map_err(|problem| {
             self.warn(source, problem);
             StatusCode::SERVICE_UNAVAILABLE
         });
-        let requires_tls = options.forces_tls || (has_tls && options.redirects_to_tls);
-        let redirect = requires_tls.then_some(Filter::RequireTls(self.out.table.settings.https_port));
-        let filters = redirect.into_iter().chain(options.filters.iter().cloned()).collect();
-        self.rule(source, filters, vec![Backend { weight: 1, filters: Vec::new(), upstream }], options.policy.clone())
+        let mut backends = vec![Backend { weight: 1, filters: Vec::new(), upstream }];
+        let canary = canary.and_then(|canary| self.add_canary(canary, options.protocol, &mut backends));
+        self.rule(source, filters, backends, Policy { canary, ..options.policy.clone() })
     }
 
     fn ingress_tls(&mut self, source: &Source, tls: &IngressTls, claims: &mut Claims) {

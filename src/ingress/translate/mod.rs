@@ -3,17 +3,24 @@
 //! Objects are translated from the oldest to the newest, so the oldest wins a conflict. An invalid object affects
 //! only its own routes.
 
+pub mod addresses;
 mod annotations;
+mod auth;
+mod backend_tls;
+mod canary;
+mod class;
+mod external;
 mod filters;
 mod gateway;
 mod ingress;
+mod listener;
 mod matches;
 mod references;
 mod route;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub use references::Memo;
 
@@ -22,9 +29,11 @@ use super::rule::{Backend, Filter, Policy, Protocol, Rule, Sequence, Source, Ups
 use super::settings::{Annotations, Settings};
 use super::table::Table;
 use crate::client::{Change, ObjectEvent, Snapshot};
-use crate::object::kind::{ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, SECRET, SERVICE};
+use crate::object::kind::{
+    CONFIG_MAP, CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, SECRET, SERVICE,
+};
 use crate::object::view::gateway::KINDS;
-use crate::object::{Key, Kind, ObjectRef, Tree};
+use crate::object::{Key, Kind, ObjectRef, Revision, Tree};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
@@ -34,7 +43,9 @@ pub struct Inputs<'a> {
     pub routes: &'a Snapshot,
     /// Has Services and EndpointSlices.
     pub services: &'a Snapshot,
+    /// Finds Secrets and ConfigMaps.
     pub secrets: &'a dyn Fn(&Key) -> Option<ObjectRef>,
+    pub cluster_domain: &'a str,
     /// The addresses to publish. `None` skips statuses and warnings, which nodes do not need.
     pub addresses: Option<&'a [IpAddr]>,
 }
@@ -45,11 +56,14 @@ pub struct Translation {
     pub statuses: Vec<(Source, Tree)>,
     pub warnings: Vec<ObjectEvent>,
     pub references: References,
+    /// The Services that reserve addresses for Gateways.
+    pub services: BTreeMap<Key, Tree>,
 }
 
 /// The objects that routes refer to and may use, whether they exist or not.
 #[derive(Default)]
 pub struct References {
+    /// Includes ConfigMaps.
     pub secrets: BTreeSet<Key>,
     services: HashSet<Key>,
     has_namespaces: bool,
@@ -66,18 +80,31 @@ struct Translator<'a> {
     /// EndpointSlices by namespace and Service name, indexed on first use.
     slices: HashMap<String, HashMap<String, Vec<ObjectRef>>>,
     upstreams: HashMap<(Key, u16, Protocol), Arc<Upstream>>,
+    /// Those that no main Ingress has taken yet.
+    canaries: Vec<canary::CanaryPath>,
+    tls_policies: Vec<backend_tls::PolicyState>,
 }
 
 pub fn route_kinds() -> Vec<&'static Kind> {
     [&INGRESS, &INGRESS_CLASS, &NAMESPACE].into_iter().chain(KINDS).collect()
 }
 
+/// Whether every defined Gateway API resource has been listed.
+pub fn has_gateway_api(snap: &Snapshot) -> bool {
+    KINDS.iter().map(|kind| kind.resource()).all(|resource| {
+        snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).is_none()
+            || snap.has_reached(&resource, Revision(1))
+    })
+}
+
 pub fn translate(inputs: Inputs<'_>, memo: &mut Memo) -> Translation {
-    let (slices, upstreams) = Default::default();
-    let mut translator = Translator { inputs, out: Translation::default(), memo, slices, upstreams };
+    let (slices, upstreams, canaries, tls_policies) = Default::default();
+    let mut translator =
+        Translator { inputs, out: Translation::default(), memo, slices, upstreams, canaries, tls_policies };
     translator.settings();
     translator.ingresses();
     translator.gateways();
+    translator.report_taken_ports();
     translator.memo.sweep();
     translator.out
 }
@@ -87,7 +114,7 @@ impl References {
     pub fn is_affected_by(&self, (key, change): &(Key, Change)) -> bool {
         let is_used = |name| self.services.contains(&SERVICE.key(key.namespace(), name));
         match key.resource() {
-            resource if SECRET.is(resource) => self.secrets.contains(key),
+            resource if SECRET.is(resource) || CONFIG_MAP.is(resource) => self.secrets.contains(key),
             resource if SERVICE.is(resource) => self.services.contains(key),
             resource if NAMESPACE.is(resource) => self.has_namespaces,
             resource if ENDPOINT_SLICE.is(resource) => {
@@ -131,7 +158,8 @@ impl Translator<'_> {
     }
 
     fn rule(&self, source: &Source, filters: Vec<Filter>, backends: Vec<Backend>, policy: Policy) -> Arc<Rule> {
-        Arc::new(Rule { source: source.clone(), filters, backends, policy, sequence: self.sequence() })
+        let (sequence, successes) = (self.sequence(), OnceLock::new());
+        Arc::new(Rule { source: source.clone(), filters, backends, policy, sequence, successes })
     }
 
     /// Each table starts counting elsewhere, or frequent changes would favor the first backend.

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::super::rule::{Protocol, Source, Upstream};
+use super::super::trust;
 use super::{Problem, SERVICE_NAME_LABEL, Translator};
 use crate::base::error::ErrorChain;
 use crate::base::text;
-use crate::object::kind::{SECRET, SERVICE};
+use crate::object::kind::{CONFIG_MAP, SECRET, SERVICE};
 use crate::object::regexp::Regexp;
+use crate::object::view::gateway::{GATEWAY, ObjectReference};
 use crate::object::view::{EndpointSlice, IngressPort, Service, ServicePort};
-use crate::object::{Key, ObjectRef, Revision};
+use crate::object::{Key, Kind, ObjectRef, Revision, Tree};
 use crate::security::dynamic_certificate::DynamicCertificate;
 use crate::security::{Identity, tls, x509};
 
@@ -52,15 +54,57 @@ impl Translator<'_> {
         regex.clone()
     }
 
+    /// A Secret or ConfigMap, which nodes are then allowed to read.
+    pub(super) fn load(&mut self, kind: &Kind, namespace: &str, name: &str) -> Result<ObjectRef, &'static str> {
+        if name.is_empty() || name.contains('/') {
+            return Err("invalid name");
+        }
+        let key = kind.key(namespace, name);
+        self.out.references.secrets.insert(key.clone());
+        (self.inputs.secrets)(&key).ok_or("not found")
+    }
+
+    /// The CA certificates of the valid references, in PEM. Records the first invalid one, and fails if all are.
+    pub(super) fn authorities(
+        &mut self,
+        source: &Source,
+        references: &[ObjectReference],
+        unresolved: &mut Option<Problem>,
+    ) -> Result<String, Problem> {
+        let mut bundle = String::new();
+        for reference in references {
+            match self.authority(source, reference) {
+                Ok(pem) => bundle.extend([&pem, "\n"]),
+                Err(problem) => _ = unresolved.get_or_insert(problem),
+            }
+        }
+        if bundle.is_empty() {
+            return Err(Problem("NoValidCACertificate", "caCertificateRefs has no valid reference".into()));
+        }
+        Ok(bundle)
+    }
+
+    fn authority(&mut self, source: &Source, to: &ObjectReference) -> Result<String, Problem> {
+        let Some(kind) = [&CONFIG_MAP, &SECRET].into_iter().find(|kind| to.is(kind)) else {
+            let reason = if *source.kind == GATEWAY { "InvalidCACertificateKind" } else { "InvalidKind" };
+            return Err(Problem(reason, format!("{} is not a ConfigMap or a Secret", to.name)));
+        };
+        let namespace = self.permit(source, kind, to)?;
+        let invalid = |why| Problem("InvalidCACertificateRef", format!("{} {namespace}/{}: {why}", kind.kind, to.name));
+        let tree = self.load(kind, namespace, &to.name).map_err(invalid)?.tree();
+        let entry = |field| tree.get(field)?.get("ca.crt");
+        let pem = match entry("data") {
+            Some(plain) if *kind == CONFIG_MAP => plain.as_str().map(|pem| pem.replace('\u{feff}', "")),
+            encoded => encoded.or(entry("binaryData")).and_then(decode),
+        };
+        pem.filter(|pem| !trust::roots(pem).is_empty())
+            .ok_or_else(|| invalid("ca.crt is missing or not a PEM certificate"))
+    }
+
     pub(super) fn certificate(&mut self, namespace: &str, name: &str) -> Result<Certificate, Problem> {
         let invalid = |why: &str| Problem("InvalidCertificateRef", format!("Secret {namespace}/{name}: {why}"));
-        if name.is_empty() || name.contains('/') {
-            return Err(invalid("invalid name"));
-        }
-        let key = SECRET.key(namespace, name);
-        self.out.references.secrets.insert(key.clone());
-        let secret = (self.inputs.secrets)(&key).ok_or_else(|| invalid("not found"))?;
-        let entry = self.memo.certificates.entry((key, secret.revision()));
+        let secret = self.load(&SECRET, namespace, name).map_err(invalid)?;
+        let entry = self.memo.certificates.entry((secret.key().clone(), secret.revision()));
         let (used, certificate) = entry.or_insert_with(|| (0, read_certificate(&secret)));
         *used = self.memo.generation;
         certificate.clone().map_err(|why| invalid(&why))
@@ -90,9 +134,8 @@ impl Translator<'_> {
         let key = SERVICE.key(namespace, name);
         self.out.references.services.insert(key.clone());
         let service = self.inputs.services.get::<Service>(&key).ok_or_else(|| missing("does not exist"))?;
-        // The proxy runs in the host's network: a name could lead it to the node's loopback address.
         if service.is_external_name() {
-            return Err(missing("has type ExternalName, which is not supported: use an EndpointSlice"));
+            return Err(missing("has type ExternalName, which is not allowed here: use an EndpointSlice"));
         }
         let is_named = !wanted.name.is_empty();
         let is_wanted =
@@ -101,17 +144,14 @@ impl Translator<'_> {
             let port = if is_named { wanted.name.clone() } else { wanted.number.to_string() };
             return Err(missing(&format!("has no TCP port {port}")));
         };
-        let protocol = protocol.unwrap_or(match port.app_protocol.as_deref() {
-            Some("kubernetes.io/h2c" | "grpc") => Protocol::H2c,
-            Some("kubernetes.io/wss" | "https") => Protocol::Https,
-            _ => Protocol::Http,
-        });
+        let protocol = protocol.unwrap_or(app_protocol(port));
         let id = (key, port.port, protocol);
         if let Some(known) = self.upstreams.get(&id) {
             return Ok(known.clone());
         }
         let endpoints = endpoints(self.slices_of(namespace, name), &port.name);
-        let upstream = Arc::new(Upstream { service: name.into(), endpoints, protocol, sequence: self.sequence() });
+        let (service, sequence) = (name.into(), self.sequence());
+        let upstream = Arc::new(Upstream { service, endpoints, external: None, protocol, tls: None, sequence });
         self.upstreams.insert(id, upstream.clone());
         Ok(upstream)
     }
@@ -127,6 +167,20 @@ impl Translator<'_> {
         });
         by_service.get(service).map_or(&[], Vec::as_slice)
     }
+}
+
+pub fn app_protocol(port: &ServicePort) -> Protocol {
+    match port.app_protocol.as_deref() {
+        Some("kubernetes.io/h2c" | "grpc") => Protocol::H2c,
+        Some("kubernetes.io/wss" | "https") => Protocol::Https,
+        _ => Protocol::Http,
+    }
+}
+
+/// The text in a value of a Secret.
+pub fn decode(value: &Tree) -> Option<String> {
+    let bytes = BASE64_STANDARD.decode(value.as_str()?).ok()?;
+    Some(String::from_utf8_lossy(&text::to_utf8(&bytes)).into_owned())
 }
 
 /// The ready endpoints or, if there are none, those that still serve while they terminate.
@@ -153,11 +207,8 @@ fn endpoints(slices: &[ObjectRef], port_name: &str) -> Vec<SocketAddr> {
 
 fn read_certificate(secret: &ObjectRef) -> Result<Certificate, String> {
     let tree = secret.tree();
-    let pem = |key: &str| {
-        let bytes = tree.get("data").and_then(|data| BASE64_STANDARD.decode(data.get(key)?.as_str()?).ok());
-        let bytes = bytes.ok_or_else(|| format!("{key} is missing"))?;
-        Ok::<_, String>(String::from_utf8_lossy(&text::to_utf8(&bytes)).into_owned())
-    };
+    let pem =
+        |key: &str| tree.get("data").and_then(|data| decode(data.get(key)?)).ok_or_else(|| format!("{key} is missing"));
     let identity = Identity { certificate: pem("tls.crt")?, key: pem("tls.key")? };
     let chain = tls::certificates(&identity.certificate).unwrap_or_default();
     let leaf = chain.first().and_then(|der| x509::certificate_info(der)).ok_or("tls.crt is not a PEM certificate")?;

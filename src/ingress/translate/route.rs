@@ -1,6 +1,7 @@
-//! Translates HTTPRoutes, GRPCRoutes and TLSRoutes, and attaches them to listeners.
+//! Translates HTTPRoutes, GRPCRoutes, TLSRoutes and TCPRoutes, and attaches them to listeners.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,15 +10,17 @@ use http::StatusCode;
 use super::super::CONTROLLER;
 use super::super::rule::{Backend, Policy, Protocol, Source, Upstream};
 use super::super::status::{condition, outcome};
-use super::super::table::Route;
-use super::gateway::{GatewayState, ListenerState};
+use super::super::table::{Frontend, Route};
+use super::gateway::{GatewayState, Parent};
+use super::listener::ListenerState;
 use super::{Problem, Translator};
-use crate::object::kind::{NAMESPACE, SERVICE};
+use crate::object::kind::SERVICE;
 use crate::object::time::go_duration;
 use crate::object::tree::json;
 use crate::object::view::IngressPort;
 use crate::object::view::gateway::{
-    GATEWAY, GRPC_ROUTE, GrpcRoute, HttpRoute, ObjectReference, RouteMatch, RouteRule, TLS_ROUTE, TlsRoute,
+    GATEWAY, GRPC_ROUTE, GrpcRoute, HttpRoute, ObjectReference, RouteMatch, RouteRule, TCP_ROUTE, TLS_ROUTE, TcpRoute,
+    TlsRoute,
 };
 use crate::object::{Tree, TreePath};
 
@@ -27,6 +30,8 @@ const LONG_IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// One route during its translation.
 pub struct RouteState<'a> {
     pub source: &'a Source,
+    /// `None` if the route is translated only for its status.
+    gateway: Option<Rc<GatewayState>>,
     /// The first reference that could not be resolved.
     pub unresolved: Option<Problem>,
     /// Why a rule was dropped.
@@ -35,32 +40,34 @@ pub struct RouteState<'a> {
 }
 
 impl Translator<'_> {
-    pub(super) fn route(&mut self, source: &Source, gateways: &mut [GatewayState]) {
+    pub(super) fn route(&mut self, source: &Source, served: &mut [Parent]) {
         let view = match source.kind {
             kind if *kind == GRPC_ROUTE => source.object.view::<GrpcRoute>().0.clone(),
             kind if *kind == TLS_ROUTE => source.object.view::<TlsRoute>().0.clone(),
+            kind if *kind == TCP_ROUTE => source.object.view::<TcpRoute>().0.clone(),
             _ => source.object.view::<HttpRoute>().0.clone(),
         };
         let (mut parents, mut attached) = (Vec::new(), BTreeSet::new());
-        for parent in view.spec.parent_refs.iter().filter(|parent| parent.is(&GATEWAY)) {
-            let key = GATEWAY.key(parent.namespace.as_deref().unwrap_or(source.namespace()), &parent.name);
-            let Some(index) = gateways.iter().position(|it| *it.source.object.key() == key) else { continue };
-            let listeners = self.select_listeners(source, &view.spec.hostnames, parent, &gateways[index]);
+        for parent in &view.spec.parent_refs {
+            let Some(index) = served.iter().position(|it| it.is_named_by(source, parent)) else { continue };
+            let listeners = self.select_listeners(source, &view.spec.hostnames, parent, &served[index]);
             attached.extend(listeners.iter().flatten().map(|listener| (index, *listener)));
             parents.push((parent, listeners.err()));
         }
         if parents.is_empty() && view.status.parents.iter().all(|parent| parent.controller_name != CONTROLLER) {
             return;
         }
-        let mut state = RouteState { source, unresolved: None, invalid: None, routes: Vec::new() };
-        for (index, rule) in view.spec.rules.iter().enumerate() {
-            match self.route_rule(&mut state, rule) {
-                Ok(routes) => state.routes.extend(routes),
-                Err(why) => state.invalid = Some(format!("Dropped Rule {index}: {why}")),
+        let first = attached.first().map(|(index, _)| served[*index].gateway.clone());
+        let mut state = self.route_rules(source, &view.spec.rules, first);
+        for (index, listener) in attached {
+            let Parent { gateway, listeners, .. } = &mut served[index];
+            // Gateways can present different certificates to the backends.
+            if !state.gateway.as_ref().is_some_and(|last| Rc::ptr_eq(last, gateway)) {
+                state = self.route_rules(source, &view.spec.rules, Some(gateway.clone()));
             }
-        }
-        for (gateway, listener) in attached.into_iter().filter(|_| !state.is_rejected()) {
-            self.attach(&state, &view.spec.hostnames, &mut gateways[gateway].listeners[listener]);
+            if !state.is_rejected() {
+                self.attach(&state, &view.spec.hostnames, gateway.frontend, &mut listeners[listener]);
+            }
         }
         let parents = parents.into_iter().map(|(parent, rejected)| state.status(parent, rejected));
         self.status(source, |_| json!({"parents": parents.collect::<Vec<_>>()}));
@@ -74,8 +81,28 @@ impl Translator<'_> {
             true => self.permit(state.source, &SERVICE, to),
             false => Err(Problem("InvalidKind", format!("backend {} is not a Service", to.name))),
         };
-        let upstream = namespace.and_then(|namespace| self.upstream(namespace, &to.name, &port, protocol));
-        upstream.map_err(|problem| state.unresolved.get_or_insert(problem)).ok()
+        let resolved = namespace.and_then(|it| Ok((it, self.upstream(it, &to.name, &port, protocol)?)));
+        let (namespace, upstream) = resolved.map_err(|problem| state.unresolved.get_or_insert(problem)).ok()?;
+        match state.gateway.as_ref().filter(|_| ![&TLS_ROUTE, &TCP_ROUTE].contains(&state.source.kind)) {
+            Some(gateway) => self.with_tls_policy(gateway, &SERVICE.key(namespace, &to.name), port.number, upstream),
+            None => Some(upstream),
+        }
+    }
+
+    fn route_rules<'s>(
+        &mut self,
+        source: &'s Source,
+        rules: &[RouteRule],
+        gateway: Option<Rc<GatewayState>>,
+    ) -> RouteState<'s> {
+        let mut state = RouteState { source, gateway, unresolved: None, invalid: None, routes: Vec::new() };
+        for (index, rule) in rules.iter().enumerate() {
+            match self.route_rule(&mut state, rule) {
+                Ok(routes) => state.routes.extend(routes),
+                Err(why) => state.invalid = Some(format!("Dropped Rule {index}: {why}")),
+            }
+        }
+        state
     }
 
     /// Indexes of the listeners that a parent reference attaches the route to.
@@ -83,40 +110,35 @@ impl Translator<'_> {
         &mut self,
         source: &Source,
         hosts: &[String],
-        parent: &ObjectReference,
-        gateway: &GatewayState,
+        reference: &ObjectReference,
+        parent: &Parent,
     ) -> Result<Vec<usize>, Problem> {
-        let mut selected: Vec<usize> = (0..gateway.listeners.len()).collect();
-        let mut keep = |reason, message: &str, test: &dyn Fn(&ListenerState) -> bool| {
-            selected.retain(|index| test(&gateway.listeners[*index]));
+        let mut selected: Vec<usize> = (0..parent.listeners.len()).collect();
+        let mut keep = |reason, message: &str, test: &mut dyn FnMut(&ListenerState) -> bool| {
+            selected.retain(|index| test(&parent.listeners[*index]));
             if selected.is_empty() { Err(Problem(reason, message.into())) } else { Ok(()) }
         };
-        self.out.references.has_namespaces = true;
-        let namespace = self.inputs.routes.object(&NAMESPACE.key("", source.namespace()));
-        keep("NoMatchingParent", "the Gateway is not accepted", &|_| gateway.rejected.is_none())?;
-        keep("NoMatchingParent", "no listener has this sectionName and port", &|listener| {
-            parent.section_name.as_ref().is_none_or(|name| *name == listener.spec.name)
-                && parent.port.is_none_or(|port| port == listener.spec.port)
+        keep("NoMatchingParent", "the parent is not accepted", &mut |_| parent.rejected.is_none())?;
+        keep("NoMatchingParent", "no listener has this sectionName and port", &mut |listener| {
+            reference.section_name.as_ref().is_none_or(|name| *name == listener.spec.name)
+                && reference.port.is_none_or(|port| port == listener.spec.port)
         })?;
-        keep("NotAllowedByListeners", "no listener allows this kind of route", &|it| it.kinds.contains(&source.kind))?;
-        keep("NotAllowedByListeners", "no listener allows routes from this namespace", &|listener| {
-            let allowed = &listener.spec.allowed_routes.namespaces;
-            match (allowed.from.as_str(), &allowed.selector, namespace) {
-                ("All", ..) => true,
-                ("Same" | "", ..) => source.namespace() == gateway.source.namespace(),
-                ("Selector", Some(selector), Some(namespace)) => selector.matches(&namespace.meta().labels),
-                _ => false,
-            }
+        keep("NotAllowedByListeners", "no listener allows this kind of route", &mut |it| {
+            it.kinds.contains(&source.kind)
         })?;
-        keep("NoMatchingListenerHostname", "no listener matches the route's host names", &|listener| {
+        keep("NotAllowedByListeners", "no listener allows routes from this namespace", &mut |listener| {
+            self.admits(&parent.source, &listener.spec.allowed_routes.namespaces, source)
+        })?;
+        keep("NoMatchingListenerHostname", "no listener matches the route's host names", &mut |listener| {
             hosts.is_empty() || hosts.iter().any(|host| intersect(host, &listener.spec.hostname))
         })?;
         Ok(selected)
     }
 
-    fn attach(&mut self, state: &RouteState<'_>, hosts: &[String], listener: &mut ListenerState) {
+    fn attach(&mut self, state: &RouteState<'_>, hosts: &[String], frontend: Frontend, listener: &mut ListenerState) {
         listener.attached_routes += 1;
-        let Some(port) = self.out.table.ports.get_mut(&listener.spec.port).filter(|_| listener.is_programmed) else {
+        let port = self.out.table.ports.get_mut(&(listener.spec.port, frontend));
+        let Some(port) = port.filter(|_| listener.is_programmed) else {
             return;
         };
         let own = listener.spec.hostname.as_str();
@@ -165,7 +187,8 @@ impl RouteState<'_> {
         if let (None, Some(why)) = (&rejected, &self.invalid) {
             conditions.push(condition("PartiallyInvalid", true, "UnsupportedValue", why));
         }
-        let mut reference = json!({"group": GATEWAY.group, "kind": GATEWAY.kind, "name": parent.name});
+        let kind = parent.kind.as_deref().unwrap_or(&GATEWAY.kind);
+        let mut reference = json!({"group": GATEWAY.group, "kind": kind, "name": parent.name});
         let optional = [
             ("namespace", json!(parent.namespace)),
             ("sectionName", json!(parent.section_name)),

@@ -1,7 +1,7 @@
 //! Gateway API. These are custom resources; their definitions fill in the defaults.
 
 use super::{LabelSelector, Raw};
-use crate::object::Kind;
+use crate::object::{Kind, StringMap};
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
 
@@ -11,7 +11,20 @@ pub static HTTP_ROUTE: Kind = Kind::fixed(GROUP, "v1", "HTTPRoute", "httproutes"
 pub static GRPC_ROUTE: Kind = Kind::fixed(GROUP, "v1", "GRPCRoute", "grpcroutes", true);
 pub static TLS_ROUTE: Kind = Kind::fixed(GROUP, "v1", "TLSRoute", "tlsroutes", true);
 pub static REFERENCE_GRANT: Kind = Kind::fixed(GROUP, "v1beta1", "ReferenceGrant", "referencegrants", true);
-pub static KINDS: [&Kind; 6] = [&GATEWAY_CLASS, &GATEWAY, &HTTP_ROUTE, &GRPC_ROUTE, &TLS_ROUTE, &REFERENCE_GRANT];
+pub static TCP_ROUTE: Kind = Kind::fixed(GROUP, "v1", "TCPRoute", "tcproutes", true);
+pub static LISTENER_SET: Kind = Kind::fixed(GROUP, "v1", "ListenerSet", "listenersets", true);
+pub static BACKEND_TLS_POLICY: Kind = Kind::fixed(GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies", true);
+pub static KINDS: [&Kind; 9] = [
+    &GATEWAY_CLASS,
+    &GATEWAY,
+    &LISTENER_SET,
+    &HTTP_ROUTE,
+    &GRPC_ROUTE,
+    &TLS_ROUTE,
+    &TCP_ROUTE,
+    &BACKEND_TLS_POLICY,
+    &REFERENCE_GRANT,
+];
 
 views! {
     GatewayClass = "gatewayclasses.gateway.networking.k8s.io",
@@ -19,6 +32,9 @@ views! {
     HttpRoute = "httproutes.gateway.networking.k8s.io",
     GrpcRoute = "grpcroutes.gateway.networking.k8s.io",
     TlsRoute = "tlsroutes.gateway.networking.k8s.io",
+    TcpRoute = "tcproutes.gateway.networking.k8s.io",
+    ListenerSet = "listenersets.gateway.networking.k8s.io",
+    BackendTlsPolicy = "backendtlspolicies.gateway.networking.k8s.io",
     ReferenceGrant = "referencegrants.gateway.networking.k8s.io",
 }
 
@@ -28,6 +44,8 @@ pub struct HttpRoute(pub std::sync::Arc<Route>);
 pub struct GrpcRoute(pub std::sync::Arc<Route>);
 #[derive(Default, serde::Deserialize)]
 pub struct TlsRoute(pub std::sync::Arc<Route>);
+#[derive(Default, serde::Deserialize)]
+pub struct TcpRoute(pub std::sync::Arc<Route>);
 
 #[derive(Clone, Debug, PartialEq, serde::Deserialize)]
 #[serde(untagged)]
@@ -46,9 +64,31 @@ fields! {
         listeners: Vec<Listener>,
         addresses: Vec<TypedValue>,
         infrastructure: Infrastructure,
-        tls: Option<Raw>,
+        allowed_listeners: AllowedRoutes,
+        tls: GatewayTls,
     }
-    Infrastructure { parameters_ref: Option<Raw> }
+    Infrastructure { labels: StringMap, annotations: StringMap, parameters_ref: Option<Raw> }
+    GatewayTls { frontend: FrontendTls, backend: GatewayBackendTls }
+    GatewayBackendTls { client_certificate_ref: Option<ObjectReference> }
+    FrontendTls { default: TlsConfig, per_port: Vec<PortTls> }
+    PortTls { port: u16, tls: TlsConfig }
+    TlsConfig { validation: Option<TlsValidation> }
+    /// How to verify clients or backends.
+    TlsValidation {
+        ca_certificate_refs: Vec<ObjectReference>,
+        mode: String,
+        #[serde(rename = "wellKnownCACertificates")]
+        well_known_ca_certificates: String,
+        hostname: String,
+        subject_alt_names: Vec<SubjectAltName>,
+    }
+    SubjectAltName { hostname: String, uri: String }
+
+    BackendTlsPolicy { spec: BackendTlsPolicySpec, status: RouteStatus }
+    BackendTlsPolicySpec { target_refs: Vec<ObjectReference>, validation: TlsValidation }
+
+    ListenerSet { spec: ListenerSetSpec }
+    ListenerSetSpec { parent_ref: ObjectReference, listeners: Vec<Listener> }
     Listener {
         name: String,
         hostname: String,
@@ -76,7 +116,7 @@ fields! {
     /// The fields of all kinds of routes.
     Route { spec: RouteSpec, status: RouteStatus }
     RouteSpec { parent_refs: Vec<ObjectReference>, hostnames: Vec<String>, rules: Vec<RouteRule> }
-    RouteStatus { parents: Vec<ParentStatus> }
+    RouteStatus { #[serde(alias = "ancestors")] parents: Vec<ParentStatus> }
     ParentStatus { controller_name: String }
     RouteRule {
         matches: Vec<RouteMatch>,

@@ -1,5 +1,6 @@
 //! Ingress and Gateway API on a server and an agent, reached from outside the cluster.
 
+use super::load_balancer::POOL;
 use super::site::Site;
 use super::start_web;
 
@@ -22,9 +23,57 @@ metadata: {name: web}
 spec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}
 ";
 
+/// A Gateway with its own address, whose backend is the Ingress above, behind TLS.
+const DEDICATED: &str = "
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: own}
+spec:
+  gatewayClassName: skiff
+  addresses: [{value: 192.0.2.205}]
+  infrastructure: {annotations: {skiff.io/address-pool: lan}}
+  listeners: [{name: http, port: 8080, protocol: HTTP}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: own}
+spec: {parentRefs: [{name: own}], rules: [{backendRefs: [{name: secure, port: 443}]}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: secure}
+spec: {ports: [{port: 443}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: secure, labels: {kubernetes.io/service-name: secure}}
+addressType: IPv4
+ports: [{port: 443}]
+endpoints: [{addresses: [192.0.2.1]}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: BackendTLSPolicy
+metadata: {name: secure}
+spec:
+  targetRefs: [{group: '', kind: Service, name: secure}]
+  validation: {hostname: web.test, caCertificateRefs: [{group: '', kind: ConfigMap, name: ca}]}
+";
+
+const EXTERNAL: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: external}
+spec: {type: ExternalName, externalName: 192.0.2.1}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: external}
+spec: {defaultBackend: {service: {name: external, port: {number: 8080}}}}
+";
+
 #[test]
 fn every_node_serves_routes_and_renewed_certificates() {
-    let site = Site::start(1, &[]);
+    let site = Site::start(1, &[POOL]);
     let trusted = tempfile::NamedTempFile::new().unwrap();
     let fetch = |node: usize, url: &str| {
         let mut curl = site.command("lan", "curl");
@@ -39,7 +88,7 @@ fn every_node_serves_routes_and_renewed_certificates() {
     };
     start_web(&site);
     site.wait("Gateway API", |site| {
-        site.try_kubectl("get --raw /apis/gateway.networking.k8s.io/v1/httproutes").is_ok()
+        site.try_kubectl("get --raw /apis/gateway.networking.k8s.io/v1/referencegrants").is_ok()
     });
     assert!(is_closed(&site));
     site.apply(ROUTES);
@@ -57,6 +106,19 @@ fn every_node_serves_routes_and_renewed_certificates() {
     site.wait("metrics", |site| {
         site.try_kubectl("get --raw /api/v1/nodes/n2/proxy/metrics").is_ok_and(|it| it.contains(series))
     });
-    site.kubectl("delete ingress web");
+    site.apply(EXTERNAL);
+    site.wait("the external name", |_| fetch(2, "http://external.test").stdout.starts_with(b"n"));
+
+    // The agent holds the address, so it has to read the policy and the ConfigMap.
+    site.kubectl("label node n1 node.kubernetes.io/exclude-from-external-load-balancers=true");
+    site.apply(DEDICATED);
+    site.wait("a missing CA", |_| fetch(205, "http://web.test:8080").stdout.starts_with(b"500"));
+    let data = serde_json::json!({"ca.crt": std::fs::read_to_string(trusted.path()).unwrap()});
+    site.apply(&format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: ca}}\ndata: {data}"));
+    site.wait("a verified backend", |_| fetch(205, "http://web.test:8080").stdout.starts_with(b"n"));
+    site.kubectl("delete --raw /apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/own");
+    site.wait("a free address", |site| site.holders("192.0.2.205").is_empty());
+
+    site.kubectl("delete ingress web external");
     site.wait("closed ports", is_closed);
 }

@@ -1,0 +1,204 @@
+//! Authenticates requests: against a password file, or by asking another service.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_COOKIE, WWW_AUTHENTICATE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
+use http_body_util::{Either, Full};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::super::auth::{Auth, BasicAuth, ExternalAuth, Variable};
+use super::super::rule::{HeaderEdit, Policy};
+use super::super::trust::{Fingerprint, fingerprint};
+use super::super::{htpasswd, path};
+use super::body::{RequestBody, Timeouts};
+use super::filters::Effects;
+use super::forward::{self, ForwardError};
+use super::headers::{self, Origin};
+use super::report::RequestRecord;
+use crate::base::escape::escape;
+use crate::base::expiring::Expiring;
+use crate::base::service::Scope;
+
+const VERIFIED_MAX: usize = 1024;
+const VERIFIED_TTL: Duration = Duration::from_secs(300);
+/// How long a request waits for its turn to have a password hashed.
+const HASH_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A pending authentication, with the URL as it was before rewrites.
+pub struct Check {
+    auth: Arc<Auth>,
+    scheme: &'static str,
+    host: String,
+    authority: String,
+    target: String,
+}
+
+/// Verifies one password at a time, so that clients cannot occupy more than one core, and remembers correct ones.
+pub struct Passwords {
+    turn: Arc<Semaphore>,
+    verified: Mutex<Expiring<Fingerprint, ()>>,
+    started: Instant,
+}
+
+/// Runs the pending checks. Fails with the status of the response.
+pub async fn run(head: &mut Parts, record: &RequestRecord, effects: &mut Effects) -> Result<(), StatusCode> {
+    for check in &effects.checks {
+        match &*check.auth {
+            Auth::Basic(basic) => {
+                if !record.connection.server.passwords.accept(basic, &head.headers).await? {
+                    effects.response_edits.push(HeaderEdit::Set(WWW_AUTHENTICATE, basic.challenge.clone()));
+                    return Err(StatusCode::UNAUTHORIZED);
+                }
+                head.headers.remove(AUTHORIZATION);
+            }
+            Auth::External(external) => check.ask(external, head, record, &mut effects.response_edits).await?,
+        }
+    }
+    Ok(())
+}
+
+impl Check {
+    pub fn new(auth: Arc<Auth>, origin: &Origin, head: &Parts) -> Self {
+        Self {
+            auth,
+            scheme: if origin.is_tls { "https" } else { "http" },
+            host: origin.host.clone(),
+            authority: head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or(&origin.host).into(),
+            target: head.uri.path_and_query().map_or("/", |target| target.as_str()).into(),
+        }
+    }
+
+    async fn ask(
+        &self,
+        auth: &ExternalAuth,
+        head: &mut Parts,
+        record: &RequestRecord,
+        edits: &mut Vec<HeaderEdit>,
+    ) -> Result<(), StatusCode> {
+        // Backends trust these headers, and many treat `_` and `-` alike.
+        let spelling = |name: &HeaderName| name.as_str().replace('_', "-");
+        let reserved: Vec<String> = auth.response_headers.iter().map(spelling).collect();
+        let mut request = self.request(auth, head).map_err(|_| StatusCode::BAD_REQUEST)?;
+        headers::remove_if(&mut head.headers, |name| reserved.contains(&spelling(name)));
+        let failed = |error: ForwardError| {
+            record.failed(&auth.upstream, &error);
+            StatusCode::INTERNAL_SERVER_ERROR
+        };
+        let (pool, policy) = (&record.connection.server.pool, Policy::default());
+        let response = forward::send(pool, &auth.upstream, &policy, Timeouts::start(&policy), &mut request)
+            .await
+            .map_err(failed)?;
+        let values = |name: &HeaderName| response.headers().get_all(name).into_iter().cloned();
+        edits.extend(values(&SET_COOKIE).map(|cookie| HeaderEdit::Add(SET_COOKIE, cookie)));
+        match response.status() {
+            status if status.is_success() => {
+                for name in &auth.response_headers {
+                    head.headers.extend(values(name).map(|value| (name.clone(), value)));
+                }
+                Ok(())
+            }
+            StatusCode::UNAUTHORIZED => {
+                if let Some(url) = self.sign_in_url(auth, head) {
+                    edits.push(HeaderEdit::Set(LOCATION, url));
+                    return Err(StatusCode::FOUND);
+                }
+                edits.extend(values(&WWW_AUTHENTICATE).map(|value| HeaderEdit::Add(WWW_AUTHENTICATE, value)));
+                Err(StatusCode::UNAUTHORIZED)
+            }
+            StatusCode::FORBIDDEN => Err(StatusCode::FORBIDDEN),
+            _ => Err(failed(ForwardError::Unexpected("the status for auth-url is not 2xx, 401 or 403"))),
+        }
+    }
+
+    fn request(&self, auth: &ExternalAuth, head: &Parts) -> http::Result<Request<RequestBody>> {
+        let mut copied = head.headers.clone();
+        headers::remove_hop_by_hop(&mut copied);
+        headers::remove_if(&mut copied, |name| name == CONTENT_LENGTH || name == EXPECT);
+        copied.insert(HOST, auth.authority.clone());
+        for (name, value) in [
+            ("x-original-url", self.url().as_str()),
+            ("x-original-uri", &self.target),
+            ("x-original-method", head.method.as_str()),
+            ("x-auth-request-redirect", &self.target),
+        ] {
+            copied.insert(name, value.try_into()?);
+        }
+        let builder = Request::builder().method(&auth.method).uri(auth.target.expand(|it| self.value(it, head)));
+        let mut request = builder.body(Either::Left(Full::default()))?;
+        *request.headers_mut() = copied;
+        Ok(request)
+    }
+
+    fn sign_in_url(&self, auth: &ExternalAuth, head: &Parts) -> Option<HeaderValue> {
+        let mut url = auth.sign_in.as_ref()?.expand(|variable| self.value(variable, head));
+        let query = url.split_once('?').map(|(_, query)| query);
+        if query.and_then(|query| path::query_value(query, &auth.return_parameter)).is_none() {
+            let separator = if query.is_some() { "&" } else { "?" };
+            url.extend([separator, &auth.return_parameter, "=", &escape(&self.url())]);
+        }
+        url.try_into().ok()
+    }
+
+    fn url(&self) -> String {
+        format!("{}://{}{}", self.scheme, self.authority, self.target)
+    }
+
+    fn value(&self, variable: Variable, head: &Parts) -> String {
+        match variable {
+            Variable::Scheme => self.scheme.into(),
+            Variable::Host => self.host.clone(),
+            Variable::Authority => self.authority.clone(),
+            Variable::Method => head.method.to_string(),
+            Variable::Target => self.target.clone(),
+            Variable::EscapedTarget => escape(&self.target),
+        }
+    }
+}
+
+impl Default for Passwords {
+    fn default() -> Self {
+        Self {
+            turn: Arc::new(Semaphore::new(1)),
+            verified: Mutex::new(Expiring::new(VERIFIED_MAX)),
+            started: Instant::now(),
+        }
+    }
+}
+
+impl Passwords {
+    async fn accept(&self, auth: &BasicAuth, headers: &HeaderMap) -> Result<bool, StatusCode> {
+        let Some((hash, password)) = credentials(auth, headers) else { return Ok(false) };
+        let id = fingerprint([hash.as_bytes(), &password]);
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_known = || verified().get(&id, self.started.elapsed()).is_some();
+        if is_known() {
+            return Ok(true);
+        }
+        let turn = tokio::time::timeout(HASH_QUEUE_TIMEOUT, self.turn.clone().acquire_owned()).await;
+        let turn = turn.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+        if is_known() {
+            return Ok(true);
+        }
+        // The thread keeps the turn, also if the client leaves.
+        let (is_correct, _turn) = Scope::blocking(move || (htpasswd::verify(&hash, &password), turn)).await;
+        if is_correct {
+            let now = self.started.elapsed();
+            verified().put(id, (), now + VERIFIED_TTL, now);
+        }
+        Ok(is_correct)
+    }
+}
+
+/// The stored hash of the request's user, and the password that it sent.
+fn credentials(auth: &BasicAuth, headers: &HeaderMap) -> Option<(String, Vec<u8>)> {
+    let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (_, encoded) = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
+    let mut parts = decoded.splitn(2, |byte| *byte == b':');
+    Some((auth.users.get(str::from_utf8(parts.next()?).ok()?)?.clone(), parts.next()?.to_vec()))
+}

@@ -1,0 +1,68 @@
+//! Resolves the host names of backends outside the cluster, with the node's resolver.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::base::address::is_global_unicast;
+use crate::base::expiring::Expiring;
+use crate::base::service::Scope;
+
+const NAMES_MAX: usize = 256;
+/// Each lookup blocks a thread.
+const LOOKUPS_MAX: usize = 8;
+const TTL: Duration = Duration::from_secs(30);
+const FAILURE_TTL: Duration = Duration::from_secs(2);
+
+type Answer = Result<Vec<SocketAddr>, String>;
+
+pub struct Resolver {
+    answers: Mutex<Expiring<(String, u16), Answer>>,
+    lookups: Arc<Semaphore>,
+    started: Instant,
+}
+
+impl Default for Resolver {
+    fn default() -> Self {
+        Self {
+            answers: Mutex::new(Expiring::new(NAMES_MAX)),
+            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            started: Instant::now(),
+        }
+    }
+}
+
+impl Resolver {
+    /// At least one address, or the reason why there is none.
+    pub async fn resolve(&self, host: &(String, u16)) -> Answer {
+        let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || answers().get(host, self.started.elapsed());
+        if let Some(answer) = known() {
+            return answer;
+        }
+        let permit = self.lookups.clone().acquire_owned().await;
+        if let Some(answer) = known() {
+            return answer;
+        }
+        let name = host.clone();
+        let (answer, _permit) = Scope::blocking(move || (look_up(&name).map_err(|it| it.to_string()), permit)).await;
+        let (now, ttl) = (self.started.elapsed(), if answer.is_ok() { TTL } else { FAILURE_TTL });
+        answers().put(host.clone(), answer.clone(), now + ttl, now);
+        answer
+    }
+}
+
+fn look_up(host: &(String, u16)) -> io::Result<Vec<SocketAddr>> {
+    // The proxy runs in the host's network, whose local services pods cannot reach either.
+    let mut addresses: Vec<SocketAddr> = host.to_socket_addrs()?.filter(|it| is_global_unicast(it.ip())).collect();
+    let first =
+        addresses.first().ok_or_else(|| io::Error::other("loopback and link-local addresses are not allowed"))?;
+    // The resolver lists a family that the node can reach first.
+    let is_ipv4 = first.is_ipv4();
+    addresses.retain(|address| address.is_ipv4() == is_ipv4);
+    Ok(addresses)
+}

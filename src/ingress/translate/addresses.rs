@@ -1,0 +1,140 @@
+//! The addresses of Gateways, and ports that LoadBalancer Services take from the proxy.
+//!
+//! A Gateway gets its own addresses through a LoadBalancer Service that the service proxy ignores. The node that holds
+//! such an address therefore receives its connections itself.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::super::COMPONENT;
+use super::super::rule::Source;
+use super::super::table::Frontend;
+use super::super::trust::fingerprint;
+use super::{Problem, Translator};
+use crate::base::hex::hex;
+use crate::object::kind::SERVICE;
+use crate::object::tree::json;
+use crate::object::view::gateway::{GATEWAY, GatewaySpec};
+use crate::object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
+use crate::object::view::{Service, condition};
+use crate::object::{Key, ObjectRef, Tree, TreePath};
+
+const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
+/// A digest of what a Service was generated from.
+const DIGEST_ANNOTATION: &str = "ingress.skiff.io/digest";
+/// Leaves room for prefix and suffix in the 63 characters of a Service's name.
+const NAME_LEN_MAX: usize = 46;
+const LABEL_LEN_MAX: usize = 63;
+
+pub fn is_load_balancer(service: &ObjectRef) -> bool {
+    service.view::<Service>().spec.kind == "LoadBalancer"
+}
+
+pub fn is_generated(service: &ObjectRef) -> bool {
+    service.meta().label(PROXY_LABEL) == Some(COMPONENT)
+}
+
+pub fn is_current(stored: &ObjectRef, wanted: &Tree) -> bool {
+    let digest = wanted.at("metadata.annotations").and_then(|all| all.get(DIGEST_ANNOTATION)?.as_str());
+    is_generated(stored) && is_load_balancer(stored) && stored.meta().annotation(DIGEST_ANNOTATION) == digest
+}
+
+/// The values in `spec.addresses`.
+pub(super) fn requested(spec: &GatewaySpec) -> Result<Vec<IpAddr>, Problem> {
+    let unsupported = |what: String| Problem("UnsupportedAddress", format!("{what} is not an IP address"));
+    if let Some(other) = spec.addresses.iter().find(|it| !matches!(it.kind.as_str(), "IPAddress" | "")) {
+        return Err(unsupported(format!("type {}", other.kind)));
+    }
+    let values = spec.addresses.iter().map(|it| &it.value).filter(|value| !value.is_empty());
+    values.map(|value| value.parse().map_err(|_| unsupported(format!("{value:?}")))).collect()
+}
+
+impl Translator<'_> {
+    /// The Gateway's own addresses. `None` if it shares those of the nodes.
+    pub(super) fn dedicated_addresses(
+        &mut self,
+        source: &Source,
+        spec: &GatewaySpec,
+        class: &ObjectRef,
+    ) -> Option<Result<Vec<IpAddr>, Problem>> {
+        let requested = requested(spec).ok()?;
+        let named = spec.infrastructure.annotations.get(POOL_ANNOTATION).or(class.meta().annotation(POOL_ANNOTATION));
+        let named = named.filter(|pool| !pool.trim().eq_ignore_ascii_case(NODES_POOL));
+        let pool = named.or((!requested.is_empty()).then_some(DEFAULT_POOL))?;
+        let (name, id) = (source.object.key().name().replace('.', "-"), fingerprint([source.object.meta().uid()]));
+        let key = SERVICE.key(source.namespace(), &format!("gateway-{name:.NAME_LEN_MAX$}-{}", hex(&id[..4])));
+        if self.inputs.addresses.is_some() {
+            self.out.services.insert(key.clone(), service(&key, source, spec, pool, &requested));
+        }
+        self.out.references.services.insert(key.clone());
+        Some(assigned(key.name(), self.inputs.services.get::<Service>(&key).as_deref(), requested))
+    }
+
+    /// Warns of Services whose rules catch connections to the nodes before the proxy can accept them.
+    pub(super) fn report_taken_ports(&mut self) {
+        let Some(published) = self.inputs.addresses.filter(|_| !self.out.table.ports.is_empty()) else { return };
+        for service in self.inputs.services.list::<Service>("") {
+            if !servicelb::addresses(&service).iter().any(|address| published.contains(address)) {
+                continue;
+            }
+            let winner = Source { kind: &SERVICE, object: service.object().clone() };
+            for number in service.spec.ports.iter().filter(|port| port.protocol == "TCP").map(|port| port.port) {
+                let Some(port) = self.out.table.ports.get(&(number, Frontend::Shared)) else { continue };
+                let loser = port.source.clone();
+                let message = format!(
+                    "{winner} takes port {number} of the nodes, so {loser} and other routes on that port get no \
+                     requests there; give the Service another port or an address from a pool"
+                );
+                self.warn(&loser, Problem("PortUnavailable", message.clone()));
+                self.warn(&winner, Problem("PortConflict", message));
+            }
+        }
+    }
+}
+
+fn assigned(name: &str, service: Option<&Service>, requested: Vec<IpAddr>) -> Result<Vec<IpAddr>, Problem> {
+    let mark = service.and_then(|service| condition(&service.status.conditions, servicelb::CONDITION));
+    let Some((service, mark)) = service.zip(mark) else {
+        return Err(Problem("AddressNotAssigned", format!("waiting for servicelb to give Service {name} an address")));
+    };
+    let reason = if requested.is_empty() { "AddressNotAssigned" } else { "AddressNotUsable" };
+    if servicelb::state(service) != Some(servicelb::ADDRESS_POOL) {
+        return Err(Problem(reason, format!("Service {name}: {}", mark.message)));
+    }
+    let assigned = servicelb::addresses(service);
+    match requested.iter().find(|address| !assigned.contains(address)) {
+        Some(address) => {
+            Err(Problem(reason, format!("{address} is not assigned; the limit is one for each IP family")))
+        }
+        None => Ok(if requested.is_empty() { assigned } else { requested }),
+    }
+}
+
+fn service(key: &Key, gateway: &Source, spec: &GatewaySpec, pool: &str, requested: &[IpAddr]) -> Tree {
+    let (name, uid) = (gateway.object.key().name(), gateway.object.meta().uid());
+    let ports: BTreeSet<u16> = spec.listeners.iter().map(|listener| listener.port).collect();
+    let (mut labels, mut annotations) = (spec.infrastructure.labels.clone(), spec.infrastructure.annotations.clone());
+    labels.insert(PROXY_LABEL, COMPONENT);
+    labels.extend((name.len() <= LABEL_LEN_MAX).then_some((GATEWAY_LABEL, name)));
+    annotations.insert(POOL_ANNOTATION, pool);
+    annotations.extend((!requested.is_empty()).then(|| (IPS_ANNOTATION, servicelb::message(requested))));
+    annotations.insert(DIGEST_ANNOTATION, hex(&fingerprint([format!("{ports:?}{labels:?}{annotations:?}")])));
+    let port = |port: &u16| json!({"name": format!("port-{port}"), "port": port, "protocol": "TCP"});
+    json!({
+        "metadata": {
+            "namespace": key.namespace(),
+            "name": key.name(),
+            "labels": labels,
+            "annotations": annotations,
+            "ownerReferences": [{"apiVersion": GATEWAY.api_version(), "kind": GATEWAY.kind, "name": name, "uid": uid}],
+        },
+        "spec": {
+            "type": "LoadBalancer",
+            "loadBalancerClass": servicelb::CLASS,
+            "allocateLoadBalancerNodePorts": false,
+            "ipFamilyPolicy": "PreferDualStack",
+            "ports": ports.iter().map(port).collect::<Vec<_>>(),
+        },
+    })
+}

@@ -1,0 +1,195 @@
+//! Whom the proxy trusts in TLS: verification of backends and of clients.
+//!
+//! Each setting has a digest of its content. Connections outlive routing tables, and remember by it how they were
+//! verified.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use sha2::{Digest, Sha256};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+use crate::security::dynamic_certificate::DynamicCertificate;
+use crate::security::tls;
+
+pub type Fingerprint = [u8; 16];
+
+/// How to connect to a backend with TLS.
+pub struct BackendTls {
+    pub id: Fingerprint,
+    pub server_name: String,
+    authorities: Authorities,
+    /// Host names and URIs, one of which the certificate needs in place of the server name.
+    alt_names: Vec<String>,
+    client: Option<Arc<DynamicCertificate>>,
+    config: OnceLock<ClientConfig>,
+}
+
+#[derive(Clone)]
+pub enum Authorities {
+    /// Certificates are not verified.
+    Any,
+    System,
+    Pem(String),
+}
+
+/// The certificates that a listener requests from clients.
+pub struct ClientValidation {
+    pub id: Fingerprint,
+    pem: String,
+    /// Whether clients without a valid certificate are admitted too.
+    is_optional: bool,
+}
+
+impl BackendTls {
+    pub fn new(
+        server_name: &str,
+        authorities: Authorities,
+        alt_names: Vec<String>,
+        client: Option<Arc<DynamicCertificate>>,
+    ) -> Arc<Self> {
+        let trusted = match &authorities {
+            Authorities::Any => "any",
+            Authorities::System => "system",
+            Authorities::Pem(pem) => pem,
+        };
+        let shown = client.as_ref().map(|client| client.identity().certificate).unwrap_or_default();
+        let id = fingerprint([server_name, trusted, &shown].into_iter().chain(alt_names.iter().map(String::as_str)));
+        Arc::new(Self { id, server_name: server_name.into(), authorities, alt_names, client, config: OnceLock::new() })
+    }
+
+    pub fn config(&self) -> io::Result<ClientConfig> {
+        if let Some(config) = self.config.get() {
+            return Ok(config.clone());
+        }
+        let mut config = tls::unverified_client_config(None).map_err(io::Error::other)?;
+        let roots = match &self.authorities {
+            Authorities::Any => None,
+            Authorities::System => Some(system_roots()?),
+            Authorities::Pem(pem) => Some(roots(pem)),
+        };
+        if let Some(roots) = roots {
+            let (alt_names, algorithms) = (self.alt_names.clone(), tls::provider().signature_verification_algorithms);
+            config.dangerous().set_certificate_verifier(Arc::new(BackendVerifier { roots, alt_names, algorithms }));
+        }
+        if let Some(client) = &self.client {
+            config.client_auth_cert_resolver = client.clone();
+        }
+        Ok(self.config.get_or_init(|| config).clone())
+    }
+}
+
+impl ClientValidation {
+    pub fn new(pem: String, is_optional: bool) -> Arc<Self> {
+        Arc::new(Self { id: fingerprint([pem.as_bytes(), &[is_optional.into()]]), pem, is_optional })
+    }
+
+    pub fn config(&self, certificate: Arc<DynamicCertificate>) -> io::Result<ServerConfig> {
+        if self.is_optional {
+            let authorities = tls::certificates(&self.pem).map_err(io::Error::other)?;
+            let config = tls::server_config(certificate, &Vec::from_iter(&authorities));
+            return config.map(Arc::unwrap_or_clone).map_err(io::Error::other);
+        }
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots(&self.pem), tls::provider()).build();
+        let mut config = ServerConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_client_cert_verifier(verifier.map_err(io::Error::other)?)
+            .with_cert_resolver(certificate);
+        // A resumed session would skip the verification.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(config)
+    }
+}
+
+pub fn fingerprint(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerprint {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.as_ref().len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    let digest = hasher.finalize();
+    std::array::from_fn(|index| digest[index])
+}
+
+/// The valid certificates in `pem`.
+pub fn roots(pem: &str) -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(tls::certificates(pem).unwrap_or_default());
+    Arc::new(roots)
+}
+
+fn system_roots() -> io::Result<Arc<RootCertStore>> {
+    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+    match ROOTS.get() {
+        Some(known) => Ok(known.clone()),
+        None => tls::system_roots().map(|pem| ROOTS.get_or_init(|| roots(&pem)).clone()).map_err(io::Error::other),
+    }
+}
+
+#[derive(Debug)]
+struct BackendVerifier {
+    roots: Arc<RootCertStore>,
+    alt_names: Vec<String>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for BackendVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)?;
+        let has_name = |name: &String| match ServerName::try_from(name.as_str()) {
+            Ok(host) => verify_server_name(&parsed, &host).is_ok(),
+            Err(_) => has_literal_name(leaf, name),
+        };
+        if self.alt_names.is_empty() {
+            verify_server_name(&parsed, name)?;
+        } else if !self.alt_names.iter().any(has_name) {
+            return Err(CertificateError::NotValidForName.into());
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Whether a certificate lists exactly this URI or wildcard name.
+fn has_literal_name(der: &[u8], name: &str) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else { return false };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return false };
+    let wanted = if name.starts_with('*') { GeneralName::DNSName(name) } else { GeneralName::URI(name) };
+    extension.value.general_names.contains(&wanted)
+}
