@@ -84,3 +84,48 @@ async fn definitions_of_users_replace_the_packaged_ones_for_good() {
     assert_eq!(api.get(&routes).await["spec"], before["spec"]);
     assert!(api.get(&grants).await.is_null(), "nothing is added to a group that users manage");
 }
+
+#[tokio::test]
+async fn only_older_unchanged_definitions_are_upgraded() {
+    let mut server = Server::start_with(&["--disable", "gateway-api"]).await;
+    let api = Objects(server.admin().await);
+    let path = |kind: &str| format!("{DEFINITIONS}/{}s.gateway.networking.k8s.io", kind.to_lowercase());
+    let packaged = "unapproved, compact schema packaged with skiff";
+    // In the order in which skiff visits them.
+    let cases = [
+        ("Gateway", 0, packaged),
+        ("HTTPRoute", 999, packaged),
+        ("GRPCRoute", 0, "https://example.com/1"),
+        ("TLSRoute", 0, packaged),
+    ];
+    for (kind, revision, approval) in cases {
+        let fields = format!(
+            "metadata: {{labels: {{skiff.io/packaged: 'true'}}, annotations: {{api-approved.kubernetes.io: '{approval}', \
+             skiff.io/packaged-revision: '{revision}'}}}}, \
+             spec: {{group: gateway.networking.k8s.io, scope: Namespaced, names: {{kind: {kind}, plural: {}s}}, \
+             versions: [{{name: v1, served: true, storage: true, schema: {{openAPIV3Schema: {{type: object}}}}}}]}}",
+            kind.to_lowercase()
+        );
+        api.apply(&path(kind), "CustomResourceDefinition", &fields).await;
+    }
+    api.patch(&path("Gateway"), json!({"spec": {"names": {"shortNames": ["mine"]}}})).await;
+    let route = format!("{GATEWAY_API}/namespaces/default/tlsroutes/kept");
+    api.apply(&route, "TLSRoute", "metadata: {labels: {kept: here}}").await;
+    server.kill();
+    server.args.retain(|arg| arg != "--disable" && arg != "gateway-api");
+    server.launch().await;
+    let api = Objects(server.admin().await);
+    let upgraded = api.until_has(&path("TLSRoute"), "backendRefs").await;
+    assert_eq!(
+        upgraded["metadata"]["annotations"]["skiff.io/packaged-generation"],
+        upgraded["metadata"]["generation"].to_string()
+    );
+    api.until_has(&route, "here").await;
+    for (kind, ..) in &cases[..3] {
+        assert_eq!(
+            api.get(&path(kind)).await["spec"]["versions"][0]["schema"]["openAPIV3Schema"],
+            json!({"type": "object"}),
+            "{kind}"
+        );
+    }
+}

@@ -14,7 +14,7 @@ pub struct Server {
     dir: tempfile::TempDir,
     port: u16,
     name: String,
-    args: Vec<String>,
+    pub args: Vec<String>,
     process: Option<Child>,
 }
 
