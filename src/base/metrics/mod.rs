@@ -2,10 +2,14 @@
 //!
 //! A [`Family`] has series that are updated at runtime. [`Samples`] writes values that are computed for each scrape.
 
+mod process;
+mod registry;
 mod series;
 
 use std::fmt::{Display, Write as _};
 
+pub(crate) use registry::metrics;
+pub use registry::{Endpoint, Metric, SECONDS, Timer, render};
 pub use series::{Counter, Family, Gauge, GaugeGuard, Histogram};
 
 /// Writes the samples of one metric to a page.
