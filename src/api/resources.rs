@@ -23,6 +23,9 @@ pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: B
         return aggregate::proxy::serve(&api, &remote, context, body).await;
     }
     let Some(target) = context.line.target.clone() else { return Ok(endpoints::no_such_page(&context.method)) };
+    if subresources::log_search::is_requested(context.line.verb, &target) {
+        return Box::pin(subresources::log_search::serve(&api, &context, &target)).await;
+    }
     crd::await_served(&api, &target).await;
     if api.registry.load().group(&target.group).is_none() {
         return Ok(endpoints::not_found());

@@ -48,6 +48,22 @@ impl LabelQuery {
         self.0.iter().filter_map(Requirement::as_tree).collect()
     }
 
+    /// All requirements, as a node selector's `matchExpressions`.
+    pub fn as_expressions(&self) -> Vec<Tree> {
+        let expression = |Requirement { key, operator, values }: &Requirement| {
+            let operator = match operator {
+                Operator::In | Operator::Equals => "In",
+                Operator::NotIn | Operator::NotEquals => "NotIn",
+                Operator::Exists => "Exists",
+                Operator::DoesNotExist => "DoesNotExist",
+                Operator::Greater => "Gt",
+                Operator::Less => "Lt",
+            };
+            json!({"key": key, "operator": operator, "values": values})
+        };
+        self.0.iter().map(expression).collect()
+    }
+
     pub fn matches(&self, labels: &StringMap) -> bool {
         self.0.iter().all(|requirement| requirement.matches(labels))
     }

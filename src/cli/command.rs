@@ -138,6 +138,9 @@ impl Program {
         outln!("{}\n\nUsage: {} {} [flags] {}", command.about, self.name, command.path().join(" "), command.usage);
         self.print_commands(&command.path());
         print_flags("Flags", command.flags);
+        if self.all().count() == 1 {
+            return print_flags("Global flags", &[self.global_flags]);
+        }
         outln!("\n\"{} options\" lists the global flags.", self.name);
     }
 

@@ -1,4 +1,4 @@
-//! Command line clients: `skiff kubectl`, `skiff crictl` and `skiff ctr`.
+//! Command line clients: `skiff kubectl`, `skiff logs`, `skiff crictl` and `skiff ctr`.
 //!
 //! A command is a synchronous function with a table of flags. A flag that is not in the table is an error.
 //! Output and error messages are those of the original tools, because scripts match on them.
@@ -19,6 +19,7 @@ mod fields;
 mod key_values;
 mod kubeconfig;
 mod kustomize;
+mod log_search;
 mod manifests;
 mod pods;
 mod print;
@@ -59,5 +60,9 @@ pub fn run_if_named(args: &[OsString]) -> Option<ExitCode> {
         _ => None,
     };
     let program = Path::new(args.first()?).file_name()?.to_string_lossy();
-    run(&program, &args[1..]).or_else(|| run(args.get(1)?.to_str()?, &args[2..])).map(ExitCode::from)
+    let subcommand = || match args.get(1)?.to_str()? {
+        "logs" => Some(log_search::PROGRAM.run(&args[1..])),
+        name => run(name, &args[2..]),
+    };
+    run(&program, &args[1..]).or_else(subcommand).map(ExitCode::from)
 }

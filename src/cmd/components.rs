@@ -54,6 +54,8 @@ pub static LOCAL_STORAGE: Component = Component {
     }),
     ..Component::named("local-storage")
 };
+/// History, search and forwarding of container logs.
+pub static LOGGING: Component = Component::named("logging");
 /// The metrics API.
 pub static METRICS_SERVER: Component = Component {
     manifest: Some(Manifest { file: "metrics.yaml", template: include_str!("../../manifests/metrics.yaml") }),
@@ -80,6 +82,7 @@ pub static COMPONENTS: &[&Component] = &[
     &GATEWAY_API,
     &HELM_CONTROLLER,
     &LOCAL_STORAGE,
+    &LOGGING,
     &METRICS_SERVER,
     &SERVICELB,
     &TRAEFIK,

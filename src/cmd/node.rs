@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::components::{COREDNS, Components, TRAEFIK, UPGRADE_CONTROLLER};
+use super::components::{COREDNS, Components, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use super::config::{self, NetworkConfig, NodeConfig};
 use crate::base::clock::ClockRef;
 use crate::base::error::ErrorChain;
@@ -115,6 +115,14 @@ impl Setup {
         }
     }
 
+    fn logging(&self) -> Option<kubelet::logs::history::Config> {
+        let is_enabled = self.components.has(&LOGGING);
+        if !is_enabled && self.node.logging.destination.is_some() {
+            tracing::warn!("--log-forward-url has no effect: the servers have --disable logging");
+        }
+        is_enabled.then(|| self.node.logging.clone())
+    }
+
     fn kubelet(&self) -> Config {
         let node = &self.node;
         Config {
@@ -132,6 +140,7 @@ impl Setup {
             runtime_endpoint: node.runtime_endpoint.as_deref().map(socket_path),
             pause_image: node.pause_image.clone(),
             images: node.images.clone(),
+            logging: self.logging(),
             listen: SocketAddr::new(everywhere(&self.ips.borrow()), node.kubelet_port),
             tls: ServingTls {
                 serving: self.serving.clone(),

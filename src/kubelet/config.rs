@@ -36,6 +36,8 @@ pub struct Config {
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,
     pub images: ImageSources,
+    /// `None` disables the history, search and forwarding of logs.
+    pub logging: Option<super::logs::history::Config>,
     /// Address of the kubelet's HTTPS server.
     pub listen: SocketAddr,
     pub tls: ServingTls,

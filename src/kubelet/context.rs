@@ -33,6 +33,7 @@ pub struct Context {
     pub pull_records: PullRecords,
     /// Locked while image archives are imported.
     pub image_import: tokio::sync::Mutex<()>,
+    pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.

@@ -96,6 +96,8 @@ fn run(scope: &Scope, ctx: ContextRef) {
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     let collector = Arc::new(images::collect::Collector::default());
     until_stopped(scope, "log rotation", logs::rotate::run(ctx.clone(), pods.clone()));
+    until_stopped(scope, "log history", logs::history::run(ctx.clone(), pods.clone()));
+    until_stopped(scope, "log forwarding", logs::forward::run(ctx.clone(), scope.clone()));
     until_stopped(scope, "eviction", evict::run(ctx.clone(), pods.clone(), collector.clone()));
     until_stopped(scope, "image collection", images::collect::run(ctx.clone(), pods.clone(), collector));
     let server = server::Server::new(ctx, pods, scope);
@@ -184,6 +186,7 @@ async fn context(
     }
     Arc::new(Context {
         pull_records,
+        log_history: logs::history::History::new(paths.pod_logs.clone()),
         image_import: Default::default(),
         memory_bytes: facts.memory_bytes,
         allocatable: config.reserved.allocatable(facts),

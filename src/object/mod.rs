@@ -12,6 +12,7 @@ pub mod intstr;
 pub mod key;
 pub mod kind;
 pub mod local_volume;
+pub mod log_search;
 pub mod meta;
 #[expect(clippy::module_inception, reason = "the file of the type `Object`")]
 pub mod object;

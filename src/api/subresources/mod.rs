@@ -3,6 +3,7 @@
 mod binding;
 pub mod connect;
 mod eviction;
+pub mod log_search;
 pub mod metrics;
 mod reviews;
 mod scale;

@@ -86,7 +86,7 @@ pub static KUBECTL: Program = Program {
     ],
 };
 
-const GLOBAL_FLAGS: &str = "
+pub const GLOBAL_FLAGS: &str = "
     -n, --namespace=NAME  Namespace [default: that of the context]
     --kubeconfig=FILE  Kubeconfig [default: $KUBECONFIG, ~/.kube/config, /etc/skiff/skiff.yaml]
     --context=NAME  Context in the kubeconfig

@@ -23,7 +23,7 @@ use crate::network::overlay::Backend;
 /// Kubernetes in one binary
 #[derive(Debug, Parser)]
 #[command(name = "skiff", version = crate::VERSION, subcommand_required = true, arg_required_else_help = true)]
-#[command(after_help = "Clients, each with its own --help: skiff kubectl, skiff crictl, skiff ctr")]
+#[command(after_help = "Clients, each with its own --help: skiff kubectl, skiff logs, skiff crictl, skiff ctr")]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -632,6 +632,8 @@ pub struct NodeFlags {
     pub resources: super::resources::ResourceFlags,
     #[command(flatten)]
     pub images: super::images::ImageFlags,
+    #[command(flatten)]
+    pub container_logs: super::container_logs::ContainerLogFlags,
 }
 
 #[derive(Debug, Args)]

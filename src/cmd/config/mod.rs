@@ -6,6 +6,7 @@
 mod audit;
 mod authn;
 mod authz;
+mod container_logs;
 pub(super) mod file;
 pub mod flags;
 pub mod images;
@@ -198,6 +199,7 @@ pub struct NodeConfig {
     pub runtime_endpoint: Option<String>,
     pub pause_image: Option<String>,
     pub images: crate::kubelet::config::ImageSources,
+    pub logging: crate::kubelet::logs::history::Config,
 }
 
 impl NetworkConfig {
@@ -406,6 +408,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,
         upgrade_command: crate::upgrade::UpgradeCommand(flags.upgrade_command),
+        logging: flags.container_logs.read()?,
         images: flags.images.read(flags.container_runtime_endpoint.is_none())?,
         runtime_endpoint: flags.container_runtime_endpoint,
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),

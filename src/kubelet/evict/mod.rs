@@ -1,7 +1,7 @@
 //! Evicts pods under node pressure, or when they exceed their ephemeral storage limits.
 //!
-//! Thresholds are checked every ten seconds. Under disk pressure, unused images are removed first. Then one pod is
-//! evicted at a time.
+//! Thresholds are checked every ten seconds. Under disk pressure, the logs of deleted containers and unused images are
+//! removed first. Then one pod is evicted at a time.
 
 pub mod limits;
 pub mod pressure;
@@ -66,9 +66,13 @@ fn short(ctx: &Context) -> Vec<Observed> {
     ctx.config.reserved.eviction_hard.iter().filter_map(observe).filter(Observed::is_short).collect()
 }
 
-/// Removes unused images, then evicts a pod if necessary. Returns whether a pod was evicted.
+/// Removes old logs and unused images, then evicts a pod if necessary. Returns whether a pod was evicted.
 async fn relieve(ctx: &Context, pods: &Pods, collector: &Collector, all: &[Arc<Pod>]) -> bool {
-    if short(ctx).iter().any(|one| one.shared() != Shared::Memory) {
+    let lacks_disk = || short(ctx).iter().any(|one| one.shared() != Shared::Memory);
+    if lacks_disk() {
+        super::logs::history::reclaim(ctx).await;
+    }
+    if lacks_disk() {
         collector.free_all(ctx, pods).await;
     }
     let left = short(ctx);

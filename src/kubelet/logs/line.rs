@@ -4,6 +4,9 @@
 
 use crate::object::Timestamp;
 
+/// Maximum length of a line that is joined from partial entries.
+pub const JOINED_BYTES_MAX: usize = 64 << 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
     Stdout,
@@ -20,6 +23,15 @@ pub struct Entry<'a> {
     pub text: &'a [u8],
 }
 
+impl Stream {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Stdout => "stdout",
+            Self::Stderr => "stderr",
+        }
+    }
+}
+
 impl Entry<'_> {
     pub fn timestamp(&self) -> Option<Timestamp> {
         Timestamp::parse(self.time)
@@ -30,7 +42,8 @@ impl Entry<'_> {
 pub fn parse(line: &[u8]) -> Option<Entry<'_>> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let mut fields = line.splitn(4, |byte| *byte == b' ');
-    let time = std::str::from_utf8(fields.next()?).ok()?;
+    // A power cut can leave zeros at the end of a file.
+    let time = std::str::from_utf8(fields.next()?).ok()?.trim_start_matches('\0');
     let stream = match fields.next()? {
         b"stdout" => Stream::Stdout,
         b"stderr" => Stream::Stderr,

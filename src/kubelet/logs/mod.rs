@@ -1,8 +1,12 @@
-//! Container logs: reading, following and rotation.
+//! Container logs: reading, following, rotation, history, search and forwarding.
 
+pub mod files;
+pub mod forward;
+pub mod history;
 pub mod line;
 pub mod read;
 pub mod rotate;
+pub mod search;
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -55,6 +59,9 @@ pub fn tail(path: &str, lines_max: usize, bytes_max: usize) -> String {
     let from = text.len().saturating_sub(bytes_max);
     String::from_utf8_lossy(&text[from..]).into_owned()
 }
+
+#[cfg(test)]
+mod history_tests;
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,10 @@
-//! Rotates container logs at 10 MiB and keeps five files.
+//! Rotates container logs at 10 MiB and keeps five files. Older ones move to the [`history`].
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use super::history;
 use crate::base::beneath::Dir;
 use crate::kubelet::context::ContextRef;
 use crate::kubelet::pods::manager::Pods;
@@ -17,7 +18,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
     loop {
         tokio::time::sleep(PERIOD).await;
-        for (_, seen) in pods.all() {
+        for (pod, seen) in pods.all() {
             for instance in seen.running().filter(|instance| is_large(Path::new(&instance.log_path))) {
                 let path = Path::new(&instance.log_path);
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -39,7 +40,8 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                     continue;
                 }
                 for old in superfluous(&dir, &name) {
-                    let _ = dir.remove(old);
+                    let old = Path::new(&instance.name).join(old);
+                    history::retire(&ctx, history::id_of(&pod), move |file| file.path.ends_with(&old)).await;
                 }
             }
         }

@@ -442,7 +442,8 @@ impl Pods {
         Ok(())
     }
 
-    fn live_uids(&self) -> std::collections::HashSet<String> {
+    /// UIDs of the pods that the API has on this node.
+    pub fn live_uids(&self) -> std::collections::HashSet<String> {
         let snap = self.ctx.cache.snapshot();
         snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
     }

@@ -8,6 +8,7 @@ mod configuration;
 mod forward;
 mod images;
 mod local_volumes;
+mod log_search;
 mod numbers;
 pub mod route;
 pub mod spdy;
@@ -158,6 +159,7 @@ impl Server {
                 Ok(answer::numbers(text))
             }
             Route::LocalVolumes => local_volumes::serve(&self.ctx, request).await,
+            Route::LogSearch => log_search::serve(&self.ctx, request).await,
             Route::Logs(place) => self.logs(&place, &query),
             Route::Exec(place) => {
                 let id = self.running(&place)?;

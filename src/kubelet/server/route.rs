@@ -17,6 +17,8 @@ pub enum Route {
     ProbeMetrics,
     /// skiff's own: directories for claims.
     LocalVolumes,
+    /// skiff's own: searches all logs.
+    LogSearch,
     Logs(Place),
     Exec(Place),
     Attach(Place),
@@ -54,6 +56,7 @@ impl Route {
             ["metrics", "cadvisor"] => Self::GroupMetrics,
             ["metrics", "probes"] => Self::ProbeMetrics,
             ["localVolumes"] => Self::LocalVolumes,
+            ["logSearch"] => Self::LogSearch,
             ["containerLogs", namespace, pod, container] => Self::Logs(place(namespace, pod, container)),
             // The UID before the container name is optional.
             ["exec", namespace, pod, container] | ["exec", namespace, pod, _, container] => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::{FAILURE_PAUSE, PodUpdate, RETRY_FIRST, Worker, lock};
+use crate::kubelet::logs::history;
 use crate::kubelet::metrics::{FAILED_CONTAINERS, FAILED_PODS, STARTED_CONTAINERS, STARTED_PODS};
 use crate::kubelet::pods::plan::{Failure, KillReason, Step, Steps, Waiting};
 use crate::kubelet::pods::seen::{Seen, State};
@@ -147,9 +148,9 @@ impl Worker {
         let old = seen.instances.iter().filter(|one| one.name == name && !one.is_running()).skip(1);
         for instance in old {
             if self.ctx.cri.remove_container(&instance.id).await.is_ok() && !instance.log_path.is_empty() {
-                let path = std::path::Path::new(&instance.log_path);
-                let _ =
-                    crate::kubelet::logs::dir_of(path).and_then(|dir| dir.remove(path.file_name().unwrap_or_default()));
+                let pod = history::id_of(&self.orders.borrow().pod);
+                let (name, restart) = (instance.name.clone(), instance.attempt);
+                history::retire(&self.ctx, pod, move |file| file.container == name && file.restart == restart).await;
             }
         }
     }

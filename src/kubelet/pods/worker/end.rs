@@ -2,6 +2,7 @@
 
 use super::{FAILURE_PAUSE, PodUpdate, Worker};
 use crate::base::service::Scope;
+use crate::kubelet::logs::history;
 use crate::kubelet::pods::report;
 use crate::kubelet::pods::seen::Seen;
 use crate::kubelet::spec::Pod;
@@ -49,6 +50,7 @@ impl Worker {
             tracing::warn!(pod = %pod.display(), %error, "cannot remove a pod's directory");
         }
         if !pod.name().is_empty() {
+            history::retire(&self.ctx, history::id_of(pod), |_| true).await;
             let logs = self.ctx.paths.pod_log_dir(pod.namespace(), pod.name(), pod.uid());
             let _ = Scope::blocking(move || mounts::remove_all(&logs)).await;
             remove_log_links(&self.ctx.paths.container_logs, pod);

@@ -23,6 +23,7 @@ use super::{resize, runtime};
 use crate::base::service::Scope;
 use crate::kubelet::context::ContextRef;
 use crate::kubelet::images::Images;
+use crate::kubelet::logs::history;
 use crate::kubelet::metrics::TERMINATED_CONTAINERS;
 use crate::kubelet::probes::Probes;
 use crate::kubelet::spec::Pod;
@@ -148,6 +149,7 @@ impl Worker {
         let mut kill_began: Option<Duration> = None;
         let mut told_waits = std::collections::BTreeMap::new();
         let mut applied = resize::Applied::default();
+        let mut log_record = Default::default();
         let mut period = LOOK_PERIOD_MIN;
         loop {
             let order = self.orders.borrow_and_update().clone();
@@ -162,6 +164,9 @@ impl Worker {
                     continue;
                 }
             };
+            if !order.is_gone && order.rejected.is_none() {
+                Box::pin(history::record(&self.ctx, &order.pod, &mut log_record)).await;
+            }
             let ending = self.ending(&order);
             if order.pod.metadata.is_deleting() && seen.is_quiet() {
                 probes.stop();

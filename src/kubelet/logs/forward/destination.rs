@@ -1,0 +1,173 @@
+//! The receiver of forwarded logs: its URL, and one connection for each batch.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
+use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio_rustls::TlsConnector;
+
+use super::encode;
+use super::reader::Chunk;
+use crate::base::address::join_host_port;
+use crate::base::error::ErrorChain;
+use crate::base::http1;
+use crate::base::service::Scope;
+use crate::security::tls;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ERROR_BYTES_MAX: usize = 4 << 10;
+/// What syslog servers accept by default.
+const DATAGRAM_BYTES_MAX: usize = 8_000;
+/// Statuses that blame the lines. All others are retried, since an operator can fix a wrong password or path.
+const REJECTIONS: [u16; 3] = [400, 413, 422];
+
+/// Scheme, protocol, whether it uses TLS, and default port.
+const SCHEMES: [(&str, Protocol, bool, u16); 5] = [
+    ("http", Protocol::Otlp, false, 80),
+    ("https", Protocol::Otlp, true, 443),
+    ("syslog+tcp", Protocol::SyslogStream, false, 514),
+    ("syslog+tls", Protocol::SyslogStream, true, 6514),
+    ("syslog+udp", Protocol::SyslogDatagram, false, 514),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Protocol {
+    Otlp,
+    SyslogStream,
+    SyslogDatagram,
+}
+
+#[derive(Clone, Debug)]
+pub struct Destination {
+    protocol: Protocol,
+    host: String,
+    port: u16,
+    path: String,
+    headers: HeaderMap,
+    tls: Option<Arc<rustls::ClientConfig>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SendError {
+    /// A retry would not help.
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Failed(#[from] io::Error),
+}
+
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+impl Destination {
+    pub fn new(url: &str, headers: HeaderMap, ca_pem: Option<String>) -> Result<Self, String> {
+        let expected =
+            || format!("expected SCHEME://HOST[:PORT] with one of {}", SCHEMES.map(|(name, ..)| name).join(", "));
+        let url: Uri = url.trim().parse().map_err(|_| expected())?;
+        let (scheme, authority) = url.scheme_str().zip(url.authority()).ok_or_else(expected)?;
+        let known = SCHEMES.into_iter().find(|(name, ..)| name.eq_ignore_ascii_case(scheme));
+        let (_, protocol, has_tls, port) = known.filter(|_| !authority.host().is_empty()).ok_or_else(expected)?;
+        let mistakes = [
+            (authority.as_str().contains('@'), "pass credentials with --log-forward-header"),
+            (authority.port().is_none() && authority.as_str() != authority.host(), "invalid port"),
+            (protocol != Protocol::Otlp && !headers.is_empty(), "syslog has no headers"),
+            (!has_tls && ca_pem.is_some(), "a CA certificate needs https or syslog+tls"),
+        ];
+        if let Some((_, why)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
+            return Err(why.into());
+        }
+        let tls = has_tls.then(|| tls::client_config(&ca_pem.map_or_else(tls::system_roots, Ok)?, None));
+        let tls = tls.transpose().map_err(|error| format!("CA certificate: {}", ErrorChain(&error)))?;
+        Ok(Self {
+            protocol,
+            host: authority.host().trim_matches(['[', ']']).into(),
+            port: authority.port_u16().unwrap_or(port),
+            path: url.path_and_query().map(|it| it.as_str()).filter(|it| *it != "/").unwrap_or("/v1/logs").into(),
+            headers,
+            tls: tls.map(|mut config| {
+                config.alpn_protocols.clear();
+                Arc::new(config)
+            }),
+        })
+    }
+
+    pub(super) async fn send(&self, scope: &Scope, node: &str, batch: &[Chunk]) -> Result<(), SendError> {
+        let sent = async {
+            match self.protocol {
+                Protocol::Otlp => self.post(scope, encode::otlp(node, batch)).await,
+                Protocol::SyslogStream => Ok(self.send_stream(node, batch).await?),
+                Protocol::SyslogDatagram => Ok(self.send_datagrams(node, batch).await?),
+            }
+        };
+        tokio::time::timeout(TIMEOUT, sent).await.map_err(io::Error::from)?
+    }
+
+    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
+        let tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        tcp.set_nodelay(true)?;
+        let Some(config) = &self.tls else { return Ok(Box::new(tcp)) };
+        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+        Ok(Box::new(TlsConnector::from(config.clone()).connect(name, tcp).await?))
+    }
+
+    async fn post(&self, scope: &Scope, body: Vec<u8>) -> Result<(), SendError> {
+        let request = Request::post(&self.path).header(header::HOST, self.to_string());
+        let request = request.header(header::CONTENT_TYPE, "application/x-protobuf").body(Full::new(Bytes::from(body)));
+        let mut request = request.map_err(io::Error::other)?;
+        request.headers_mut().extend(self.headers.clone());
+        let mut sender = http1::client(scope, self.connect().await?).await.map_err(io::Error::other)?;
+        let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
+        if head.status.is_success() {
+            return Ok(());
+        }
+        let body = Limited::new(body, ERROR_BYTES_MAX).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        let why = format!("{}: {:?}", head.status, String::from_utf8_lossy(&body).trim());
+        match REJECTIONS.contains(&head.status.as_u16()) {
+            true => Err(SendError::Rejected(why)),
+            false => Err(io::Error::other(why).into()),
+        }
+    }
+
+    /// Syslog has no acknowledgments, but a receiver that closes its side after ours has read everything.
+    async fn send_stream(&self, node: &str, batch: &[Chunk]) -> io::Result<()> {
+        let mut connection = BufWriter::new(self.connect().await?);
+        for chunk in batch {
+            for record in &chunk.records {
+                let message = encode::syslog(node, chunk, record);
+                connection.write_all(format!("{} {message}", message.len()).as_bytes()).await?;
+            }
+        }
+        connection.shutdown().await?;
+        match tokio::io::copy(&mut connection, &mut tokio::io::sink()).await {
+            // Many receivers send no TLS close_notify.
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn send_datagrams(&self, node: &str, batch: &[Chunk]) -> io::Result<()> {
+        let address = lookup_host((self.host.as_str(), self.port)).await?.next().ok_or(ErrorKind::NotFound)?;
+        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+        socket.connect(address).await?;
+        for chunk in batch {
+            for record in &chunk.records {
+                let message = encode::syslog(node, chunk, record);
+                socket.send(&message.as_bytes()[..message.floor_char_boundary(DATAGRAM_BYTES_MAX)]).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&join_host_port(&self.host, self.port))
+    }
+}

@@ -1,0 +1,190 @@
+//! Keeps the logs of deleted containers, within limits of age and size.
+
+use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::files::{HISTORY, LogFile, LogFiles, PodId, PodRecord};
+use super::forward::Destination;
+use crate::base::metrics::metrics;
+use crate::base::service::Scope;
+use crate::kubelet::context::{Context, ContextRef};
+use crate::kubelet::pods::manager::Pods;
+use crate::kubelet::spec::Pod;
+use crate::kubelet::usage::disk::Disk;
+use crate::object::kind::{NAMESPACE, POD};
+
+const BYTES_DEFAULT: u64 = 256 << 20;
+/// The default size is smaller on a small file system, such as a tmpfs for `/var/log`.
+const DISK_PERCENT_DEFAULT: u64 = 5;
+/// Limits inodes, and the memory and time of a scan.
+const FILES_MAX: usize = 2_000;
+/// The disk space of a file's last block, and of its pod's directory and record.
+const FILE_OVERHEAD_BYTES: u64 = 12 << 10;
+/// Minimum pause between scans.
+const SCAN_PAUSE: Duration = Duration::from_secs(5);
+const API_TIMEOUT: Duration = Duration::from_secs(2);
+
+metrics! { Kubelet:
+    BYTES: Gauge = "skiff_log_history_bytes" [] "Size of the logs of deleted containers.";
+}
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub limits: Limits,
+    pub destination: Option<Destination>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub age: Duration,
+    /// `None` depends on the file system.
+    pub bytes: Option<u64>,
+}
+
+pub struct History {
+    pub files: LogFiles,
+    /// Signals that files were retired.
+    pub changed: watch::Sender<()>,
+}
+
+impl History {
+    pub fn new(root: PathBuf) -> Self {
+        Self { files: LogFiles(root), changed: watch::Sender::new(()) }
+    }
+}
+
+pub fn id_of(pod: &Pod) -> Arc<PodId> {
+    Arc::new(PodId { namespace: pod.namespace().into(), name: pod.name().into(), uid: pod.uid().into() })
+}
+
+/// Updates the pod's record on disk. `written` is the result of the last call.
+pub async fn record(ctx: &Context, pod: &Pod, written: &mut PodRecord) {
+    if ctx.config.logging.is_none() || (!written.namespace_uid.is_empty() && written.labels == pod.metadata.labels) {
+        return;
+    }
+    let (files, id) = (ctx.log_history.files.clone(), id_of(pod));
+    *written = files.record(&id);
+    let mut record = PodRecord { labels: pod.metadata.labels.clone(), ..written.clone() };
+    if record.namespace_uid.is_empty() {
+        record.namespace_uid = timeout(API_TIMEOUT, namespace_uid(ctx, pod)).await.ok().flatten().unwrap_or_default();
+    }
+    if record != *written {
+        match Scope::blocking(move || files.write_record(&id, &record).map(|()| record)).await {
+            Ok(record) => *written = record,
+            Err(error) => tracing::warn!(pod = %pod.display(), %error, "cannot record a pod for log searches"),
+        }
+    }
+}
+
+async fn namespace_uid(ctx: &Context, pod: &Pod) -> Option<String> {
+    let uid = ctx.client.get(&NAMESPACE, "", pod.namespace()).await.ok()?.meta().uid().to_owned();
+    // If the pod still exists afterwards, that was its namespace and not a later one of the same name.
+    let stored = ctx.client.get(&POD, pod.namespace(), pod.name()).await.ok()?;
+    (stored.meta().uid() == pod.uid()).then_some(uid)
+}
+
+/// Moves the selected files of a pod into the history, or removes them if that is disabled or fails.
+pub async fn retire(ctx: &Context, pod: Arc<PodId>, is_selected: impl Fn(&LogFile) -> bool + Send + 'static) {
+    let (files, is_enabled) = (ctx.log_history.files.clone(), ctx.config.logging.is_some());
+    let moved = Scope::blocking(move || {
+        for file in files.current(&pod).into_iter().filter(is_selected) {
+            if is_enabled
+                && file.bytes > 0
+                && let Err(error) = files.retire(&file)
+            {
+                tracing::warn!(log = %file.path.display(), %error, "cannot keep a container log; removing it");
+            }
+            files.remove(&file.path);
+        }
+    });
+    moved.await;
+    ctx.log_history.changed.send_replace(());
+}
+
+/// Removes all retired files, if that frees space for pods or images.
+pub async fn reclaim(ctx: &Context) {
+    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
+    if ![device(&ctx.paths.kubelet), device(&ctx.paths.containerd)].contains(&device(&ctx.paths.pod_logs)) {
+        return;
+    }
+    let files = ctx.log_history.files.clone();
+    let removed = Scope::blocking(move || {
+        let retired = all_retired(&files);
+        retired.iter().for_each(|file| files.remove(&file.path));
+        retired.len()
+    });
+    let count = removed.await;
+    if count > 0 {
+        tracing::warn!(count, "removed the logs of deleted containers because of disk pressure");
+        ctx.log_history.changed.send_replace(());
+    }
+}
+
+/// Enforces the limits whenever files are retired or expire.
+pub async fn run(ctx: ContextRef, pods: Arc<Pods>) {
+    let files = || ctx.log_history.files.clone();
+    let Some(limits) = ctx.config.logging.as_ref().map(|config| config.limits) else {
+        let files = files();
+        return Scope::blocking(move || files.remove(Path::new(HISTORY))).await;
+    };
+    let mut changed = ctx.log_history.changed.subscribe();
+    ctx.cache.synced().await;
+    // Pods that were deleted while the kubelet was not running.
+    let current = files().current_pods();
+    for pod in deleted_pods(&ctx, &pods).await.into_iter().filter(|pod| current.contains(pod)) {
+        retire(&ctx, pod.clone(), |_| true).await;
+        files().remove(&pod.dir());
+    }
+    loop {
+        changed.mark_unchanged();
+        let (files, deleted, now_secs) = (files(), deleted_pods(&ctx, &pods).await, ctx.now().as_secs());
+        let expires_in = Scope::blocking(move || trim(&files, &deleted, limits, now_secs)).await;
+        let _ = timeout(expires_in.unwrap_or(Duration::MAX), changed.changed()).await;
+        sleep(SCAN_PAUSE).await;
+    }
+}
+
+/// Recorded pods that no longer exist.
+async fn deleted_pods(ctx: &Context, pods: &Pods) -> Vec<Arc<PodId>> {
+    // List first, so that a pod that starts meanwhile is not taken for deleted.
+    let files = ctx.log_history.files.clone();
+    let mut recorded = Scope::blocking(move || files.recorded_pods()).await;
+    let mut existing: HashSet<String> = pods.live_uids();
+    existing.extend(pods.all().iter().map(|(pod, _)| pod.uid().to_owned()));
+    recorded.retain(|pod| !existing.contains(&pod.uid));
+    recorded
+}
+
+fn all_retired(files: &LogFiles) -> Vec<LogFile> {
+    files.recorded_pods().iter().flat_map(|pod| files.retired(pod)).collect()
+}
+
+/// Removes what exceeds the limits, and the records of `deleted` pods without logs. Returns when the next file expires.
+pub(super) fn trim(files: &LogFiles, deleted: &[Arc<PodId>], limits: Limits, now_secs: i64) -> Option<Duration> {
+    let share = Disk::of(&files.0).map_or(u64::MAX, |disk| disk.capacity_bytes / 100 * DISK_PERCENT_DEFAULT);
+    let mut room = limits.bytes.unwrap_or(share.min(BYTES_DEFAULT));
+    let age = |file: &LogFile| Duration::from_secs((now_secs - file.changed_secs).try_into().unwrap_or_default());
+    let mut retired = all_retired(files);
+    // Rotated files go first, so that one verbose container does not displace the last lines of all others.
+    retired.sort_by_key(|file| (file.is_rotated, -file.changed_secs, -file.modified_secs));
+    let mut kept = Vec::new();
+    for file in retired {
+        match room.checked_sub(file.bytes + FILE_OVERHEAD_BYTES) {
+            Some(left) if kept.len() < FILES_MAX && age(&file) < limits.age => {
+                room = left;
+                kept.push(file);
+            }
+            _ => files.remove(&file.path),
+        }
+    }
+    let with_logs: HashSet<&str> = kept.iter().map(|file| file.pod.uid.as_str()).collect();
+    deleted.iter().filter(|pod| !with_logs.contains(pod.uid.as_str())).for_each(|pod| files.remove(&pod.history_dir()));
+    BYTES.with(&[]).set(kept.iter().map(|file| file.bytes as i64).sum());
+    kept.iter().map(|file| limits.age - age(file)).min()
+}
