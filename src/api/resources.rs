@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header;
 
@@ -15,7 +16,7 @@ use super::respond::View;
 use super::route::{check_route, has_wrong_scope};
 use super::{aggregate, audit, body, crd, endpoints, negotiate, options, stream, subresources};
 use crate::object::{self, Call, Encoding, Status, Verb};
-use crate::resources::Resource;
+use crate::resources::{Resource, metrics};
 
 /// Dispatches a request by its path.
 pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: Body) -> Result<Answer, Status> {
@@ -37,6 +38,14 @@ pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: B
     let verb = check_route(&resource, &context)?;
     if let Some(connect) = subresources::connect_of(&resource, &target.subresource) {
         return Box::pin(subresources::connect::serve(&api, connect, context, body)).await;
+    }
+    if target.group == metrics::GROUP && !resource.is_custom && context.line.flag("history") {
+        // A list may have been authorized only because of its field selector.
+        if context.line.param("fieldSelector").is_some() {
+            return Err(Status::bad_request("history cannot be combined with fieldSelector"));
+        }
+        let selector = context.line.param("labelSelector").unwrap_or_default();
+        return subresources::metrics::history(&api, &target, selector).map(IntoResponse::into_response);
     }
     match verb.ok_or_else(no_such_method)? {
         Verb::Watch => {

@@ -45,6 +45,14 @@ impl UsageSource for Source {
         self.0.node(name).map(|usage| usage.to_tree())
     }
 
+    fn history(&self, node: &str, pod: Option<(&str, &str)>) -> Vec<[u32; 3]> {
+        let points = match pod {
+            Some((namespace, name)) => self.0.pod_history(node, namespace, name),
+            None => self.0.node_history(node),
+        };
+        points.iter().map(|point| [point.at_secs, point.cpu_millis, point.memory_kib]).collect()
+    }
+
     fn pod(&self, node: &str, namespace: &str, name: &str) -> Option<Tree> {
         self.0.pod(node, namespace, name).map(|usage| usage.to_tree())
     }

@@ -4,23 +4,10 @@
 //
 // Needs chromium on PATH and playwright-core. Prints how many checks passed and failed.
 
-import { execFileSync, spawn } from "node:child_process";
-import { mkdtempSync, rmSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { pods, until, withDashboard } from "./browser.mjs";
 
-const PORT = 16473;
 const MARKUP = "<img src=x onerror=\"document.title='injected'\">";
-const { chromium } = createRequire(join(resolve(process.argv[2]), "package.json"))("playwright-core");
-const binary = resolve(process.env.SKIFF_BINARY);
-const folder = mkdtempSync(join(tmpdir(), "skiff-dashboard-"));
-const kubeconfig = join(folder, "kubeconfig");
-const kubectl = (args, input) => execFileSync("kubectl", ["--kubeconfig", kubeconfig, ...args], { input, encoding: "utf8" });
-
-const server = spawn(binary, ["server", "--disable-agent", "--data-dir", join(folder, "data"), "--https-listen-port", PORT,
-  "--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--write-kubeconfig", kubeconfig], { stdio: ["ignore", "ignore", "inherit"] });
-let browser, passed = 0, failed = 0;
+let passed = 0, failed = 0;
 
 async function check(name, test) {
   try {
@@ -33,27 +20,15 @@ async function check(name, test) {
   }
 }
 
-async function until(what, test) {
-  for (let tries = 0; tries < 150; tries += 1) {
-    try {
-      if (await test()) return;
-    } catch { /* not yet */ }
-    await new Promise((next) => setTimeout(next, 200));
-  }
-  throw new Error(`timed out waiting for ${what}`);
-}
-
-try {
-  await until("the server", () => kubectl(["get", "--raw", "/readyz"]));
+await withDashboard(async ({ kubectl, newPage, url }) => {
   kubectl(["apply", "-f", "-"], JSON.stringify({
     apiVersion: "v1", kind: "ConfigMap", metadata: { name: "notes", annotations: { about: MARKUP }, labels: { team: "red" } }, data: { text: MARKUP, "key-1": "one" },
   }));
-  const path = process.env.PATH.split(":").map((place) => join(place, "chromium")).find((file) => { try { readFileSync(file); return true; } catch { return false; } });
-  browser = await chromium.launch({ executablePath: path, args: ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"] });
-  const page = await (await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1280, height: 900 } })).newPage();
+  const page = await newPage();
+  page.setDefaultTimeout(60_000);
   const errors = [];
   page.on("pageerror", (error) => errors.push(error.message));
-  const at = (hash) => page.goto(`https://127.0.0.1:${PORT}/ui/${hash}`);
+  const at = (hash) => page.goto(url.split("#")[0] + hash);
 
   await check("a stranger is asked to sign in, and refused with a wrong token", async () => {
     await at("");
@@ -62,7 +37,6 @@ try {
     await page.waitForSelector("text=does not accept this token");
   });
   await check("`skiff ui` signs in with the kubeconfig", async () => {
-    const url = execFileSync(binary, ["ui", "--print-url", "--kubeconfig", kubeconfig], { encoding: "utf8" }).trim();
     await page.goto("about:blank");
     await page.goto(url);
     await page.waitForSelector("h1:has-text('Overview')");
@@ -104,15 +78,55 @@ try {
     await page.keyboard.press("Enter");
     await page.waitForSelector("h1:has-text('later')");
   });
+  await check("a Deployment is created, scaled and rolled back", async () => {
+    const get = (path) => kubectl(["get", "deployment", "web", "-n", "shop", "-o", `jsonpath={${path}}`]);
+    const yaml = (line) => kubectl(`create ${line} --dry-run=client -o yaml`.split(" "));
+    const act = async (label, text) => {
+      await page.click(`#app button:text-is('${label}')`);
+      if (text) await page.fill("dialog :is(input, textarea)", text);
+      await page.click("dialog [type=submit]");
+      await page.waitForSelector("dialog", { state: "detached" });
+    };
+    await act("Create", `${yaml("namespace shop")}\n---\n${yaml("deployment web -n shop --image=web:1")}`);
+    await act("Scale", "2");
+    await until("two replicas", () => get(".status.replicas") === "2");
+    kubectl(["set", "image", "-n", "shop", "deployment/web", "web=web:2"]);
+    await page.waitForSelector("dt:text-is('Revision') + dd:text-is('2')");
+    await act("Roll back");
+    await until("the first image", () => get(".spec.template.spec.containers[0].image") === "web:1");
+  });
+  await check("a long list scrolls to its end with few rows in the document", async () => {
+    kubectl(["create", "-f", "-"], pods(200));
+    await at("#/r/core/v1/pods");
+    await page.waitForSelector("a:text-is('pod-1')");
+    await page.locator(".table").evaluate((table) => { table.scrollTop = table.scrollHeight; });
+    await page.waitForSelector("a:text-is('pod-200')");
+    if (await page.locator("tr").count() > 100) throw new Error("all rows are in the document");
+    await page.fill("[aria-label=Filter]", "pod-42");
+    await page.waitForSelector("a:text-is('pod-42')");
+  });
+  await check("a log search names nodes that do not answer, and mistakes", async () => {
+    kubectl(["create", "-f", "-"], JSON.stringify({ apiVersion: "v1", kind: "Node", metadata: { name: "offline" } }));
+    await at("#/logs");
+    await page.waitForSelector("text=Lines of node offline are missing");
+    await page.fill("[name=labelSelector]", "app in (");
+    await page.keyboard.press("Enter");
+    await page.waitForSelector("[role=alert]:has-text('unable to parse')");
+  });
+  await check("the next user sees only their own namespace", async () => {
+    kubectl(["create", "rolebinding", "view", "-n", "shop", "--clusterrole=view", "--serviceaccount=shop:default"]);
+    await at("#/r/core/v1/pods");
+    await page.click(".account summary");
+    await page.click("text=Sign out");
+    await page.fill("textarea[name=token]", kubectl(["create", "token", "default", "-n", "shop"]));
+    await page.click("text=Sign in >> nth=-1");
+    await page.waitForSelector("[role=alert]:has-text('forbidden')");
+    if (await page.locator("td.name").count()) throw new Error("the administrator's pods are shown");
+    await page.fill("input.namespace", "shop");
+    await page.keyboard.press("Enter");
+    await page.waitForSelector("td.name:has-text('web-')");
+  });
   await check("no script failed", () => { if (errors.length) throw new Error(errors.join("; ")); });
-} catch (error) {
-  failed += 1;
-  console.log(`FAILED ${error.message}`);
-} finally {
-  await browser?.close();
-  server.kill();
-  await new Promise((ended) => server.once("exit", ended));
-  rmSync(folder, { recursive: true, force: true });
-}
+}).catch((error) => check("the setup", () => { throw error; }));
 console.log(`${passed} passed, ${failed} failed`);
 process.exitCode = failed ? 1 : 0;

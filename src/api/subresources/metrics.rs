@@ -5,17 +5,21 @@
 
 use std::sync::Arc;
 
-use crate::api::encode;
 use crate::api::negotiate::Format;
 use crate::api::pipeline::Api;
 use crate::api::pipeline::resolved_request::{ResolvedRequest, no_such_resource};
 use crate::api::pipeline::select::Selection;
+use crate::api::selector::LabelQuery;
+use crate::api::{encode, extension};
 use crate::object::pick::pick;
 use crate::object::tree::{Tree, TreePath, json};
 use crate::object::view::Pod;
-use crate::object::{Answer, GroupResource, Key, List, Object, ObjectRef, Reply, Status, Verb};
+use crate::object::{Answer, GroupResource, Key, List, Object, ObjectRef, Reply, Status, Target, Verb};
 use crate::resources::{Resource, metrics};
 use crate::store::KeyRange;
+
+/// Maximum objects in a response with histories.
+const HISTORIES_MAX: usize = 200;
 
 /// The source of node and pod resource usage.
 pub trait UsageSource: Send + Sync + 'static {
@@ -24,6 +28,11 @@ pub trait UsageSource: Send + Sync + 'static {
 
     /// A PodMetrics without kind and metadata, of a pod on `node`.
     fn pod(&self, node: &str, namespace: &str, name: &str) -> Option<Tree>;
+
+    /// The last hour of a node, or of its pod `(namespace, name)`: Unix time, millicores and KiB, oldest first.
+    fn history(&self, _node: &str, _pod: Option<(&str, &str)>) -> Vec<[u32; 3]> {
+        Vec::new()
+    }
 }
 
 /// Starts serving the group.
@@ -49,10 +58,7 @@ pub fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
         }
         _ => {
             let selection = Selection::of(&resolved)?;
-            let range = match resolved.namespace() {
-                "" => KeyRange::resource(&of),
-                namespace => KeyRange::namespace(&of, namespace),
-            };
+            let range = range_of(&of, resolved.namespace());
             let selected = state.range(&range).filter(|object| selection.matches(object));
             let items = selected.filter_map(|object| {
                 let bytes = encode::object(&read(object)?, resolved.version(), Format::JSON);
@@ -63,6 +69,26 @@ pub fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
         }
     };
     Ok(Answer { reply, warnings: resolved.warnings })
+}
+
+/// Answers a read of the group with skiff's parameter `history`: the last hour of each selected node or pod.
+pub fn history(api: &Api, target: &Target, selector: &str) -> Result<extension::Reply, Status> {
+    let (source, labels) = (api.usage.get().ok_or_else(no_such_resource)?, LabelQuery::parse(selector)?);
+    let (state, range) = (api.state(), range_of(&GroupResource::new("", &target.resource), &target.namespace));
+    let named = state.range(&range).filter(|object| target.name.is_empty() || object.key().name() == target.name);
+    let history = |object: &ObjectRef| match (object.key().namespace(), object.key().name()) {
+        ("", node) => source.history(node, None),
+        pod => source.history(&object.view::<Pod>().spec.node_name, Some(pod)),
+    };
+    let selected: Vec<_> = named.filter(|it| labels.matches(&it.meta().labels)).take(HISTORIES_MAX + 1).collect();
+    if selected.len() > HISTORIES_MAX {
+        return Err(Status::bad_request(format!("history is limited to {HISTORIES_MAX} {}", target.resource)));
+    }
+    Ok(extension::Reply::json(&selected.into_iter().map(history).collect::<Vec<_>>()))
+}
+
+fn range_of(resource: &GroupResource, namespace: &str) -> KeyRange {
+    if namespace.is_empty() { KeyRange::resource(resource) } else { KeyRange::namespace(resource, namespace) }
 }
 
 fn describe(api: &Api, resolved: &ResolvedRequest, object: &ObjectRef, source: &dyn UsageSource) -> Option<Tree> {

@@ -3,6 +3,7 @@
 // The token stays in this tab's session storage. Every request goes to the server that this page came from.
 
 const TOKEN = "skiff.token";
+const RECONNECT_MS = 500;
 
 export const session = {
   get token() { return sessionStorage.getItem(TOKEN) || ""; },
@@ -29,10 +30,11 @@ export async function request(path, { method = "GET", body, type = JSON_TYPE, ac
   const content = body === undefined || typeof body === "string" ? body : JSON.stringify(body);
   let response;
   try {
-    response = await fetch(path, { method, headers, body: content, signal, cache: "no-store" });
+    const send = () => fetch(path, { method, headers, body: content, signal, cache: "no-store" });
+    response = await (method === "GET" ? send().catch(send) : send());
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new ApiError(0, "The server cannot be reached. Retrying.");
+    throw new ApiError(0, "The server cannot be reached.");
   }
   if (response.status === 401) session.onEnd();
   if (!response.ok) throw await failure(response);
@@ -59,7 +61,13 @@ export function warningsOf(response) {
 /** Calls `onEvent` for each line of a watch, until it ends or `signal` says so. */
 export async function watch(path, { accept = JSON_TYPE, signal, onEvent }) {
   const response = await request(path, { accept, signal, raw: true });
-  for await (const line of lines(response.body)) if (line) onEvent(JSON.parse(line));
+  try {
+    for await (const line of lines(response.body)) if (line) onEvent(JSON.parse(line));
+  } catch (error) {
+    // A broken connection ends the watch like a timeout. A browser on a node drops them whenever a pod's interface appears.
+    if (!(error instanceof TypeError)) throw error;
+    await new Promise((resolve) => setTimeout(resolve, RECONNECT_MS));
+  }
 }
 
 /** The lines of a stream, as they come. */

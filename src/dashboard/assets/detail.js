@@ -3,12 +3,13 @@
 import { h } from "./dom.js";
 import { pathOf, request, watch, ApiError } from "./api.js";
 import { objects } from "./live.js";
-import { DAEMON_SET, DEPLOYMENT, EVENT, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET, resourceOf } from "./kinds.js";
+import { AUTOSCALER, DAEMON_SET, DEPLOYMENT, EVENT, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET, resourceOf } from "./kinds.js";
 import { levelOf, nodeHealth, podHealth, workloadHealth } from "./health.js";
-import { age, bytes, cores, count } from "./format.js";
-import { badge, button, card, chips, facts, linkTo, linkToAll, message, namesOf } from "./parts.js";
+import { age, bytes, cores, count, quantity } from "./format.js";
+import { badge, button, card, chips, facts, linkTo, linkToAll, linkToLogs, message, meter, namesOf } from "./parts.js";
 import { ACTIONS } from "./actions.js";
 import { editor } from "./editor.js";
+import { followHistory, usageCards } from "./history.js";
 import { logs } from "./logs.js";
 import { terminal } from "./terminal.js";
 import { selects } from "./topology.js";
@@ -26,7 +27,7 @@ export function detail(resource, namespace, name, tab = "summary", update) {
   const related = relatedTo(resource, namespace, name);
   if (tab === "summary") {
     related.live.forEach((one) => ends.push(one.subscribe(update)));
-    if (isPod || resource.kind === "Node") ends.push(usage.subscribe(update));
+    if (isPod || related.hasPods) ends.push(usage.subscribe(update));
   }
   follow();
 
@@ -74,8 +75,15 @@ export function detail(resource, namespace, name, tab = "summary", update) {
   // Parts with a life of their own are made once and last as long as the view.
   const made = {};
   const once = (what, make) => (made[what] ||= make());
+  const labelSelector = () => state.object && related.hasPods && selectorOf(resource, state.object);
+  const graphs = () => {
+    const isMeasured = isPod || (resource.kind === "Node" && !resource.group);
+    if (!isMeasured && !labelSelector()) return null;
+    const { samples } = once("history", () => (isMeasured ? followHistory(resource, { namespace, name }, update) : followHistory(POD, { namespace, labelSelector: labelSelector() }, update)));
+    return samples.length > 0 && h("div", { className: "graphs", key: "graphs" }, usageCards(samples, (field) => quantity(state.object?.status?.allocatable?.[field])));
+  };
   const tabs = {
-    summary: () => summary(state, resource, related),
+    summary: () => [graphs(), summary(state, resource, related)],
     yaml: () => once("yaml", () => editor(path, update))(),
     ...(isPod && {
       logs: () => state.object && once("logs", () => logs(state.object, update)).render(),
@@ -96,11 +104,19 @@ export function detail(resource, namespace, name, tab = "summary", update) {
           object && !state.isGone && h("div", { className: "actions" }, ACTIONS.filter((one) => one.when(resource, object)).map((one) => button(one.label, act(one), one.danger ? "danger" : "")))),
         h("div", { key: "error" }, message(state.error)),
         h("div", { className: "tabs", role: "tablist", key: "tabs" }, Object.keys(tabs).map((one) =>
-          h("a", { key: one, role: "tab", "aria-selected": one === chosen ? "true" : "false", href: linkTo(resource, namespace, name, one === "summary" ? "" : one) }, one === "yaml" ? "YAML" : one[0].toUpperCase() + one.slice(1)))),
+          h("a", { key: one, role: "tab", "aria-selected": one === chosen ? "true" : "false", href: linkTo(resource, namespace, name, one === "summary" ? "" : one) }, one === "yaml" ? "YAML" : one[0].toUpperCase() + one.slice(1))),
+        labelSelector() && h("a", { href: linkToLogs({ namespace, labelSelector: labelSelector() }) }, "Logs")),
         h("div", { key: chosen }, tabs[chosen]()),
       ];
     },
   };
+}
+
+/** The pod selector of a workload or Service, as a query. */
+function selectorOf(resource, { spec: { selector = {} } }) {
+  const { matchLabels = {}, matchExpressions = [] } = resource.kind === "Service" ? { matchLabels: selector } : selector;
+  const expression = ({ key, operator, values }) => ({ Exists: key, DoesNotExist: `!${key}` }[operator] || `${key} ${operator.toLowerCase()} (${values})`);
+  return [...Object.entries(matchLabels).map((pair) => pair.join("=")), ...matchExpressions.map(expression)].join(",");
 }
 
 /** The pods and events that belong to an object. */
@@ -108,13 +124,15 @@ function relatedTo(resource, namespace, name) {
   const events = objects(EVENT, resource.namespaced ? namespace : "");
   const hasPods = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB, SERVICE, NODE].some((one) => one.kind === resource.kind && one.group === resource.group);
   const pods = hasPods ? objects(POD, resource.namespaced ? namespace : "") : null;
+  const autoscalers = resource.subresources.includes("scale") ? objects(AUTOSCALER, namespace) : null;
   const belongs = (object) => (pod) => {
     if (resource.kind === "Node") return pod.spec.nodeName === name;
     const selector = resource.kind === "Service" ? object.spec.selector : object.spec.selector?.matchLabels;
     return selects(selector, pod.metadata.labels);
   };
   return {
-    live: [events, pods].filter(Boolean),
+    live: [events, pods, autoscalers].filter(Boolean),
+    autoscaler: () => autoscalers?.all.find(({ spec: { scaleTargetRef: target } }) => target.kind === resource.kind && target.name === name),
     pods: (object) => pods?.all.filter(belongs(object)) || [],
     events: () => events.all.filter((one) => one.involvedObject.kind === resource.kind && one.involvedObject.name === name)
       .sort((a, b) => String(b.lastTimestamp || b.eventTime).localeCompare(String(a.lastTimestamp || a.eventTime))),
@@ -129,20 +147,27 @@ function summary({ object, owners }, resource, related) {
     const found = owners.get(one.uid);
     return found ? h("a", { key: one.uid, href: linkTo(found, metadata.namespace, one.name) }, `${one.kind} ${one.name}`) : `${one.kind} ${one.name}`;
   };
-  const used = resource.kind === "Node" ? usage.nodes.get(metadata.name) : usage.pods.get(`${metadata.namespace}/${metadata.name}`);
+  const used = resource.kind === "Node" ? usage.nodes.get(metadata.name) : resource.kind === "Pod" && usage.pods.get(`${metadata.namespace}/${metadata.name}`);
   const node = resource.kind === "Pod" && spec.nodeName;
   return h("div", { className: "columns" },
-    card("Facts", facts([
+    card("Details", facts([
       ["Created", `${age(metadata.creationTimestamp)} ago`],
-      ["Belongs to", metadata.ownerReferences?.map(owner)],
+      ["Owner", metadata.ownerReferences?.map(owner)],
       ["Node", node && h("a", { href: linkTo(NODE, "", node) }, node)],
       ["Addresses", [status.podIP, spec.clusterIP, ...(status.loadBalancer?.ingress || []).map((one) => one.ip || one.hostname), ...(status.addresses || []).map((one) => one.address)].filter(Boolean).join(", ")],
       ["Ports", spec.ports?.map((port) => `${port.port}${port.nodePort ? `:${port.nodePort}` : ""}/${port.protocol}`).join(", ")],
-      ["Uses", used && `${cores(used.cpu)} CPU · ${bytes(used.memory)}`],
+      ["Usage", used && `${cores(used.cpu)} CPU · ${bytes(used.memory)}`],
+      ["Images", spec.template?.spec?.containers?.map((one) => one.image).join(", ")],
+      ["Revision", metadata.annotations?.["deployment.kubernetes.io/revision"]],
+      ["Autoscaler", autoscaler(resource.kind === AUTOSCALER.kind ? object : related.autoscaler())],
+      ["Rules", resource.kind === "Ingress" && rules(object)],
+      ["Storage", spec.accessModes && [status.phase, (status.capacity || spec.capacity)?.storage, spec.storageClassName, spec.accessModes].filter(Boolean).join(" · ")],
+      ["Taints", spec.taints?.map((one) => `${one.key}:${one.effect}`).join(", ")],
       ["Version", status.nodeInfo && `${status.nodeInfo.kubeletVersion} · ${status.nodeInfo.osImage} · ${status.nodeInfo.kernelVersion}`],
       ["Labels", metadata.labels && chips(metadata.labels)],
       ["Selector", (spec.selector?.matchLabels || (resource.kind === "Service" && spec.selector)) && chips(spec.selector.matchLabels || spec.selector)],
     ])),
+    resource.kind === "Node" && status.allocatable && card("Requested by containers", requested(status.allocatable, related.pods(object))),
     status.conditions?.length > 0 && card("Conditions", h("ul", { className: "rows" }, status.conditions.map((one) => h("li", { key: one.type },
       badge({ level: conditionLevel(one), word: one.type }), h("span", { className: "quiet" }, [one.reason, one.message].filter(Boolean).join(": ") || one.status))))),
     spec.containers && card("Containers", [...(spec.initContainers || []), ...spec.containers].map((one) => container(one, status))),
@@ -150,6 +175,29 @@ function summary({ object, owners }, resource, related) {
       h("span", { className: "quiet" }, resource.kind === "Secret" ? bytes(atob(value).length) : bytes(new Blob([value]).size)))))),
     related.hasPods && card("Pods", pods(related.pods(object))),
     card("Events", events(related.events())));
+}
+
+function requested(allocatable, pods) {
+  const active = pods.filter((pod) => !["Succeeded", "Failed"].includes(pod.status.phase));
+  const sum = (name) => active.flatMap((pod) => pod.spec.containers).reduce((all, one) => all + quantity(one.resources?.requests?.[name]), 0);
+  return facts([["CPU", "cpu", sum("cpu"), cores], ["Memory", "memory", sum("memory"), bytes], ["Pods", "pods", active.length, String]].map(([label, name, used, format]) =>
+    [label, meter(`${format(used)} of ${format(quantity(allocatable[name]))}`, used, quantity(allocatable[name]))]));
+}
+
+function autoscaler(found) {
+  if (!found) return null;
+  const { metadata, spec, status } = found;
+  const utilization = ({ resource }, at) => resource?.target.averageUtilization
+    && ` · ${resource.name} ${status?.currentMetrics?.[at]?.resource?.current.averageUtilization ?? "–"} %, target ${resource.target.averageUtilization} %`;
+  return [h("a", { href: linkTo(AUTOSCALER, metadata.namespace, metadata.name) }, `${spec.minReplicas} to ${spec.maxReplicas} replicas`), spec.metrics?.map(utilization)];
+}
+
+const rules = ({ metadata, spec }) => spec.rules?.map(({ host = "*", http }) => http?.paths.map(({ path = "", backend: { service } }) =>
+  h("div", null, `${host}${path} → `, service && h("a", { href: linkTo(SERVICE, metadata.namespace, service.name) }, `${service.name}:${service.port.name || service.port.number}`))));
+
+function podUsage({ metadata }) {
+  const used = usage.pods.get(`${metadata.namespace}/${metadata.name}`);
+  return h("span", { className: "quiet clip number" }, used && `${cores(used.cpu)} · ${bytes(used.memory)}`);
 }
 
 /** Most conditions are good when true; those that name a trouble are not. */
@@ -170,7 +218,7 @@ function container({ name, image, resources = {} }, status) {
 }
 
 const pods = (all) => (all.length ? h("ul", { className: "rows" }, all.slice(0, 100).map((pod) => h("li", { key: pod.metadata.uid }, badge(podHealth(pod)),
-  h("a", { href: linkTo(POD, pod.metadata.namespace, pod.metadata.name) }, pod.metadata.name),
+  h("a", { href: linkTo(POD, pod.metadata.namespace, pod.metadata.name) }, pod.metadata.name), podUsage(pod),
   h("a", { className: "quiet", href: linkTo(POD, pod.metadata.namespace, pod.metadata.name, "logs") }, "logs"))), all.length > 100 && h("li", null, `and ${all.length - 100} more`))
   : h("p", { className: "quiet" }, "none"));
 

@@ -81,20 +81,20 @@ function updateChildren(parent, before, after, isSvg) {
   const plain = [];
   for (const old of before) old.key === undefined ? plain.push(old) : keyed.set(old.key, old);
   let nextPlain = 0;
-  let place = before.length ? before[0].dom : parent.firstChild;
   const kept = new Set();
-  for (const node of after) {
+  const matches = after.map((node) => {
     const old = node.key === undefined ? plain[nextPlain++] : keyed.get(node.key);
-    if (old && isSame(old, node) && !kept.has(old)) {
-      kept.add(old);
-      update(old, node, isSvg);
-    } else {
-      create(node, isSvg);
-    }
+    return old && isSame(old, node) && !kept.has(old) && kept.add(old) && old;
+  });
+  // Remove first: moving the others past them would reset their focus and scroll positions.
+  for (const old of before) if (!kept.has(old)) remove(old);
+  let place = parent.firstChild;
+  after.forEach((node, at) => {
+    if (matches[at]) update(matches[at], node, isSvg);
+    else create(node, isSvg);
     if (node.dom === place) place = place.nextSibling;
     else parent.insertBefore(node.dom, place);
-  }
-  for (const old of before) if (!kept.has(old)) remove(old);
+  });
 }
 
 function remove(node) {

@@ -10,7 +10,7 @@ export const NODE = core("Node", "nodes", false);
 export const SERVICE = core("Service", "services");
 export const EVENT = core("Event", "events");
 export const NAMESPACE = core("Namespace", "namespaces", false);
-export const CLAIM = core("PersistentVolumeClaim", "persistentvolumeclaims");
+export const CLAIM = { ...core("PersistentVolumeClaim", "persistentvolumeclaims"), title: "Volume Claim" };
 export const DEPLOYMENT = of("apps", "Deployment", "deployments");
 export const STATEFUL_SET = of("apps", "StatefulSet", "statefulsets");
 export const DAEMON_SET = of("apps", "DaemonSet", "daemonsets");
@@ -19,17 +19,19 @@ export const REVISION = of("apps", "ControllerRevision", "controllerrevisions");
 export const JOB = of("batch", "Job", "jobs");
 export const CRON_JOB = of("batch", "CronJob", "cronjobs");
 export const INGRESS = of("networking.k8s.io", "Ingress", "ingresses");
+export const HTTP_ROUTE = of("gateway.networking.k8s.io", "HTTPRoute", "httproutes");
+export const AUTOSCALER = { ...of("autoscaling", "HorizontalPodAutoscaler", "horizontalpodautoscalers", true, "v2"), title: "Autoscaler" };
 
 /** The menu: headings with the resources below them. What the server does not have is left out. */
 export const MENU = [
-  ["Workloads", [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, POD, JOB, CRON_JOB,
-    of("autoscaling", "HorizontalPodAutoscaler", "horizontalpodautoscalers", true, "v2")]],
-  ["Network", [SERVICE, INGRESS, of("networking.k8s.io", "NetworkPolicy", "networkpolicies")]],
+  ["Cluster", [NODE, NAMESPACE, EVENT]],
+  ["Workloads", [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, POD, JOB, CRON_JOB, AUTOSCALER]],
+  ["Network", [SERVICE, INGRESS, of("gateway.networking.k8s.io", "Gateway", "gateways"), HTTP_ROUTE,
+    of("networking.k8s.io", "NetworkPolicy", "networkpolicies")]],
   ["Storage", [CLAIM, core("PersistentVolume", "persistentvolumes", false),
     of("storage.k8s.io", "StorageClass", "storageclasses", false)]],
   ["Configuration", [core("ConfigMap", "configmaps"), core("Secret", "secrets"),
     core("ServiceAccount", "serviceaccounts")]],
-  ["Cluster", [NODE, NAMESPACE, EVENT]],
 ];
 
 let discovered;

@@ -20,6 +20,9 @@ export function table(resource, namespace = "") {
   return shared(`table ${pathOf(resource, namespace)}`, () => new Collection(pathOf(resource, namespace), TABLE));
 }
 
+/** Forgets all objects, so that the next user does not see them. */
+export const closeAll = () => collections.forEach((collection) => collection.close());
+
 function shared(key, make) {
   if (!collections.has(key)) collections.set(key, Object.assign(make(), { key }));
   return collections.get(key);
@@ -48,6 +51,7 @@ class Collection {
   }
 
   close() {
+    clearTimeout(this.idle);
     this.stop?.abort();
     this.stop = null;
     collections.delete(this.key);
@@ -95,6 +99,10 @@ class Collection {
       page = await request(`${this.path}?${query}`, { accept: this.accept, signal });
       this.put(page, items);
       next = page.metadata.continue;
+      if (next && !this.isLoaded) {
+        this.items = items;
+        this.changed();
+      }
     } while (next);
     Object.assign(this, { items, isLoaded: true, error: null });
     this.changed();

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { lines, pathOf, request } from "./api.js";
 import { POD } from "./kinds.js";
-import { button, message } from "./parts.js";
+import { button, download, linkToLogs, message } from "./parts.js";
 import { spans } from "./ansi.js";
 
 const LINES_MAX = 10_000;
@@ -44,13 +44,7 @@ export function logs(pod, update) {
     isReload ? open() : update();
   } }), label);
 
-  const download = () => {
-    const link = document.createElement("a");
-    link.href = URL.createObjectURL(new Blob(state.lines.map((line) => `${line.time} ${line.text}\n`), { type: "text/plain" }));
-    link.download = `${name}-${state.container}.log`;
-    link.click();
-    setTimeout(() => URL.revokeObjectURL(link.href), 1_000);
-  };
+  const save = () => download(`${name}-${state.container}.log`, state.lines.map((line) => `${line.time} ${line.text}\n`));
 
   const keepAtEnd = (element) => { if (state.isAtEnd) element.scrollTop = element.scrollHeight; };
 
@@ -64,7 +58,8 @@ export function logs(pod, update) {
         h("div", { className: "toolbar" },
           h("select", { "aria-label": "Container", value: state.container, onchange: (event) => { state.container = event.target.value; open(); } }, containers.map((one) => h("option", { key: one, value: one, selected: one === state.container }, one))),
           h("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", value: state.filter, oninput: (event) => { state.filter = event.target.value; update(); } }),
-          toggle("hasTimes", "Times"), toggle("isWrapped", "Wrap"), toggle("isPrevious", "Previous run", true), button("Download", download)),
+          toggle("hasTimes", "Times"), toggle("isWrapped", "Wrap"), toggle("isPrevious", "Previous run", true), button("Download", save),
+          h("a", { href: linkToLogs({ namespace, pod: name }) }, "Search all runs")),
         message(state.error),
         h("pre", {
           className: `screen ${state.isWrapped ? "wrapped" : ""}`, tabindex: 0, mount: keepAtEnd, updated: keepAtEnd,

@@ -2,7 +2,7 @@
 
 import { h, render } from "./dom.js";
 import { request, session } from "./api.js";
-import { objects } from "./live.js";
+import { closeAll, objects } from "./live.js";
 import { MENU, NAMESPACE, discover, keyOf, rediscover } from "./kinds.js";
 import { button, linkToAll, message, namesOf } from "./parts.js";
 import { settings } from "./settings.js";
@@ -10,6 +10,8 @@ import { signIn } from "./signin.js";
 import { openSearch } from "./search.js";
 import { overview } from "./overview.js";
 import { topology } from "./topology.js";
+import { logSearch } from "./logsearch.js";
+import { openCreate } from "./create.js";
 import { list } from "./list.js";
 import { detail } from "./detail.js";
 
@@ -19,6 +21,7 @@ const shell = { user: null, resources: new Map(), error: null, isMenuOpen: false
 /** Addresses and their views. A view is `{title, render(), stop?()}`; it calls `update` when it has changed. */
 const ROUTES = [
   [/^#\/topology$/, () => topology(update)],
+  [/^#\/logs(?:\?|$)/, () => logSearch(update)],
   [/^#\/r\/([^/]+)\/([^/]+)\/([^/]+)$/, ([group, version, plural]) => list(resourceAt(group, version, plural), update)],
   [/^#\/o\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)(?:\/(\w+))?$/, ([group, version, plural, namespace, name, tab]) =>
     detail(resourceAt(group, version, plural), namespace === "-" ? "" : namespace, name, tab, update)],
@@ -50,36 +53,48 @@ function page() {
       h("a", { href: "#/", className: "brand" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "skiff"),
       namespaces(),
       h("button", { type: "button", className: "search-button", onclick: () => openSearch(shell.resources) }, "Search", h("kbd", null, "/")),
+      button("Create", openCreate),
       button(settings.theme === "dark" ? "☀" : "☾", switchTheme, "icon-button"),
       h("details", { className: "account" }, h("summary", null, shell.user.username), h("div", null,
         h("p", { className: "quiet" }, (shell.user.groups || []).join(", ")), button("Sign out", leave)))),
-    h("nav", { onclick: () => { shell.isMenuOpen = false; } }, menu()),
+    h("nav", { onclick: (event) => { shell.isMenuOpen &&= !event.target.href; update(); } }, menu()),
     h("main", { key: shell.address }, message(shell.error), shell.view?.render()));
 }
 
 function menu() {
   const entry = (href, label) => h("a", { key: href, href, className: location.hash.startsWith(href) && (href !== "#/" || location.hash === "#/") ? "here" : "" }, label);
   const known = new Set(MENU.flatMap(([, resources]) => resources.map(keyOf)));
-  const custom = [...shell.resources.values()].filter((one) => one.group.includes(".") && !known.has(keyOf(one)) && !one.group.endsWith(".k8s.io"));
+  const others = [...shell.resources.values()].filter((one) => !known.has(keyOf(one)) && one.verbs.includes("watch"));
+  const isCustom = (one) => one.group.includes(".") && !one.group.endsWith(".k8s.io");
+  const folder = (heading, resources) => resources.length > 0 && h("details", { key: heading }, h("summary", null, heading),
+    resources.sort((a, b) => (a.kind < b.kind ? -1 : 1)).map((one) => entry(linkToAll(one), namesOf(one))));
   return [
     entry("#/", "Overview"),
     entry("#/topology", "Topology"),
+    entry("#/logs", "Logs"),
     MENU.map(([heading, resources]) => {
       const served = resources.filter((one) => shell.resources.has(keyOf(one)));
       return served.length > 0 && h("section", { key: heading }, h("h3", null, heading), served.map((one) => entry(linkToAll(one), namesOf(one))));
     }),
-    custom.length > 0 && h("details", { key: "custom" }, h("summary", null, "Custom resources"),
-      custom.sort((a, b) => a.kind.localeCompare(b.kind)).map((one) => entry(linkToAll(one), namesOf(one)))),
+    folder("Custom resources", others.filter(isCustom)),
+    folder("Other resources", others.filter((one) => !isCustom(one))),
   ];
 }
 
+function chooseNamespace(name) {
+  settings.namespace = name.trim();
+  // A log search may name a namespace of its own.
+  history.replaceState(null, "", location.href.replace(/([?&])namespace=[^&]*&?/, "$1"));
+  open();
+}
+
+/** A user who may not list namespaces types the name. */
 function namespaces() {
+  const props = { className: "namespace", "aria-label": "Namespace", onchange: (event) => chooseNamespace(event.target.value) };
+  if (objects(NAMESPACE).error?.code === 403) return h("input", { ...props, placeholder: "Your namespace", mount: (input) => { input.value = settings.namespace; } });
   const names = objects(NAMESPACE).all.map((one) => one.metadata.name).sort();
   if (settings.namespace && !names.includes(settings.namespace)) names.push(settings.namespace);
-  return h("select", { className: "namespace", "aria-label": "Namespace", value: settings.namespace, onchange: (event) => {
-    settings.namespace = event.target.value;
-    open();
-  } }, h("option", { value: "" }, "All namespaces"), names.map((name) => h("option", { key: name, value: name, selected: name === settings.namespace }, name)));
+  return h("select", { ...props, value: settings.namespace }, h("option", { value: "" }, "All namespaces"), names.map((name) => h("option", { key: name, value: name, selected: name === settings.namespace }, name)));
 }
 
 function switchTheme() {
@@ -105,11 +120,10 @@ function open() {
 async function enter(token) {
   if (token !== undefined) session.token = token;
   const review = { apiVersion: "authentication.k8s.io/v1", kind: "SelfSubjectReview" };
+  discover().catch(() => {}); // in parallel
   const { status } = await request("/apis/authentication.k8s.io/v1/selfsubjectreviews", { method: "POST", body: review });
   if (status.userInfo.username === "system:anonymous") throw new Error("Sign in with a token.");
-  shell.user = status.userInfo;
-  shell.error = null;
-  shell.resources = await discover();
+  Object.assign(shell, { resources: await discover(), user: status.userInfo, error: null });
   unsubscribe ||= objects(NAMESPACE).subscribe(update);
   open();
 }
@@ -121,11 +135,13 @@ function leave(error = null) {
   Object.assign(shell, { user: null, view: null, error: error instanceof Error ? error : null });
   unsubscribe?.();
   unsubscribe = undefined;
+  closeAll();
   rediscover();
   update();
 }
 
 session.onEnd = () => shell.user && leave(new Error("The session has ended. Sign in again."));
+addEventListener("resize", update);
 addEventListener("hashchange", () => shell.user && open());
 addEventListener("keydown", (event) => {
   const isTyping = /^(INPUT|TEXTAREA|SELECT)$/.test(event.target.tagName) || event.target.closest?.(".terminal, dialog");

@@ -4,13 +4,15 @@ import { h } from "./dom.js";
 import { objects } from "./live.js";
 import { CLAIM, DAEMON_SET, DEPLOYMENT, EVENT, NODE, POD, STATEFUL_SET } from "./kinds.js";
 import { BAD, GOOD, DONE, nodeHealth, podHealth, workloadHealth } from "./health.js";
-import { age, bytes, cores, percent, quantity, rate } from "./format.js";
-import { badge, card, dot, linkTo, linkToAll, message } from "./parts.js";
+import { age, bytes, cores, quantity, rate } from "./format.js";
+import { badge, card, dot, linkTo, linkToAll, message, meter } from "./parts.js";
 import { chart } from "./chart.js";
+import { followHistory, usageCards, valuesOf } from "./history.js";
 import { settings } from "./settings.js";
 import * as usage from "./usage.js";
 
-const EVENTS_MAX = 12;
+const EVENTS_MAX = 8;
+const ROWS_MAX = 6;
 const PROBLEMS_MAX = 20;
 const CHECKED = [[NODE, nodeHealth], [DEPLOYMENT, workloadHealth], [STATEFUL_SET, workloadHealth], [DAEMON_SET, workloadHealth], [POD, podHealth]];
 
@@ -19,7 +21,9 @@ export function overview(update) {
   const live = new Map([...CHECKED.map(([resource]) => resource), CLAIM, EVENT].map((resource) =>
     [resource, objects(resource, resource.namespaced ? namespace : "")]));
   const ends = [...live.values()].map((one) => one.subscribe(update));
-  ends.push(usage.subscribe(update));
+  const history = followHistory(namespace ? POD : NODE, { namespace }, update);
+  ends.push(usage.subscribe(update), history.stop);
+  const isForbidden = (resource) => live.get(resource).error?.code === 403;
 
   const tile = (resource, judge, label) => {
     const found = live.get(resource);
@@ -27,7 +31,7 @@ export function overview(update) {
     const well = levels.filter((level) => level === GOOD || level === DONE).length;
     const bad = levels.filter((level) => level === BAD).length;
     const level = bad ? BAD : well === levels.length ? GOOD : "busy";
-    return h("a", { key: label, className: `tile ${levels.length ? level : ""}`, href: linkToAll(resource) },
+    return !isForbidden(resource) && h("a", { key: label, style: { "--share": `${(100 * well) / levels.length || 0}%` }, className: `tile ${levels.length ? level : ""}`, href: linkToAll(resource) },
       h("strong", null, found.isLoaded ? `${well}/${levels.length}` : "–"), h("span", null, label));
   };
 
@@ -39,7 +43,8 @@ export function overview(update) {
 
   const attention = () => {
     const all = problems();
-    if (!all.length) return h("p", { className: "all-well" }, dot(GOOD), "Everything is running.");
+    if (!all.length && !live.get(POD).isLoaded) return h("p", { className: "quiet" }, "No data yet.");
+    if (!all.length) return h("p", { className: "all-well" }, dot(GOOD), "Nothing is failing.");
     return [h("ul", { className: "rows" }, all.slice(0, PROBLEMS_MAX).map(({ resource, object, ...health }) => {
       const { namespace: where, name } = object.metadata;
       return h("li", { key: `${resource.kind}/${where}/${name}` }, badge(health),
@@ -58,17 +63,25 @@ export function overview(update) {
   };
 
   const capacity = (name) => live.get(NODE).all.reduce((sum, node) => sum + quantity(node.status?.allocatable?.[name]), 0);
-  const values = (field) => usage.history.map((one) => ({ time: one.time, value: one[field] }));
-  const last = usage.history;
   const graphs = () => {
-    if (usage.error) return message(usage.error);
-    const now = last.at(-1);
-    const of = (field, format, total) => now && h("span", { className: "quiet" }, `${format(now[field])} of ${format(total)} · ${percent(now[field], total)}`);
-    return h("div", { className: "graphs" },
-      card(["CPU ", of("cpu", cores, capacity("cpu"))], chart({ series: [{ values: values("cpu") }], format: cores })),
-      card(["Memory ", of("memory", bytes, capacity("memory"))], chart({ series: [{ values: values("memory") }], format: bytes })),
-      card(["Network ", now && h("span", { className: "quiet" }, `↓ ${rate(now.received)}  ↑ ${rate(now.sent)}`)],
-        chart({ series: [{ name: "↓", values: values("received") }, { name: "↑", values: values("sent") }], format: rate })));
+    const now = usage.history.at(-1);
+    const samples = history.samples.length > 1 || namespace ? history.samples : usage.history;
+    const series = [{ name: "↓", values: valuesOf(usage.history, "received") }, { name: "↑", values: valuesOf(usage.history, "sent") }];
+    return h("div", { className: "graphs" }, usageCards(samples, capacity),
+      !isForbidden(NODE) && card(["Node network", now && h("span", { className: "quiet" }, `↓ ${rate(now.received)}  ↑ ${rate(now.sent)}`)], message(usage.error) || chart({ series, format: rate })));
+  };
+
+  const nodes = () => h("ul", { className: "rows meters" }, live.get(NODE).all.slice(0, ROWS_MAX).map((node) => {
+    const [{ name }, { allocatable = {} } = {}] = [node.metadata, node.status];
+    const { cpu, memory, fs } = usage.nodes.get(name) || {};
+    return h("li", { key: name }, dot(nodeHealth(node).level), h("a", { href: linkTo(NODE, "", name) }, name),
+      meter("CPU", cpu, quantity(allocatable.cpu)), meter("Memory", memory, quantity(allocatable.memory)), meter("Disk", fs?.usedBytes, fs?.usedBytes + fs?.availableBytes));
+  }));
+
+  const busiest = () => {
+    const all = [...usage.pods].filter(([key]) => !namespace || key.startsWith(`${namespace}/`)).sort(([, a], [, b]) => b.cpu - a.cpu || b.memory - a.memory);
+    return all.length > 0 && card("Busiest pods", h("ul", { className: "rows meters" }, all.slice(0, ROWS_MAX).map(([key, used]) => h("li", { key },
+      h("a", { href: linkTo(POD, ...key.split("/")) }, key), [cores(used.cpu), bytes(used.memory), rate(used.received + used.sent)].map((text) => h("span", { className: "number" }, text))))));
   };
 
   return {
@@ -76,11 +89,13 @@ export function overview(update) {
     stop: () => ends.forEach((end) => end()),
     render: () => [
       h("h1", { key: "title" }, "Overview"),
-      message([...live.values()].find((one) => one.error)?.error),
+      message(live.get(POD).error || [...live.values()].find((one) => one.error && one.error.code !== 403)?.error),
       h("div", { className: "tiles", key: "tiles" }, tile(NODE, nodeHealth, "Nodes"), tile(POD, podHealth, "Pods"),
         tile(DEPLOYMENT, workloadHealth, "Deployments"), tile(STATEFUL_SET, workloadHealth, "Stateful sets"), tile(DAEMON_SET, workloadHealth, "Daemon sets")),
       h("div", { key: "graphs" }, graphs()),
-      h("div", { className: "columns", key: "lists" }, card("Needs attention", attention()), card("Recent warnings", events())),
+      h("div", { className: "columns", key: "lists" },
+        h("div", { className: "stack" }, card("Needs attention", attention()), card("Recent warnings", events())),
+        h("div", { className: "stack" }, live.get(NODE).items.size > 0 && card("Nodes", nodes()), busiest())),
     ],
   };
 }

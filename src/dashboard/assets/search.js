@@ -2,7 +2,9 @@
 
 import { h, render } from "./dom.js";
 import { pathOf, request } from "./api.js";
-import { MENU, keyOf } from "./kinds.js";
+import { MENU, NAMESPACE, keyOf } from "./kinds.js";
+import { objects } from "./live.js";
+import { settings } from "./settings.js";
 import { linkTo, linkToAll, namesOf } from "./parts.js";
 
 const RESULTS_MAX = 40;
@@ -47,10 +49,11 @@ export function openSearch(resources) {
       state.text && !results.length && h("p", { className: "quiet" }, state.pending ? "Searching …" : "Nothing found.")));
   };
 
+  const namespace = objects(NAMESPACE).error?.code === 403 ? settings.namespace : "";
   for (const resource of MENU.flatMap(([, all]) => all)) {
     if (!resources.has(keyOf(resource)) || SKIPPED.has(resource.plural)) continue;
     state.pending += 1;
-    request(`${pathOf(resource)}?resourceVersion=0`, { accept: NAMES, signal: stop.signal })
+    request(`${pathOf(resource, namespace)}?resourceVersion=0`, { accept: NAMES, signal: stop.signal })
       .then(({ items }) => entries.push(...items.map(({ metadata: { namespace, name } }) => ({
         label: name, kind: `${resource.kind}${namespace ? ` in ${namespace}` : ""}`, href: linkTo(resource, namespace, name),
       }))), () => {})

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { objects } from "./live.js";
-import { CRON_JOB, DAEMON_SET, DEPLOYMENT, INGRESS, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET } from "./kinds.js";
+import { CRON_JOB, DAEMON_SET, DEPLOYMENT, HTTP_ROUTE, INGRESS, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET } from "./kinds.js";
 import { BAD, BUSY, DONE, GOOD, nodeHealth, podHealth } from "./health.js";
 import { dot, linkTo, message } from "./parts.js";
 import { rate } from "./format.js";
@@ -22,7 +22,7 @@ const backends = ({ spec = {} }) => new Set([spec.defaultBackend, ...(spec.rules
   .map((backend) => backend?.service?.name).filter(Boolean));
 
 /** What to draw: columns of boxes, and the lines between them. Pure. */
-export function graph({ ingresses, services, pods, nodes, owners, traffic }) {
+export function graph({ ingresses, routes, services, pods, nodes, owners, traffic }) {
   const columns = { ingress: [], service: [], workload: new Map(), node: new Map() };
   const lines = new Map();
   const join = (from, to, bytes = 0) => lines.set(`${from} ${to}`, { from, to, bytes: (lines.get(`${from} ${to}`)?.bytes || 0) + bytes });
@@ -57,31 +57,40 @@ export function graph({ ingresses, services, pods, nodes, owners, traffic }) {
     for (const workload of new Set(behind.map((pod) => workloadOf.get(pod)))) join(id, workload, columns.workload.get(workload).bytes);
   }
   const known = new Set(columns.service.map((one) => one.id));
-  for (const ingress of ingresses) {
-    const { namespace, name } = ingress.metadata;
-    const id = `ingress/${namespace}/${name}`;
-    const targets = [...backends(ingress)].map((service) => `service/${namespace}/${service}`);
+  const entries = [
+    ...ingresses.map((one) => ({ kind: "Ingress", ...one.metadata, hosts: (one.spec.rules || []).map((rule) => rule.host), refs: [...backends(one)].map((name) => ({ name })) })),
+    ...routes.map(({ metadata, spec }) => ({ kind: "HTTPRoute", ...metadata, hosts: spec.hostnames || [], refs: (spec.rules || []).flatMap((rule) => rule.backendRefs || []) })),
+  ];
+  for (const { kind, namespace, name, hosts, refs } of entries) {
+    const id = `${kind}/${namespace}/${name}`;
+    const targets = refs.map((ref) => `service/${ref.namespace || namespace}/${ref.name}`);
     const missing = targets.filter((target) => !known.has(target));
-    const hosts = (ingress.spec.rules || []).map((rule) => rule.host).filter(Boolean).join(", ");
-    columns.ingress.push({ id, kind: "Ingress", namespace, name, detail: hosts, level: missing.length ? BAD : GOOD, why: missing.length ? `Missing: ${missing.join(", ")}` : "" });
+    columns.ingress.push({ id, kind, namespace, name, detail: hosts.filter(Boolean).join(", "), level: missing.length ? BAD : GOOD, why: missing.length ? `Missing: ${missing.join(", ")}` : "" });
     for (const target of targets) if (known.has(target)) join(id, target);
   }
   for (const workload of columns.workload.values()) workload.level = worst(workload.pods.map((pod) => pod.level));
-  const sorted = (boxes) => [...boxes].sort((a, b) => `${a.namespace || ""}/${a.name}`.localeCompare(`${b.namespace || ""}/${b.name}`));
+  // Boxes follow the order of what leads to them, so that few lines cross.
+  const ranks = new Map();
+  const sorted = (boxes) => {
+    const rank = (box) => ranks.get(box.id) ?? Number.MAX_SAFE_INTEGER;
+    const column = [...boxes].sort((a, b) => rank(a) - rank(b) || `${a.namespace}/${a.name}`.localeCompare(`${b.namespace}/${b.name}`));
+    const places = new Map(column.map((box, at) => [box.id, at]));
+    for (const { from, to } of lines.values()) if (places.has(from)) ranks.set(to, Math.min(places.get(from), ranks.get(to) ?? Infinity));
+    return column;
+  };
   return {
-    columns: [["Ingresses", sorted(columns.ingress)], ["Services", sorted(columns.service)], ["Workloads", sorted(columns.workload.values())], ["Nodes", sorted(columns.node.values())]],
+    columns: [["Routes", sorted(columns.ingress)], ["Services", sorted(columns.service)], ["Workloads", sorted(columns.workload.values())], ["Nodes", sorted(columns.node.values())]],
     lines: [...lines.values()],
   };
 }
 
-const RESOURCES = Object.fromEntries([INGRESS, SERVICE, POD, NODE, ...OWNERS].map((resource) => [resource.kind, resource]));
+const RESOURCES = Object.fromEntries([INGRESS, HTTP_ROUTE, SERVICE, POD, NODE, ...OWNERS].map((resource) => [resource.kind, resource]));
 
 export function topology(update) {
   const { namespace } = settings;
-  const live = Object.fromEntries([INGRESS, SERVICE, POD, NODE, ...OWNERS].map((resource) => [resource.kind, objects(resource, resource.namespaced ? namespace : "")]));
+  const live = Object.fromEntries([INGRESS, HTTP_ROUTE, SERVICE, POD, NODE, ...OWNERS].map((resource) => [resource.kind, objects(resource, resource.namespaced ? namespace : "")]));
   const ends = Object.values(live).map((one) => one.subscribe(update));
   ends.push(usage.subscribe(update));
-  addEventListener("resize", update);
   let active = "";
 
   const box = (lit) => (one) => {
@@ -112,11 +121,9 @@ export function topology(update) {
 
   /** Lines lead from box to box wherever the browser has put them. */
   const draw = (lines) => (svg) => {
-    const frame = svg.parentElement.getBoundingClientRect();
+    const frame = svg.getBoundingClientRect();
     const places = new Map([...svg.parentElement.querySelectorAll(".box")].map((element) => [element.dataset.id, element.getBoundingClientRect()]));
     const shown = reached(lines);
-    svg.setAttribute("width", frame.width);
-    svg.setAttribute("height", svg.parentElement.scrollHeight);
     const paths = lines.filter((line) => places.has(line.from) && places.has(line.to)).map((line) => {
       const [from, to] = [places.get(line.from), places.get(line.to)];
       const [x1, y1, x2, y2] = [from.right - frame.left, from.top + from.height / 2 - frame.top, to.left - frame.left, to.top + to.height / 2 - frame.top];
@@ -124,7 +131,7 @@ export function topology(update) {
       const middle = (x1 + x2) / 2;
       path.setAttribute("d", `M${x1} ${y1}C${middle} ${y1} ${middle} ${y2} ${x2} ${y2}`);
       path.setAttribute("stroke-width", Math.min(6, 1.5 + Math.log10(1 + line.bytes / 1000)).toFixed(1));
-      path.setAttribute("class", !shown ? "" : shown.has(line.from) && shown.has(line.to) ? "on" : "off");
+      path.setAttribute("class", !shown ? (line.bytes > 0 ? "traffic" : "") : shown.has(line.from) && shown.has(line.to) ? "on" : "off");
       return path;
     });
     svg.replaceChildren(...paths);
@@ -132,20 +139,20 @@ export function topology(update) {
 
   return {
     title: "Topology",
-    stop: () => { ends.forEach((end) => end()); removeEventListener("resize", update); },
+    stop: () => ends.forEach((end) => end()),
     render: () => {
       const owners = new Map(OWNERS.flatMap(({ kind }) => live[kind].all.map((one) => [`${kind}/${one.metadata.namespace}/${one.metadata.name}`, one])));
       const { columns, lines } = graph({
-        ingresses: live.Ingress.all, services: live.Service.all, nodes: live.Node.all, owners, traffic: usage.pods,
+        ingresses: live.Ingress.all, routes: live.HTTPRoute.all, services: live.Service.all, nodes: live.Node.all, owners, traffic: usage.pods,
         pods: live.Pod.all.filter((pod) => podHealth(pod).level !== DONE),
       });
       const lit = reached(lines);
       return [
         h("div", { className: "title", key: "title" }, h("h1", null, "Topology"),
           h("p", { className: "legend" }, dot(GOOD), "healthy", dot(BUSY), "changing", dot(BAD), "failing")),
-        message(Object.values(live).find((one) => one.error && one.error.code !== 404)?.error),
+        message(Object.values(live).find((one) => one.error && ![403, 404].includes(one.error.code))?.error || live.Pod.error),
         h("div", { className: "topology", key: "map" },
-          h("svg", { "aria-hidden": "true", mount: (svg) => { requestAnimationFrame(() => draw(lines)(svg)); }, updated: draw(lines) }),
+          h("svg", { "aria-hidden": "true", mount: (svg) => { requestAnimationFrame(() => draw(lines)(svg)); }, updated: (svg) => queueMicrotask(() => draw(lines)(svg)) }),
           columns.map(([heading, boxes]) => h("div", { className: "column", key: heading }, h("h3", null, heading), boxes.map(box(lit)),
             !boxes.length && h("p", { className: "quiet" }, "none")))),
       ];

@@ -5,6 +5,7 @@ import { objects } from "./live.js";
 import { NODE } from "./kinds.js";
 
 const EVERY_MS = 15_000;
+const FIRST_MS = 2_000; // rates need two readings, and a line two rates
 const SAMPLES_MAX = 240; // an hour
 const NODES_MAX = 50; // more would keep the browser busy
 
@@ -25,9 +26,9 @@ export function subscribe(listener) {
   listeners.add(listener);
   if (!timer) {
     unsubscribe = objects(NODE).subscribe(() => {
-      if (history.length === 0 && !timer.isBusy) read();
+      if (timer.count === 0) read();
     });
-    timer = { id: setInterval(read, EVERY_MS), isBusy: false };
+    timer = { id: setInterval(read, EVERY_MS), isBusy: false, count: 0 };
     read();
   }
   return () => {
@@ -41,10 +42,12 @@ export function subscribe(listener) {
 
 async function read() {
   const names = objects(NODE).all.slice(0, NODES_MAX).map((node) => node.metadata.name);
-  if (!names.length || !timer || timer.isBusy) return;
+  if (!names.length || !timer || timer.isBusy || document.hidden) return;
   timer.isBusy = true;
+  timer.count += 1;
   const results = await Promise.allSettled(names.map((name) => request(`/api/v1/nodes/${encodeURIComponent(name)}/proxy/stats/summary`)));
   if (timer) timer.isBusy = false;
+  if (timer?.count < 3) setTimeout(read, FIRST_MS);
   const pages = results.filter((one) => one.status === "fulfilled").map((one) => one.value);
   error = pages.length ? null : results[0].reason;
   if (pages.length) take(pages);
@@ -52,6 +55,7 @@ async function read() {
 }
 
 function take(pages) {
+  const hasRates = counters.size > 0;
   pods = new Map();
   nodes = new Map();
   const sum = { time: Date.now(), cpu: 0, memory: 0, received: 0, sent: 0 };
@@ -64,20 +68,19 @@ function take(pages) {
       pods.set(key, measure(`pod ${key}`, pod));
     }
   }
-  history.push(sum);
+  for (const key of counters.keys()) if (key.startsWith("pod ") && !pods.has(key.slice("pod ".length))) counters.delete(key);
+  if (hasRates) history.push(sum);
   if (history.length > SAMPLES_MAX) history.shift();
 }
 
-function measure(key, { cpu, memory, network }) {
-  const interfaces = network?.interfaces || (network ? [network] : []);
-  const total = (field) => interfaces.reduce((all, one) => all + (one[field] || 0), 0);
-  const now = { time: Date.parse(network?.time || cpu?.time || "") || Date.now(), received: total("rxBytes"), sent: total("txBytes") };
+function measure(key, { cpu, memory, network, fs }) {
+  const now = { time: performance.now(), received: network?.rxBytes || 0, sent: network?.txBytes || 0 };
   const before = counters.get(key);
   counters.set(key, now);
   const seconds = before ? (now.time - before.time) / 1000 : 0;
   const perSecond = (field) => (seconds > 0 && now[field] >= before[field] ? (now[field] - before[field]) / seconds : 0);
   return {
     cpu: (cpu?.usageNanoCores || 0) / 1e9, memory: memory?.workingSetBytes || 0,
-    received: perSecond("received"), sent: perSecond("sent"),
+    fs, received: perSecond("received"), sent: perSecond("sent"),
   };
 }
