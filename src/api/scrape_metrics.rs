@@ -40,6 +40,11 @@ pub fn render(api: &Api, page: &mut String) {
         let name = format!("apiserver_validation_declarative_validation_{name}");
         Samples::new(page, &name, "counter", help).add(&[], 0);
     }
+    let help = "Whether an APIService is unavailable.";
+    let mut samples = Samples::new(page, "aggregator_unavailable_apiservice", "gauge", help);
+    for remote in api.aggregator.load().values() {
+        samples.add(&[("name", &remote.name)], u8::from(!remote.is_available));
+    }
     metrics::render(Endpoint::ApiServer, page);
 }
 

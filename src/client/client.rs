@@ -200,8 +200,10 @@ impl Client {
 
     /// Sends any other request.
     pub async fn send(&self, verb: Verb, target: Target, options: Options, body: Body) -> Result<Reply, Status> {
-        let answer = self.backend.call(self.call_of(verb, target, options, body)).await?;
-        Ok(answer.reply)
+        let started = std::time::Instant::now();
+        let answer = self.backend.call(self.call_of(verb, target, options, body)).await;
+        super::metrics::count(verb, answer.as_ref().err(), started.elapsed());
+        Ok(answer?.reply)
     }
 
     fn call_of(&self, verb: Verb, target: Target, options: Options, body: Body) -> Call {

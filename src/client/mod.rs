@@ -11,6 +11,7 @@ mod correlate;
 mod custom;
 mod events;
 mod list_watch_update;
+mod metrics;
 mod object_view;
 mod reflector;
 pub mod remote;

@@ -35,6 +35,8 @@ pub struct Context {
     pub image_import: tokio::sync::Mutex<()>,
     pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
+    pub mounts: super::volumes::metrics::Mounts,
+    pub cpu_rates: super::usage::rates::CpuRates,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.
     pub probe_counts: Counts,

@@ -10,6 +10,7 @@ use k8s_cri::v1::runtime_service_client::RuntimeServiceClient;
 use k8s_cri::v1::{self as cri, *};
 use tonic::transport::Channel;
 
+use super::metrics::RuntimeCall;
 use crate::object::StringMap;
 
 /// Limit for lists of all containers of a node.
@@ -68,6 +69,13 @@ pub struct Cri {
     channel: Channel,
 }
 
+/// Makes a call, waits for its result and updates the metrics.
+macro_rules! call {
+    ($service:expr, $rpc:ident($request:expr)) => {
+        RuntimeCall::start(stringify!($rpc)).end($service.clone().$rpc($request).await)
+    };
+}
+
 /// Generates methods for simple calls.
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident($service:ident . $rpc:ident, $request:ident { $($field:ident: $type:ty),* }) -> $answer:ty = $take:expr;)*) => {
@@ -75,7 +83,7 @@ macro_rules! calls {
         pub async fn $name(&self, $($field: $type),*) -> CriResult<$answer> {
             let mut request = tonic::Request::new($request { $($field: $field.into()),* });
             request.set_timeout(CALL_LIMIT);
-            let answer = self.$service.clone().$rpc(request).await?.into_inner();
+            let answer = call!(self.$service, $rpc(request))?.into_inner();
             Ok($take(answer))
         })*
     };
@@ -127,12 +135,12 @@ impl Cri {
         let mut request =
             tonic::Request::new(RunPodSandboxRequest { config: Some(config), runtime_handler: runtime_handler.into() });
         request.set_timeout(CALL_LIMIT * 2);
-        Ok(self.runtime.clone().run_pod_sandbox(request).await?.into_inner().pod_sandbox_id)
+        Ok(call!(self.runtime, run_pod_sandbox(request))?.into_inner().pod_sandbox_id)
     }
 
     pub async fn sandbox(&self, id: &str) -> CriResult<Option<PodSandboxStatus>> {
         let request = PodSandboxStatusRequest { pod_sandbox_id: id.into(), verbose: false };
-        match self.runtime.clone().pod_sandbox_status(request).await {
+        match call!(self.runtime, pod_sandbox_status(request)) {
             Ok(answer) => Ok(answer.into_inner().status),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
@@ -143,19 +151,19 @@ impl Cri {
     pub async fn sandboxes(&self, labels: &StringMap) -> CriResult<Vec<PodSandbox>> {
         let filter = PodSandboxFilter { label_selector: as_hash(labels), ..Default::default() };
         let request = ListPodSandboxRequest { filter: Some(filter) };
-        Ok(self.runtime.clone().list_pod_sandbox(request).await?.into_inner().items)
+        Ok(call!(self.runtime, list_pod_sandbox(request))?.into_inner().items)
     }
 
     /// Lists containers with these labels.
     pub async fn containers(&self, labels: &StringMap) -> CriResult<Vec<cri::Container>> {
         let filter = ContainerFilter { label_selector: as_hash(labels), ..Default::default() };
         let request = ListContainersRequest { filter: Some(filter) };
-        Ok(self.runtime.clone().list_containers(request).await?.into_inner().containers)
+        Ok(call!(self.runtime, list_containers(request))?.into_inner().containers)
     }
 
     pub async fn container(&self, id: &str) -> CriResult<Option<cri::ContainerStatus>> {
         let request = ContainerStatusRequest { container_id: id.into(), verbose: false };
-        match self.runtime.clone().container_status(request).await {
+        match call!(self.runtime, container_status(request)) {
             Ok(answer) => Ok(answer.into_inner().status),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
@@ -167,7 +175,7 @@ impl Cri {
         let grace_seconds = grace_seconds.max(0);
         let mut request = tonic::Request::new(StopContainerRequest { container_id: id.into(), timeout: grace_seconds });
         request.set_timeout(CALL_LIMIT + Duration::from_secs(grace_seconds as u64));
-        match self.runtime.clone().stop_container(request).await {
+        match call!(self.runtime, stop_container(request)) {
             Ok(_) => Ok(()),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
             Err(status) => Err(status.into()),
@@ -179,31 +187,31 @@ impl Cri {
         let timeout = i64::try_from(limit.as_secs()).unwrap_or(i64::MAX);
         let mut request = tonic::Request::new(ExecSyncRequest { container_id: id.into(), cmd: cmd.to_vec(), timeout });
         request.set_timeout(CALL_LIMIT + limit);
-        Ok(self.runtime.clone().exec_sync(request).await?.into_inner())
+        Ok(call!(self.runtime, exec_sync(request))?.into_inner())
     }
 
     pub async fn update_resources(&self, id: &str, linux: LinuxContainerResources) -> CriResult<()> {
         let request =
             UpdateContainerResourcesRequest { container_id: id.into(), linux: Some(linux), ..Default::default() };
-        self.runtime.clone().update_container_resources(request).await?;
+        call!(self.runtime, update_container_resources(request))?;
         Ok(())
     }
 
     pub async fn stats(&self) -> CriResult<Vec<ContainerStats>> {
         let request = ListContainerStatsRequest { filter: None };
-        Ok(self.runtime.clone().list_container_stats(request).await?.into_inner().stats)
+        Ok(call!(self.runtime, list_container_stats(request))?.into_inner().stats)
     }
 
     pub async fn images(&self) -> CriResult<Vec<Image>> {
         let request = ListImagesRequest { filter: None };
-        Ok(self.images.clone().list_images(request).await?.into_inner().images)
+        Ok(call!(self.images, list_images(request))?.into_inner().images)
     }
 
     /// The status of an image, if it is present.
     pub async fn image(&self, name: &str) -> CriResult<Option<Image>> {
         let spec = ImageSpec { image: name.into(), ..Default::default() };
         let request = ImageStatusRequest { image: Some(spec), verbose: false };
-        match self.images.clone().image_status(request).await {
+        match call!(self.images, image_status(request)) {
             Ok(answer) => Ok(answer.into_inner().image),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
@@ -214,7 +222,7 @@ impl Cri {
     pub async fn image_chain(&self, name: &str) -> CriResult<Option<String>> {
         let spec = ImageSpec { image: name.into(), ..Default::default() };
         let request = ImageStatusRequest { image: Some(spec), verbose: true };
-        let info = self.images.clone().image_status(request).await?.into_inner().info;
+        let info = call!(self.images, image_status(request))?.into_inner().info;
         let info: crate::object::Tree =
             info.get("info").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         Ok(info.get("chainID").and_then(|id| id.as_str()).map(str::to_owned))
@@ -229,7 +237,7 @@ impl Cri {
     ) -> CriResult<String> {
         let spec = ImageSpec { image: name.into(), ..Default::default() };
         let request = PullImageRequest { image: Some(spec), auth, sandbox_config };
-        Ok(self.images.clone().pull_image(request).await?.into_inner().image_ref)
+        Ok(call!(self.images, pull_image(request))?.into_inner().image_ref)
     }
 }
 

@@ -191,6 +191,8 @@ async fn context(
         memory_bytes: facts.memory_bytes,
         allocatable: config.reserved.allocatable(facts),
         pressures,
+        mounts: Default::default(),
+        cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),
         snapshotter: containerd::view::snapshotter(&cri).await,

@@ -20,6 +20,7 @@ use self::healthz::Progress;
 use self::model::{Model, Node};
 use self::ruleset::Ruleset;
 use crate::base::error::ErrorChain;
+use crate::base::metrics::metrics;
 use crate::base::nft::Table;
 use crate::base::service::Scope;
 use crate::client::cache::Cache;
@@ -33,6 +34,13 @@ const GATHER: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(5);
 /// The interval for checking that the table still exists.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
+
+metrics! { Kubelet:
+    SYNC_SECONDS: Histogram = "kubeproxy_sync_proxy_rules_duration_seconds" [] "Duration of rule updates, in seconds.";
+    SYNC_FAILURES: Counter = "kubeproxy_sync_proxy_rules_nftables_sync_failures_total" [] "Number of failed updates.";
+    PROGRAMMING_SECONDS: Histogram = "kubeproxy_network_programming_duration_seconds" []
+        "Time from a change reaching this node until its rules are in effect, in seconds.";
+}
 
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
@@ -57,7 +65,9 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
     let progress = healthz::start(scope, cache.clone(), main.name.clone());
     let name = main.name.clone();
     let mut tables: Vec<FamilyRules> = nodes.into_iter().map(FamilyRules::new).collect();
+    let mut changed_at: Option<Instant> = None;
     loop {
+        let started = Instant::now();
         let snap = cache.snapshot();
         progress.send_modify(|progress| _ = progress.pending_since.get_or_insert(snap.now()));
         let models: Vec<Model> = tables.iter().map(|rules| build::model(&snap, &rules.node)).collect();
@@ -67,7 +77,12 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
         for (rules, model) in tables.iter_mut().zip(&models) {
             is_applied &= rules.apply(model).await;
         }
+        SYNC_SECONDS.with(&[]).observe(started.elapsed());
+        SYNC_FAILURES.with(&[]).add(u64::from(!is_applied));
         if is_applied {
+            if let Some(changed_at) = changed_at.take() {
+                PROGRAMMING_SECONDS.with(&[]).observe(changed_at.elapsed());
+            }
             progress.send_replace(Progress { pending_since: None, updated: cache.snapshot().now() });
         }
         let earliest = Instant::now() + GATHER;
@@ -75,6 +90,7 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
         let changed =
             async { while !changes.next().await.iter().any(|(key, change)| is_relevant(&name, key, change)) {} };
         if timeout(patience, changed).await.is_ok() {
+            changed_at.get_or_insert_with(Instant::now);
             sleep_until(earliest).await;
             changes.take();
         }

@@ -15,6 +15,7 @@ use super::cluster::Cluster;
 use super::cycle::{Decision, Diagnosis, schedule};
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
+use super::metrics;
 use super::plugins::volumes::SELECTED_NODE;
 use super::preempt::{self, Preemption};
 use super::queue::Queue;
@@ -159,7 +160,10 @@ impl State {
     }
 
     fn try_pod<'c>(&mut self, context: &'c Context, pod: PodRef) -> BoxFuture<'c, Done> {
+        let started = context.cache.elapsed();
         let decision = schedule(&self.cluster, &pod, self.start, context.rand.next_u64());
+        let took = context.cache.elapsed() - started;
+        metrics::ALGORITHM_SECONDS.with(&[]).observe(took);
         match decision {
             Decision::Place { node, claims, next_start } => {
                 self.start = next_start;
@@ -170,9 +174,11 @@ impl State {
                 }
                 self.cluster.denominate(pod.uid());
                 self.cluster.assume(pod.clone(), &node);
-                Box::pin(context.bind(pod, node))
+                let first_attempt = self.queue.first_attempt(pod.pod.key()).unwrap_or(started);
+                Box::pin(context.bind(pod, node, started, first_attempt))
             }
             Decision::Refused(diagnosis) => {
+                metrics::attempt("unschedulable", took);
                 self.queue.park(pod.pod.key(), diagnosis.plugins(), context.cache.elapsed());
                 let preemption = preempt::find(&self.cluster, &pod, &diagnosis);
                 if let Ok(found) = &preemption {
@@ -207,15 +213,19 @@ fn is_ours(pod: &Pod) -> bool {
 }
 
 impl Context {
-    async fn bind(&self, pod: PodRef, node: String) -> Done {
+    async fn bind(&self, pod: PodRef, node: String, started: Duration, first_attempt: Duration) -> Done {
         let (namespace, name) = (pod.pod.namespace(), pod.pod.name());
         let binding = json!({
             "apiVersion": "v1", "kind": "Binding",
             "metadata": {"namespace": namespace, "name": name, "uid": pod.uid()},
             "target": {"kind": "Node", "name": node},
         });
-        match self.client.post(&POD, pod.pod.key(), "binding", binding).await {
+        let bound = self.client.post(&POD, pod.pod.key(), "binding", binding).await;
+        let now = self.cache.elapsed();
+        metrics::attempt(if bound.is_ok() { "scheduled" } else { "error" }, now - started);
+        match bound {
             Ok(_) => {
+                metrics::POD_SECONDS.with(&[]).observe(now - first_attempt);
                 let message = format!("Successfully assigned {namespace}/{name} to {node}");
                 self.tell(ObjectEvent::normal(reference(&pod), "Scheduled", message), "Binding");
                 Done::Bound(pod)

@@ -10,6 +10,7 @@ pub mod cycle;
 mod driver;
 pub mod framework;
 mod info;
+mod metrics;
 mod plugins;
 mod pod_label_index;
 pub mod preempt;

@@ -30,6 +30,7 @@ struct Entry {
     pod: PodRef,
     turn: u64,
     attempts: u32,
+    first_attempt: Option<Duration>,
     /// The end of its backoff.
     not_before: Duration,
     place: QueueState,
@@ -70,7 +71,7 @@ impl Queue {
                 self.added_count += 1;
                 let place = QueueState::Out;
                 let (turn, attempts, not_before) = (self.added_count, 0, Duration::ZERO);
-                self.entries.insert(key.clone(), Entry { pod, turn, attempts, not_before, place });
+                self.entries.insert(key.clone(), Entry { pod, turn, attempts, first_attempt: None, not_before, place });
                 self.put(&key, if gated { QueueState::Gated } else { QueueState::Active });
             }
         }
@@ -99,6 +100,7 @@ impl Queue {
         self.put(&key, QueueState::Out);
         let entry = self.entries.get_mut(&key)?;
         entry.attempts += 1;
+        entry.first_attempt.get_or_insert(now);
         Some(entry.pod.clone())
     }
 
@@ -142,6 +144,10 @@ impl Queue {
         let backing_off = self.backing_off.first().map(|(until, _)| *until);
         let parked = self.parked.first().map(|(since, _)| *since + UNSCHEDULABLE_MAX);
         backing_off.into_iter().chain(parked).min()
+    }
+
+    pub fn first_attempt(&self, key: &Key) -> Option<Duration> {
+        self.entries.get(key)?.first_attempt
     }
 
     pub fn has_active(&self) -> bool {

@@ -10,6 +10,7 @@ use super::{Remote, SERVICES, Table, discovery, local, remote};
 use crate::api::crd::controller::own_call;
 use crate::api::pipeline::Api;
 use crate::api::post_start_hooks::Step;
+use crate::base::metrics::metrics;
 use crate::object::tree::{Tree, TreePath, json};
 use crate::object::view::{EndpointSlice, Service};
 use crate::object::{Body, GroupResource, Key, Reason, Status, Target, Timestamp, Verb};
@@ -24,6 +25,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const ATTEMPTS: usize = 5;
 /// Maximum concurrent writes.
 const WRITES_AT_ONCE: usize = 64;
+
+metrics! { ApiServer:
+    OUTAGES: Counter = "aggregator_unavailable_apiservice_total" ["name", "reason"]
+        "Number of times an APIService became unavailable.";
+}
 
 /// The content of the `Available` condition.
 struct AvailableCondition {
@@ -129,6 +135,9 @@ fn lead(api: &Api, to: Vec<Remote>) {
 /// Probes the server and stores its availability and resources in `remote`.
 async fn probe(api: &Api, state: &State, remote: &mut Remote) -> AvailableCondition {
     let verdict = ask(api, state, remote).await;
+    if remote.is_available && verdict.status != "True" {
+        OUTAGES.with(&[&remote.name, verdict.reason]).add(1);
+    }
     remote.is_available = verdict.status == "True";
     verdict
 }

@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::execute::{Expectation, Outcome, execute};
+use super::metrics::{QueueMetrics, RETRIES, WORK};
 use super::plan::{Failure, Plan};
 use super::{Controller, Settings, Wake};
 use crate::base::backoff::Backoff;
@@ -76,6 +77,7 @@ impl Driver {
         self.cache.synced().await;
         let mut changes = self.subscribe();
         let mut queue = WorkQueue::default();
+        let mut metrics = QueueMetrics::new(self.controller.name);
         let mut failures: HashMap<Key, (u32, Failure)> = HashMap::new();
         let mut running = FuturesUnordered::new();
         loop {
@@ -84,9 +86,11 @@ impl Driver {
             let now = self.cache.elapsed();
             while running.len() < PARALLEL_KEYS_MAX {
                 let Some(key) = queue.pop(now) else { break };
+                metrics.popped(queue.len(), now);
                 let failure = failures.get(&key).map(|(_, failure)| failure.clone());
                 running.push(self.turn(key, failure));
             }
+            metrics.set_len(queue.len(), now);
             let timer = queue.next_timer().map(|at| at.saturating_sub(now));
             tokio::select! {
                 changes = changes.next() => {
@@ -153,6 +157,7 @@ impl Driver {
     }
 
     async fn turn(&self, key: Key, failure: Option<Failure>) -> ReconcileResult {
+        let _timer = WORK.timer(&[self.controller.name]);
         let snap = self.cache.snapshot();
         let mut plan = Plan::new(self.settings.clone(), failure);
         let reconciled = catch_unwind(AssertUnwindSafe(|| (self.controller.reconcile)(&snap, &key, &mut plan)));
@@ -168,6 +173,7 @@ impl Driver {
         let again_after = plan.again_after;
         let Outcome { held, failure } = execute(&self.client, &self.recorder, plan.steps).await;
         if let Some(failure) = &failure {
+            RETRIES.with(&[self.controller.name]).add(1);
             self.log_failure(&key, failure);
         }
         if tokio::time::timeout(HOLD_MAX, self.hold(held)).await.is_err() {

@@ -6,6 +6,7 @@
 
 mod driver;
 mod execute;
+mod metrics;
 pub mod plan;
 mod print;
 pub mod purge;

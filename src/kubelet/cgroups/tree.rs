@@ -11,6 +11,7 @@ use super::driver::{self, CgroupDriver};
 use super::hierarchy::Hierarchy;
 use super::qos::QosClass;
 use super::systemd::{self, SystemdError};
+use crate::kubelet::metrics::CGROUP_SECONDS;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CgroupError {
@@ -114,6 +115,7 @@ impl Cgroups {
 
     /// Creates the cgroup of a pod without containers.
     pub async fn make_pod(&self, uid: &str, class: QosClass, config: &ResourceConfig) -> Result<(), CgroupError> {
+        let _timer = CGROUP_SECONDS.timer(&["create"]);
         let plain = self.plain_pod_path(uid, class);
         if plain != self.new_pod_path(uid, class) {
             self.hierarchy.remove(&plain);
@@ -123,6 +125,7 @@ impl Cgroups {
 
     /// Updates the limits of a pod.
     pub async fn apply_pod(&self, uid: &str, class: QosClass, config: &ResourceConfig) -> Result<(), CgroupError> {
+        let _timer = CGROUP_SECONDS.timer(&["update"]);
         self.apply(&self.pod_path(uid, class), config).await
     }
 
@@ -139,6 +142,7 @@ impl Cgroups {
 
     /// Removes the cgroup of a pod, in whatever QoS cgroup it is, unless it contains processes.
     pub async fn remove_pod(&self, uid: &str) {
+        let _timer = CGROUP_SECONDS.timer(&["destroy"]);
         for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
             let path = self.new_pod_path(uid, class);
             let exists = || self.hierarchy.dir("memory", &path).is_some_and(|dir| dir.exists());

@@ -4,6 +4,7 @@
 
 mod access;
 mod answer;
+mod cadvisor;
 mod configuration;
 mod forward;
 mod images;
@@ -144,14 +145,19 @@ impl Server {
                 let shot = stats::take(&self.ctx, &self.pods, !query.flag("only_cpu_and_memory")).await;
                 Ok(answer::json(&summary::summary(&self.ctx, &shot.map_err(internal)?)))
             }
-            Route::Metrics => Ok(answer::numbers(numbers::own(&self.ctx, &self.pods))),
+            Route::Metrics => {
+                let (ctx, pods) = (self.ctx.clone(), self.pods.clone());
+                Ok(answer::numbers(Scope::blocking(move || numbers::own(&ctx, &pods)).await))
+            }
+            Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),
             Route::ResourceMetrics => {
                 let shot = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
                 Ok(answer::numbers(numbers::resource(&shot)))
             }
             Route::GroupMetrics => {
                 let shot = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
-                Ok(answer::numbers(numbers::cadvisor(&self.ctx, &shot)))
+                let ctx = self.ctx.clone();
+                Ok(answer::numbers(Scope::blocking(move || cadvisor::page(&ctx, &shot)).await))
             }
             Route::ProbeMetrics => {
                 let mut text = String::new();

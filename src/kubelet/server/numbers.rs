@@ -1,9 +1,8 @@
 //! Metrics endpoints, with upstream's metric names.
 
-use crate::base::metrics::Samples;
+use crate::base::metrics::{self, Endpoint, Samples};
 use crate::kubelet::config::ServingTls;
 use crate::kubelet::context::Context;
-use crate::kubelet::node::facts::meminfo;
 use crate::kubelet::pods::manager::Pods;
 use crate::kubelet::pods::seen::State;
 use crate::kubelet::usage::stats::{PodStats, StatsSnapshot};
@@ -11,7 +10,7 @@ use crate::object::Timestamp;
 
 const NANOS: f64 = 1e9;
 
-/// `/metrics`: the kubelet itself.
+/// `/metrics`: the kubelet and the other components of the node. Blocks.
 pub fn own(ctx: &Context, pods: &Pods) -> String {
     let mut text = String::new();
     (ctx.config.other_metrics)(&mut text);
@@ -45,7 +44,19 @@ pub fn own(ctx: &Context, pods: &Pods) -> String {
         Samples::new(&mut text, name, "gauge", help).add(&[], count);
     }
     ctx.counts.write(&mut text);
+    ctx.mounts.write(&mut text);
+    metrics::render(Endpoint::Kubelet, &mut text);
+    Samples::new(&mut text, "kubernetes_build_info", "gauge", "Version of the kubelet.")
+        .add(&[("git_version", &ctx.config.version)], 1);
     certificates(&mut text, &ctx.config.tls, ctx.now().as_secs());
+    text
+}
+
+/// `/metrics/slis`: whether the container runtime responds.
+pub async fn slis(ctx: &Context) -> String {
+    let (mut text, is_healthy) = (String::new(), ctx.cri.version("v1").await.is_ok());
+    Samples::new(&mut text, "kubernetes_healthcheck", "gauge", "Result of a health check.")
+        .add(&[("name", "container-runtime"), ("type", "healthz")], u8::from(is_healthy));
     text
 }
 
@@ -155,89 +166,4 @@ pub fn resource(shot: &StatsSnapshot) -> String {
 /// A value and its timestamp in milliseconds.
 fn timed(value: f64, at: Timestamp) -> String {
     format!("{value} {}", at.as_nanos() / 1_000_000)
-}
-
-/// One line of `/metrics/cadvisor` for each group: what it is called, and its number.
-type Measured = (&'static str, &'static str, &'static str, fn(&Line) -> f64);
-
-/// A cgroup of a pod or container.
-struct Line<'a> {
-    shot: &'a PodStats,
-    container: Option<usize>,
-}
-
-static MEASURED: &[Measured] = &[
-    ("container_cpu_usage_seconds_total", "counter", "Cumulative cpu time consumed in seconds.", |line| {
-        line.either(|group| group.cpu_nanos, |one| one.cpu_nanos) / NANOS
-    }),
-    ("container_memory_working_set_bytes", "gauge", "Current working set in bytes.", |line| {
-        line.either(|group| group.working_set_bytes, |one| one.memory_bytes)
-    }),
-    (
-        "container_fs_usage_bytes",
-        "gauge",
-        "Number of bytes that are consumed by the container on this filesystem.",
-        |line| line.either(|_| 0, |one| one.disk_bytes),
-    ),
-];
-
-impl Line<'_> {
-    fn either(
-        &self,
-        group: fn(&crate::kubelet::usage::group::GroupUse) -> u64,
-        container: fn(&crate::kubelet::usage::Used) -> u64,
-    ) -> f64 {
-        match self.container {
-            Some(index) => container(&self.shot.containers[index]) as f64,
-            None => group(&self.shot.group) as f64,
-        }
-    }
-}
-
-/// `/metrics/cadvisor`: cgroups and machine.
-pub fn cadvisor(ctx: &Context, shot: &StatsSnapshot) -> String {
-    let mut text = String::new();
-    let lines: Vec<Line> = shot
-        .pods
-        .iter()
-        .flat_map(|pod| {
-            let containers = (0..pod.containers.len()).map(Some);
-            std::iter::once(None).chain(containers).map(move |container| Line { shot: pod, container })
-        })
-        .collect();
-    for (name, kind, help, value) in MEASURED {
-        let mut samples = Samples::new(&mut text, name, kind, help);
-        for line in &lines {
-            let (pod, path) = (&line.shot.pod, line.shot.group_path(ctx));
-            let used = line.container.map(|index| &line.shot.containers[index]);
-            let id = match (used, &ctx.cgroups) {
-                (Some(one), Some(cgroups)) => cgroups.container_path(&path, &one.id),
-                _ => path,
-            };
-            let image = used.and_then(|one| line.shot.instance(one)).map_or("", |instance| instance.image.as_str());
-            let labels = [
-                ("container", used.map_or("", |one| one.container.as_str())),
-                ("id", &id),
-                ("image", image),
-                ("name", used.map_or("", |one| one.id.as_str())),
-                ("namespace", pod.namespace()),
-                ("pod", pod.name()),
-            ];
-            samples.add(&labels, value(line));
-        }
-    }
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let machine = [
-        ("machine_cpu_cores", "Number of logical CPU cores.", cpus as u64),
-        ("machine_memory_bytes", "Amount of memory installed on the machine.", ctx.memory_bytes),
-        (
-            "machine_swap_bytes",
-            "Amount of swap memory available on the machine.",
-            meminfo("SwapTotal").unwrap_or_default() * 1024,
-        ),
-    ];
-    for (name, help, value) in machine {
-        Samples::new(&mut text, name, "gauge", help).add(&[], value);
-    }
-    text
 }

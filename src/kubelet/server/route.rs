@@ -15,6 +15,7 @@ pub enum Route {
     ResourceMetrics,
     GroupMetrics,
     ProbeMetrics,
+    HealthMetrics,
     /// skiff's own: directories for claims.
     LocalVolumes,
     /// skiff's own: searches all logs.
@@ -55,6 +56,7 @@ impl Route {
             ["metrics", "resource"] => Self::ResourceMetrics,
             ["metrics", "cadvisor"] => Self::GroupMetrics,
             ["metrics", "probes"] => Self::ProbeMetrics,
+            ["metrics", "slis"] => Self::HealthMetrics,
             ["localVolumes"] => Self::LocalVolumes,
             ["logSearch"] => Self::LogSearch,
             ["containerLogs", namespace, pod, container] => Self::Logs(place(namespace, pod, container)),

@@ -3,6 +3,8 @@
 use crate::kubelet::context::Context;
 use crate::kubelet::usage::disk::Disk;
 use crate::kubelet::usage::group::GroupUse;
+use crate::kubelet::usage::network::{self, Interface};
+use crate::kubelet::usage::rates;
 use crate::kubelet::usage::stats::{PodStats, StatsSnapshot};
 use crate::object::tree::json;
 use crate::object::{Timestamp, Tree};
@@ -15,16 +17,17 @@ pub fn summary(ctx: &Context, shot: &StatsSnapshot) -> Tree {
         "node": {
             "nodeName": ctx.config.node_name,
             "startTime": shot.at,
-            "cpu": cpu(&shot.node, shot.at),
+            "cpu": cpu(ctx, rates::NODE, shot.node.cpu_nanos, shot.at),
+            "network": traffic(&network::of_node(), shot.at),
             "memory": memory,
             "fs": fs(node_disk, shot.at),
             "runtime": { "imageFs": fs(image_disk, shot.at), "containerFs": fs(image_disk, shot.at) },
         },
-        "pods": shot.pods.iter().map(|pod| of_pod(pod, shot.at, node_disk)).collect::<Vec<_>>(),
+        "pods": shot.pods.iter().map(|pod| of_pod(ctx, pod, shot.at, node_disk)).collect::<Vec<_>>(),
     })
 }
 
-fn of_pod(shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
+fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
     let pod = &shot.pod;
     let local = shot.local.clone().unwrap_or_default();
     let used_fs = |bytes: u64| {
@@ -40,7 +43,7 @@ fn of_pod(shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
             json!({
                 "name": one.container,
                 "startTime": shot.started_at(one).unwrap_or(at),
-                "cpu": { "time": one.at(), "usageCoreNanoSeconds": one.cpu_nanos },
+                "cpu": cpu(ctx, &one.id, one.cpu_nanos, one.at()),
                 "memory": { "time": one.at(), "workingSetBytes": one.memory_bytes },
                 "rootfs": used_fs(one.disk_bytes),
                 "logs": used_fs(whole.saturating_sub(one.disk_bytes)),
@@ -60,7 +63,8 @@ fn of_pod(shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
         "podRef": { "name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid() },
         "startTime": pod.start_time().unwrap_or(at),
         "containers": containers,
-        "cpu": cpu(&shot.group, at),
+        "cpu": cpu(ctx, pod.uid(), shot.group.cpu_nanos, at),
+        "network": traffic(&network::of_pod(ctx, shot), at),
         "memory": memory(&shot.group, at),
         "process_stats": { "process_count": shot.group.processes },
     });
@@ -74,8 +78,22 @@ fn of_pod(shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
     tree
 }
 
-fn cpu(used: &GroupUse, at: Timestamp) -> Tree {
-    json!({ "time": at, "usageCoreNanoSeconds": used.cpu_nanos })
+fn cpu(ctx: &Context, id: &str, cpu_nanos: u64, at: Timestamp) -> Tree {
+    let mut tree = json!({ "time": at, "usageCoreNanoSeconds": cpu_nanos });
+    if let Some(nano_cores) = ctx.cpu_rates.nano_cores(id) {
+        tree["usageNanoCores"] = nano_cores.into();
+    }
+    tree
+}
+
+/// The first interface is the default one.
+fn traffic(interfaces: &[Interface], at: Timestamp) -> Tree {
+    let describe =
+        |Interface { name, received: [rx, _, rx_errors, _], transmitted: [tx, _, tx_errors, _] }: &Interface| json!({ "name": name, "rxBytes": rx, "rxErrors": rx_errors, "txBytes": tx, "txErrors": tx_errors });
+    let mut tree = interfaces.first().map_or_else(|| json!({}), describe);
+    tree["time"] = json!(at);
+    tree["interfaces"] = interfaces.iter().map(describe).collect::<Vec<Tree>>().into();
+    tree
 }
 
 fn memory(used: &GroupUse, at: Timestamp) -> Tree {

@@ -1,7 +1,10 @@
 //! Current resource usage of containers, pods and the node.
 
+pub mod detail;
 pub mod disk;
 pub mod group;
+pub mod network;
+pub mod rates;
 pub mod stats;
 
 use k8s_cri::v1::ContainerStats;

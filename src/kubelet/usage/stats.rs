@@ -70,5 +70,8 @@ pub async fn take(ctx: &Context, pods: &Pods, disks: bool) -> CriResult<StatsSna
         shot.group = read(&shot.group_path(ctx));
         shots.push(shot);
     }
+    let of_pods = shots.iter().map(|shot| (shot.pod.uid(), shot.group.cpu_nanos));
+    let readings = used.iter().map(|one| (one.id.as_str(), one.cpu_nanos)).chain(of_pods);
+    ctx.cpu_rates.update(readings.chain([(super::rates::NODE, node.cpu_nanos)]), ctx.clock.elapsed());
     Ok(StatsSnapshot { at: ctx.now(), node, available_bytes, pods: shots })
 }

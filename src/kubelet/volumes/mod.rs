@@ -9,6 +9,7 @@ mod empty_dir;
 mod host_path;
 pub mod image;
 mod local;
+pub mod metrics;
 pub mod mounts;
 mod ownership;
 pub mod payload;
@@ -100,9 +101,10 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 pub async fn set_up(ctx: &Context, pod: &Pod, on_node: &OnNode, tokens: &mut Tokens) -> Result<Mounted, SetUpError> {
     let mut mounted = Mounted::new();
     for volume in used(pod) {
-        let ready = one(ctx, pod, volume, on_node, tokens)
-            .await
-            .map_err(|source| SetUpError { volume: volume.name.clone(), source })?;
+        let started = ctx.clock.elapsed();
+        let ready = one(ctx, pod, volume, on_node, tokens).await;
+        ctx.mounts.record(pod, volume, ready.as_ref().ok(), ctx.clock.elapsed() - started);
+        let ready = ready.map_err(|source| SetUpError { volume: volume.name.clone(), source })?;
         mounted.insert(volume.name.clone(), ready);
     }
     Ok(mounted)

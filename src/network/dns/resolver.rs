@@ -13,11 +13,20 @@ use super::forward::OfMachine;
 use super::message::{self, Question, Verdict};
 use super::rewrite::rewritten;
 use super::zone::{self, Answer, Records, Zone};
+use crate::base::metrics::metrics;
 use crate::base::rand::{RandRef, SystemRand};
 use crate::client::snapshot::Snapshot;
 
 /// Questions passed on at the same time; more are answered with a failure at once.
 const FORWARDS_MAX: usize = 512;
+
+metrics! { Kubelet:
+    REQUESTS: Counter = "coredns_dns_requests_total" ["proto", "type"] "Number of DNS queries.";
+    RESPONSES: Counter = "coredns_dns_responses_total" ["rcode"] "Number of DNS responses.";
+    SECONDS: Histogram = "coredns_dns_request_duration_seconds" [] "Duration of DNS queries, in seconds.";
+    CACHE_HITS: Counter = "coredns_cache_hits_total" [] "Number of DNS queries answered from the cache.";
+    CACHE_REQUESTS: Counter = "coredns_cache_requests_total" [] "Number of lookups in the DNS cache.";
+}
 
 /// Answers DNS questions.
 pub struct Resolver {
@@ -56,6 +65,7 @@ pub struct Pending {
     alias: Option<(zone::Record, String)>,
     over_tcp: bool,
     client: SocketAddr,
+    received: Instant,
 }
 
 impl InUse {
@@ -118,7 +128,8 @@ impl Resolver {
         };
         let rules = self.rules.load_full();
         let place = rules.config.place_of(&asked.name);
-        let mut pending = Pending { renamed: None, place, alias: None, over_tcp, client, asked, rules };
+        let mut pending =
+            Pending { renamed: None, place, alias: None, over_tcp, client, asked, rules, received: Instant::now() };
         if let Some(name) = rewritten(&pending.rules.block(place).rewrites, &pending.asked.name) {
             pending.renamed = pending.asked.about(&name);
             if pending.renamed.is_none() {
@@ -169,6 +180,8 @@ impl Resolver {
         let question = pending.question();
         let found =
             pending.rules.cache(pending.place)?.get(&question.for_cache(pending.over_tcp), self.started.elapsed());
+        CACHE_REQUESTS.with(&[]).add(1);
+        CACHE_HITS.with(&[]).add(u64::from(found.is_some()));
         let found = found?;
         question.adopt(&found.answer, found.age_secs, None, pending.over_tcp)
     }
@@ -205,10 +218,13 @@ impl Resolver {
         let answer = pending.turned_back(answer);
         let (asked, log) = (&pending.asked, &pending.rules.block(pending.place).log);
         let (code, class) = message::outcome(&answer);
+        let (client, protocol) = (pending.client, if pending.over_tcp { "tcp" } else { "udp" });
+        REQUESTS.with(&[protocol, asked.kind().into()]).add(1);
+        RESPONSES.with(&[code]).add(1);
+        SECONDS.with(&[]).observe(pending.received.elapsed());
         if let Some(log) = log
             && log.is_for(&asked.name, class)
         {
-            let (client, protocol) = (pending.client, if pending.over_tcp { "tcp" } else { "udp" });
             tracing::info!(%client, protocol, name = asked.name, kind = %asked.kind(), answer = code, "DNS query");
         }
         answer

@@ -3,6 +3,8 @@
 mod images;
 mod ingress;
 mod load_balancer;
+mod logs;
+mod monitoring;
 mod servers;
 mod site;
 

@@ -206,7 +206,7 @@ impl Site {
         command
     }
 
-    fn space(&self, place: &str) -> String {
+    pub fn space(&self, place: &str) -> String {
         format!("{}-{place}", self.name)
     }
 
@@ -214,7 +214,7 @@ impl Site {
         self.dir.path().join(number.to_string())
     }
 
-    fn kubeconfig(&self) -> PathBuf {
+    pub fn kubeconfig(&self) -> PathBuf {
         self.dir.path().join("kubeconfig")
     }
 

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::{FAILURE_PAUSE, PodUpdate, RETRY_FIRST, Worker, lock};
 use crate::kubelet::logs::history;
-use crate::kubelet::metrics::{FAILED_CONTAINERS, FAILED_PODS, STARTED_CONTAINERS, STARTED_PODS};
+use crate::kubelet::metrics::{FAILED_CONTAINERS, FAILED_PODS, POD_WORKER_SECONDS, STARTED_CONTAINERS, STARTED_PODS};
 use crate::kubelet::pods::plan::{Failure, KillReason, Step, Steps, Waiting};
 use crate::kubelet::pods::seen::{Seen, State};
 use crate::kubelet::pods::{kill, start};
@@ -27,6 +27,8 @@ impl Worker {
         };
         tokio::pin!(work);
         let is_killing = steps.steps.iter().all(|step| matches!(step, Step::KillPod { .. }));
+        let operation = if seen.sandboxes.is_empty() { "create" } else { "sync" };
+        let _timer = (!is_killing).then(|| POD_WORKER_SECONDS.timer(&[operation]));
         let mut now_seen = seen.clone();
         loop {
             tokio::select! {

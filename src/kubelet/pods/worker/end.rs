@@ -13,6 +13,7 @@ impl Worker {
     pub(super) async fn clean(&self, order: &PodUpdate) -> bool {
         let pod = &order.pod;
         self.volumes.lock().await.mounted = None;
+        self.ctx.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {
             tracing::warn!(pod = %pod.display(), %error, "cannot unmount a pod's volumes");
             return false;

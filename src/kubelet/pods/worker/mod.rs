@@ -24,7 +24,7 @@ use crate::base::service::Scope;
 use crate::kubelet::context::ContextRef;
 use crate::kubelet::images::Images;
 use crate::kubelet::logs::history;
-use crate::kubelet::metrics::TERMINATED_CONTAINERS;
+use crate::kubelet::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
 use crate::kubelet::probes::Probes;
 use crate::kubelet::spec::Pod;
 use crate::object::{Timestamp, Tree};
@@ -150,6 +150,7 @@ impl Worker {
         let mut told_waits = std::collections::BTreeMap::new();
         let mut applied = resize::Applied::default();
         let mut log_record = Default::default();
+        let mut starting_since = self.orders.borrow().pod.start_time().is_none().then(|| self.ctx.clock.elapsed());
         let mut period = LOOK_PERIOD_MIN;
         loop {
             let order = self.orders.borrow_and_update().clone();
@@ -166,6 +167,9 @@ impl Worker {
             };
             if !order.is_gone && order.rejected.is_none() {
                 Box::pin(history::record(&self.ctx, &order.pod, &mut log_record)).await;
+            }
+            if let Some(since) = starting_since.take_if(|_| !seen.instances.is_empty()) {
+                POD_START_SECONDS.with(&[]).observe(self.ctx.clock.elapsed() - since);
             }
             let ending = self.ending(&order);
             if order.pod.metadata.is_deleting() && seen.is_quiet() {
@@ -246,7 +250,9 @@ impl Worker {
         let mut pause = LAG_STEP;
         loop {
             let hints: HashSet<String> = lock(&self.signals.ended).clone();
+            let timer = RELIST_SECONDS.timer(&[]);
             let seen = runtime::look(&self.ctx.cri, uid, before).await?;
+            drop(timer);
             let live: HashSet<&String> = seen.live_ids().collect();
             let lags = hints.iter().any(|id| live.contains(id));
             if lags && self.ctx.clock.elapsed() - began < LAG_MAX {

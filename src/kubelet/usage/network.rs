@@ -1,0 +1,50 @@
+//! Traffic counters of the network interfaces of the node and its pods.
+
+use std::fs;
+
+use super::stats::PodStats;
+use crate::kubelet::context::Context;
+
+/// Name prefixes of interfaces whose traffic is local, or counted at another interface too.
+const INTERNAL: [&str; 6] = ["lo", "veth", "skiff", "tunl", "sit", "ip6tnl"];
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Interface {
+    pub name: String,
+    /// Bytes, packets, errors and dropped packets.
+    pub received: [u64; 4],
+    pub transmitted: [u64; 4],
+}
+
+/// The node's interfaces, that of the default route first.
+pub fn of_node() -> Vec<Interface> {
+    let routes = fs::read_to_string("/proc/self/net/route").unwrap_or_default();
+    let default = routes.lines().filter_map(|line| line.split_once('\t')).find(|(_, to)| to.starts_with("00000000"));
+    let mut interfaces = of_process("self").unwrap_or_default();
+    interfaces.sort_by_key(|interface| default.is_none_or(|(name, _)| name != interface.name));
+    interfaces
+}
+
+/// The pod's interfaces; none on the host's network.
+pub fn of_pod(ctx: &Context, stats: &PodStats) -> Vec<Interface> {
+    let Some(cgroups) = ctx.cgroups.as_ref().filter(|_| !stats.pod.spec.host_network) else { return Vec::new() };
+    let of_container = |id: &String| {
+        let dir = cgroups.hierarchy().dir("cpu", &cgroups.container_path(&stats.group_path(ctx), id))?;
+        of_process(fs::read_to_string(dir.join("cgroup.procs")).ok()?.lines().next()?)
+    };
+    let mut interfaces = stats.seen.live_ids().find_map(of_container).unwrap_or_default();
+    interfaces.sort_by_key(|interface| interface.name != "eth0");
+    interfaces
+}
+
+fn of_process(pid: &str) -> Option<Vec<Interface>> {
+    Some(fs::read_to_string(format!("/proc/{pid}/net/dev")).ok()?.lines().filter_map(parse).collect())
+}
+
+fn parse(line: &str) -> Option<Interface> {
+    let (name, numbers) = line.trim_start().split_once(':')?;
+    let numbers: Vec<u64> = numbers.split_whitespace().map_while(|number| number.parse().ok()).collect();
+    let (received, transmitted) = (*numbers.first_chunk()?, *numbers.get(8..)?.first_chunk()?);
+    let is_internal = INTERNAL.iter().any(|prefix| name.starts_with(prefix));
+    (!is_internal).then(|| Interface { name: name.into(), received, transmitted })
+}
