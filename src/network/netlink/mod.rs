@@ -144,7 +144,10 @@ impl Links {
         // Its own packet filter setting, since the global one may be turned off for virtual machines.
         let settings =
             LinkBridge::new(name).index(index).address(address).nf_call_iptables(true).nf_call_ip6tables(true);
-        self.0.link().change(settings.build()).execute().await.map_err(failed)
+        let mut message = settings.build();
+        // An index with a name is a rename, which kernels before 6.2 refuse while the link is up.
+        message.attributes.retain(|attribute| !matches!(attribute, LinkAttribute::IfName(_)));
+        self.0.link().change(message).execute().await.map_err(failed)
     }
 
     /// Makes a pair of links, the second in the namespace at `netns`, and attaches the first to the bridge.
