@@ -3,7 +3,7 @@
     SKIFF_BINARY=target/release/skiff unshare --net python3 tests/migrate/upstream.py WORK_DIR [MANIFEST...]
 
 Needs root, PyYAML, kubeadm, kube-apiserver, kube-controller-manager, kubectl, etcd and etcdctl. A second run reuses the
-cluster in WORK_DIR.
+cluster in WORK_DIR. With SKIFF_KINE=PROGRAM, kube-apiserver writes to that kine with SQLite instead of etcd.
 """
 
 import base64
@@ -24,6 +24,7 @@ ROOT = WORK / "root"
 PKI = ROOT / "etc/kubernetes/pki"
 ADDRESS = "192.0.2.1"
 ETCD = "https://127.0.0.1:2379"
+KINE = os.environ.get("SKIFF_KINE")
 # A server updates these when it starts.
 RECONCILED = ("services/default/kubernetes", "endpoints/default/kubernetes", "endpointslices.discovery.k8s.io/default/kubernetes",
               "configmaps/kube-system/extension-apiserver-authentication", "clusterroles.rbac.authorization.k8s.io//system:")
@@ -37,6 +38,8 @@ def static_pod(name, *extra):
     command = yaml.safe_load((ROOT / f"etc/kubernetes/manifests/{name}.yaml").read_text())["spec"]["containers"][0]["command"]
     # etcd 3.4 lacks these flags.
     command = [arg.replace("=/", f"={ROOT}/") for arg in command if not arg.startswith(("--feature-gates", "--watch-progress"))]
+    if KINE and name == "kube-apiserver":
+        command = [arg for arg in command if not arg.startswith("--etcd-")] + ["--etcd-servers=http://127.0.0.1:2379"]
     return process(WORK / f"{name}.log", *command, *extra)
 
 
@@ -116,17 +119,28 @@ def dump(api, paths):
     }
 
 
-def create():
-    configure()
+def record():
+    """Fills the datastore through kube-apiserver, and returns what that serves."""
+    with static_pod("kube-apiserver") as api_server:
+        until("kube-apiserver is ready", lambda: Client(6443, PKI / "ca.crt").send("GET", "/readyz")[0] == 200)
+        api = Client(6443, PKI / "ca.crt", WORK / "admin")
+        fill(api)
+        token = api.call("POST", "/api/v1/namespaces/default/serviceaccounts/default/token", {"spec": {"expirationSeconds": 10**7}})
+        paths = collections(api)
+        expected = {"paths": paths, "objects": dump(api, paths), "token": token["status"]["token"], "jwks": api.get("/openid/v1/jwks")}
+        api_server.kill()
+    return expected
+
+
+def create_with_kine():
+    endpoint = f"sqlite://{ROOT}/state.db?_journal_mode=WAL&_busy_timeout=30000&_txlock=immediate"
+    with process(WORK / "kine.log", KINE, "--listen-address=127.0.0.1:2379", f"--endpoint={endpoint}"):
+        return record()
+
+
+def create_with_etcd():
     with static_pod("etcd"):
-        with static_pod("kube-apiserver") as api_server:
-            until("kube-apiserver is ready", lambda: Client(6443, PKI / "ca.crt").send("GET", "/readyz")[0] == 200)
-            api = Client(6443, PKI / "ca.crt", WORK / "admin")
-            fill(api)
-            token = api.call("POST", "/api/v1/namespaces/default/serviceaccounts/default/token", {"spec": {"expirationSeconds": 10**7}})
-            paths = collections(api)
-            expected = {"paths": paths, "objects": dump(api, paths), "token": token["status"]["token"], "jwks": api.get("/openid/v1/jwks")}
-            api_server.kill()
+        expected = record()
         etcdctl("snapshot", "save", ROOT / "snapshot.db")
         kine = Kine(WORK / "kine.db")
         entries = json.loads(etcdctl("get", "--prefix", "/", "--write-out=json"))["kvs"]
@@ -136,7 +150,7 @@ def create():
                 kine.checkpoint()
         kine.db.commit()
         kine.crash(ROOT / "state.db")
-    write(WORK / "expected.json", json.dumps(expected))
+    return expected
 
 
 def compare(name, *args):
@@ -160,11 +174,14 @@ assert not run("ip", "link", "show", "up"), "run this in a new network namespace
 run("ip", "link", "set", "lo", "up")
 run("ip", "address", "add", ADDRESS, "dev", "lo")
 if not (WORK / "expected.json").exists():
-    create()
+    configure()
+    write(WORK / "expected.json", json.dumps(create_with_kine() if KINE else create_with_etcd()))
 before = fingerprint(ROOT)
-compare("database")
-compare("snapshot", "--snapshot", ROOT / "snapshot.db")
+if not KINE:
+    compare("database")
+    compare("snapshot", "--snapshot", ROOT / "snapshot.db")
 compare("sqlite", "--datastore-file", ROOT / "state.db")
 assert fingerprint(ROOT) == before
-with static_pod("etcd"):
-    compare("endpoint", "--datastore-endpoint", ETCD)
+if not KINE:
+    with static_pod("etcd"):
+        compare("endpoint", "--datastore-endpoint", ETCD)
