@@ -9,6 +9,7 @@ mod cluster;
 #[path = "../e2e/image.rs"]
 mod image;
 mod machine;
+mod release;
 mod steps;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

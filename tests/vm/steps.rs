@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, image};
+use super::{cluster, image, release};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -26,6 +26,11 @@ pub const STEPS: &[(&str, Step)] = &[
     ("replace", cluster::replace),
     ("wireguard", cluster::wireguard),
     ("uninstall", uninstall),
+    ("download", release::download),
+    ("plan", release::plan),
+    ("failed_plan", release::failed_plan),
+    ("downgrade", release::downgrade),
+    ("uninstall_release", uninstall),
 ];
 
 fn install(m: &Machine) {
@@ -35,11 +40,17 @@ fn install(m: &Machine) {
     assert!(nodes.contains(" Ready "), "{nodes}");
 }
 
-/// Runs the installer with `variables` and imports the test image. Returns the output of the installer.
-pub fn install_with(m: &Machine, variables: &str) -> String {
+/// The program under test.
+pub fn binary() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let binary = std::env::var_os("SKIFF_BINARY").map_or_else(|| root.join("target/release/skiff"), PathBuf::from);
     assert!(binary.exists(), "{} is not built: cargo build --release", binary.display());
+    binary
+}
+
+/// Runs the installer with `variables` and imports the test image. Returns the output of the installer.
+pub fn install_with(m: &Machine, variables: &str) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("busybox.tar");
     image::write_busybox(&archive, &[IMAGE]);
@@ -48,7 +59,7 @@ pub fn install_with(m: &Machine, variables: &str) -> String {
     m.run(&format!("if [ -x /usr/local/bin/skiff-uninstall.sh ]; then skiff-uninstall.sh; fi; rm -rf {RELEASE}"));
     m.put(&[&root.join("install.sh"), &archive], RELEASE);
     let there = dir.path().join("skiff");
-    std::fs::copy(&binary, &there).unwrap();
+    std::fs::copy(binary(), &there).unwrap();
     m.put(&[&there], RELEASE);
     // The machine has no network to install packages from, and all that are needed.
     let said = m.run(&format!(
@@ -151,5 +162,6 @@ fn uninstall(m: &Machine) {
     let left =
         m.run("ls -d /var/lib/skiff /etc/skiff /run/skiff 2>/dev/null; ip -o link show skiff0 2>/dev/null; true");
     assert_eq!(left, "");
+    assert_eq!(m.run("ls -A /usr/local/bin; nft list tables"), "");
     assert_eq!(m.run("find /sys/fs/cgroup -name '*kubepods*'"), "");
 }
