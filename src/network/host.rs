@@ -8,7 +8,7 @@ use super::cni::{self, config::Network, config::gateway};
 use super::kernel::{self, KernelError};
 use super::netlink::{Links, NetlinkError, with_netlink};
 
-/// Why the node cannot carry pods' traffic.
+/// Why setting up the host's network failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     #[error(transparent)]
@@ -23,12 +23,11 @@ pub enum HostError {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterDns {
     pub ips: Vec<IpAddr>,
-    /// Whether this node answers there itself, instead of a Service.
+    /// Whether this node serves the addresses instead of a Service.
     pub is_own: bool,
 }
 
-/// Prepares the kernel, makes the bridge, gives it the gateways' addresses and the DNS server's, and
-/// routes the service ranges to it.
+/// Configures the kernel, creates the bridge with the gateway and DNS addresses, and routes the Service CIDRs to it.
 ///
 /// The routes make services reachable from the node itself even where it has no default route:
 /// the kernel looks for a route before nftables sees the packet.
@@ -52,8 +51,8 @@ pub async fn set_up(network: &Network, dns: &ClusterDns, service_cidrs: &[IpNet]
     Ok(())
 }
 
-/// Prepares the kernel for pods that another CNI plugin connects. The DNS server's addresses are on the loopback
-/// interface then, where every pod of the node reaches them that has a route to the node.
+/// Configures the kernel for an external CNI plugin. The DNS addresses go on the loopback interface, where every pod
+/// with a route to the node reaches them.
 pub async fn set_up_without_bridge(dns: &ClusterDns, has_ipv6: bool) -> Result<(), HostError> {
     prepare_kernel(has_ipv6).await?;
     let added = with_netlink(|links| async move {
@@ -63,8 +62,7 @@ pub async fn set_up_without_bridge(dns: &ClusterDns, has_ipv6: bool) -> Result<(
     added.await.map_err(HostError::Dns)
 }
 
-/// Gives a link the DNS server's addresses, or takes away what it has from an earlier run, so that a Service can have
-/// them.
+/// Adds the DNS addresses to a link, or removes them if a Service serves them.
 async fn place_dns(links: &Links, link: u32, dns: &ClusterDns) -> Result<(), NetlinkError> {
     for ip in &dns.ips {
         if dns.is_own {

@@ -60,10 +60,10 @@ pub fn set_parameter(name: &str, value: &'static str) -> Result<(), KernelError>
     std::fs::write(&path, value).map_err(|source| KernelError::Parameter { path, value, source })
 }
 
-/// Forwards packets of IPv6.
+/// Enables IPv6 forwarding.
 ///
-/// A machine that does takes itself for a router, and no longer learns its own default route from others unless it is
-/// told to: interfaces that learn it at present go on.
+/// With forwarding, the kernel ignores router advertisements by default. Interfaces that accept them now are configured
+/// to continue, so that the default route stays.
 pub fn forward_ipv6() -> Result<(), KernelError> {
     const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
     let interfaces = std::fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten();
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_module_that_is_there_is_not_loaded() {
+    async fn a_present_module_is_not_loaded_again() {
         load("bridge", Path::new("/proc/self"), "/no/such/modprobe").await.unwrap();
     }
 

@@ -1,4 +1,4 @@
-//! The node's network: how pods get links and addresses, find each other by name and on other nodes, and reach out.
+//! The node's network: CNI plugin, routes between nodes, network policies, floating addresses and DNS.
 
 pub mod cni;
 pub mod dns;
@@ -21,17 +21,17 @@ use self::dns::zone::Zone;
 use crate::base::service::Scope;
 use crate::client::cache::Cache;
 
-/// What connects this node's pods with each other.
+/// Configuration of the node's pod network.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node's pods, from `spec.podCIDRs`.
+    /// From the Node's `spec.podCIDRs`.
     pub pod_cidrs: Vec<IpNet>,
     pub service_cidrs: Vec<IpNet>,
     pub cluster_dns: host::ClusterDns,
     pub bridge: String,
-    /// Where the plugin asks before it connects a pod, if network policies are enforced.
+    /// Socket of the policy gate, if network policies are enforced.
     pub policy_socket: Option<PathBuf>,
-    /// Where the plugin remembers addresses.
+    /// Directory of the address allocations.
     pub state_dir: PathBuf,
     /// Where containerd looks for network configurations and for plugins.
     pub cni_conf_dir: PathBuf,
@@ -57,14 +57,14 @@ pub struct PodNetwork {
 }
 
 impl PodNetwork {
-    /// Makes the bridge, and makes containerd find the plugin. Safe to repeat.
+    /// Creates the bridge and installs the plugin. Idempotent.
     pub async fn set_up(config: Config, mtu: u32) -> Result<Self, SetUpError> {
         let mut network = Self { config, mtu };
         network.set_mtu(mtu).await?;
         Ok(network)
     }
 
-    /// Changes the largest packet of the bridge and of pods that start from now on.
+    /// Sets the MTU of the bridge and of new pods.
     pub async fn set_mtu(&mut self, mtu: u32) -> Result<(), SetUpError> {
         let config = &self.config;
         let network = Network {
@@ -85,13 +85,13 @@ impl PodNetwork {
         self.mtu
     }
 
-    /// The ranges of the pods' addresses.
+    /// The node's pod CIDRs.
     pub fn cidrs(&self) -> &[IpNet] {
         &self.config.pod_cidrs
     }
 }
 
-/// Starts the DNS server at these addresses, which this node has. `config_maps` knows the server's ConfigMap.
+/// Starts the DNS server on these local addresses. `config_maps` contains the server's ConfigMap.
 pub fn start_dns(
     scope: &Scope,
     (cache, config_maps): (Arc<Cache>, Arc<Cache>),

@@ -1,4 +1,4 @@
-//! What the container runtime tells the plugin, and what it is told back (CNI specification 1.0.0).
+//! Requests and results of the CNI plugin (CNI specification 1.0.0).
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The newest specification version spoken; older ones that the runtime asks for are answered in kind.
+/// The newest supported specification version. A result has the version of its request.
 pub const CNI_VERSION: &str = "1.0.0";
 pub const SUPPORTED_VERSIONS: &[&str] = &["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
 
@@ -15,14 +15,13 @@ pub const SUPPORTED_VERSIONS: &[&str] = &["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
 #[serde(rename_all = "camelCase")]
 pub struct Network {
     pub bridge: String,
-    /// This node's pods: one range, or one of each family. Older configurations, with which pods may have been
-    /// started, have one `subnet`.
+    /// The node's pod CIDRs, at most one per family. Configurations of older versions have a single `subnet`.
     #[serde(alias = "subnet", deserialize_with = "one_or_several")]
     pub subnets: Vec<IpNet>,
-    /// Where addresses in use are remembered.
+    /// Directory of the address allocations.
     pub state_dir: PathBuf,
     pub mtu: u32,
-    /// Where to ask before a pod is connected, if network policies are enforced.
+    /// Socket of the policy gate, if network policies are enforced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_socket: Option<PathBuf>,
 }
@@ -30,17 +29,17 @@ pub struct Network {
 fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<IpNet>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Given {
+    enum OneOrMany {
         One(IpNet),
         Several(Vec<IpNet>),
     }
-    Ok(match Given::deserialize(deserializer)? {
-        Given::One(subnet) => vec![subnet],
-        Given::Several(subnets) => subnets,
+    Ok(match OneOrMany::deserialize(deserializer)? {
+        OneOrMany::One(subnet) => vec![subnet],
+        OneOrMany::Several(subnets) => subnets,
     })
 }
 
-/// The bridge's own address in a range, which is the pods' gateway: the first.
+/// The pods' gateway: the first host address of the range, assigned to the bridge.
 pub fn gateway(subnet: &IpNet) -> IpAddr {
     match subnet.network() {
         IpAddr::V4(ip) => std::net::Ipv4Addr::from(u32::from(ip) + 1).into(),
@@ -66,11 +65,11 @@ pub struct Env {
     pub container_id: String,
     pub netns: PathBuf,
     pub ifname: String,
-    /// Of the pod, where the runtime says whose the container is.
+    /// The pod's UID, if the runtime passes it.
     pub pod_uid: Option<String>,
 }
 
-/// The longest interface name that Linux takes (`IFNAMSIZ` less the end mark).
+/// Maximum length of an interface name (`IFNAMSIZ` without the NUL).
 const IFNAME_LEN_MAX: usize = 15;
 
 impl Env {
@@ -122,7 +121,7 @@ impl Failure {
         Self::with(7, msg)
     }
 
-    /// Something of this machine failed; the runtime may try again.
+    /// A failure on the host; the runtime may retry.
     pub fn io(msg: impl Into<String>) -> Self {
         Self::with(5, msg)
     }
@@ -132,15 +131,15 @@ impl Failure {
     }
 }
 
-/// The network list that containerd reads from its CNI directory, named after the bridge: libcni keeps
-/// files by network, and several skiffs on a machine must not take each other's away.
+/// The configuration list for containerd. It is named after the bridge because libcni caches results by network name,
+/// and several instances may share a machine.
 pub fn conflist(network: &Network) -> serde_json::Value {
     let mut plugin = serde_json::to_value(network).unwrap_or_default();
     plugin["type"] = super::PLUGIN.into();
     serde_json::json!({ "cniVersion": CNI_VERSION, "name": network.bridge, "plugins": [plugin] })
 }
 
-/// The answer to ADD: one interface in the pod, its addresses and its ways out.
+/// The result of ADD: the pod's interface, addresses and default routes.
 pub fn added(version: &str, env: &Env, addresses: &[IpNet], host_link: &str) -> serde_json::Value {
     let ip = |address: &IpNet| serde_json::json!({ "address": address, "gateway": gateway(address), "interface": 1 });
     let route = |address: &IpNet| {
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_written_configuration_reads_back() {
+    fn configuration_round_trips() {
         let mut plugin = conflist(&network())["plugins"][0].clone();
         plugin["cniVersion"] = "1.0.0".into();
         let request: Request = serde_json::from_value(plugin).unwrap();

@@ -1,4 +1,4 @@
-//! Making containerd find the plugin: its configuration and the names under which the binary is called.
+//! Installs the CNI configuration and the plugin's symbolic links.
 
 use std::fs;
 use std::io;
@@ -9,8 +9,7 @@ use super::config::{self, Network};
 
 /// Links `binary` into `bin_dir` under the plugins' names and writes the network list into `conf_dir`.
 ///
-/// Safe to repeat; what is right already is left alone, so that containerd, which watches the
-/// directory, reloads only on a change.
+/// Idempotent. Unchanged files are not rewritten, because containerd reloads on every change in the directory.
 pub fn install(binary: &Path, bin_dir: &Path, conf_dir: &Path, network: &Network) -> io::Result<()> {
     fs::create_dir_all(bin_dir)?;
     fs::create_dir_all(conf_dir)?;

@@ -1,9 +1,8 @@
-//! Which pod has which addresses of this node's ranges.
+//! Allocates pod addresses from the node's pod CIDRs.
 //!
-//! One file for each address, named by it, holds the container that has it. Files outlive
-//! processes and crashes, and creating one exclusively is the allocation, so two plugin calls can
-//! never hand out the same address. Addresses are handed out in turn, not lowest first: one that
-//! was just freed may still be in somebody's cache.
+//! Each allocation is a file that is named after the address and contains its owner. The file is created exclusively,
+//! so concurrent calls cannot allocate the same address. Allocation is round-robin, because a released address may
+//! still be cached elsewhere.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,13 +12,13 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Addresses in use, remembered in one directory.
+/// Address allocations, stored in one directory.
 pub struct Ipam {
     dir: PathBuf,
     _lock: Flock<File>,
 }
 
-/// Why no address could be had.
+/// Why an allocation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum IpamError {
     #[error("all {0} pod addresses of {1} are in use; delete pods or give the node a larger subnet")]
@@ -28,11 +27,11 @@ pub enum IpamError {
     State(PathBuf, #[source] io::Error),
 }
 
-/// Who got the last address of each family.
+/// Records the last allocation of each family.
 const LAST: [&str; 2] = ["last", "last6"];
 
 impl Ipam {
-    /// Opens the directory, waiting for other plugin calls that hold it.
+    /// Opens and locks the directory.
     pub fn open(dir: &Path) -> Result<Self, IpamError> {
         let failed = |error| IpamError::State(dir.into(), error);
         fs::create_dir_all(dir).map_err(failed)?;
@@ -74,7 +73,7 @@ impl Ipam {
         Err(IpamError::Exhausted(count, subnet))
     }
 
-    /// Frees what `owner` holds; nothing held is fine, as DEL may be repeated.
+    /// Releases the addresses of `owner`. Idempotent, because DEL may be repeated.
     pub fn release(&self, owner: &str) -> Result<Vec<IpAddr>, IpamError> {
         let failed = |error| IpamError::State(self.dir.clone(), error);
         let held = self.held(owner).map_err(failed)?;
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_given_in_turn_and_kept() {
+    fn allocation_is_round_robin_and_stable() {
         let dir = tempfile::tempdir().unwrap();
         let ipam = open(dir.path());
         assert_eq!(ipam.allocate("a").unwrap().to_string(), "10.42.0.2");
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_subnet_says_so_and_a_freed_address_is_found() {
+    fn a_full_subnet_fails_until_an_address_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let ipam = open(dir.path());
         for owner in 0..5 {

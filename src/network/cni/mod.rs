@@ -1,9 +1,8 @@
-//! The CNI plugin: what containerd runs to connect a pod, which is this same binary under another name.
+//! The CNI plugin: this binary, run by containerd under another name.
 //!
-//! A call is a short process of its own. It reads its configuration from standard input, what to do
-//! from the environment, makes one link pair and its addresses, and prints the result. It does not depend on the API
-//! server: pods stop while that is being upgraded. Only a pod that starts waits for the kubelet's process to apply its
-//! network policies.
+//! Each call is a process. It reads the configuration from standard input and the command from the environment, sets up
+//! a veth pair, and prints the result. It does not use the API server, so pods can stop during an upgrade. Only ADD
+//! waits for the kubelet's process, which applies the pod's network policies.
 
 pub mod config;
 pub mod install;
@@ -24,7 +23,7 @@ use crate::base::error::ErrorChain;
 pub const PLUGIN: &str = "skiff-cni";
 /// containerd brings up `lo` through a plugin of this name.
 const LOOPBACK: &str = "loopback";
-/// More than any configuration; what a runtime sends beyond it is not read.
+/// Maximum size of the configuration.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
 
 /// Runs the plugin if the program was started as one, by its name in `argv[0]`.
@@ -97,7 +96,7 @@ fn add(version: &str, env: &Env, network: &Network) -> Result<serde_json::Value,
         addresses.push(IpNet::new_assert(address, subnet.prefix_len()));
     }
     drop(ipam);
-    // What a failed ADD leaves behind, its DEL removes; the runtime is bound to send one.
+    // The runtime must send DEL after a failed ADD, which cleans up.
     if let (Some(socket), Some(uid)) = (&network.policy_socket, &env.pod_uid) {
         let pod = StartingPod { uid: uid.clone(), ips: addresses.iter().map(IpNet::addr).collect() };
         gate::wait(socket, &pod).map_err(Failure::io)?;
@@ -116,7 +115,7 @@ fn connect(env: &Env, network: &Network, addresses: &[IpNet]) -> Result<(), netl
     netlink::in_namespace(&env.netns, |links| async move { links.configure(&peer, &env.ifname, addresses).await })
 }
 
-/// The bridge that all pods of the node hang on, with the gateways' addresses.
+/// Ensures that the node's bridge exists and has the gateway addresses.
 pub async fn ensure_bridge(links: &Links, network: &Network) -> Result<u32, netlink::NetlinkError> {
     let bridge = links.ensure_bridge(&network.bridge, network.mtu).await?;
     for subnet in &network.subnets {
@@ -139,7 +138,7 @@ fn check(env: &Env, _network: &Network) -> Result<serde_json::Value, Failure> {
     found.map(|_| serde_json::Value::Null).ok_or_else(|| Failure::io(format!("the pod has no link {}", env.ifname)))
 }
 
-/// Runs `work` with the links of the namespace that the plugin was started in.
+/// Runs `work` with a netlink connection in the host's network namespace.
 fn here<T, F: Future<Output = Result<T, netlink::NetlinkError>>>(
     work: impl FnOnce(Links) -> F,
 ) -> Result<T, netlink::NetlinkError> {
@@ -152,7 +151,7 @@ fn owner(env: &Env) -> String {
     format!("{} {}", env.container_id, env.ifname)
 }
 
-/// Names of the two ends, the same for each call about one container.
+/// Names of the veth pair, stable for a container.
 fn host_link(env: &Env) -> String {
     format!("veth{}", tag(env))
 }

@@ -1,29 +1,29 @@
-//! Answers of other name servers, kept as long as they say. Pure: who calls says what time it is.
+//! Cache of upstream responses. Pure: the caller passes the time.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A generation is full with so much, whatever the rules say: 8 MiB together.
+/// Size limit of one generation: 8 MiB for both.
 const GENERATION_BYTES_MAX: usize = 4 << 20;
-/// What an entry takes beside its answer.
+/// Overhead of an entry in bytes.
 const ENTRY_BYTES: usize = 200;
 
-/// How long answers are kept, in seconds.
+/// Cache settings. Times are in seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     pub success_max: u32,
     pub denial_max: u32,
-    /// Kept so long, even if an answer says less.
+    /// Minimum TTL.
     pub success_min: u32,
     pub denial_min: u32,
     pub failure: u32,
-    /// For how long an answer is used after its time when no server answers.
+    /// How long an expired response is served while no upstream server responds.
     pub stale: u32,
     pub entries_max: usize,
 }
 
 impl Rules {
-    /// Those of k3s: `cache 30`.
+    /// The default of k3s: `cache 30`.
     pub fn up_to(secs: u32) -> Self {
         Self {
             success_max: secs,
@@ -37,7 +37,7 @@ impl Rules {
     }
 }
 
-/// What was asked, as far as answers depend on it.
+/// The cache key: the parts of a query that affect the response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Question {
     pub name: String,
@@ -54,18 +54,18 @@ pub enum Kind {
     Failure,
 }
 
-/// How long an answer is good, as it says itself.
+/// The kind and TTL of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {
     pub kind: Kind,
     pub secs: u32,
 }
 
-/// An answer from the cache.
+/// A cache hit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub answer: Vec<u8>,
-    /// How long ago it came.
+    /// Time since the response was cached.
     pub age_secs: u32,
 }
 
@@ -89,12 +89,12 @@ impl Cache {
         Self { rules, young: HashMap::new(), young_bytes: 0, old: HashMap::new() }
     }
 
-    /// The answer, if its time is not over.
+    /// The cached response, unless it has expired.
     pub fn get(&self, question: &Question, now: Duration) -> Option<Found> {
         self.find(question, now, Duration::ZERO)
     }
 
-    /// An answer whose time is over, for when there is no other.
+    /// An expired response, as a fallback.
     pub fn get_stale(&self, question: &Question, now: Duration) -> Option<Found> {
         self.find(question, now, Duration::from_secs(self.rules.stale.into()))
     }
@@ -112,7 +112,7 @@ impl Cache {
             Kind::Denial => lifetime.secs.max(rules.denial_min).min(rules.denial_max),
             Kind::Failure => rules.failure,
         };
-        // A failure must not take the place of an answer that may still be of use.
+        // A failure must not replace a response that can be served stale.
         if secs == 0 || (lifetime.kind == Kind::Failure && self.get_stale(&question, now).is_some()) {
             return;
         }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_kept_as_long_as_they_say_within_bounds() {
+    fn ttls_are_clamped() {
         let mut cache = Cache::new(Rules::up_to(30));
         cache.put(about("long"), b"x", good(300), at(0));
         cache.put(about("short"), b"y", good(1), at(0));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_answer_outlives_its_servers_if_the_rules_say_so() {
+    fn stale_responses_are_served_if_configured() {
         let mut cache = Cache::new(Rules { stale: 3600, ..Rules::up_to(30) });
         cache.put(about("a"), b"x", good(30), at(0));
         cache.put(about("a"), b"no", Lifetime { kind: Kind::Failure, secs: 0 }, at(60));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_limit_to_what_is_kept() {
+    fn cache_size_is_limited() {
         let mut cache = Cache::new(Rules { entries_max: 100, ..Rules::up_to(30) });
         (0..1_000).for_each(|n| cache.put(about(&n.to_string()), b"x", good(30), at(0)));
         assert!(cache.young.len() + cache.old.len() <= 100);

@@ -1,7 +1,7 @@
-//! What the ConfigMap `coredns-custom` changes, in the form that k3s gives it. Pure.
+//! Parses the ConfigMap `coredns-custom` of k3s. Pure.
 //!
-//! `NAME.override` holds directives for all names, `NAME.server` blocks for zones of their own. Of CoreDNS's plugins `forward`,
-//! `hosts`, `rewrite`, `cache` and `log` have an effect; what is not understood is a [`Complaint`] and the rest counts.
+//! `NAME.override` holds directives for the default block, `NAME.server` further server blocks. The CoreDNS plugins
+//! `forward`, `hosts`, `rewrite`, `cache` and `log` are supported. Anything else is ignored with a [`Warning`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,20 +18,20 @@ use crate::object::{Tree, TreePath};
 pub const CONFIG_MAP: (&str, &str) = ("kube-system", "coredns-custom");
 /// Where CoreDNS finds the ConfigMap's other keys as files.
 const FILES: &str = "/etc/coredns/custom/";
-/// Plugins for what this server does anyway, or has no need of.
-const NEEDLESS: &[&str] =
+/// Plugins that are ignored silently: built in or unnecessary.
+const IGNORED_PLUGINS: &[&str] =
     &["errors", "health", "ready", "prometheus", "reload", "loop", "loadbalance", "bufsize", "minimal"];
 const DEFAULT_CACHE_SECS: u32 = 30;
 const PORT: u16 = 53;
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// For all names that no other block is for.
+    /// The default block.
     pub main: Block,
     pub others: Vec<Block>,
 }
 
-/// How names of some zones are looked up.
+/// A server block: the settings of some zones.
 #[derive(Clone, Debug, Default)]
 pub struct Block {
     /// In lower case and without the final dot; an empty one is the root.
@@ -43,7 +43,7 @@ pub struct Block {
     pub log: Option<Log>,
 }
 
-/// Servers that are asked about the names below `from`.
+/// Upstream servers for the names below `from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
     pub from: String,
@@ -56,7 +56,7 @@ pub struct Forward {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Server(SocketAddr),
-    /// Those of this machine.
+    /// The host's name servers.
     ResolvConf,
 }
 
@@ -81,15 +81,15 @@ impl Log {
     }
 }
 
-/// Something that has no effect, and where it stands.
+/// An ignored setting and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct Warning {
     pub key: String,
     pub line: usize,
     pub why: String,
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => write!(f, "{}: {}", self.key, self.why),
@@ -106,7 +106,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The block for a name: that of the longest zone it is in.
+    /// The block with the longest zone that contains the name.
     pub fn place_of(&self, name: &str) -> Option<usize> {
         let zones =
             self.others.iter().enumerate().flat_map(|(at, block)| block.zones.iter().map(move |zone| (at, zone)));
@@ -121,8 +121,8 @@ impl Forward {
     }
 }
 
-/// Reads the ConfigMap; without one everything is as usual.
-pub fn read(config_map: Option<&Tree>) -> (Config, Vec<Complaint>) {
+/// Parses the ConfigMap, or returns the defaults without one.
+pub fn read(config_map: Option<&Tree>) -> (Config, Vec<Warning>) {
     let data = config_map.and_then(|map| map.map("data")).into_iter().flatten();
     let data: Vec<(String, String)> =
         data.map(|(key, text)| (key.to_string(), text.as_str().unwrap_or_default().to_owned())).collect();
@@ -130,8 +130,8 @@ pub fn read(config_map: Option<&Tree>) -> (Config, Vec<Complaint>) {
 }
 
 /// Reads the data of the ConfigMap, sorted by key.
-pub fn parse(data: &[(String, String)]) -> (Config, Vec<Complaint>) {
-    let mut reader = Reader { data, key: "", line: 0, files: BTreeSet::new(), complaints: Vec::new() };
+pub fn parse(data: &[(String, String)]) -> (Config, Vec<Warning>) {
+    let mut reader = Reader { data, key: "", line: 0, files: BTreeSet::new(), warnings: Vec::new() };
     let mut config = Config::default();
     for (key, text) in data {
         let is_override = key.ends_with(".override");
@@ -142,7 +142,7 @@ pub fn parse(data: &[(String, String)]) -> (Config, Vec<Complaint>) {
         match corefile::parse(text) {
             Err(wrong) => {
                 reader.line = wrong.line;
-                reader.complain(wrong.why);
+                reader.warn(wrong.why);
             }
             Ok(directives) if is_override => {
                 directives.iter().for_each(|one| reader.apply(one, &mut config.main, true))
@@ -153,10 +153,10 @@ pub fn parse(data: &[(String, String)]) -> (Config, Vec<Complaint>) {
     for (key, _) in data {
         if !key.ends_with(".override") && !key.ends_with(".server") && !reader.files.contains(key) {
             (reader.key, reader.line) = (key.as_str(), 0);
-            reader.complain("only keys that end in .override or .server are read, and files that hosts names");
+            reader.warn("only keys that end in .override or .server are read, and files that hosts names");
         }
     }
-    (config, reader.complaints)
+    (config, reader.warnings)
 }
 
 struct Reader<'a> {
@@ -165,12 +165,12 @@ struct Reader<'a> {
     line: usize,
     /// Keys that were read as files.
     files: BTreeSet<String>,
-    complaints: Vec<Complaint>,
+    warnings: Vec<Warning>,
 }
 
 impl Reader<'_> {
-    fn complain(&mut self, why: impl Into<String>) {
-        self.complaints.push(Complaint { key: self.key.to_owned(), line: self.line, why: why.into() });
+    fn warn(&mut self, why: impl Into<String>) {
+        self.warnings.push(Warning { key: self.key.to_owned(), line: self.line, why: why.into() });
     }
 
     /// `ZONE… { … }`
@@ -185,12 +185,12 @@ impl Reader<'_> {
             .collect();
         let zones = match zones {
             Ok(zones) if zones.contains(&String::new()) => {
-                self.complain("the root zone has its server already: use a key that ends in .override");
+                self.warn("the root zone has its server already: use a key that ends in .override");
                 return None;
             }
             Ok(zones) => zones,
             Err(why) => {
-                self.complain(why);
+                self.warn(why);
                 return None;
             }
         };
@@ -211,16 +211,16 @@ impl Reader<'_> {
             "rewrite" => Rewrite::read(directive).map(|rule| block.rewrites.push(rule)),
             "cache" => self.cache(directive).map(|rules| block.cache = rules),
             "log" => self.log(directive).map(|log| block.log = Some(log)),
-            name if NEEDLESS.contains(&name) => Ok(()),
+            name if IGNORED_PLUGINS.contains(&name) => Ok(()),
             name => Err(format!("the plugin {name} is not supported, only forward, hosts, rewrite, cache and log")),
         };
         if let Err(why) = done {
             self.line = directive.line;
-            self.complain(why);
+            self.warn(why);
         }
     }
 
-    /// `forward FROM TO… { … }`; none if none of its servers can be asked.
+    /// `forward FROM TO… { … }`; `None` without a usable server.
     fn forward(&mut self, directive: &Directive) -> Result<Option<Forward>, String> {
         let [from, to @ ..] = directive.args() else { return Err("forward lacks a zone and servers".into()) };
         let mut forward =
@@ -228,7 +228,7 @@ impl Reader<'_> {
         for target in to {
             match read_target(target) {
                 Ok(target) => forward.to.push(target),
-                Err(why) => self.complain(why),
+                Err(why) => self.warn(why),
             }
         }
         for option in &directive.block {
@@ -240,7 +240,7 @@ impl Reader<'_> {
                 }
                 ("force_tcp", _) => forward.only_tcp = true,
                 ("policy", [policy]) if policy == "sequential" => forward.policy = Policy::Sequential,
-                // They concern how CoreDNS keeps connections and finds out who is well.
+                // Options for CoreDNS's connection reuse and health checks.
                 (
                     "policy"
                     | "prefer_udp"
@@ -253,13 +253,13 @@ impl Reader<'_> {
                     | "read_timeout",
                     _,
                 ) => (),
-                (name, _) => self.complain(format!("forward: the option {name} is not supported")),
+                (name, _) => self.warn(format!("forward: the option {name} is not supported")),
             }
         }
         Ok((!forward.to.is_empty()).then_some(forward))
     }
 
-    /// `hosts [FILE [ZONE…]] { … }`. In the main block other names always exist: the cluster's are among them.
+    /// `hosts [FILE [ZONE…]] { … }`. The default block always falls through, so that cluster names resolve.
     fn hosts(&mut self, directive: &Directive, zones: &[String], is_main: bool) -> Result<Hosts, String> {
         let mut hosts = Hosts::default();
         let data = self.data;
@@ -301,11 +301,11 @@ impl Reader<'_> {
         if let [address, names @ ..] = words
             && let Err(why) = hosts.add(address.as_ref(), names)
         {
-            self.complain(format!("hosts: {why}"));
+            self.warn(format!("hosts: {why}"));
         }
     }
 
-    /// `cache [TTL] [ZONE…] { … }`; none if nothing is kept.
+    /// `cache [TTL] [ZONE…] { … }`; `None` if it disables caching.
     fn cache(&mut self, directive: &Directive) -> Result<Option<Rules>, String> {
         let ttl = directive.args().first().filter(|word| word.bytes().all(|byte| byte.is_ascii_digit()));
         let mut rules = match ttl {
@@ -313,7 +313,7 @@ impl Reader<'_> {
             None => Rules { denial_max: 1800, ..Rules::up_to(3600) },
         };
         if directive.args().len() > usize::from(ttl.is_some()) {
-            self.complain("cache: zones are not supported: all names of the block are cached");
+            self.warn("cache: zones are not supported: all names of the block are cached");
         }
         let mut entries = 0;
         for option in &directive.block {
@@ -336,7 +336,7 @@ impl Reader<'_> {
                 ("disable", [kind]) if kind == "success" => rules.success_max = 0,
                 ("disable", [kind]) if kind == "denial" => rules.denial_max = 0,
                 ("prefetch" | "keepttl", _) => (),
-                (name, _) => self.complain(format!("cache: the option {name} is not supported so")),
+                (name, _) => self.warn(format!("cache: the option {name} is not supported so")),
             }
         }
         if entries > 0 {
@@ -349,7 +349,7 @@ impl Reader<'_> {
     fn log(&mut self, directive: &Directive) -> Result<Log, String> {
         let (formats, names): (Vec<_>, Vec<_>) = directive.args().iter().partition(|word| word.contains(['{', ' ']));
         if formats.iter().any(|format| !matches!(format.as_str(), "{common}" | "{combined}")) {
-            self.complain("log: formats are not supported: queries are logged as skiff logs");
+            self.warn("log: formats are not supported: queries are logged as skiff logs");
         }
         let zones: Result<Vec<String>, String> = names.into_iter().map(|name| zone(name)).collect();
         let mut log = Log { zones: zones?, classes: Vec::new() };
@@ -389,7 +389,7 @@ fn zone(text: &str) -> Result<String, String> {
     Ok(plain.trim_end_matches('.').to_lowercase())
 }
 
-/// Reads whom to ask: an address, perhaps with a port, or `/etc/resolv.conf`.
+/// Parses an upstream: an address with an optional port, or `/etc/resolv.conf`.
 fn read_target(text: &str) -> Result<Target, String> {
     let plain = match text.split_once("://") {
         Some(("dns", rest)) => rest,
@@ -408,7 +408,7 @@ fn number(what: &str, text: &str) -> Result<u32, String> {
     text.parse().map_err(|_| format!("{what}: {text:?} is no number"))
 }
 
-/// A time such as `5s`, `1h` or `30`.
+/// Parses a duration such as `5s`, `1h` or `30`.
 fn seconds(text: &str) -> Result<u32, String> {
     let nanos = crate::object::time::go_duration(text)
         .or_else(|why| text.parse().map(|secs: i64| secs * 1_000_000_000).map_err(|_| why))?;

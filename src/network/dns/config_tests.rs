@@ -1,4 +1,4 @@
-//! ConfigMaps as k3s's documentation and users have them.
+//! Tests with typical ConfigMaps of k3s users.
 
 use super::*;
 use crate::network::dns::rewrite::rewritten;
@@ -6,8 +6,8 @@ use crate::network::dns::zone::{Answer, Lookup};
 
 fn read(data: &[(&str, &str)]) -> (Config, String) {
     let data: Vec<(String, String)> = data.iter().map(|(key, text)| ((*key).into(), (*text).into())).collect();
-    let (config, complaints) = parse(&data);
-    (config, complaints.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+    let (config, warnings) = parse(&data);
+    (config, warnings.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
 }
 
 fn server(address: &str) -> Target {
@@ -15,13 +15,13 @@ fn server(address: &str) -> Target {
 }
 
 #[test]
-fn overrides_change_what_holds_for_all_names() {
-    let (config, complaints) = read(&[(
+fn overrides_change_the_default_block() {
+    let (config, warnings) = read(&[(
         "my.override",
         "log\nforward corp.example 10.1.0.1 10.1.0.2:5353 {\n  policy sequential\n  except dmz.corp.example\n}\ncache 10\n\
          rewrite name shop.example web.shop.svc.cluster.local\nhosts {\n  192.0.2.7 nas nas.lan\n}",
     )]);
-    assert_eq!(complaints, "");
+    assert_eq!(warnings, "");
     let main = &config.main;
     assert_eq!(main.forwards[0].to, [server("10.1.0.1:53"), server("10.1.0.2:5353")]);
     assert!(main.forwards[0].is_for("a.corp.example") && !main.forwards[0].is_for("x.dmz.corp.example"));
@@ -34,14 +34,14 @@ fn overrides_change_what_holds_for_all_names() {
 
 #[test]
 fn a_server_is_for_its_zones() {
-    let (config, complaints) = read(&[
+    let (config, warnings) = read(&[
         (
             "a.server",
             "example.com:53, 10.2.0.0/16 {\n errors\n cache 30\n forward . 10.0.0.1\n}\nsub.example.com {\n hosts /etc/coredns/custom/my.hosts\n}",
         ),
         ("my.hosts", "192.0.2.1 a.sub.example.com # one\n\n"),
     ]);
-    assert_eq!(complaints, "");
+    assert_eq!(warnings, "");
     assert_eq!(config.others[0].zones, ["example.com", "2.10.in-addr.arpa"]);
     let places = ["www.example.com", "a.sub.example.com", "9.1.2.10.in-addr.arpa", "example.org"];
     assert_eq!(places.map(|name| config.place_of(name)), [Some(0), Some(1), Some(0), None]);
@@ -52,8 +52,8 @@ fn a_server_is_for_its_zones() {
 }
 
 #[test]
-fn what_has_no_effect_is_named_and_the_rest_counts() {
-    let (config, complaints) = read(&[
+fn unsupported_settings_are_reported_and_skipped() {
+    let (config, warnings) = read(&[
         (
             "a.override",
             "template ANY ANY\nforward . tls://9.9.9.9 1.1.1.1\ncache {\n  serve_stale 1h\n  success 10 60\n}",
@@ -69,15 +69,15 @@ b.server, line 1: example.com:5353: port 5353 is not served, only 53
 b.server, line 3: the root zone has its server already: use a key that ends in .override
 c.server, line 1: the block is not closed
 Corefile: only keys that end in .override or .server are read, and files that hosts names";
-    assert_eq!(complaints, wanted);
+    assert_eq!(warnings, wanted);
     assert_eq!(config.main.forwards[0].to, [server("1.1.1.1:53")]);
     let cache = config.main.cache.unwrap();
     assert_eq!((cache.stale, cache.success_max, cache.denial_max, cache.entries_max), (3600, 60, 1800, 10));
 }
 
 #[test]
-fn nothing_said_is_a_cache_and_the_machines_own_servers() {
-    let (config, complaints) = read(&[]);
-    assert_eq!((complaints.as_str(), config.main.forwards.len(), config.place_of("a.b")), ("", 0, None));
+fn the_default_caches_and_forwards_to_the_hosts_servers() {
+    let (config, warnings) = read(&[]);
+    assert_eq!((warnings.as_str(), config.main.forwards.len(), config.place_of("a.b")), ("", 0, None));
     assert_eq!(config.main.cache, Some(Rules::up_to(30)));
 }

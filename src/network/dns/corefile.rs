@@ -1,10 +1,10 @@
-//! The language of CoreDNS's configuration files: directives with words, and blocks of more of them. Pure.
+//! Parser of the Corefile syntax: directives with arguments and nested blocks. Pure.
 
-/// A line, with the block behind it if it has one.
+/// A line and its optional block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directive {
     pub line: usize,
-    /// The name first.
+    /// The name, then the arguments.
     pub words: Vec<String>,
     pub block: Vec<Directive>,
 }
@@ -19,33 +19,33 @@ impl Directive {
     }
 }
 
-/// Where a text makes no sense, and why.
+/// A syntax error and its location.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Wrong {
+pub struct SyntaxError {
     pub line: usize,
     pub why: &'static str,
 }
 
-/// Reads a text. Braces may stand anywhere as words of their own.
-pub fn parse(text: &str) -> Result<Vec<Directive>, Wrong> {
-    // The innermost block last; each with the directive before its brace.
+/// Parses a Corefile. Braces are separate tokens and may appear anywhere.
+pub fn parse(text: &str) -> Result<Vec<Directive>, SyntaxError> {
+    // Stack of open blocks, each with the directive that opened it.
     let mut open: Vec<(Directive, Vec<Directive>)> = Vec::new();
     let mut done: Vec<Directive> = Vec::new();
     let mut current = Directive::default();
     for (index, content) in text.lines().enumerate() {
         let line = index + 1;
-        for word in words(content).ok_or(Wrong { line, why: "a quote is not closed" })? {
+        for word in words(content).ok_or(SyntaxError { line, why: "a quote is not closed" })? {
             match word.as_str() {
                 "{" => {
                     if current.words.is_empty() {
-                        return Err(Wrong { line, why: "a block has no name" });
+                        return Err(SyntaxError { line, why: "a block has no name" });
                     }
                     open.push((std::mem::take(&mut current), std::mem::take(&mut done)));
                 }
                 "}" => {
                     finish(&mut current, &mut done);
                     let (mut owner, before) =
-                        open.pop().ok_or(Wrong { line, why: "a block is closed that is not open" })?;
+                        open.pop().ok_or(SyntaxError { line, why: "a block is closed that is not open" })?;
                     owner.block = std::mem::replace(&mut done, before);
                     done.push(owner);
                 }
@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<Vec<Directive>, Wrong> {
                 }
             }
         }
-        // Names of zones go on behind a comma.
+        // A trailing comma continues a list of zones.
         if !current.words.last().is_some_and(|word| word.ends_with(',')) {
             finish(&mut current, &mut done);
         }
@@ -65,7 +65,7 @@ pub fn parse(text: &str) -> Result<Vec<Directive>, Wrong> {
     finish(&mut current, &mut done);
     match open.pop() {
         None => Ok(done),
-        Some((owner, _)) => Err(Wrong { line: owner.line, why: "the block is not closed" }),
+        Some((owner, _)) => Err(SyntaxError { line: owner.line, why: "the block is not closed" }),
     }
 }
 
@@ -135,10 +135,10 @@ cache 30";
     }
 
     #[test]
-    fn what_is_not_closed_is_named() {
-        assert_eq!(parse("a {\nb"), Err(Wrong { line: 1, why: "the block is not closed" }));
-        assert_eq!(parse("a\n}"), Err(Wrong { line: 2, why: "a block is closed that is not open" }));
-        assert_eq!(parse("a \"b"), Err(Wrong { line: 1, why: "a quote is not closed" }));
-        assert_eq!(parse("{"), Err(Wrong { line: 1, why: "a block has no name" }));
+    fn syntax_errors_name_their_line() {
+        assert_eq!(parse("a {\nb"), Err(SyntaxError { line: 1, why: "the block is not closed" }));
+        assert_eq!(parse("a\n}"), Err(SyntaxError { line: 2, why: "a block is closed that is not open" }));
+        assert_eq!(parse("a \"b"), Err(SyntaxError { line: 1, why: "a quote is not closed" }));
+        assert_eq!(parse("{"), Err(SyntaxError { line: 1, why: "a block has no name" }));
     }
 }

@@ -1,4 +1,4 @@
-//! Questions that other name servers answer: those of a zone, or the machine's own.
+//! Forwards queries to a zone's upstream servers or to the host's name servers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -10,19 +10,18 @@ use tokio::time::timeout;
 
 use super::config::{Forward, Policy, Target};
 
-/// How long one name server has to answer before the next is asked.
+/// Timeout per server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// More than this many name servers are not tried: the client has given up by then.
+/// Maximum number of servers to try; clients time out after that.
 const SERVERS_MAX: usize = 3;
 
-/// The name servers of a `resolv.conf`, read again for each question: it may change any time, and
-/// reading a small file costs less than being wrong.
+/// The name servers of a `resolv.conf`. The file is read for each query, because it may change at any time.
 #[derive(Clone)]
-pub struct OfMachine {
+pub struct HostResolvers {
     resolv_conf: PathBuf,
 }
 
-impl OfMachine {
+impl HostResolvers {
     /// Uses `/etc/resolv.conf`, or systemd-resolved's own where that one only points to its stub.
     pub fn new() -> Self {
         let behind_stub = Path::new("/run/systemd/resolve/resolv.conf");
@@ -37,12 +36,13 @@ impl OfMachine {
         servers_in(&text).into_iter().map(|ip| SocketAddr::new(ip, 53)).collect()
     }
 
-    /// The first answer that any of a zone's servers gives to `query`; without a zone the machine's are asked.
-    /// `number` chooses the first among equals.
+    /// The first response of the zone's servers, or of the host's without a zone. `number` selects the server to start
+    /// with.
     pub async fn ask(&self, forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
         let over_tcp = over_tcp || forward.is_some_and(|forward| forward.only_tcp);
         for server in self.in_order(forward, number).await.into_iter().take(SERVERS_MAX) {
-            let asked = async { if over_tcp { ask_tcp(server, query).await } else { ask_udp(server, query).await } };
+            let asked =
+                async { if over_tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
             match timeout(ANSWER_TIMEOUT, asked).await {
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "name server failed"),
@@ -75,8 +75,8 @@ fn servers_in(resolv_conf: &str) -> Vec<IpAddr> {
     resolv_conf.lines().filter_map(server).collect()
 }
 
-/// Asks from a port of its own, and takes only the answer to this very question.
-async fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+/// Sends the query from a new port and accepts only the matching response.
+async fn query_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let any: SocketAddr = if server.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
@@ -91,7 +91,7 @@ async fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     }
 }
 
-async fn ask_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     stream.write_u16(query.len() as u16).await?;
     stream.write_all(query).await?;
@@ -106,14 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_name_server_lines_count() {
+    fn only_nameserver_lines_are_read() {
         let servers =
             servers_in("# nameserver 1.1.1.1\nsearch a.b\nnameserver 10.0.0.2\nnameserver bad\n nameserver ::1");
         assert_eq!(servers, ["10.0.0.2".parse::<IpAddr>().unwrap(), "::1".parse().unwrap()]);
     }
 
     #[tokio::test]
-    async fn equal_servers_take_turns_unless_there_is_an_order() {
+    async fn servers_rotate_unless_the_policy_is_sequential() {
         let server = |n: u8| SocketAddr::from(([192, 0, 2, n], 53));
         let mut forward = Forward {
             from: String::new(),
@@ -122,7 +122,7 @@ mod tests {
             only_tcp: false,
             policy: Policy::Random,
         };
-        let machine = OfMachine { resolv_conf: "/nowhere".into() };
+        let machine = HostResolvers { resolv_conf: "/nowhere".into() };
         assert_eq!(machine.in_order(Some(&forward), 5).await, [server(2), server(1)]);
         forward.policy = Policy::Sequential;
         assert_eq!(machine.in_order(Some(&forward), 5).await, [server(1), server(2)]);

@@ -12,7 +12,7 @@ pub struct Hosts {
     by_address: HashMap<IpAddr, Vec<String>>,
     pub ttl_secs: u32,
     pub has_reverse: bool,
-    /// The zones whose other names are looked up elsewhere; those of the rest do not exist.
+    /// Zones in which unknown names fall through. Elsewhere they are NXDOMAIN.
     pub falls_through: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Hosts {
         Ok(())
     }
 
-    /// Answers a question about `name`; `None` to look it up elsewhere.
+    /// Resolves `name`; `None` falls through.
     pub fn answer(&self, name: &str, asked: Lookup) -> Option<Answer> {
         let data: Option<Vec<Data>> = match reversed(name) {
             Some(ip) => self.by_address.get(&ip).filter(|_| self.has_reverse).map(|names| {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_their_addresses_and_addresses_their_names() {
+    fn forward_and_reverse_lookups_resolve() {
         let mut hosts = Hosts::default();
         hosts.add("192.0.2.1", &["Nas.lan", "nas"]).unwrap();
         hosts.add("2001:db8::1", &["nas.lan."]).unwrap();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_elsewhere_where_the_zone_falls_through() {
+    fn unknown_names_fall_through_in_the_listed_zones() {
         let mut hosts = Hosts::default();
         hosts.add("192.0.2.1", &["nas.lan"]).unwrap();
         assert_eq!(ask(&hosts, "tv.lan", Lookup::A), "NoSuchName");

@@ -1,4 +1,4 @@
-//! DNS messages: what was asked, and how an answer looks on the wire.
+//! Decodes DNS queries and encodes responses.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
@@ -7,12 +7,12 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use super::cache::{self, Kind, Lifetime};
 use super::zone::{self, Data, Lookup, Records};
 
-/// How long clients may keep an answer; short, because endpoints come and go.
+/// TTL of cluster records; short, because endpoints change often.
 const TTL_SECS: u32 = 5;
-/// The largest answer sent in one datagram, whatever the client says it can take.
+/// Maximum size of a UDP response, even if the client advertises more.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
 
-/// A question that can be answered.
+/// A valid query.
 #[derive(Clone)]
 pub struct Question {
     message: Message,
@@ -21,17 +21,17 @@ pub struct Question {
     pub asked: Lookup,
 }
 
-/// What is to be said about it.
+/// The result of a lookup.
 pub enum Verdict {
     Records(Records),
     NoSuchName,
-    /// Nobody upstream answered.
+    /// No upstream server responded.
     Failed,
     Refused,
 }
 
 impl Question {
-    /// Reads a query with one question; `Err` holds the answer to one that cannot be read, if it deserves one.
+    /// Parses a query with one question. `Err` holds the error response, if one should be sent.
     pub fn read(bytes: &[u8]) -> Result<Self, Option<Vec<u8>>> {
         let message = Message::from_vec(bytes).map_err(|_| None)?;
         let Some(query) = message.queries.first().filter(|_| {
@@ -56,7 +56,7 @@ impl Question {
         Ok(Self { message, name, asked })
     }
 
-    /// The same question about another name; `None` if no question can be about it.
+    /// The same query for another name; `None` if the name is invalid.
     pub fn about(&self, name: &str) -> Option<Self> {
         let mut message = self.message.clone();
         message.queries.first_mut()?.set_name(fqdn(name)?);
@@ -68,24 +68,24 @@ impl Question {
         self.message.to_vec().unwrap_or_default()
     }
 
-    /// The query under another number.
-    pub fn numbered(&self, id: u16) -> Vec<u8> {
+    /// The query with another ID.
+    pub fn with_id(&self, id: u16) -> Vec<u8> {
         let mut bytes = self.to_vec();
-        set_number(&mut bytes, id);
+        set_id(&mut bytes, id);
         bytes
     }
 
-    /// Gives an answer the question's number.
+    /// Sets the ID of a response to that of the query.
     pub fn number(&self, answer: &mut [u8]) {
-        set_number(answer, self.message.metadata.id);
+        set_id(answer, self.message.metadata.id);
     }
 
-    /// The type that is asked for.
+    /// The query type.
     pub fn kind(&self) -> RecordType {
         self.message.queries.first().map_or(RecordType::ZERO, |query| query.query_type())
     }
 
-    /// What an answer depends on. Over TCP answers are whole that are cut otherwise.
+    /// The cache key. It includes the transport, because UDP responses may be truncated.
     pub fn for_cache(&self, over_tcp: bool) -> cache::Question {
         let (metadata, edns) = (&self.message.metadata, &self.message.edns);
         let flags = [
@@ -100,7 +100,7 @@ impl Question {
         cache::Question { name: self.name.clone(), kind: self.kind().into(), flags }
     }
 
-    /// An answer that was given to another, or about another name (`about`), as the answer to this question.
+    /// Adapts a cached response, or one for a rewritten name (`about`), to this query.
     pub fn adopt(&self, answer: &[u8], age_secs: u32, about: Option<&str>, over_tcp: bool) -> Option<Vec<u8>> {
         let mut message = Message::from_vec(answer).ok()?;
         message.metadata.id = self.message.metadata.id;
@@ -117,10 +117,10 @@ impl Question {
                 record.name = own.clone();
             }
         }
-        Some(self.fitted(&message, self.message.max_payload(), over_tcp))
+        Some(self.adapt(&message, self.message.max_payload(), over_tcp))
     }
 
-    /// How long others may be given an answer to this question; `None` if it is not one to keep.
+    /// How long a response may be cached; `None` if it is not cacheable.
     pub fn lifetime(&self, answer: &[u8]) -> Option<Lifetime> {
         let message = Message::from_vec(answer).ok()?;
         let (asked, told) = (self.message.queries.first()?, message.queries.first()?);
@@ -144,7 +144,7 @@ impl Question {
         }
     }
 
-    /// The answer's bytes; cut to what a datagram carries unless `over_tcp`.
+    /// Encodes the response, truncated to the UDP limit unless `over_tcp`.
     pub fn reply(&self, verdict: &Verdict, extra: &[Record], domain: &str, over_tcp: bool) -> Vec<u8> {
         let asked = &self.message;
         let mut reply = Message::response(asked.metadata.id, asked.metadata.op_code);
@@ -171,10 +171,10 @@ impl Question {
             edns.set_max_payload(DATAGRAM_BYTES_MAX);
             reply.set_edns(edns);
         }
-        self.fitted(&reply, asked.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
+        self.adapt(&reply, asked.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
     }
 
-    fn fitted(&self, reply: &Message, limit: u16, over_tcp: bool) -> Vec<u8> {
+    fn adapt(&self, reply: &Message, limit: u16, over_tcp: bool) -> Vec<u8> {
         let bytes = reply.to_vec().unwrap_or_default();
         if over_tcp || bytes.len() <= usize::from(limit) {
             bytes
@@ -184,13 +184,13 @@ impl Question {
     }
 }
 
-fn set_number(message: &mut [u8], id: u16) {
+fn set_id(message: &mut [u8], id: u16) {
     if let Some(number) = message.get_mut(..2) {
         number.copy_from_slice(&id.to_be_bytes());
     }
 }
 
-/// The code of an answer, and the class that logs know it by.
+/// The response code and its class in the `log` plugin.
 pub fn outcome(answer: &[u8]) -> (&'static str, &'static str) {
     let code = answer.get(3).map_or(2, |flags| flags & 0xf);
     let has_answers = answer.get(6..8).is_some_and(|count| count != [0, 0]);
@@ -222,7 +222,7 @@ fn record(record: &zone::Record, ttl: u32) -> Option<Record> {
     Some(Record::from_rdata(fqdn(&record.name)?, ttl, data))
 }
 
-/// Says how long clients may remember that something is not there.
+/// The SOA record, which sets the TTL of negative responses.
 fn soa(domain: &str) -> Option<Record> {
     let server = fqdn(&format!("ns.dns.{domain}"))?;
     let mailbox = fqdn(&format!("hostmaster.{domain}"))?;
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_serves_others_with_the_rest_of_its_time() {
+    fn a_cached_response_has_the_remaining_ttl() {
         let (first, second) = (question("A.example", 1), question("a.Example", 2));
         let given = answer(&first, 60);
         let lifetime = first.lifetime(&given).unwrap();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_about_another_name_gets_that_of_the_question() {
+    fn a_response_for_a_rewritten_name_gets_the_original_name() {
         let asked = question("shop.example", 1);
         let given = answer(&asked.about("web.shop.svc").unwrap(), 60);
         let adopted = Message::from_vec(&asked.adopt(&given, 0, Some("web.shop.svc"), false).unwrap()).unwrap();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn denials_last_as_long_as_their_zone_says() {
+    fn negative_responses_use_the_soa_ttl() {
         let asked = question("no.example", 1);
         let denied = asked.reply(&Verdict::NoSuchName, &[], "example", false);
         assert_eq!(asked.lifetime(&denied), Some(Lifetime { kind: Kind::Denial, secs: TTL_SECS }));

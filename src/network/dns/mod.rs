@@ -1,6 +1,6 @@
-//! The cluster's DNS server, one on every node: answers for its own zone, asks other servers about the rest.
+//! The cluster DNS server, one per node. It is authoritative for the cluster's zone and forwards other queries.
 //!
-//! [`config`] reads what the ConfigMap `coredns-custom` changes; [`resolver`] finds answers; [`server`] has the sockets.
+//! [`config`] parses the ConfigMap `coredns-custom`, [`resolver`] resolves queries, [`server`] owns the sockets.
 
 mod cache;
 pub mod config;

@@ -1,4 +1,4 @@
-//! Finds answers: in the ConfigMap's hosts, in the cluster, in the cache, or at other name servers.
+//! Resolves queries from static hosts, the cluster's zone, the cache or upstream servers.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::cache::Cache;
 use super::config::{Block, Config};
-use super::forward::OfMachine;
+use super::forward::HostResolvers;
 use super::message::{self, Question, Verdict};
 use super::rewrite::rewritten;
 use super::zone::{self, Answer, Records, Zone};
@@ -17,7 +17,7 @@ use crate::base::metrics::metrics;
 use crate::base::rand::{RandRef, SystemRand};
 use crate::client::snapshot::Snapshot;
 
-/// Questions passed on at the same time; more are answered with a failure at once.
+/// Maximum concurrent forwarded queries; further ones fail immediately.
 const FORWARDS_MAX: usize = 512;
 
 metrics! { Kubelet:
@@ -32,43 +32,43 @@ metrics! { Kubelet:
 pub struct Resolver {
     zone: Zone,
     snapshot: Box<dyn Fn() -> Snapshot + Send + Sync>,
-    machine: OfMachine,
-    rules: ArcSwap<InUse>,
+    machine: HostResolvers,
+    rules: ArcSwap<ActiveConfig>,
     forwards: Semaphore,
     rand: RandRef,
     started: Instant,
 }
 
-/// A configuration with the answers that its blocks keep.
-struct InUse {
+/// A configuration and the caches of its blocks.
+struct ActiveConfig {
     config: Config,
     main: Option<Mutex<Cache>>,
     others: Vec<Option<Mutex<Cache>>>,
 }
 
-/// What can be said without asking anybody.
-pub enum Now {
+/// The result of resolving a query without forwarding.
+pub enum Resolution {
     Reply(Vec<u8>),
-    Ask(Box<Pending>),
-    Silence,
+    Forward(Box<Pending>),
+    Ignore,
 }
 
-/// A question that other name servers have to answer, at least in part.
+/// A query that needs an upstream server.
 pub struct Pending {
     asked: Question,
-    /// The question under the name that rules give it.
+    /// The query after rewriting.
     renamed: Option<Question>,
-    rules: Arc<InUse>,
-    /// Which of the blocks its name belongs to.
+    rules: Arc<ActiveConfig>,
+    /// Index of its server block.
     place: Option<usize>,
-    /// The record of a service that stands for a name elsewhere, and that name.
+    /// The CNAME record of an ExternalName Service, and its target.
     alias: Option<(zone::Record, String)>,
     over_tcp: bool,
     client: SocketAddr,
     received: Instant,
 }
 
-impl InUse {
+impl ActiveConfig {
     fn new(config: Config) -> Self {
         let cache = |block: &Block| block.cache.clone().map(|rules| Mutex::new(Cache::new(rules)));
         Self { main: cache(&config.main), others: config.others.iter().map(cache).collect(), config }
@@ -88,13 +88,13 @@ impl InUse {
 }
 
 impl Pending {
-    /// What is looked up.
+    /// The query to resolve, after rewriting.
     fn question(&self) -> &Question {
         self.renamed.as_ref().unwrap_or(&self.asked)
     }
 
-    /// An answer to that, as one to what the client asked.
-    fn turned_back(&self, answer: Vec<u8>) -> Vec<u8> {
+    /// Converts a response to the rewritten query into one to the original.
+    fn restore_name(&self, answer: Vec<u8>) -> Vec<u8> {
         match &self.renamed {
             None => answer,
             Some(renamed) => self.asked.adopt(&answer, 0, Some(&renamed.name), self.over_tcp).unwrap_or(answer),
@@ -107,24 +107,24 @@ impl Resolver {
         Arc::new(Self {
             zone,
             snapshot: Box::new(snapshot),
-            machine: OfMachine::new(),
-            rules: ArcSwap::from_pointee(InUse::new(Config::default())),
+            machine: HostResolvers::new(),
+            rules: ArcSwap::from_pointee(ActiveConfig::new(Config::default())),
             forwards: Semaphore::new(FORWARDS_MAX),
             rand: SystemRand::shared(),
             started: Instant::now(),
         })
     }
 
-    /// From now on answers as `config` says, with empty caches.
+    /// Replaces the configuration and clears the caches.
     pub fn configure(&self, config: Config) {
-        self.rules.store(Arc::new(InUse::new(config)));
+        self.rules.store(Arc::new(ActiveConfig::new(config)));
     }
 
-    pub fn answer_now(&self, query: &[u8], over_tcp: bool, client: SocketAddr) -> Now {
+    pub fn answer_now(&self, query: &[u8], over_tcp: bool, client: SocketAddr) -> Resolution {
         let asked = match Question::read(query) {
             Ok(question) => question,
-            Err(Some(reply)) => return Now::Reply(reply),
-            Err(None) => return Now::Silence,
+            Err(Some(reply)) => return Resolution::Reply(reply),
+            Err(None) => return Resolution::Ignore,
         };
         let rules = self.rules.load_full();
         let place = rules.config.place_of(&asked.name);
@@ -133,50 +133,50 @@ impl Resolver {
         if let Some(name) = rewritten(&pending.rules.block(place).rewrites, &pending.asked.name) {
             pending.renamed = pending.asked.about(&name);
             if pending.renamed.is_none() {
-                return Now::Reply(self.say(&pending, &Verdict::Refused));
+                return Resolution::Reply(self.respond(&pending, &Verdict::Refused));
             }
         }
         let question = pending.question();
         let hosts = &pending.rules.block(place).hosts;
         let answer = hosts.iter().find_map(|hosts| hosts.answer(&question.name, question.asked));
         match answer.unwrap_or_else(|| self.zone.answer(&(self.snapshot)(), &question.name, question.asked)) {
-            Answer::Known(records) => Now::Reply(self.say(&pending, &Verdict::Records(records))),
-            Answer::NoSuchName => Now::Reply(self.say(&pending, &Verdict::NoSuchName)),
+            Answer::Known(records) => Resolution::Reply(self.respond(&pending, &Verdict::Records(records))),
+            Answer::NoSuchName => Resolution::Reply(self.respond(&pending, &Verdict::NoSuchName)),
             Answer::Alias { record, target } => {
                 pending.alias = Some((record, target));
-                Now::Ask(Box::new(pending))
+                Resolution::Forward(Box::new(pending))
             }
-            Answer::Elsewhere => match self.kept(&pending) {
-                Some(answer) => Now::Reply(self.told(&pending, answer)),
-                None => Now::Ask(Box::new(pending)),
+            Answer::Elsewhere => match self.cached(&pending) {
+                Some(answer) => Resolution::Reply(self.finish_response(&pending, answer)),
+                None => Resolution::Forward(Box::new(pending)),
             },
         }
     }
 
-    /// Asks other name servers: the question itself, or what a service's alias stands for.
+    /// Forwards the query, or resolves the target of an ExternalName Service.
     pub async fn answer_later(&self, pending: &Pending) -> Vec<u8> {
-        let Ok(_place) = self.forwards.try_acquire() else { return self.say(pending, &Verdict::Refused) };
+        let Ok(_place) = self.forwards.try_acquire() else { return self.respond(pending, &Verdict::Refused) };
         let Some((record, target)) = &pending.alias else {
             return match self.ask(pending).await {
-                Some(answer) => self.told(pending, answer),
-                None => self.say(pending, &Verdict::Failed),
+                Some(answer) => self.finish_response(pending, answer),
+                None => self.respond(pending, &Verdict::Failed),
             };
         };
         let about_target = pending.question().about(target).map(|question| question.to_vec());
         let found = match about_target.map(|query| self.answer_now(&query, true, pending.client)) {
-            Some(Now::Reply(found)) => Some(found),
-            Some(Now::Ask(further)) if further.alias.is_none() => self.ask(&further).await,
+            Some(Resolution::Reply(found)) => Some(found),
+            Some(Resolution::Forward(further)) if further.alias.is_none() => self.ask(&further).await,
             _ => None,
         };
         let extra = found.map(|found| message::answers_in(&found)).unwrap_or_default();
         let records = Records { answers: vec![record.clone()], ..Records::default() };
         let question = pending.question();
         let reply = question.reply(&Verdict::Records(records), &extra, &self.zone.domain, pending.over_tcp);
-        self.told(pending, reply)
+        self.finish_response(pending, reply)
     }
 
-    /// An answer that another client was given a moment ago.
-    fn kept(&self, pending: &Pending) -> Option<Vec<u8>> {
+    /// Looks the query up in the cache.
+    fn cached(&self, pending: &Pending) -> Option<Vec<u8>> {
         let question = pending.question();
         let found =
             pending.rules.cache(pending.place)?.get(&question.for_cache(pending.over_tcp), self.started.elapsed());
@@ -186,13 +186,12 @@ impl Resolver {
         question.adopt(&found.answer, found.age_secs, None, pending.over_tcp)
     }
 
-    /// Asks the name servers for the question's zone, and keeps what they say. The number of the query is our own, so that
-    /// no client can help others to forge an answer that all would get.
+    /// Forwards the query and caches the response. The client's query ID is replaced to prevent cache poisoning.
     async fn ask(&self, pending: &Pending) -> Option<Vec<u8>> {
         let question = pending.question();
         let number = self.rand.next_u64();
         let forward = pending.rules.block(pending.place).forwards.iter().find(|forward| forward.is_for(&question.name));
-        let query = question.numbered(number as u16);
+        let query = question.with_id(number as u16);
         let answer = self.machine.ask(forward, &query, pending.over_tcp, (number >> 16) as usize).await;
         let key = question.for_cache(pending.over_tcp);
         let Some(mut answer) = answer else {
@@ -208,14 +207,14 @@ impl Resolver {
         Some(answer)
     }
 
-    fn say(&self, pending: &Pending, verdict: &Verdict) -> Vec<u8> {
+    fn respond(&self, pending: &Pending, verdict: &Verdict) -> Vec<u8> {
         let question = pending.question();
-        self.told(pending, question.reply(verdict, &[], &self.zone.domain, pending.over_tcp))
+        self.finish_response(pending, question.reply(verdict, &[], &self.zone.domain, pending.over_tcp))
     }
 
-    /// An answer to what was looked up, as the client gets it; logged if its block says so.
-    fn told(&self, pending: &Pending, answer: Vec<u8>) -> Vec<u8> {
-        let answer = pending.turned_back(answer);
+    /// Prepares the response for the client, and logs it if configured.
+    fn finish_response(&self, pending: &Pending, answer: Vec<u8>) -> Vec<u8> {
+        let answer = pending.restore_name(answer);
         let (asked, log) = (&pending.asked, &pending.rules.block(pending.place).log);
         let (code, class) = message::outcome(&answer);
         let (client, protocol) = (pending.client, if pending.over_tcp { "tcp" } else { "udp" });
@@ -244,8 +243,8 @@ mod tests {
     fn resolver(overrides: &str) -> Arc<Resolver> {
         let zone = Zone { domain: "cluster.local".into(), own_addresses: Vec::new() };
         let resolver = Resolver::new(zone, || Snapshot::of([], Timestamp::UNIX_EPOCH));
-        let (config, complaints) = parse(&[("a.override".into(), overrides.into())]);
-        assert_eq!(complaints, []);
+        let (config, warnings) = parse(&[("a.override".into(), overrides.into())]);
+        assert_eq!(warnings, []);
         resolver.configure(config);
         resolver
     }
@@ -259,9 +258,9 @@ mod tests {
     async fn ask(resolver: &Resolver, name: &str) -> String {
         let client = SocketAddr::from(([192, 0, 2, 9], 1));
         let reply = match resolver.answer_now(&query(name), false, client) {
-            Now::Reply(reply) => reply,
-            Now::Ask(pending) => resolver.answer_later(&pending).await,
-            Now::Silence => panic!("silence"),
+            Resolution::Reply(reply) => reply,
+            Resolution::Forward(pending) => resolver.answer_later(&pending).await,
+            Resolution::Ignore => panic!("silence"),
         };
         let message = Message::from_vec(&reply).unwrap();
         let records = message.answers.iter().map(|record| format!("{} {}", record.name, record.data));
@@ -269,14 +268,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_looked_up_as_rules_rename_it_and_keeps_its_own() {
+    async fn a_rewritten_query_is_answered_under_its_original_name() {
         let resolver = resolver("hosts {\n 192.0.2.1 nas.lan\n}\nrewrite name disk.example nas.lan");
         assert_eq!(ask(&resolver, "disk.example.").await, "disk.example. 192.0.2.1");
         assert_eq!(ask(&resolver, "nas.lan.").await, "nas.lan. 192.0.2.1");
     }
 
     #[tokio::test]
-    async fn other_servers_are_asked_once_for_what_many_want_to_know() {
+    async fn repeated_queries_are_forwarded_once() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let resolver = resolver(&format!("forward . {}", server.local_addr().unwrap()));
         let serve = async {

@@ -1,12 +1,12 @@
-//! Rules that look a name up under another one, as CoreDNS's `rewrite name` has them. Pure.
+//! CoreDNS's `rewrite name` rules. Pure.
 //!
-//! As there, rules see names in lower case and with their final dot.
+//! Rules match lower-case names with the final dot, as in CoreDNS.
 
 use regex_automata::meta::{BuildError, Builder, Config, Regex};
 
 use super::corefile::Directive;
 
-/// A pattern may take so much memory.
+/// Size limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ enum Match {
     Pattern(Regex),
 }
 
-/// The other name for `name`, neither with a final dot; `None` if no rule applies.
+/// Rewrites `name`; `None` if no rule applies. Input and output have no final dot.
 pub fn rewritten(rules: &[Rewrite], name: &str) -> Option<String> {
     let mut current = format!("{name}.");
     for rule in rules {
@@ -42,8 +42,7 @@ pub fn rewritten(rules: &[Rewrite], name: &str) -> Option<String> {
 }
 
 impl Rewrite {
-    /// Reads `rewrite [continue|stop] name …`, of which some or all may stand in a block. Whatever the rule says of answers,
-    /// the names in them are turned back.
+    /// Parses `rewrite [continue|stop] name …`, inline or as a block. Names in responses are always restored.
     pub fn read(directive: &Directive) -> Result<Self, String> {
         let mut words: Vec<&str> = directive.args().iter().map(String::as_str).collect();
         for line in &directive.block {
@@ -99,7 +98,7 @@ impl Rewrite {
 }
 
 fn compiled(pattern: &str) -> Result<Regex, Box<BuildError>> {
-    // Names are short: no automata are built ahead, which would take much more memory.
+    // Names are short, so precompiled automata are not worth their memory.
     let config = Config::new().nfa_size_limit(Some(PATTERN_BYTES_MAX)).hybrid(false).dfa(false);
     Builder::new().configure(config).build(pattern).map_err(Box::new)
 }
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_replaced_as_their_rule_says() {
+    fn names_are_rewritten() {
         assert_eq!(
             look("rewrite name Shop.example.com web.shop.svc.cluster.local", "shop.example.com"),
             "web.shop.svc.cluster.local"
@@ -136,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_applies_is_the_last_unless_it_says_continue() {
+    fn rewriting_stops_at_the_first_match_without_continue() {
         let rules = |first: &str| format!("rewrite {first} name a b\nrewrite name b c");
         assert_eq!((look(&rules("stop"), "a"), look(&rules("continue"), "a")), ("b".into(), "c".into()));
     }
 
     #[test]
-    fn what_is_not_supported_is_named() {
+    fn unsupported_rules_are_reported() {
         assert!(look("rewrite type ANY HINFO", "a").contains("rewrite type is not supported"));
         assert!(look("rewrite name regex ( x", "a").contains("is no regular expression"));
         assert!(look("rewrite name near a b", "a").contains("near"));

@@ -1,4 +1,4 @@
-//! Sockets of the DNS server: datagrams and streams in, answers out, each under a limit.
+//! UDP and TCP listeners of the DNS server, and their limits.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::config::{self, CONFIG_MAP};
-use super::resolver::{Now, Resolver};
+use super::resolver::{Resolution, Resolver};
 use crate::base::service::Scope;
 use crate::client::Cache;
 use crate::object::kind;
@@ -20,7 +20,7 @@ const STREAMS_MAX: usize = 256;
 const STREAM_IDLE: Duration = Duration::from_secs(10);
 const PORT: u16 = 53;
 
-/// Serves at `addresses`, which this machine must have, until the scope stops. `config_maps` knows the server's ConfigMap.
+/// Serves on the local `addresses` until the scope stops. `config_maps` contains the server's ConfigMap.
 pub fn start(scope: &Scope, resolver: &Arc<Resolver>, config_maps: Arc<Cache>, addresses: &[IpAddr]) {
     for address in addresses {
         let at = SocketAddr::from((*address, PORT));
@@ -38,15 +38,15 @@ pub fn start(scope: &Scope, resolver: &Arc<Resolver>, config_maps: Arc<Cache>, a
     });
 }
 
-/// Keeps the resolver as the ConfigMap says.
+/// Reconfigures the resolver when the ConfigMap changes.
 async fn follow(resolver: &Resolver, config_maps: &Cache) {
     let mut changes = config_maps.subscribe(&[&kind::CONFIG_MAP]);
     loop {
         for (key, change) in changes.next().await {
             if (key.namespace(), key.name()) == CONFIG_MAP {
                 let map = change.after.as_ref().map(|map| map.tree());
-                let (config, complaints) = config::read(map.as_ref());
-                tracing::info!(complaints = complaints.len(), "the DNS server has a new configuration");
+                let (config, warnings) = config::read(map.as_ref());
+                tracing::info!(warnings = warnings.len(), "the DNS server has a new configuration");
                 resolver.configure(config);
             }
         }
@@ -59,14 +59,14 @@ async fn serve_datagrams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) 
     loop {
         let (len, client) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
-            // An earlier answer found nobody; that says nothing about the socket.
+            // An ICMP error for an earlier response; the socket still works.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
             Err(error) => return Err(error),
         };
         match resolver.answer_now(&buffer[..len], false, client) {
-            Now::Reply(reply) => drop(socket.send_to(&reply, client).await),
-            Now::Silence => {}
-            Now::Ask(pending) => {
+            Resolution::Reply(reply) => drop(socket.send_to(&reply, client).await),
+            Resolution::Ignore => {}
+            Resolution::Forward(pending) => {
                 let (resolver, socket) = (resolver.clone(), socket.clone());
                 tasks.spawn("dns-forward", async move {
                     let reply = resolver.answer_later(&pending).await;
@@ -97,9 +97,9 @@ async fn serve_stream(resolver: &Resolver, mut stream: TcpStream, client: Socket
         let mut query = vec![0; usize::from(len)];
         timeout(STREAM_IDLE, stream.read_exact(&mut query)).await??;
         let reply = match resolver.answer_now(&query, true, client) {
-            Now::Reply(reply) => reply,
-            Now::Silence => return Ok(()),
-            Now::Ask(pending) => resolver.answer_later(&pending).await,
+            Resolution::Reply(reply) => reply,
+            Resolution::Ignore => return Ok(()),
+            Resolution::Forward(pending) => resolver.answer_later(&pending).await,
         };
         stream.write_u16(reply.len() as u16).await?;
         stream.write_all(&reply).await?;

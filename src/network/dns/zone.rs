@@ -1,4 +1,4 @@
-//! What the cluster's names mean (the Kubernetes DNS specification 1.1.0).
+//! The cluster's zone (Kubernetes DNS specification 1.1.0).
 //!
 //! Answers come straight from the snapshot: nothing is precomputed, so nothing can be out of date
 //! and an idle zone costs nothing.
@@ -15,12 +15,12 @@ use crate::object::view::{Endpoint, EndpointPort, EndpointSlice, Node, Service};
 const SCHEMA_VERSION: &str = "1.1.0";
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
-/// The names that are ours to answer.
+/// The names for which this server is authoritative.
 #[derive(Clone, Debug)]
 pub struct Zone {
     /// Such as `cluster.local`.
     pub domain: String,
-    /// Addresses whose reverse names nobody else can know.
+    /// Ranges for whose reverse lookups it is authoritative.
     pub own_addresses: Vec<IpNet>,
 }
 
@@ -32,9 +32,9 @@ pub enum Lookup {
     Ptr,
     Txt,
     Cname,
-    /// Of the types above, all there are.
+    /// All of the types above.
     Any,
-    /// A type that our names do not have.
+    /// A type without records in this zone.
     Other,
 }
 
@@ -77,9 +77,9 @@ pub struct Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records {
     pub answers: Vec<Record>,
-    /// Addresses of what the answers point to.
+    /// Addresses for the additional section.
     pub additional: Vec<Record>,
-    /// How long clients may keep them, if not as short as usual.
+    /// Overrides the default TTL.
     pub ttl_secs: Option<u32>,
 }
 
@@ -87,11 +87,11 @@ pub struct Records {
 pub enum Answer {
     /// The name exists; there may be no record of the type asked for.
     Known(Records),
-    /// Ours, and there is no such name.
+    /// NXDOMAIN.
     NoSuchName,
-    /// A service that stands for a name elsewhere, which has to be looked up there.
+    /// An ExternalName Service, whose target has to be resolved.
     Alias { record: Record, target: String },
-    /// Not ours: ask upstream.
+    /// Outside the zone: forward the query.
     Elsewhere,
 }
 
@@ -148,7 +148,7 @@ impl Zone {
         match rest {
             [] if service.is_headless() => {
                 let members = self.members(snap, service);
-                // A headless service whose endpoints are all gone has no name either.
+                // A headless Service without endpoints is NXDOMAIN.
                 exists_with(!members.is_empty(), addresses(name, asked, members.into_iter().map(|(_, ip)| ip)))
             }
             [] => addresses(name, asked, cluster_ips(service)),
@@ -210,7 +210,7 @@ impl Zone {
         Answer::Known(records)
     }
 
-    /// The endpoints that a headless service's name stands for, by host name.
+    /// The endpoints of a headless Service, by host name.
     fn members(&self, snap: &Snapshot, service: &ObjectView<Service>) -> Vec<(String, IpAddr)> {
         slices(snap, service).iter().flat_map(|slice| ready(service, slice)).collect()
     }
@@ -231,7 +231,7 @@ impl Zone {
     }
 }
 
-/// Nodes are known by their names, as in k3s.
+/// Node names resolve, as in k3s.
 fn node(snap: &Snapshot, name: &str, asked: Lookup) -> Answer {
     let Some(node) = snap.find::<Node>("", name) else { return Answer::Elsewhere };
     let internal = node.status.addresses.iter().filter(|address| address.kind == "InternalIP");
@@ -244,7 +244,7 @@ fn slices(snap: &Snapshot, service: &ObjectView<Service>) -> Vec<ObjectView<Endp
     slices
 }
 
-/// Host names and addresses of the endpoints that may be told to clients.
+/// Host names and addresses of the published endpoints.
 fn ready(service: &ObjectView<Service>, slice: &ObjectView<EndpointSlice>) -> Vec<(String, IpAddr)> {
     let told =
         |endpoint: &&Endpoint| service.spec.publish_not_ready_addresses || endpoint.conditions.ready.unwrap_or(true);
@@ -271,14 +271,14 @@ fn protocol_name(protocol: &str) -> &str {
     if protocol.is_empty() { "TCP" } else { protocol }
 }
 
-/// A name that exists, with those of the addresses whose family was asked for.
+/// A positive answer with the addresses of the queried family.
 fn addresses(name: &str, asked: Lookup, ips: impl IntoIterator<Item = IpAddr>) -> Answer {
     let wanted = unique(ips.into_iter().filter(|ip| asked.wants_address(*ip)).map(Data::from));
     let answers = wanted.into_iter().map(|data| Record { name: name.into(), data }).collect();
     Answer::Known(Records { answers, ..Records::default() })
 }
 
-/// A name that exists, with `data` if its kind was asked for.
+/// A positive answer, with `data` if it has the queried type.
 fn known(name: &str, asked: Lookup, kind: Lookup, data: impl IntoIterator<Item = Data>) -> Answer {
     let mut records = Records::default();
     if asked.wants(kind) {

@@ -1,4 +1,4 @@
-//! Questions and answers of a small cluster.
+//! Lookups in the zone of a small cluster.
 
 use serde_json::{Value, json};
 
@@ -114,7 +114,7 @@ fn named_ports_have_srv_records() {
 }
 
 #[test]
-fn addresses_lead_back_to_names() {
+fn reverse_lookups_resolve() {
     assert_eq!(ask("7.0.43.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("web.shop.svc.cluster.local")"#);
     assert_eq!(ask("5.0.42.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("db-0.db.shop.svc.cluster.local")"#);
     assert_eq!(ask("99.0.42.10.in-addr.arpa", Lookup::Ptr), "no such name");

@@ -6,7 +6,7 @@ use crate::network::netlink::Mac;
 
 /// EtherType of heartbeats: IEEE 802 reserves it for local use.
 pub const HEARTBEAT: u16 = 0x88b5;
-/// So many claims fit into the smallest MTU of IPv6.
+/// The number of claims that fit into the minimum MTU of IPv6.
 pub const CLAIMS_MAX: usize = 64;
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;

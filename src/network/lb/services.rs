@@ -15,7 +15,7 @@ use crate::object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
 use crate::object::view::{EndpointSlice, Node, Service, servicelb};
 
 /// Changes within this time are handled together.
-const GATHER: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Runs until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
@@ -32,7 +32,7 @@ async fn follow(cache: Arc<Cache>, node: String, wanted: watch::Sender<BTreeSet<
             let ips = addresses(&cache.snapshot(), &node);
             wanted.send_if_modified(|known| std::mem::replace(known, ips) != *known);
         }
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(DEBOUNCE).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Hardware addresses.
+//! MAC addresses.
 
 use std::fmt;
 use std::str::FromStr;
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_derived_address_is_unicast_and_reads_back() {
+    fn a_derived_address_is_unicast_and_round_trips() {
         let mac = Mac::derived_from("node-1");
         assert_eq!(mac.0[0] & 0b11, 0b10);
         assert_eq!(mac.to_string().parse(), Ok(mac));

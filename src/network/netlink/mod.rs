@@ -25,7 +25,7 @@ pub use self::routes::{KnownRoute, Route};
 pub use self::vxlan::{Vxlan, overhead as vxlan_overhead};
 use super::cni::config::gateway;
 
-/// Why the network could not be changed.
+/// A failed netlink operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetlinkError {
     #[error("cannot open a netlink socket")]
@@ -48,7 +48,7 @@ impl NetlinkError {
         move |source| Self::Change { what, source }
     }
 
-    /// The kernel's error number, where it gave one.
+    /// The errno, if the kernel returned one.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Change { source: rtnetlink::Error::NetlinkError(message), .. } => Some(-message.raw_code()),
@@ -91,7 +91,7 @@ where
     })
 }
 
-/// Changes to links, each safe to repeat.
+/// Idempotent operations on links.
 pub struct Links(Handle);
 
 impl Links {
@@ -111,7 +111,7 @@ impl Links {
         self.index(name).await?.ok_or_else(|| NetlinkError::NoLink(name.into()))
     }
 
-    /// Makes a bridge that is up and has this packet size, and says its index.
+    /// Ensures that a bridge is up with this MTU. Returns its index.
     pub async fn ensure_bridge(&self, name: &str, mtu: u32) -> Result<u32, NetlinkError> {
         if let Some(link) = self.link(name).await? {
             let change = LinkUnspec::new_with_index(link.header.index).up();
@@ -127,11 +127,10 @@ impl Links {
         Ok(index)
     }
 
-    /// Makes a bridge keep its hardware address, and pass to the packet filter what it forwards.
+    /// Pins the bridge's MAC address and passes bridged traffic to netfilter.
     ///
-    /// A bridge whose address was never set takes the lowest one of its ports: it changes when that pod
-    /// goes, and all others lose their gateway until they resolve it again. Setting the address that
-    /// it has now keeps it, and the pods' ARP entries stay valid.
+    /// By default a bridge uses the lowest MAC address of its ports. Deleting that pod would invalidate the other pods'
+    /// ARP entries for their gateway.
     pub async fn configure_bridge(&self, index: u32, name: &str) -> Result<(), NetlinkError> {
         let failed = |source| NetlinkError::Change { what: format!("configure bridge {name}"), source };
         let link = self.0.link().get().match_index(index).execute().try_next().await.map_err(failed)?;
@@ -141,7 +140,7 @@ impl Links {
             _ => None,
         });
         let address = address.ok_or_else(|| NetlinkError::NoLink(name.into()))?;
-        // Its own packet filter setting, since the global one may be turned off for virtual machines.
+        // Set per bridge, because the global setting may be disabled for virtual machines.
         let settings =
             LinkBridge::new(name).index(index).address(address).nf_call_iptables(true).nf_call_ip6tables(true);
         let mut message = settings.build();
@@ -150,9 +149,9 @@ impl Links {
         self.0.link().change(message).execute().await.map_err(failed)
     }
 
-    /// Makes a pair of links, the second in the namespace at `netns`, and attaches the first to the bridge.
+    /// Creates a veth pair with one end on the bridge and the other in the namespace `netns`.
     ///
-    /// Frames may leave through the port they came from (hairpin): a pod reaches itself through its service.
+    /// Hairpin mode lets a pod reach itself through a Service.
     pub async fn attach_pair(
         &self,
         host: &str,
@@ -170,19 +169,18 @@ impl Links {
         self.set(moved, || format!("move link {peer} into the pod")).await?;
         let attached = LinkUnspec::new_with_index(index).controller(bridge).up().build();
         self.set(attached, || format!("attach link {host} to the bridge")).await?;
-        // The kernel reads a port's settings in this kind of message alone.
+        // The kernel accepts port settings only in this message type.
         let hairpin = self.0.link().set_port(LinkBridgePort::new(index).hairpin(true).build()).execute().await;
         hairpin.map_err(|source| NetlinkError::Change { what: format!("let link {host} hairpin"), source })
     }
 
-    /// Gives the link `from` its final name, these addresses, and, through the first address of each one's network,
-    /// the way to everywhere.
+    /// Renames the link `from`, and adds the addresses and a default route through each network's gateway.
     pub async fn configure(&self, from: &str, name: &str, addresses: &[IpNet]) -> Result<(), NetlinkError> {
         let index = self.must_have(from).await?;
         let renamed = LinkUnspec::new_with_index(index).name(name.to_owned()).up().build();
         self.set(renamed, || format!("name link {name}")).await?;
         if addresses.iter().any(|address| address.addr().is_ipv6()) {
-            // Some machines have it turned off for new links. Without IPv6 in the kernel, the address fails below.
+            // Some hosts disable IPv6 on new links. Without IPv6 in the kernel, adding the address fails below.
             let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "0");
         }
         for address in addresses {
@@ -198,7 +196,7 @@ impl Links {
         Ok(())
     }
 
-    /// Adds an address that is in use at once: nobody else can have it.
+    /// Adds an address without duplicate address detection.
     pub async fn add_address(&self, link: u32, address: IpNet) -> Result<(), NetlinkError> {
         let mut request = self.0.address().add(link, address.addr(), address.prefix_len());
         if address.addr().is_ipv6() {
@@ -207,7 +205,7 @@ impl Links {
         allow_existing(request.execute().await, || format!("add address {address}"))
     }
 
-    /// Takes an address away from a link; one that it does not have is fine.
+    /// Removes an address if the link has it.
     pub async fn remove_address(&self, link: u32, ip: IpAddr) -> Result<(), NetlinkError> {
         let wanted = self.0.address().get().set_link_index_filter(link).set_address_filter(ip);
         let found = std::pin::pin!(wanted.execute()).try_next().await;
@@ -218,7 +216,7 @@ impl Links {
         removed.map_err(NetlinkError::change(format!("remove address {ip}")))
     }
 
-    /// The largest packet that the link carries.
+    /// The link's MTU.
     pub async fn mtu(&self, link: u32) -> Result<Option<u32>, NetlinkError> {
         let found = self.0.link().get().match_index(link).execute().try_next().await;
         let link = found.map_err(NetlinkError::change(format!("look up link {link}")))?;
@@ -228,7 +226,7 @@ impl Links {
         }))
     }
 
-    /// Sends `to` out through `link`, with the address `source` on what this machine sends itself.
+    /// Routes `to` through `link`, with the preferred source address `source`.
     pub async fn route_on_link(&self, to: IpNet, link: u32, source: IpAddr) -> Result<(), NetlinkError> {
         let mut route = match to {
             IpNet::V4(to) => {
@@ -247,7 +245,7 @@ impl Links {
         self.set(LinkUnspec::new_with_index(link).up().build(), || format!("bring up link {name}")).await
     }
 
-    /// Takes a link away; one that is gone already is fine.
+    /// Deletes a link if it exists.
     pub async fn remove(&self, name: &str) -> Result<(), NetlinkError> {
         let Some(index) = self.index(name).await? else { return Ok(()) };
         let removed = self.0.link().del(index).execute().await;

@@ -1,4 +1,4 @@
-//! News of links, addresses and routes that somebody else changed.
+//! Watches for external changes of links, addresses and routes.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ const GROUPS: [MulticastGroup; 5] = [
     MulticastGroup::Ipv4Route,
     MulticastGroup::Ipv6Route,
 ];
-/// Changes that come within this time are told as one: a card that comes up brings many.
-const GATHER: Duration = Duration::from_millis(300);
+/// Debounce interval: an interface that comes up causes many events.
+const DEBOUNCE: Duration = Duration::from_millis(300);
 
-/// Counts changes that may concern the way to other machines, until the scope stops.
+/// Counts changes that may affect routes to other machines, until the scope stops.
 pub fn start(scope: &Scope) -> watch::Receiver<u64> {
     let (count, counted) = watch::channel(0);
     scope.supervise("network monitor", move || follow(count.clone()));
@@ -33,13 +33,13 @@ pub fn start(scope: &Scope) -> watch::Receiver<u64> {
 async fn follow(count: watch::Sender<u64>) -> Result<(), NetlinkError> {
     let (connection, _handle, mut messages) =
         rtnetlink::new_multicast_connection(&GROUPS).map_err(NetlinkError::Open)?;
-    // What changed before this moment was not heard.
+    // Changes before the subscription were missed.
     count.send_modify(|count| *count += 1);
     let telling = async {
         while let Some((message, _)) = messages.next().await {
             let NetlinkPayload::InnerMessage(message) = message.payload else { continue };
             if is_relevant(&message) {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(DEBOUNCE).await;
                 while messages.next().now_or_never().flatten().is_some() {}
                 count.send_modify(|count| *count += 1);
             }
@@ -52,7 +52,7 @@ async fn follow(count: watch::Sender<u64>) -> Result<(), NetlinkError> {
     Err(NetlinkError::Open(std::io::ErrorKind::BrokenPipe.into()))
 }
 
-/// Pods come and go all the time: their links and what skiff itself does are no news.
+/// Ignores the links of pods and skiff's own changes.
 fn is_relevant(message: &RouteNetlinkMessage) -> bool {
     match message {
         RouteNetlinkMessage::NewAddress(address) | RouteNetlinkMessage::DelAddress(address) => {

@@ -28,11 +28,11 @@ pub struct Route {
     pub to: IpNet,
     /// The next hop; without one, addresses are on the link itself.
     pub via: Option<IpAddr>,
-    /// Without one, the link that reaches the next hop.
+    /// If unset, the kernel selects the link by the next hop.
     pub link: Option<u32>,
 }
 
-/// A route that the kernel has.
+/// A route read from the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownRoute {
     pub route: Route,
@@ -61,7 +61,7 @@ impl Links {
         added.map_err(NetlinkError::change(format!("add a route to {}", route.to)))
     }
 
-    /// Removes a route; one that is gone already is fine.
+    /// Deletes a route if it exists.
     pub async fn remove_route(&self, route: &Route) -> Result<(), NetlinkError> {
         match self.0.route().del(message(route)).execute().await {
             Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -ESRCH => Ok(()),
@@ -69,7 +69,7 @@ impl Links {
         }
     }
 
-    /// The hardware addresses that were given to the link's neighbours for good.
+    /// The link's permanent neighbour entries.
     pub async fn neighbours(&self, link: u32) -> Result<BTreeMap<IpAddr, Mac>, NetlinkError> {
         let mut known = BTreeMap::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -79,7 +79,7 @@ impl Links {
         Ok(known)
     }
 
-    /// The machines to which a VXLAN link sends frames, by the frames' hardware address.
+    /// The forwarding database of a VXLAN link: remote addresses by MAC address.
     pub async fn remotes(&self, link: u32) -> Result<BTreeMap<Mac, IpAddr>, NetlinkError> {
         let entries = self.entries(link, AddressFamily::Bridge).await?;
         Ok(entries.into_iter().filter_map(|(mac, ip)| Some((mac, ip?))).collect())
@@ -105,7 +105,7 @@ impl Links {
         Ok(known)
     }
 
-    /// Says which hardware address `ip` has on the link, for good.
+    /// Sets a permanent neighbour entry.
     pub async fn replace_neighbour(&self, link: u32, ip: IpAddr, mac: Mac) -> Result<(), NetlinkError> {
         let entry = self.0.neighbours().add(link, ip).link_layer_address(&mac.0).replace();
         entry.execute().await.map_err(NetlinkError::change(format!("add a neighbour entry for {ip}")))
@@ -117,7 +117,7 @@ impl Links {
         self.remove_entry(entry, || format!("remove the neighbour entry for {ip}")).await
     }
 
-    /// Says to which machine a VXLAN link sends frames for `mac`.
+    /// Sets the forwarding entry of `mac` on a VXLAN link.
     pub async fn replace_remote(&self, link: u32, mac: Mac, machine: IpAddr) -> Result<(), NetlinkError> {
         let entry = self.0.neighbours().add_bridge(link, &mac.0).destination(machine);
         let entry = entry.flags(NeighbourFlags::Own).replace();
@@ -142,7 +142,7 @@ fn read_address(address: &NeighbourAddress) -> Option<IpAddr> {
     match address {
         NeighbourAddress::Inet(ip) => Some((*ip).into()),
         NeighbourAddress::Inet6(ip) => Some((*ip).into()),
-        // In forwarding tables the family is that of the bytes.
+        // In forwarding entries, the address length determines the family.
         NeighbourAddress::Other(bytes) => {
             let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
             v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok()

@@ -7,7 +7,7 @@ use rtnetlink::{LinkUnspec, LinkVxlan};
 
 use super::{Links, Mac, NetlinkError};
 
-/// A VXLAN link that learns nothing: [`Links::replace_remote`] says where frames go.
+/// A VXLAN link without learning: [`Links::replace_remote`] fills its forwarding database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vxlan<'a> {
     pub name: &'a str,
@@ -15,15 +15,15 @@ pub struct Vxlan<'a> {
     pub port: u16,
     pub mac: Mac,
     pub mtu: u32,
-    /// Whether the machines know each other by IPv6 addresses. The kernel does not tell this of an existing link, so
-    /// links of both kinds need different names.
+    /// Whether the underlay is IPv6. The kernel does not report this for an existing link, so each family needs its own
+    /// link name.
     pub is_over_ipv6: bool,
 }
 
 impl Links {
-    /// Makes the link, or gives an existing one these settings, and says its index.
+    /// Creates or updates the link. Returns its index.
     ///
-    /// One that differs in what cannot be changed is made anew.
+    /// The link is recreated if an immutable setting differs.
     pub async fn ensure_vxlan(&self, wanted: &Vxlan<'_>) -> Result<u32, NetlinkError> {
         if let Some(link) = self.link(wanted.name).await? {
             let index = link.header.index;
@@ -73,7 +73,7 @@ fn is_like(link: &LinkMessage, wanted: &Vxlan<'_>) -> bool {
         .all(|setting| settings.contains(setting))
 }
 
-/// Bytes that a frame gains on its way: outer IP and UDP headers, VXLAN's own, and the inner Ethernet header.
+/// Encapsulation overhead in bytes: the outer IP, UDP and VXLAN headers and the inner Ethernet header.
 pub fn overhead(machine: IpAddr) -> u32 {
     if machine.is_ipv4() { 50 } else { 70 }
 }

@@ -1,6 +1,6 @@
 //! WireGuard links: encrypted packets between nodes.
 //!
-//! Keys are made here and live in the kernel alone. What is done here blocks.
+//! Private keys are generated here and stored only in the kernel. Calls block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,8 +29,8 @@ use rtnetlink::{LinkUnspec, LinkWireguard};
 use super::{Links, NetlinkError};
 use crate::security::random_bytes;
 
-/// Peers changed in one message, which the kernel takes up to 64 KiB of.
-const PEERS_AT_ONCE: usize = 64;
+/// Peers per message; the kernel limits a message to 64 KiB.
+const PEERS_PER_MESSAGE: usize = 64;
 
 /// A public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,7 +58,7 @@ impl FromStr for Key {
 }
 
 impl Links {
-    /// Makes a WireGuard link that is up, and says its index and its alias.
+    /// Ensures that a WireGuard link is up. Returns its index and alias.
     pub async fn ensure_wireguard(&self, name: &str, mtu: u32) -> Result<(u32, Option<String>), NetlinkError> {
         if self.link(name).await?.is_none() {
             let made = self.0.link().add(LinkWireguard::new(name).mtu(mtu).up().build()).execute().await;
@@ -77,29 +77,29 @@ impl Links {
         Ok((index, alias))
     }
 
-    /// Notes something on a link, which lives as long as the link.
+    /// Sets the link's alias.
     pub async fn set_alias(&self, link: u32, alias: &str) -> Result<(), NetlinkError> {
         self.set(LinkUnspec::new_with_index(link).alias(alias).build(), || format!("note {alias:?} on a link")).await
     }
 }
 
-/// What a link has of one of its peers.
+/// The settings and state of one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunnel {
     /// Where packets are sent; the kernel changes it to where the peer's packets come from.
     pub endpoint: Option<SocketAddr>,
-    /// The addresses behind the peer.
+    /// The peer's allowed IPs.
     pub networks: BTreeSet<IpNet>,
-    /// How often an empty packet keeps the way open through routers that translate addresses; zero for never.
+    /// Persistent keepalive interval, which keeps NAT mappings open; zero disables it.
     pub keepalive_secs: u16,
-    /// When both last agreed on a key, in seconds since 1970; zero for never.
+    /// Unix time of the last handshake; zero if there was none.
     pub handshake_secs: i64,
 }
 
-/// What the kernel knows of a link.
+/// The state of a link in the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Device {
-    /// Without one, the link is new.
+    /// Unset on a new link.
     pub key: Option<Key>,
     pub tunnels: BTreeMap<Key, Tunnel>,
 }
@@ -133,7 +133,7 @@ impl Wireguard {
         for attribute in answers.into_iter().flat_map(|answer| answer.attributes) {
             match attribute {
                 WireguardAttribute::PublicKey(key) => device.key = Some(Key(key)),
-                // One with many networks comes in several parts.
+                // A peer with many allowed IPs spans several messages.
                 WireguardAttribute::Peers(peers) => peers.iter().for_each(|peer| take_in(&mut device.tunnels, peer)),
                 _ => (),
             }
@@ -141,10 +141,10 @@ impl Wireguard {
         Ok(device)
     }
 
-    /// Gives the link a new private key, and the port that it listens on.
+    /// Sets a new private key and the listen port.
     pub fn renew_key(&mut self, link: &str, port: u16) -> io::Result<()> {
         let mut private: [u8; 32] = random_bytes();
-        // What makes 32 bytes a key of Curve25519.
+        // Curve25519 clamping.
         private[0] &= 0xf8;
         private[31] = (private[31] & 0x7f) | 0x40;
         let attributes = vec![
@@ -157,7 +157,7 @@ impl Wireguard {
 
     /// Adds or changes peers; without a tunnel, a peer is removed.
     pub fn change(&mut self, link: &str, changes: &[(Key, Option<Tunnel>)]) -> io::Result<()> {
-        for part in changes.chunks(PEERS_AT_ONCE) {
+        for part in changes.chunks(PEERS_PER_MESSAGE) {
             let peers = part.iter().map(|(key, tunnel)| peer(key, tunnel.as_ref())).collect();
             self.set(vec![WireguardAttribute::IfName(link.to_owned()), WireguardAttribute::Peers(peers)])?;
         }
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_of_a_peer_is_read_back() {
+    fn peer_attributes_round_trip() {
         let key = Key([7; 32]);
         assert_eq!(key.to_string().parse(), Ok(key));
         assert_eq!("c2hvcnQ=".parse::<Key>(), Err(()));

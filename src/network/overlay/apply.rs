@@ -1,7 +1,7 @@
-//! Bringing the kernel to a plan.
+//! Applies a plan to the kernel.
 //!
-//! The plan is compared with what the kernel has, and what is right already is left alone: a restart interrupts
-//! nothing, and what other programs remove comes back.
+//! Only differences from the kernel's state are applied, so a restart interrupts nothing, and entries that other
+//! programs remove are restored.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -53,7 +53,7 @@ pub struct Kernel {
     pub cluster_cidrs: Vec<IpNet>,
 }
 
-/// What the links between nodes are called, of which there is one at a time: at most 15 bytes each.
+/// Names of the tunnel links, at most 15 bytes each. Only one link exists at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkNames {
     /// Over IPv4, and over IPv6.
@@ -61,19 +61,19 @@ pub struct LinkNames {
     pub wireguard: String,
 }
 
-/// How this node sends packets to others.
+/// This node's end of the tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tunnel<'a> {
-    /// The ranges of its pods.
+    /// The node's pod CIDRs.
     pub cidrs: &'a [IpNet],
     pub mtu: u32,
-    /// Its own address.
+    /// The node's address.
     pub machine: IpAddr,
     pub now_secs: i64,
 }
 
 impl LinkNames {
-    /// `suffix` tells several skiffs on one machine apart.
+    /// `suffix` distinguishes instances on one machine.
     pub fn new(suffix: &str) -> Self {
         match suffix {
             "" => Self { vxlan: ["skiff-vxlan".into(), "skiff-vxlan6".into()], wireguard: "skiff-wg".into() },
@@ -89,7 +89,7 @@ impl LinkNames {
 }
 
 impl Kernel {
-    /// What other nodes have to know of this one before they can reach its pods. Makes what has to be there for that.
+    /// The identity that peers need to reach this node's pods. Creates the link if the identity depends on it.
     pub async fn identity(&self, tunnel: Tunnel<'_>) -> Result<Identity, ApplyError> {
         Ok(match self.backend {
             Backend::Vxlan => Identity::Vxlan(self.mac),
@@ -98,7 +98,7 @@ impl Kernel {
         })
     }
 
-    /// Makes the kernel as `plan` says. Problems concern single nodes; an error concerns all.
+    /// Applies `plan`. A problem affects one node, an error all nodes.
     pub async fn apply(&self, plan: &Plan, tunnel: Tunnel<'_>) -> Result<Vec<Problem>, ApplyError> {
         with_netlink(move |links| async move { self.apply_with(&links, plan, tunnel).await }).await
     }
@@ -118,12 +118,12 @@ impl Kernel {
             wireguard::connect(name, plan, tunnel.now_secs).await?;
             return Ok(self.route(links, link, plan, tunnel.cidrs).await?);
         }
-        // A node alone needs no tunnel, nor a kernel that has them.
+        // A single node needs neither a tunnel nor kernel support for it.
         if plan.routes.is_empty() && links.index(name).await?.is_none() {
             return Ok(Vec::new());
         }
         let link = vxlan::prepare(links, name, self.mac, tunnel).await?;
-        // What routes need is there before them, and goes after them.
+        // Entries that routes depend on are added before the routes and removed after them.
         let former = vxlan::connect(links, link, plan).await?;
         let problems = self.route(links, Some(link), plan, tunnel.cidrs).await?;
         former.remove(links, link).await?;
@@ -161,8 +161,7 @@ impl Kernel {
     }
 }
 
-/// Adds the node's own address in each of its ranges to a link, for packets that the node itself sends: the first of
-/// the range, which no pod has.
+/// Adds the network address of each pod CIDR to a link, as the source address of the node's own packets.
 pub async fn add_own_addresses(links: &Links, link: u32, cidrs: &[IpNet]) -> Result<(), NetlinkError> {
     for cidr in cidrs {
         links.add_address(link, cidr.network().into()).await?;
@@ -170,8 +169,7 @@ pub async fn add_own_addresses(links: &Links, link: u32, cidrs: &[IpNet]) -> Res
     Ok(())
 }
 
-/// What is wrong with a route that somebody else made, if it leads to addresses of pods. `own` are the ranges of this
-/// node's pods, which are on its bridge.
+/// Reports a foreign route that overlaps pod addresses. `own` are this node's pod CIDRs.
 fn overlap(route: &Route, cluster_cidrs: &[IpNet], own: &[IpNet]) -> Option<Problem> {
     let is_own = route.via.is_none() && own.iter().any(|cidr| cidr.contains(&route.to));
     if route.to.prefix_len() == 0 || is_own {
@@ -188,7 +186,7 @@ fn overlap(route: &Route, cluster_cidrs: &[IpNet], own: &[IpNet]) -> Option<Prob
     Some(Problem::new("PodCIDRAlreadyRouted", message))
 }
 
-/// Whether the kernel knows no link on which the next hop is.
+/// Whether the error means that the next hop is not on any link.
 fn is_unreachable(error: &NetlinkError) -> bool {
     error.errno().is_some_and(|errno| [EINVAL, ENETUNREACH, EHOSTUNREACH].contains(&errno))
 }

@@ -1,4 +1,4 @@
-//! How packets get from node to node.
+//! Backends of the pod network.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -20,14 +20,14 @@ pub enum Backend {
     Wireguard,
     /// As they are, by routes: for nodes in one layer 2 network.
     HostGw,
-    /// Pods' links and addresses are another CNI plugin's business.
+    /// An external CNI plugin connects the pods.
     None,
 }
 
 impl Backend {
     const ALL: [Self; 4] = [Self::Vxlan, Self::Wireguard, Self::HostGw, Self::None];
 
-    /// As flags and annotations have it.
+    /// The name in flags and annotations.
     pub fn name(self) -> &'static str {
         match self {
             Self::Vxlan => "vxlan",
@@ -37,17 +37,17 @@ impl Backend {
         }
     }
 
-    /// Bytes that a packet gains on its way to the machine at `address`.
+    /// Encapsulation overhead in bytes on the path to `address`.
     pub fn overhead(self, address: IpAddr) -> u32 {
         match self {
             Self::Vxlan => netlink::vxlan_overhead(address),
-            // Over IPv6, which the way to some node may lead through.
+            // Assumes IPv6, which any peer may use.
             Self::Wireguard => 80,
             Self::HostGw | Self::None => 0,
         }
     }
 
-    /// What firewalls between the nodes have to let through.
+    /// The traffic that firewalls between nodes must allow.
     pub fn firewall_rule(self) -> &'static str {
         match self {
             Self::Vxlan => "UDP port 8472",

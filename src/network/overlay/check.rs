@@ -1,7 +1,7 @@
-//! Whether packets between nodes arrive: firewalls and links with a smaller packet size drop them without a word.
+//! Detects firewalls and MTU black holes between nodes.
 //!
-//! A node asks a few of the others through the pod network, once for each address that they have: `healthz` of the
-//! service proxy answers there. Only what fails is asked again.
+//! Each node probes the service proxy's `healthz` of a few peers through the pod network, once per address. Only failed
+//! probes are repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,18 +18,18 @@ use super::plan::Problem;
 use crate::network::cni::config::gateway;
 
 const HEALTH_PORT: u16 = 10256;
-/// Every node is asked by as many others, and so is every link of a small cluster.
+/// Peers that each node probes. This covers all pairs of a small cluster.
 const TARGETS_MAX: usize = 3;
 /// How long a node gets to set up its side.
 const SETTLE: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(20);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// So often a node may fail to answer before it is reported: it may be restarting.
+/// Failure threshold, which tolerates a restart of the peer.
 const FAILURES_MAX: u32 = 2;
-/// Fills several packets, up to the largest.
+/// Large enough to fill several packets of the full MTU.
 const PADDING_BYTES: usize = 4_000;
 
-/// A node to ask.
+/// A node to probe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     node: String,
@@ -46,7 +46,7 @@ enum Outcome {
     Truncated,
 }
 
-/// The ready nodes that come after `own` in the order of names, as if that were a ring.
+/// The ready nodes that follow `own` by name, wrapping around.
 pub fn targets<'a>(own: &str, peers: impl Iterator<Item = &'a Peer> + Clone) -> Vec<Target> {
     let is_after = |peer: &&Peer| peer.name.as_str() > own;
     let ring = peers.clone().filter(is_after).chain(peers.filter(|peer| peer.name.as_str() < own));
@@ -57,7 +57,7 @@ pub fn targets<'a>(own: &str, peers: impl Iterator<Item = &'a Peer> + Clone) -> 
     ring.filter(|peer| peer.is_ready).filter_map(target).take(TARGETS_MAX).collect()
 }
 
-/// Asks whoever is among the targets, and hands out what is wrong at present whenever that changes.
+/// Probes the targets, and publishes the current problems when they change.
 pub async fn run(
     backend: Backend,
     mtu: watch::Receiver<u32>,
@@ -100,7 +100,7 @@ pub async fn run(
 async fn ask(gateway: IpAddr) -> Outcome {
     let mut stream = match timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(gateway, HEALTH_PORT))).await {
         Ok(Ok(stream)) => stream,
-        // Whoever refuses was reached.
+        // A refused connection proves that the node is reachable.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Outcome::Answers,
         Ok(Err(_)) | Err(_) => return Outcome::Silent,
     };
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_asks_those_that_come_after_it() {
+    fn each_node_probes_its_successors() {
         let peer = |name: &str| Peer {
             name: name.into(),
             pod_cidrs: vec!["10.42.1.0/24".parse().unwrap()],

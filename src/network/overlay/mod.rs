@@ -29,7 +29,7 @@ pub use self::peer::pod_cidrs;
 use self::apply::{Kernel, LinkNames, Tunnel};
 use self::check::Target;
 use self::peer::{Identity, Peer};
-use self::plan::{Own, Problem};
+use self::plan::{LocalNode, Problem};
 use self::report::Reporter;
 use self::underlay::Underlay;
 use super::PodNetwork;
@@ -42,14 +42,14 @@ use crate::object::kind::NODE;
 use crate::object::view::Node;
 use crate::object::{Key, Status};
 
-/// Changes that come within this time are taken in together: many nodes may join at once.
-const GATHER: Duration = Duration::from_millis(50);
-/// How long after a failure everything is tried again.
+/// Debounce interval: many nodes may join at once.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+/// Retry interval after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// How often everything is looked over without a reason to.
-const LOOK_EVERY: Duration = Duration::from_secs(3_600);
+/// Resync interval.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// What the network between nodes is made from.
+/// Configuration of the overlay.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: String,
@@ -59,11 +59,11 @@ pub struct Config {
     /// `--node-external-ip`
     pub external_ips: Vec<IpAddr>,
     pub cluster_cidrs: Vec<IpNet>,
-    /// What is put behind the names of links, so that several skiffs can share a machine.
+    /// Suffix of link names, so that several instances can share a machine.
     pub suffix: String,
 }
 
-/// Whom the overlay asks and tells.
+/// The overlay's access to the API.
 #[derive(Clone)]
 pub struct Api {
     pub cache: Arc<Cache>,
@@ -72,18 +72,17 @@ pub struct Api {
     pub recorder: EventRecorder,
 }
 
-/// The largest packet that pods may send, as far as that is known when their network is set up.
+/// The initial MTU of pods.
 pub async fn pod_mtu(config: &Config, node_ips: &[IpAddr]) -> u32 {
     const ETHERNET_MTU: u32 = 1500;
     match Underlay::find(config, node_ips).await {
         Ok(underlay) => underlay.pod_mtu(config.backend),
-        // The overlay finds the same, and reports it.
+        // The overlay hits the same error and reports it.
         Err(_) => ETHERNET_MTU,
     }
 }
 
-/// Whether packets from these addresses find no way back from outside the cluster, so that they have to leave it with
-/// a node's address. Global addresses of IPv6 do.
+/// Whether traffic from this range must be masqueraded when it leaves the cluster. Global IPv6 addresses are routable.
 pub fn is_private(cidr: &IpNet) -> bool {
     match cidr {
         IpNet::V4(_) => true,
@@ -124,7 +123,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
     });
 }
 
-/// Removes what an earlier start with another backend left: another CNI plugin connects the nodes now.
+/// Removes the links and routes of a previous backend when an external CNI plugin takes over.
 pub async fn withdraw(api: &Api, config: &Config) {
     let kernel = Kernel {
         names: LinkNames::new(&config.suffix),
@@ -152,7 +151,7 @@ struct Overlay {
     /// All nodes of the cluster, this one too.
     peers: BTreeMap<String, Peer>,
     own: Option<ObjectView<Node>>,
-    /// The nodes that are asked whether they can be reached.
+    /// The nodes to probe.
     targets: watch::Sender<Vec<Target>>,
     mtu: watch::Sender<u32>,
 }
@@ -178,18 +177,18 @@ impl Overlay {
         mut unreachable: watch::Receiver<Vec<Problem>>,
     ) {
         let mut nodes = self.cache.subscribe(&[&NODE]);
-        self.take_in(nodes.next().await);
+        self.update_peers(nodes.next().await);
         loop {
-            sleep(GATHER).await;
-            self.take_in(nodes.take());
+            sleep(DEBOUNCE).await;
+            self.update_peers(nodes.take());
             kernel_news.mark_unchanged();
             let (ips, blocked) = (node_ips.borrow_and_update().clone(), unreachable.borrow_and_update().clone());
             let is_done = self.reconcile(&ips, blocked).await;
-            let again = Instant::now() + if is_done { LOOK_EVERY } else { RETRY };
+            let again = Instant::now() + if is_done { RESYNC_INTERVAL } else { RETRY };
             let mut has_news = false;
             while !has_news {
                 has_news = tokio::select! {
-                    changes = nodes.next() => self.take_in(changes),
+                    changes = nodes.next() => self.update_peers(changes),
                     Ok(()) = kernel_news.changed() => true,
                     Ok(()) = node_ips.changed() => true,
                     Ok(()) = unreachable.changed() => true,
@@ -199,8 +198,8 @@ impl Overlay {
         }
     }
 
-    /// Notes what became of nodes; tells whether that matters here. Most changes are heartbeats.
-    fn take_in(&mut self, changes: Vec<(Key, Change)>) -> bool {
+    /// Updates the peers. Returns whether a relevant field changed; most changes are heartbeats.
+    fn update_peers(&mut self, changes: Vec<(Key, Change)>) -> bool {
         let mut matters = false;
         for (key, change) in changes {
             let node = change.after.as_ref().and_then(ObjectView::<Node>::new);
@@ -218,11 +217,11 @@ impl Overlay {
         matters
     }
 
-    /// Makes everything as it should be; tells whether that was possible.
+    /// Reconciles the overlay. Returns whether it succeeded.
     async fn reconcile(&mut self, node_ips: &[IpAddr], mut problems: Vec<Problem>) -> bool {
         let failure = match self.connect(node_ips, &mut problems).await {
             Ok(()) => None,
-            // Pods that are known reach each other all the same.
+            // Existing routes keep working.
             Err(error @ OverlayError::Publish(_)) => {
                 tracing::debug!("{error}");
                 return false;
@@ -238,7 +237,7 @@ impl Overlay {
                 let now = self.cache.now();
                 self.reporter.set_condition(own, self.config.backend, failure.as_deref(), now).await
             }
-            None => Ok(()), // it is being registered, and wakes us when it is
+            None => Ok(()), // its registration triggers another sync
         };
         if let Err(error) = &told {
             tracing::debug!(%error, "cannot write the condition of the pod network");
@@ -255,7 +254,7 @@ impl Overlay {
         }
         self.mtu.send_if_modified(|known| std::mem::replace(known, mtu) != mtu);
         let Some(main) = underlay.endpoints.first().copied() else { return Ok(()) };
-        let own = Own {
+        let own = LocalNode {
             name: self.config.node.clone(),
             pod_cidrs: self.pods.cidrs().to_vec(),
             endpoints: underlay.endpoints,
@@ -271,7 +270,7 @@ impl Overlay {
         self.publish(&own.endpoints, identity).await
     }
 
-    /// Tells the other nodes how to reach this one's pods.
+    /// Publishes this node's annotations for its peers.
     async fn publish(&self, endpoints: &[IpAddr], identity: Identity) -> Result<(), OverlayError> {
         let Some(own) = &self.own else { return Ok(()) };
         let wanted = peer::annotations(self.config.backend, endpoints, identity);

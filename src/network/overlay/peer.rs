@@ -1,4 +1,4 @@
-//! What Node objects say of the pod network: ranges of pod addresses, and annotations as flannel writes them.
+//! Reads pod CIDRs and flannel-compatible annotations from Node objects.
 
 use std::net::IpAddr;
 
@@ -18,14 +18,14 @@ const PUBLIC_IPV6: &str = "flannel.alpha.coreos.com/public-ipv6";
 
 pub const VXLAN_ID: u32 = 1;
 
-/// A node of the cluster, as far as the pod network needs to know it.
+/// The fields of a Node that the overlay uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub name: String,
     pub pod_cidrs: Vec<IpNet>,
     /// Where other nodes send its pods' packets; at most one of each family.
     pub endpoints: Vec<IpAddr>,
-    /// As the node says; empty if it says nothing.
+    /// From the node's annotation; empty if unset.
     pub backend: String,
     /// The hardware address of its VXLAN link.
     pub mac: Option<Mac>,
@@ -70,20 +70,20 @@ impl Peer {
         }
     }
 
-    /// The address of the family that nodes send packets with.
+    /// The address in the underlay's family.
     pub fn endpoint(&self, is_ipv4: bool) -> Option<IpAddr> {
         self.endpoints.iter().copied().find(|ip| ip.is_ipv4() == is_ipv4)
     }
 }
 
-/// The ranges of the node's pod addresses.
+/// The node's pod CIDRs.
 pub fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     let one = std::slice::from_ref(&node.spec.pod_cidr);
     let all = if node.spec.pod_cidrs.is_empty() { one } else { &node.spec.pod_cidrs };
     all.iter().filter_map(|cidr| cidr.parse::<IpNet>().ok()).map(|cidr| cidr.trunc()).collect()
 }
 
-/// What a node's tunnel is known by.
+/// Identifies a node's tunnel endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity {
     Vxlan(Mac),
@@ -92,7 +92,7 @@ pub enum Identity {
     None,
 }
 
-/// The annotations with which a node tells the others how to reach its pods. A value of `None` is to be removed.
+/// The annotations that a node publishes for its peers. `None` removes one.
 pub fn annotations(backend: Backend, endpoints: &[IpAddr], identity: Identity) -> Vec<(&'static str, Option<String>)> {
     let data = match identity {
         Identity::Vxlan(mac) => serde_json::to_string(&VxlanData { id: VXLAN_ID, mac: mac.to_string() }),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_publishes_others_read() {
+    fn annotations_round_trip() {
         let endpoints: Vec<IpAddr> = vec!["192.0.2.7".parse().unwrap(), "2001:db8::7".parse().unwrap()];
         let mac = Mac::derived_from("n2");
         let written = annotations(Backend::Vxlan, &endpoints, Identity::Vxlan(mac));

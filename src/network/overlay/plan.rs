@@ -1,4 +1,4 @@
-//! What one node's kernel needs to reach the pods of the others, and what stands in the way.
+//! Computes the routes and tunnel entries of one node, and detects conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,10 +12,10 @@ use crate::network::netlink::wireguard::Key;
 
 /// The node that the plan is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Own {
+pub struct LocalNode {
     pub name: String,
     pub pod_cidrs: Vec<IpNet>,
-    /// The main one first: its family is that of the packets between nodes.
+    /// The first is the primary one and determines the underlay's family.
     pub endpoints: Vec<IpAddr>,
     pub backend: Backend,
 }
@@ -26,14 +26,14 @@ pub struct Plan {
     pub routes: BTreeMap<IpNet, Option<IpAddr>>,
     /// Hardware addresses of next hops on a VXLAN link.
     pub neighbours: BTreeMap<IpAddr, Mac>,
-    /// The machines behind these hardware addresses.
+    /// VXLAN forwarding entries.
     pub remotes: BTreeMap<Mac, IpAddr>,
-    /// The machines with these keys, and the pods behind them.
+    /// WireGuard peers by public key.
     pub tunnels: BTreeMap<Key, (IpAddr, BTreeSet<IpNet>)>,
     pub problems: Vec<Problem>,
 }
 
-/// Something that keeps pods from reaching each other, with what helps.
+/// A connectivity problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
     /// The reason of the Event.
@@ -48,7 +48,7 @@ impl Problem {
 }
 
 /// Plans for `peers`, which come in order of their names; the node itself may be among them.
-pub fn plan<'a>(own: &Own, peers: impl IntoIterator<Item = &'a Peer>) -> Plan {
+pub fn plan<'a>(own: &LocalNode, peers: impl IntoIterator<Item = &'a Peer>) -> Plan {
     let mut plan = Plan::default();
     let mut ranges: BTreeMap<IpNet, &str> = own.pod_cidrs.iter().map(|cidr| (*cidr, own.name.as_str())).collect();
     let mut machines: BTreeMap<IpAddr, &str> = own.endpoints.iter().map(|ip| (*ip, own.name.as_str())).collect();
@@ -76,7 +76,7 @@ pub fn plan<'a>(own: &Own, peers: impl IntoIterator<Item = &'a Peer>) -> Plan {
 }
 
 impl Plan {
-    fn reach(&mut self, own: &Own, peer: &Peer, cidr: IpNet) {
+    fn reach(&mut self, own: &LocalNode, peer: &Peer, cidr: IpNet) {
         let Some(main) = own.endpoints.first() else { return };
         let is_ipv4 = match own.backend {
             Backend::Vxlan | Backend::Wireguard => main.is_ipv4(),
@@ -91,7 +91,7 @@ impl Plan {
         };
         match own.backend {
             Backend::Vxlan => {
-                let Some(mac) = peer.mac else { return }; // it has not said it yet
+                let Some(mac) = peer.mac else { return }; // not published yet
                 self.remotes.insert(mac, machine);
                 self.neighbours.insert(cidr.network(), mac);
                 self.routes.insert(cidr, Some(cidr.network()));
@@ -107,7 +107,7 @@ impl Plan {
     }
 }
 
-/// Whose range shares addresses with `cidr`. The ranges themselves share none, so that one which does is next to it.
+/// The node whose range overlaps `cidr`. The ranges are disjoint, so only adjacent entries need checking.
 fn overlapping<'a>(ranges: &BTreeMap<IpNet, &'a str>, cidr: &IpNet) -> Option<&'a str> {
     let neighbours = ranges.range::<IpNet, _>(..=cidr).next_back().into_iter();
     let mut neighbours = neighbours.chain(ranges.range::<IpNet, _>(cidr..).next());
@@ -131,7 +131,7 @@ fn same_address(ip: IpAddr, first: &str, second: &str) -> Problem {
     Problem::new("NodeAddressConflict", message)
 }
 
-fn other_backend(own: &Own, peer: &Peer) -> Problem {
+fn other_backend(own: &LocalNode, peer: &Peer) -> Problem {
     let (here, there, name) = (own.backend, &peer.backend, &peer.name);
     let message = format!(
         "node {name} uses the backend {there} and this one {here}, so that their pods cannot reach each other: start \

@@ -1,4 +1,4 @@
-//! Nodes, one a line, and what the first of them needs to reach the pods of the others.
+//! Each test lists nodes, one per line, and checks the plan of the first.
 
 use expect_test::{Expect, expect};
 
@@ -31,7 +31,7 @@ fn peer(line: &str) -> Peer {
 fn check(backend: Backend, nodes: &str, expected: Expect) {
     let peers: Vec<Peer> = nodes.lines().map(str::trim).filter(|line| !line.is_empty()).map(peer).collect();
     let first = &peers[0];
-    let own = Own {
+    let own = LocalNode {
         name: first.name.clone(),
         pod_cidrs: first.pod_cidrs.clone(),
         endpoints: first.endpoints.clone(),
@@ -58,7 +58,7 @@ fn check(backend: Backend, nodes: &str, expected: Expect) {
 }
 
 #[test]
-fn vxlan_needs_a_route_a_neighbour_and_a_machine_for_each_node() {
+fn vxlan_needs_a_route_a_neighbour_and_a_forwarding_entry_per_node() {
     check(
         Backend::Vxlan,
         "
@@ -113,7 +113,7 @@ fn host_gw_routes_each_family_through_the_nodes_address_of_that_family() {
 }
 
 #[test]
-fn what_two_nodes_share_is_reported() {
+fn conflicts_between_nodes_are_reported() {
     check(
         Backend::HostGw,
         "

@@ -1,4 +1,4 @@
-//! Telling users how the pod network is: a condition of the Node, and Events.
+//! Reports the state of the pod network in a Node condition and Events.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::object::{PatchKind, Status, Timestamp, Tree};
 const CONDITION: &str = "NetworkUnavailable";
 const UP: &str = "PodNetworkIsUp";
 const DOWN: &str = "PodNetworkIsDown";
-/// How often a problem that lasts is told again: Events are kept for an hour.
-const TELL_AGAIN: Duration = Duration::from_secs(50 * 60);
+/// Interval at which a lasting problem is reported again: Events expire after an hour.
+const REPORT_INTERVAL: Duration = Duration::from_secs(50 * 60);
 
 pub struct Reporter {
     pub node: String,
@@ -31,11 +31,11 @@ impl Reporter {
         Self { node, client, recorder, told: BTreeMap::new() }
     }
 
-    /// Records an Event for each problem that is new, or was told long ago.
+    /// Records an Event for each problem that is new or due again.
     pub fn tell(&mut self, problems: Vec<Problem>) {
         self.told.retain(|problem, _| problems.contains(problem));
         for problem in problems {
-            if self.told.get(&problem).is_none_or(|told| told.elapsed() >= TELL_AGAIN) {
+            if self.told.get(&problem).is_none_or(|told| told.elapsed() >= REPORT_INTERVAL) {
                 tracing::warn!(reason = problem.reason, "{}", problem.message);
                 self.recorder.record(ObjectEvent::warning(
                     reference(&self.node),
@@ -47,7 +47,7 @@ impl Reporter {
         }
     }
 
-    /// Writes the condition if `node` does not have it yet. `failure` says what keeps the network down.
+    /// Updates the condition if it differs. `failure` is the reason why the network is down.
     pub async fn set_condition(
         &self,
         node: &ObjectView<Node>,
@@ -74,7 +74,7 @@ impl Reporter {
         self.patch(node, "status", PatchKind::Strategic, json!({"status": {"conditions": [condition]}})).await
     }
 
-    /// Takes back that the network is down, when another CNI plugin takes over.
+    /// Clears the condition when an external CNI plugin takes over.
     pub async fn withdraw(&self, node: &ObjectView<Node>, now: Timestamp) -> Result<(), Status> {
         match node.condition(CONDITION) {
             Some(known) if known.reason == DOWN => self.set_condition(node, Backend::None, None, now).await,
@@ -107,7 +107,7 @@ pub fn has_cloud_routes(node: &Node) -> bool {
     node.condition(CONDITION).is_some_and(|known| matches!(known.reason.as_str(), "RouteCreated" | "NoRouteCreated"))
 }
 
-/// The node as kubelets refer to it, by its name for the UID: so `kubectl describe node` shows the Events.
+/// Uses the node's name as the UID, as kubelets do, so that `kubectl describe node` shows the Events.
 fn reference(node: &str) -> Reference {
     Reference {
         api_version: "v1".into(),

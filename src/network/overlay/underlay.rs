@@ -13,7 +13,7 @@ const ETHERNET_MTU: u32 = 1500;
 pub struct Underlay {
     /// Where other nodes send packets for its pods: at most one address of each family, the main one first.
     pub endpoints: Vec<IpAddr>,
-    /// The largest packet that fits between nodes.
+    /// The MTU between nodes.
     mtu: u32,
 }
 
@@ -62,14 +62,14 @@ impl Underlay {
         .await
     }
 
-    /// The largest packet that pods may send.
+    /// The MTU of pods.
     pub fn pod_mtu(&self, backend: Backend) -> u32 {
         let overhead = self.endpoints.first().map_or(0, |main| backend.overhead(*main));
         self.mtu.saturating_sub(overhead)
     }
 }
 
-/// A machine without a network knows itself by loopback alone, where no other node finds it.
+/// A machine without a network has only a loopback address, which peers cannot reach.
 fn one_of_each_family(ips: &[IpAddr]) -> Vec<IpAddr> {
     let mut chosen: Vec<IpAddr> = Vec::new();
     for ip in ips.iter().filter(|ip| !ip.is_loopback()) {
@@ -80,7 +80,7 @@ fn one_of_each_family(ips: &[IpAddr]) -> Vec<IpAddr> {
     chosen
 }
 
-/// The link that has the first of `ips` that any has.
+/// The link of the first assigned address in `ips`.
 fn link_with(own: &[OwnAddress], ips: &[IpAddr]) -> Option<u32> {
     ips.iter().find_map(|ip| own.iter().find(|own| own.ip == *ip)).map(|own| own.link)
 }
@@ -90,14 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_address_of_each_family_counts() {
+    fn the_first_address_of_each_family_is_used() {
         let ips = |text: &str| text.split(' ').map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
         assert_eq!(one_of_each_family(&ips("192.0.2.1 192.0.2.2 2001:db8::1")), ips("192.0.2.1 2001:db8::1"));
         assert!(one_of_each_family(&ips("127.0.0.1")).is_empty());
     }
 
     #[test]
-    fn pods_leave_space_for_what_the_backend_adds() {
+    fn pod_mtu_excludes_the_backends_overhead() {
         let over = |ip: &str| Underlay { endpoints: vec![ip.parse().unwrap()], mtu: 1500 };
         assert_eq!(over("192.0.2.1").pod_mtu(Backend::Vxlan), 1450);
         assert_eq!(over("2001:db8::1").pod_mtu(Backend::Vxlan), 1430);

@@ -1,4 +1,4 @@
-//! The VXLAN link of a node, as flannel makes it: one hardware address for each other node, and where it is.
+//! The node's VXLAN link, compatible with flannel: one neighbour entry and one forwarding entry per peer.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use crate::network::netlink::{Links, Mac, NetlinkError, Vxlan};
 pub const PORT: u16 = 8472;
 const EEXIST: i32 = 17;
 
-/// Makes the link, and says its index.
+/// Ensures that the link exists. Returns its index.
 pub async fn prepare(links: &Links, name: &str, mac: Mac, tunnel: Tunnel<'_>) -> Result<u32, ApplyError> {
     let is_over_ipv6 = tunnel.machine.is_ipv6();
     let wanted = Vxlan { name, id: VXLAN_ID, port: PORT, mac, mtu: tunnel.mtu, is_over_ipv6 };
@@ -25,13 +25,13 @@ pub async fn prepare(links: &Links, name: &str, mac: Mac, tunnel: Tunnel<'_>) ->
 }
 
 /// Entries that no route needs any more.
-pub struct Former {
+pub struct StaleEntries {
     neighbours: Vec<IpAddr>,
     remotes: Vec<Mac>,
 }
 
 /// Adds the entries that routes will need.
-pub async fn connect(links: &Links, link: u32, plan: &Plan) -> Result<Former, NetlinkError> {
+pub async fn connect(links: &Links, link: u32, plan: &Plan) -> Result<StaleEntries, NetlinkError> {
     let (remotes, neighbours) = (links.remotes(link).await?, links.neighbours(link).await?);
     for (mac, machine) in plan.remotes.iter().filter(|(mac, machine)| remotes.get(mac) != Some(machine)) {
         links.replace_remote(link, *mac, *machine).await?;
@@ -39,13 +39,13 @@ pub async fn connect(links: &Links, link: u32, plan: &Plan) -> Result<Former, Ne
     for (ip, mac) in plan.neighbours.iter().filter(|(ip, mac)| neighbours.get(ip) != Some(mac)) {
         links.replace_neighbour(link, *ip, *mac).await?;
     }
-    Ok(Former {
+    Ok(StaleEntries {
         neighbours: neighbours.into_keys().filter(|ip| !plan.neighbours.contains_key(ip)).collect(),
         remotes: remotes.into_keys().filter(|mac| !plan.remotes.contains_key(mac)).collect(),
     })
 }
 
-impl Former {
+impl StaleEntries {
     pub async fn remove(self, links: &Links, link: u32) -> Result<(), NetlinkError> {
         for ip in self.neighbours {
             links.remove_neighbour(link, ip).await?;

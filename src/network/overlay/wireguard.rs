@@ -1,4 +1,4 @@
-//! The WireGuard link of a node: a key for each other node, and the pods behind it.
+//! The node's WireGuard link, with one peer per other node.
 //!
 //! The private key is made with the link and never leaves the kernel. It is renewed after a month, and after each boot.
 
@@ -13,12 +13,12 @@ use crate::network::netlink::with_netlink;
 /// The port that flannel uses.
 const PORT: u16 = 51820;
 const KEY_LIFE_SECS: i64 = 30 * 24 * 3_600;
-/// Routers forget where packets without an answer came from after half a minute or more.
+/// NAT mappings expire after 30 seconds or more.
 const KEEPALIVE_SECS: u16 = 25;
-/// Both sides agree on a new key after two minutes of use. With one that is older than this, they lost each other.
+/// Active peers repeat the handshake every two minutes. An older handshake means that the peer is disconnected.
 const HANDSHAKE_LIFE_SECS: i64 = 180;
 
-/// Makes the link with a key, and says its public part.
+/// Ensures that the link exists and has a key. Returns the public key.
 pub async fn prepare(name: &str, tunnel: Tunnel<'_>) -> Result<Key, ApplyError> {
     let ensured = with_netlink(move |links| async move {
         let (link, alias) = links.ensure_wireguard(name, tunnel.mtu).await?;
@@ -45,7 +45,7 @@ pub async fn prepare(name: &str, tunnel: Tunnel<'_>) -> Result<Key, ApplyError> 
     Ok(key)
 }
 
-/// Gives the link the peers that `plan` has.
+/// Configures the peers of `plan`.
 pub async fn connect(name: &str, plan: &Plan, now_secs: i64) -> Result<(), ApplyError> {
     let plan = Plan { tunnels: plan.tunnels.clone(), ..Plan::default() };
     with_wireguard(name, move |wireguard, name| {
@@ -64,10 +64,9 @@ async fn with_wireguard<T: Send + 'static>(
     done.map_err(|source| ApplyError::Wireguard { link: name.to_owned(), source })
 }
 
-/// What leads from the peers of `device` to those of `plan`.
+/// The changes from the peers of `device` to those of `plan`.
 ///
-/// A peer that is in touch keeps the endpoint that the kernel has learnt: behind a router that translates addresses, it
-/// is another than the peer knows.
+/// A connected peer keeps the endpoint that the kernel has learnt: behind NAT it differs from the published one.
 fn changes(device: &Device, plan: &Plan, now_secs: i64) -> Vec<(Key, Option<wireguard::Tunnel>)> {
     let gone = device.tunnels.keys().filter(|key| !plan.tunnels.contains_key(*key)).map(|key| (*key, None));
     let wanted = plan.tunnels.iter().filter_map(|(key, (machine, networks))| {
@@ -119,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_keeps_the_endpoint_at_which_it_is_in_touch() {
+    fn a_connected_peer_keeps_its_learnt_endpoint() {
         check(None, &[Some("192.0.2.2:51820")]);
         check(Some(tunnel("192.0.2.2:51820", 0)), &[]);
         check(Some(tunnel("198.51.100.9:4711", NOW - 60)), &[]);
@@ -130,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_gone_is_removed() {
+    fn a_stale_peer_is_removed() {
         let device = Device { key: None, tunnels: [(Key([3; 32]), tunnel("192.0.2.3:51820", NOW))].into() };
         assert_eq!(changes(&device, &Plan::default(), NOW), [(Key([3; 32]), None)]);
     }

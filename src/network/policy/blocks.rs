@@ -4,7 +4,7 @@ use ipnet::IpNet;
 
 use crate::object::view::IpBlock;
 
-/// All that any of `blocks` has. What cannot be read has nothing.
+/// The union of `blocks`. Invalid blocks match nothing.
 pub fn union<'a>(blocks: impl Iterator<Item = &'a IpBlock>) -> Vec<IpNet> {
     let parts = blocks.flat_map(|block| {
         let Ok(cidr) = block.cidr.parse::<IpNet>() else { return Vec::new() };
@@ -16,7 +16,7 @@ pub fn union<'a>(blocks: impl Iterator<Item = &'a IpBlock>) -> Vec<IpNet> {
     IpNet::aggregate(&parts.collect::<Vec<_>>())
 }
 
-/// Collects what is left of `network`: halves of it, as long as an exception is in a part of one.
+/// Subtracts the exceptions from `network` by splitting it recursively.
 fn subtract(network: IpNet, except: &[IpNet], left: &mut Vec<IpNet>) {
     if except.iter().any(|hole| hole.contains(&network)) {
         return;

@@ -1,8 +1,8 @@
-//! Pods that are about to start: the CNI plugin asks here, and connects a pod only when its policies are in the
-//! kernel. So there is no moment at which a pod is open that should not be.
+//! The policy gate: the CNI plugin waits here until a new pod's policies are in the kernel, so that the pod is never
+//! unprotected.
 //!
-//! One question for each connection to a Unix socket: a [`StartingPod`] as a line of JSON. The answer is empty, or
-//! says why the pod must not be connected.
+//! Each connection to the Unix socket carries one [`StartingPod`] as a line of JSON. The response is empty or an error
+//! message.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::IpAddr;
@@ -20,10 +20,10 @@ use tokio::time::timeout;
 
 use crate::base::service::Scope;
 
-const QUESTIONS_MAX: usize = 64;
-const QUESTION_BYTES_MAX: u64 = 4096;
+const REQUESTS_MAX: usize = 64;
+const REQUEST_BYTES_MAX: u64 = 4096;
 const READ_LIMIT: Duration = Duration::from_secs(2);
-/// How long the plugin waits for an answer, and for somebody who answers.
+/// The plugin's timeout for connecting and for the response.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -34,12 +34,12 @@ pub struct StartingPod {
     pub ips: Vec<IpAddr>,
 }
 
-/// A pod that waits, and where to say that its policies are in the kernel.
+/// A waiting pod and the channel that releases it.
 pub type Waiting = (StartingPod, oneshot::Sender<()>);
 
-/// Listens at `path` until the scope stops, and hands on who asks.
+/// Listens at `path` and forwards requests until the scope stops.
 pub fn start(scope: &Scope, path: PathBuf) -> mpsc::Receiver<Waiting> {
-    let (asked, waiting) = mpsc::channel(QUESTIONS_MAX);
+    let (asked, waiting) = mpsc::channel(REQUESTS_MAX);
     let inner = scope.clone();
     scope.supervise("network policy gate", move || listen(inner.clone(), path.clone(), asked.clone()));
     waiting
@@ -49,10 +49,10 @@ async fn listen(scope: Scope, path: PathBuf, asked: mpsc::Sender<Waiting>) -> io
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }
-    let _ = std::fs::remove_file(&path); // of a process before this one
+    let _ = std::fs::remove_file(&path); // left by the previous process
     let listener = UnixListener::bind(&path)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-    let places = Arc::new(Semaphore::new(QUESTIONS_MAX));
+    let places = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Ok(place) = places.clone().acquire_owned().await {
         let (mut stream, _) = listener.accept().await?;
         let asked = asked.clone();
@@ -61,7 +61,7 @@ async fn listen(scope: Scope, path: PathBuf, asked: mpsc::Sender<Waiting>) -> io
                 Some(pod) => answer(pod, &asked).await,
                 None => "this is no question about a pod",
             };
-            let _ = stream.write_all(answer.as_bytes()).await; // whoever has gone away asks again
+            let _ = stream.write_all(answer.as_bytes()).await; // a disconnected caller retries
             drop(place);
         });
     }
@@ -70,7 +70,7 @@ async fn listen(scope: Scope, path: PathBuf, asked: mpsc::Sender<Waiting>) -> io
 
 async fn question(stream: &mut tokio::net::UnixStream) -> Option<StartingPod> {
     let mut line = String::new();
-    let mut reader = tokio::io::BufReader::new(stream.take(QUESTION_BYTES_MAX));
+    let mut reader = tokio::io::BufReader::new(stream.take(REQUEST_BYTES_MAX));
     timeout(READ_LIMIT, reader.read_line(&mut line)).await.ok()?.ok()?;
     serde_json::from_str(&line).ok()
 }
@@ -86,7 +86,7 @@ async fn answer(pod: StartingPod, asked: &mpsc::Sender<Waiting>) -> &'static str
     }
 }
 
-/// Waits until the policies of `pod` are in the kernel. For the plugin, which is a process of its own.
+/// Blocks until the policies of `pod` are in the kernel. Runs in the plugin's process.
 pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
     let started = Instant::now();
     loop {
@@ -99,7 +99,7 @@ pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
                     path.display()
                 ));
             }
-            // It is being started again.
+            // skiff is restarting.
             Err(_) => std::thread::sleep(RETRY),
         }
     }
@@ -112,7 +112,7 @@ fn ask(path: &Path, pod: &StartingPod) -> io::Result<String> {
     line.push(b'\n');
     stream.write_all(&line)?;
     let mut answer = String::new();
-    BufReader::new(stream).take(QUESTION_BYTES_MAX).read_to_string(&mut answer)?;
+    BufReader::new(stream).take(REQUEST_BYTES_MAX).read_to_string(&mut answer)?;
     Ok(answer)
 }
 

@@ -1,8 +1,8 @@
-//! NetworkPolicies of this node's pods, in the kernel.
+//! Enforces NetworkPolicies for this node's pods.
 //!
-//! [`model`] finds out what is allowed, [`ruleset`] makes chains and sets of it, which the kernel gets in one
-//! transaction. A cluster without policies has no table. Connections that exist go on when policies change; the rules
-//! stay when skiff stops.
+//! [`model`] computes the allowed traffic, [`ruleset`] turns it into chains and sets, applied in one transaction. A
+//! cluster without policies has no table. Established connections survive policy changes; the rules stay when skiff
+//! stops.
 
 mod blocks;
 pub mod gate;
@@ -29,31 +29,31 @@ use crate::object::kind::{NAMESPACE, NETWORK_POLICY, POD};
 use crate::object::view::{NetworkPolicy, Pod};
 
 /// Changes that come within this time go into one transaction.
-const GATHER: Duration = Duration::from_millis(10);
+const DEBOUNCE: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(2);
-/// How long pods wait at the start of this process for policies to be known.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often the kernel is asked whether the table is still there.
-const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// How long pods wait for the initial sync of policies.
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval of the check that the table still exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What policies are enforced with.
+/// Configuration of the enforcer.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: String,
     /// Name of the nftables table.
     pub table: String,
-    /// Where the CNI plugin asks about pods that start.
+    /// Socket of the policy gate.
     pub socket: PathBuf,
 }
 
-/// Where the cluster is known from.
+/// The caches that the enforcer reads.
 #[derive(Clone)]
 pub struct Sources {
-    /// Knows the pods of this node.
+    /// Contains the pods of this node.
     pub own: Arc<Cache>,
-    /// Knows policies and namespaces, and the pods of all nodes.
+    /// Contains policies, namespaces and the pods of all nodes.
     pub cluster: Arc<Cache>,
-    /// Whether `cluster` is to follow pods only while there are policies: most nodes need to know nothing of others'.
+    /// Whether `cluster` watches pods only while policies exist.
     pub follows_pods_on_demand: bool,
 }
 
@@ -85,7 +85,7 @@ struct Enforcer {
     name: Arc<str>,
     table: Table<Ruleset>,
     starting: Starting,
-    /// Who is told when everything is in the kernel.
+    /// Notified after the next successful sync.
     waiting: Vec<oneshot::Sender<()>>,
     /// Whether the kernel is known to have no table.
     is_open: bool,
@@ -98,15 +98,15 @@ impl Enforcer {
         let mut own_pods = own.subscribe(&[&POD]);
         let mut changes = cluster.subscribe(&[&NETWORK_POLICY, &NAMESPACE, &POD]);
         self.wait_for_policies(&mut asked).await;
-        let mut next_check = Instant::now() + CHECK_EVERY;
+        let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let started = Instant::now();
             let is_applied = self.enforce().await;
-            // Where there is much to work out, changes have to gather.
-            let pause = GATHER.max(started.elapsed());
+            // Batch more changes when a sync is expensive.
+            let pause = DEBOUNCE.max(started.elapsed());
             let again = if is_applied { next_check } else { Instant::now() + RETRY };
             tokio::select! {
-                // A pod that waits is worth a transaction of its own.
+                // A waiting pod triggers a sync immediately.
                 Some(waiting) = asked.recv() => self.admit(waiting),
                 _ = own_pods.next() => sleep(pause).await,
                 _ = changes.next() => sleep(pause).await,
@@ -119,17 +119,17 @@ impl Enforcer {
             changes.take();
             if Instant::now() >= next_check {
                 self.table.check().await;
-                next_check = Instant::now() + CHECK_EVERY;
+                next_check = Instant::now() + CHECK_INTERVAL;
             }
         }
     }
 
-    /// Waits until the cluster's policies are known. Until then the kernel keeps the rules that it has.
+    /// Waits for the initial sync of policies. Until then the existing rules stay.
     async fn wait_for_policies(&mut self, asked: &mut mpsc::Receiver<Waiting>) {
         let cluster = self.sources.cluster.clone();
         let known = cluster.synced();
         tokio::pin!(known);
-        if timeout(PATIENCE, &mut known).await.is_ok() {
+        if timeout(INITIAL_SYNC_TIMEOUT, &mut known).await.is_ok() {
             return;
         }
         tracing::warn!(
@@ -139,7 +139,7 @@ impl Enforcer {
         loop {
             tokio::select! {
                 () = &mut known => return,
-                // Only static pods are started by a node that knows nothing of the cluster.
+                // Before that, the node starts only static pods.
                 Some((pod, done)) = asked.recv() => {
                     self.starting.insert(pod.uid, pod.ips);
                     let _ = done.send(());
@@ -153,7 +153,7 @@ impl Enforcer {
         self.waiting.push(done);
     }
 
-    /// Makes the kernel enforce the policies of now; tells whether that was possible.
+    /// Applies the current policies. Returns whether it succeeded.
     async fn enforce(&mut self) -> bool {
         let cluster = self.cluster().await;
         let own = self.sources.own.snapshot();
@@ -168,7 +168,7 @@ impl Enforcer {
         };
         match applied {
             Ok(()) => {
-                // Whoever has stopped waiting asks again.
+                // A caller that timed out retries.
                 self.waiting.drain(..).for_each(|done| _ = done.send(()));
                 true
             }
@@ -188,7 +188,7 @@ impl Enforcer {
         Ok(())
     }
 
-    /// The cluster at this moment, with all pods if policies need them.
+    /// A snapshot of the cluster, with all pods if policies need them.
     async fn cluster(&mut self) -> Snapshot {
         let cluster = &self.sources.cluster;
         let snap = cluster.snapshot();

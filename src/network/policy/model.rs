@@ -1,7 +1,7 @@
 //! Which pods of a node NetworkPolicies isolate, and what they still allow.
 //!
-//! Only policies that select a pod of the node are here. A pod that none selects is open, and so is a pod for the
-//! direction that none of its policies names.
+//! The model contains only policies that select a pod of the node. A pod is isolated only in the directions of the
+//! policies that select it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ pub struct Model {
     pub policies: BTreeMap<(Direction, String), Vec<Allowed>>,
 }
 
-/// A pod of this node to which only what its policies allow may get, in one direction.
+/// A pod of this node that is isolated in one direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsolatedPod {
     /// `namespace/name`
@@ -47,7 +47,7 @@ pub struct IsolatedPod {
     pub policies: Vec<String>,
 }
 
-/// What one rule of a policy allows: connections with these peers that are also to these ports.
+/// The traffic that one rule allows: both peers and ports must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Allowed {
     /// All if unset.
@@ -67,7 +67,7 @@ pub struct Peers {
 pub struct Ports {
     /// First and last port of each range.
     pub numbers: BTreeMap<Protocol, Vec<(u16, u16)>>,
-    /// Ports that the rule names, where the pods that may be connected to have them.
+    /// Named ports, resolved for each destination pod.
     pub named: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
@@ -85,7 +85,7 @@ impl Protocol {
     }
 }
 
-/// What `node` has to enforce. `own` knows its pods; `cluster` knows policies, namespaces and the pods of all nodes.
+/// Builds the model of `node`. `own` contains its pods; `cluster` contains policies, namespaces and all pods.
 pub fn model(own: &Snapshot, cluster: &Snapshot, node: &str, starting: &Starting) -> Model {
     let mut policies: BTreeMap<String, Vec<ObjectView<NetworkPolicy>>> = BTreeMap::new();
     for policy in cluster.list::<NetworkPolicy>("") {
@@ -128,7 +128,7 @@ fn of_namespace(namespace: &ObjectView<Namespace>) -> (String, StringMap) {
     (namespace.name().to_owned(), namespace.meta().labels.clone())
 }
 
-/// Pods in the node's network are not told apart from the node, and finished ones have no address any more.
+/// Policies do not apply to host-network pods or finished pods.
 fn has_own_network(pod: &ObjectView<Pod>) -> bool {
     !pod.spec.host_network && !pod.is_terminal()
 }
@@ -155,7 +155,7 @@ fn concerns(policy: &NetworkPolicy, direction: Direction, labels: &StringMap) ->
     is_of_direction && spec.pod_selector.matches(labels)
 }
 
-/// The pods of the cluster, for finding those that policies mean.
+/// The pods of the cluster, for evaluating selectors.
 struct Pods<'a> {
     namespaces: BTreeMap<String, StringMap>,
     all: &'a Snapshot,
@@ -258,7 +258,7 @@ impl Pods<'_> {
     }
 }
 
-/// Joins ranges that overlap or touch: nftables refuses them in one set.
+/// Merges overlapping and adjacent ranges, which nftables rejects in one set.
 fn merge(ranges: &mut Vec<(u16, u16)>) {
     ranges.sort_unstable();
     let mut merged: Vec<(u16, u16)> = Vec::with_capacity(ranges.len());

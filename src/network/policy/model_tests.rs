@@ -1,4 +1,4 @@
-//! Who may still talk to a pod, in a small cluster.
+//! Tests of the policy model in a small cluster.
 
 use serde_json::{Value, json};
 
@@ -104,7 +104,7 @@ fn peers_are_pods_of_the_same_namespace_unless_others_are_selected() {
 }
 
 #[test]
-fn a_named_port_is_that_of_the_pod_that_is_connected_to() {
+fn named_ports_resolve_on_the_destination_pod() {
     let http = json!([{"port": "http"}, {"port": 9000, "endPort": 9100}, {"protocol": "UDP"}, {"port": 9050}]);
     let selector = json!({"matchExpressions": [{"key": "app", "operator": "In", "values": ["web"]}]});
     check(
@@ -119,7 +119,7 @@ fn a_named_port_is_that_of_the_pod_that_is_connected_to() {
 }
 
 #[test]
-fn a_pod_that_starts_is_isolated_before_its_status_says_where_it_is() {
+fn a_starting_pod_is_isolated_before_its_status_has_an_address() {
     let mut objects = cluster(json!({"podSelector": {"matchLabels": {"app": "new"}}, "policyTypes": ["Ingress"]}));
     let new = json!({"metadata": {"labels": {"app": "new"}}, "spec": {"nodeName": "n1"}});
     objects.push(object("pods", "shop", "new", new));

@@ -1,8 +1,8 @@
 //! NetworkPolicies as nftables chains, sets and maps.
 //!
-//! A map finds the chain of a packet's pod, which asks the chain of each of its policies; who is allowed by none is
-//! dropped. Egress comes first: what a pod may send goes on to the ingress of the pod that gets it. Addresses of pods
-//! are in sets, so that a pod that comes or goes changes elements and no rules.
+//! A verdict map selects the pod's chain, which jumps to the chain of each policy and drops what none allows. The
+//! source's egress is checked first, then the destination's ingress. Pod addresses are in sets, so pod changes update
+//! elements and no rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,18 +23,18 @@ use crate::base::nft::expr::{
 };
 use crate::base::nft::{Family, Rules, Table, Transaction};
 
-/// Where every forwarded packet comes through.
+/// The base chain for forwarded packets.
 const FORWARD: &str = "forward";
-/// Where packets come that their sender may send.
+/// The chain for packets that passed the egress check.
 const INGRESS: &str = "ingress";
 /// Pairs of a pod's address with itself: a pod may always reach itself through a service.
 const LOOPS: [&str; 2] = ["loops4", "loops6"];
 const PODS: [[&str; 2]; 2] = [["ingress4", "ingress6"], ["egress4", "egress6"]];
 const FILTER: i32 = 0;
-/// The kernel takes names of up to 255 bytes, and ours get a few more behind them.
+/// Leaves room for suffixes within the kernel's limit of 255 bytes.
 const NAME_BYTES_MAX: usize = 200;
 
-/// What the kernel should hold.
+/// The desired content of the table.
 #[derive(Clone, Debug)]
 pub struct Ruleset {
     table: Arc<str>,
@@ -87,7 +87,7 @@ pub fn table(name: &str) -> Table<Ruleset> {
     Table::new(NfFamily::INet, name, FORWARD)
 }
 
-/// The ruleset that `model` asks for.
+/// Builds the ruleset of `model`.
 pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
     let mut content = Content::default();
     for ((direction, policy), allowed) in &model.policies {
@@ -118,7 +118,7 @@ fn policy_chain(direction: Direction, policy: &str) -> String {
     short(format!("{}/policy/{policy}", name_of(direction)))
 }
 
-/// The name, cut and made unique again if the kernel would not take it.
+/// Truncates a name that is too long, and keeps it unique.
 fn short(name: String) -> String {
     if name.len() <= NAME_BYTES_MAX {
         return name;
@@ -141,7 +141,7 @@ impl Content {
         };
         let rule = |peers: &PeerMatch, ports: &PortMatch| {
             let rule = Rule::Allow { direction, peers: peers.clone(), ports: ports.clone() };
-            peers.goes_with(ports).then_some(rule)
+            peers.is_compatible_with(ports).then_some(rule)
         };
         peers.iter().flat_map(|peers| ports.iter().filter_map(move |ports| rule(peers, ports))).collect()
     }
@@ -204,7 +204,7 @@ impl PeerMatch {
     }
 
     /// Whether any packet can match both.
-    fn goes_with(&self, ports: &PortMatch) -> bool {
+    fn is_compatible_with(&self, ports: &PortMatch) -> bool {
         match ports {
             PortMatch::In(family, _) => self.family().is_none_or(|mine| mine == *family),
             _ => true,
@@ -328,7 +328,7 @@ fn write_base(to: &mut Transaction) {
     to.add_base_chain(FORWARD, NfChainType::Filter, NfHook::Forward, FILTER);
     let [ingress, egress] = PODS;
     to.add_rule(FORWARD, vec![is_connection(&["established", "related"]), Statement::Accept(None)]);
-    // How pods on one bridge find each other's hardware addresses in IPv6.
+    // IPv6 neighbour discovery between pods on the bridge.
     let discovery = set(["nd-neighbor-solicit", "nd-neighbor-advert"].map(text));
     to.add_rule(FORWARD, vec![is(icmpv6_type(), discovery), Statement::Accept(None)]);
     for family in Family::ALL {
@@ -345,7 +345,7 @@ fn write_base(to: &mut Transaction) {
     to.add_rule(INGRESS, vec![Statement::Accept(None)]);
 }
 
-/// Order matters inside the transaction: what is referred to exists before, and goes after, what refers to it.
+/// Order matters in the transaction: objects are added before their references and deleted after them.
 fn write_difference<'a>(old: &'a Content, new: &'a Content, to: &mut Transaction<'a>) {
     for (name, set) in &new.sets {
         let before = old.sets.get(name);

@@ -1,4 +1,4 @@
-//! What the kernel is told of policies, in nft's own language.
+//! Tests of the generated rules, in nft syntax.
 
 use expect_test::{Expect, expect};
 
@@ -95,7 +95,7 @@ fn an_isolated_pod_gets_what_its_policies_allow() {
 }
 
 #[test]
-fn a_pod_that_comes_or_goes_changes_elements_alone() {
+fn pod_changes_update_only_set_elements() {
     let with = |peers: &[&str]| {
         rules(vec![isolated("web-0", &["10.42.0.5"], Direction::Ingress)], vec![allowed(peers, &[], &[])])
     };
@@ -110,7 +110,7 @@ fn a_pod_that_comes_or_goes_changes_elements_alone() {
 }
 
 #[test]
-fn what_a_pod_may_send_still_has_to_be_let_in() {
+fn allowed_egress_is_still_checked_for_ingress() {
     let all =
         Allowed { peers: Some(Peers { blocks: vec!["0.0.0.0/0".parse().unwrap()], ..Peers::default() }), ports: None };
     let named = Ports { named: [(ip("10.42.1.7"), Protocol::Udp, 53)].into(), ..Ports::default() };
@@ -134,7 +134,7 @@ fn what_a_pod_may_send_still_has_to_be_let_in() {
 }
 
 #[test]
-fn a_policy_that_goes_leaves_nothing() {
+fn deleting_a_policy_removes_its_chains_and_sets() {
     let web =
         rules(vec![isolated("web-0", &["10.42.0.5"], Direction::Ingress)], vec![allowed(&["10.42.1.7"], &[], &[])]);
     check(
@@ -153,7 +153,7 @@ fn a_policy_that_goes_leaves_nothing() {
 }
 
 #[test]
-fn long_names_are_cut_and_stay_apart() {
+fn long_names_are_truncated_and_stay_unique() {
     let long = |end: &str| short(format!("ingress/pod/shop/{}{end}", "a".repeat(250)));
     assert!(long("x").len() <= NAME_BYTES_MAX);
     assert_ne!(long("x"), long("y"));
