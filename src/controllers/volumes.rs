@@ -238,6 +238,12 @@ fn bind(claim: &ObjectView<PersistentVolumeClaim>, volume: &ObjectView<Persisten
             object.set("status.phase", "Bound");
             object.set("status.accessModes", json!(modes));
             object.set("status.capacity", json!(capacity));
+            // After binding, the CSI resizer owns this field.
+            if let Some(class) = &volume.spec.volume_attributes_class_name
+                && claim.status.phase != "Lost"
+            {
+                object.set("status.currentVolumeAttributesClassName", class.as_str());
+            }
         });
     }
 }
@@ -268,7 +274,7 @@ fn reconcile_volume(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controllers::testing::check;
+    use crate::controllers::testing::{check, plan_of};
     use expect_test::expect;
 
     const CLAIM: &str = r#"pvc data spec.accessModes=["ReadWriteOnce"] spec.resources={"requests":{"storage":"1Gi"}} spec.storageClassName="""#;
@@ -289,6 +295,16 @@ mod tests {
                 update persistentvolume/fit pv.kubernetes.io/bound-by-controller=yes
             "#]],
         );
+    }
+
+    #[test]
+    fn binding_records_the_volumes_attributes_class() {
+        let text = format!(
+            r#"{CLAIM} phase=Pending spec.volumeName=a metadata.annotations={{"{BOUND}":"yes"}}
+            pv a phase=Bound spec.volumeAttributesClassName=gold spec.claimRef={{"namespace":"default","name":"data","uid":"pvc-data"}}"#
+        );
+        let plan = plan_of(&CLAIMS, &PERSISTENT_VOLUME_CLAIM.key("default", "data"), &text);
+        assert!(plan.contains("currentVolumeAttributesClassName=gold"), "{plan}");
     }
 
     #[test]
