@@ -8,6 +8,7 @@ pub mod mirror;
 mod pack;
 mod ports;
 pub mod slices;
+mod topology;
 mod write;
 
 use crate::client::{Change, ObjectView, Snapshot};
@@ -17,6 +18,7 @@ use crate::object::{Key, StringMap};
 /// The label that names the managing controller.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
+const ZONE: &str = "topology.kubernetes.io/zone";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// Services that select the pod, or selected it before it changed.

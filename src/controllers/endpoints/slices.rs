@@ -4,8 +4,10 @@
 //! service without any endpoint keeps one empty slice per family.
 
 use super::write::{Group, Groups, Slices};
-use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, hostname, is_headless, is_ipv6, pods_of, ports, services_of_pod};
-use crate::client::{Change, ObjectView, Snapshot};
+use super::{
+    HEADLESS, MANAGED_BY, SERVICE_NAME, ZONE, hostname, is_headless, is_ipv6, pods_of, ports, services_of_pod, topology,
+};
+use crate::client::{Change, EventType, ObjectView, Snapshot};
 use crate::controllers::runtime::{Controller, Plan, Wake};
 use crate::controllers::shared::ownership::controller_ref;
 use crate::object::kind::{ENDPOINT_SLICE, NODE, POD, SERVICE};
@@ -21,12 +23,12 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&POD, services_of_pod),
         Wake::By(&ENDPOINT_SLICE, service_of_slice),
         Wake::By(&NODE, services_near_node),
+        Wake::By(&NODE, topology::services_of_node),
     ],
     reconcile,
 };
 
 const OURS: &str = "endpointslice-controller.k8s.io";
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 fn service_of_slice(_: &Snapshot, change: &Change) -> Vec<Key> {
     let slice = change.latest().filter(|slice| slice.meta().label(MANAGED_BY) == Some(OURS));
@@ -97,7 +99,16 @@ fn reconcile_family(
             groups.add(ports::of_slice(pod, service), endpoint);
         }
     }
-    if let Some(traffic) = &service.spec.traffic_distribution {
+    if topology::is_enabled(service) {
+        if let Err(reason) = topology::add_hints(snap, groups.iter_mut().flat_map(|group| group.desired.values_mut())) {
+            plan.event(
+                service,
+                EventType::Warning,
+                "TopologyAwareHintsDisabled",
+                format!("{reason}, addressType: {family}"),
+            );
+        }
+    } else if let Some(traffic) = &service.spec.traffic_distribution {
         groups.iter_mut().for_each(|group| add_hints(group, traffic));
     }
     let slices = Slices {
