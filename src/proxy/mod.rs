@@ -130,6 +130,9 @@ impl FamilyRules {
             tracing::error!(error = %ErrorChain(&error), retry_secs = RETRY.as_secs(), "services may not be reachable on this node");
             return false;
         }
+        if self.served.is_none() {
+            conntrack::sysctl::configure();
+        }
         let served = conntrack::served(model);
         if self.served.as_ref() != Some(&served) {
             self.served = Some(served.clone());

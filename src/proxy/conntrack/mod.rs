@@ -4,6 +4,7 @@
 //! removed endpoint, or to none, forever. Such entries are deleted when a UDP port's endpoints change, so that the next
 //! packet hits the rules. TCP clients detect a dead connection and reconnect.
 
+pub mod sysctl;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
