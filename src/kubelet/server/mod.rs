@@ -10,6 +10,7 @@ mod forward;
 mod images;
 mod local_volumes;
 mod log_search;
+mod node_logs;
 mod numbers;
 pub mod route;
 pub mod spdy;
@@ -167,6 +168,7 @@ impl Server {
             Route::LocalVolumes => local_volumes::serve(&self.ctx, request).await,
             Route::LogSearch => log_search::serve(&self.ctx, request).await,
             Route::Logs(place) => self.logs(&place, &query),
+            Route::NodeLogs(path) => node_logs::serve(self.ctx.paths.pod_logs.with_file_name(""), &path, &query).await,
             Route::Exec(place) => {
                 let id = self.running(&place)?;
                 let wanted = wanted(&query);

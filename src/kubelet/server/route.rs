@@ -28,6 +28,8 @@ pub enum Route {
         pod: String,
     },
     Run(Place),
+    /// A path in the node's log directory.
+    NodeLogs(String),
 }
 
 /// A container.
@@ -73,6 +75,7 @@ impl Route {
             ["portForward", namespace, pod] | ["portForward", namespace, pod, _] => {
                 Self::PortForward { namespace: (*namespace).into(), pod: (*pod).into() }
             }
+            ["logs", path @ ..] => Self::NodeLogs(path.join("/")),
             _ => return None,
         })
     }
