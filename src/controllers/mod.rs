@@ -24,6 +24,7 @@ pub mod quota;
 pub mod replicaset;
 pub mod rootca;
 pub mod runtime;
+pub mod service_cidr;
 pub mod serviceaccount;
 mod shared;
 pub mod statefulset;
@@ -69,6 +70,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &volumes::CLAIMS,
     &volumes::VOLUMES,
     &attributes::CONTROLLER,
+    &service_cidr::CONTROLLER,
     &endpoints::slices::CONTROLLER,
     &endpoints::legacy::CONTROLLER,
     &endpoints::mirror::CONTROLLER,

@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use crate::base::rand::Rand;
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath, json};
-use crate::object::view::Service;
+use crate::object::view::{Service, ServiceCidr};
 use crate::object::{GroupResource, Reason, Status};
 use crate::resources::core::service_checks::{is_headless, needs_health_check};
 use crate::resources::ip::parse_sloppy;
@@ -123,6 +123,18 @@ impl Allocator {
         Ok(mine)
     }
 
+    /// The configured ranges, then those of additional ServiceCIDRs that are not being deleted.
+    fn ranges(&self) -> Vec<IpNet> {
+        let mut ranges = self.cidrs.clone();
+        let state = self.store.state();
+        for object in state.range(&KeyRange::resource(&GroupResource::new("networking.k8s.io", "servicecidrs"))) {
+            if object.key().name() != ServiceCidr::DEFAULT_NAME && !object.meta().is_deleting() {
+                ranges.extend(object.view::<ServiceCidr>().networks());
+            }
+        }
+        ranges
+    }
+
     fn used_by_others(&self, on: &Attributes<'_>, service: &Tree) -> Allocations {
         let mut used = Allocations::default();
         let state = self.store.state();
@@ -163,13 +175,15 @@ impl Allocator {
         let mut addresses: Vec<String> =
             service.items(IPS).iter().filter_map(Tree::as_str).map(str::to_owned).collect();
         addresses.resize(addresses.len().max(families.len()), String::new());
-        let given = json!(addresses);
+        let (given, ranges) = (json!(addresses), self.ranges());
         for (place, wanted) in families.iter().enumerate().skip(kept) {
-            let Some(cidr) = self.cidrs.iter().find(|cidr| fields::family_of(&cidr.addr()) == wanted) else { continue };
+            let mut of_family = ranges.iter().filter(|cidr| fields::family_of(&cidr.addr()) == wanted);
+            let Some(cidr) = of_family.clone().next() else { continue };
             let text = &mut addresses[place];
             let allocated = match parse_sloppy(text) {
-                Some(address) => check_address(address, &self.cidrs, used).map(|()| address),
-                None => free_address(on.rand, cidr, used)
+                Some(address) => check_address(address, &ranges, used).map(|()| address),
+                None => of_family
+                    .find_map(|range| free_address(on.rand, range, used))
                     .ok_or_else(|| format!("failed to allocate a serviceIP: range is full ({cidr})")),
             };
             match allocated {

@@ -42,6 +42,7 @@ mod pod;
 mod policy;
 mod selector;
 mod service;
+mod service_cidr;
 pub mod servicelb;
 mod storage;
 
@@ -57,4 +58,5 @@ pub use pod::*;
 pub use policy::*;
 pub use selector::*;
 pub use service::*;
+pub use service_cidr::*;
 pub use storage::*;

@@ -6,6 +6,7 @@ mod load_balancer;
 mod logs;
 mod monitoring;
 mod servers;
+mod services;
 mod site;
 
 use site::{IMAGE, Site};
@@ -96,6 +97,10 @@ fn pods_on_three_nodes_reach_each_other() {
     site.kubectl(r#"patch service web -p {"spec":{"trafficDistribution":"PreferSameNode"}}"#);
     site.wait("traffic to stay on the node", |site| served(site, &first) == 1);
 
+    assert_eq!(site.output(2, "cat", "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait").trim(), "3600");
+    assert!(site.kubectl("get --raw /api/v1/nodes/n2/proxy/logs/pods/").contains("default_web-"));
+
+    services::an_added_range_is_served(&site, &first);
     policies_are_enforced(&site);
     connections_outlast_a_restart(&mut site);
     a_node_may_move(&site);
