@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use skiff::kubelet::server::spdy;
+use skiff::base::spdy;
 use skiff::kubelet::server::websocket::{self, Wanted};
 use tokio::io::AsyncWriteExt;
 use tokio_tungstenite::WebSocketStream;

@@ -5,7 +5,7 @@ use libfuzzer_sys::fuzz_target;
 use skiff::api::negotiate;
 use skiff::api::request::RequestLine;
 use skiff::object::tree::json;
-use skiff::resources::jsonpath;
+use skiff::object::jsonpath;
 
 fuzz_target!(|text: &str| {
     let mut parts = text.splitn(3, '\n');

@@ -41,7 +41,6 @@ mod respond;
 mod route;
 mod router;
 mod scrape_metrics;
-pub mod selector;
 pub mod server;
 pub mod settings;
 pub mod slis;

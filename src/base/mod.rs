@@ -16,6 +16,7 @@ pub mod nft;
 pub mod rand;
 pub mod seal;
 pub mod service;
+pub mod spdy;
 pub mod telemetry;
 pub mod text;
 pub mod websocket;

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use super::discovery::Resource;
 use super::manifests;
 use super::prelude::*;
-use crate::api::selector::LabelQuery;
+use crate::object::selector::LabelQuery;
 use crate::object::tree::from_tree;
 
 pub const SELECTOR: &str = "-l, --selector=QUERY  Label selector, such as app=web,tier!=cache";

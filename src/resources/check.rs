@@ -3,6 +3,7 @@
 use super::internal_types;
 use super::path::Path;
 use crate::object::field::{Complaint, FieldErrors};
+use crate::object::names::{is_dns1123_subdomain, regex};
 use crate::object::tree::{Tree, TreePath};
 
 static MISSING: Tree = Tree::Null;
@@ -205,4 +206,21 @@ pub fn at<'t>(tree: &'t Tree, path: &str) -> &'t Tree {
 /// Validates that the value at `path` did not change.
 pub fn immutable(errors: &mut FieldErrors, new: &Tree, old: &Tree, path: &str) {
     Field::root(new).child(path).immutable(errors, at(old, path));
+}
+
+/// Validates a domain-prefixed path such as `example.com/ingress-controller`.
+pub fn check_prefixed_path(place: &Field, errors: &mut FieldErrors) {
+    match place.str().split_once('/') {
+        _ if place.is_empty() => place.required(errors, ""),
+        Some((host, path)) if !host.is_empty() && !path.is_empty() => {
+            for message in is_dns1123_subdomain(host) {
+                errors.invalid(&*place.path, host, message);
+            }
+            let allowed = |c: u8| c.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&c);
+            if !path.bytes().all(allowed) {
+                errors.invalid(&*place.path, path, regex("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]));
+            }
+        }
+        _ => place.invalid(errors, "must be a domain-prefixed path (such as \"acme.io/foo\")"),
+    }
 }

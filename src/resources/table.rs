@@ -11,8 +11,8 @@ use crate::object::tree::{Tree, TreePath, json};
 
 use super::cells;
 use super::column::{Cell, Column, Columns, CustomColumn};
-use super::jsonpath;
 use super::resource::Resource;
+use crate::object::jsonpath;
 
 /// The resource name of columns that all resources share.
 const ANY: &str = "*";

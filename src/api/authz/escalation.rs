@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rule::quoted;
 use super::{AuthorizationAttributes, Authz, CLUSTER_ROLES, MASTERS, ResourceRef, Rule};
+use crate::object::policy_rule::quoted;
 use crate::object::{Status, Target, Tree, TreePath, User};
 
 const GROUP: &str = "rbac.authorization.k8s.io";

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::rule::{Rule, or_null};
 use super::{AuthorizationAttributes, CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, Policies, ROLE_BINDINGS, ROLES};
+use crate::object::policy_rule::{Rule, or_null};
 use crate::object::{Key, ObjectRef, Revision, User};
 
 type Rules = Arc<[Arc<Rule>]>;
@@ -131,7 +131,7 @@ impl Index {
     /// Whether a ClusterRole allows the request, regardless of the user.
     pub fn role_allows(&self, cluster_role: &str, ask: &AuthorizationAttributes<'_>) -> bool {
         let rules = self.role("ClusterRole", "", cluster_role);
-        rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(ask)))
+        rules.is_some_and(|rules| rules.iter().any(|rule| allows(rule, ask)))
     }
 
     /// The grants to `user` and its groups: cluster-wide, then in `namespace`.
@@ -175,7 +175,7 @@ impl SubjectRef {
 
 impl Granted {
     pub fn allows(&self, ask: &AuthorizationAttributes<'_>) -> bool {
-        self.rules().iter().any(|rule| rule.allows(ask))
+        self.rules().iter().any(|rule| allows(rule, ask))
     }
 
     pub fn rules(&self) -> &[Arc<Rule>] {
@@ -204,5 +204,14 @@ impl fmt::Display for Granted {
             _ => subject.name.clone(),
         };
         write!(f, "{kind} {name:?} of {} {:?} to {} {to:?}", role_ref.kind, role_ref.name, subject.kind)
+    }
+}
+
+fn allows(rule: &Rule, ask: &AuthorizationAttributes<'_>) -> bool {
+    match ask.what {
+        super::AccessTarget::Path(path) => rule.allows_path(ask.verb, path),
+        super::AccessTarget::Resource(at) => {
+            rule.allows_resource(ask.verb, at.group, at.resource, at.subresource, at.name)
+        }
     }
 }

@@ -14,7 +14,6 @@ mod index;
 mod node;
 pub mod question;
 mod related;
-mod rule;
 mod stored;
 
 use std::fmt;
@@ -26,9 +25,9 @@ use super::hooks;
 use super::metrics::Metrics;
 use crate::object::{GroupResource, ObjectRef, Status, Target, User};
 
+pub use crate::object::policy_rule::Rule;
 pub use chain::{AuthorizationOutcome, Authorizer, AuthorizerDecision, Chain, Decision, Refusal, WebhookAuthorizer};
 pub use escalation::check_write;
-pub use rule::Rule;
 pub use stored::StoredPolicies;
 
 use index::{Granted, Index};

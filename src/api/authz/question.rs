@@ -1,8 +1,8 @@
 //! Converts a request to a SubjectAccessReview, for webhooks and match conditions.
 
 use super::{AccessTarget, AuthorizationAttributes, ResourceRef};
-use crate::api::selector::{LabelQuery, field_terms};
 use crate::object::User;
+use crate::object::selector::{LabelQuery, field_terms};
 use crate::object::tree::{Tree, json};
 
 /// The supported SubjectAccessReview versions.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::api::selector::{FieldTerm, LabelQuery, field_terms};
 use crate::object::pick::pick;
+use crate::object::selector::{FieldTerm, LabelQuery, field_terms};
 use crate::object::tree::Tree;
 use crate::object::{ObjectRef, Status};
 use crate::resources::Resource;

@@ -1,7 +1,7 @@
 //! Field and label selectors in access reviews.
 
-use crate::api::selector::{LabelQuery, field_terms};
 use crate::object::FieldErrors;
+use crate::object::selector::{LabelQuery, field_terms};
 use crate::object::tree::{Tree, TreePath};
 use crate::resources::names::{is_label_value, is_qualified_name};
 

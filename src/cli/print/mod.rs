@@ -2,7 +2,6 @@
 
 pub mod columns;
 mod functions;
-pub mod jsonpath;
 pub mod table;
 mod template;
 
@@ -13,9 +12,8 @@ use super::prelude::*;
 use super::{manifests, output};
 use crate::object::codec::json::{indent, to_json};
 use crate::object::codec::yaml::to_yaml;
+use crate::object::jsonpath;
 use crate::object::schema::Schema;
-
-pub use functions::find_outside;
 
 pub const OUTPUT: &str = "
     -o, --output=FORMAT  json, yaml, name, jsonpath[-as-json,-file]=..., go-template[-file]=...
@@ -99,7 +97,8 @@ impl<'a> Printer<'a> {
                 format!("{separator}{}", to_yaml(&visible(self.cx, object))).into()
             }
             Format::JsonPath { template, as_json } => {
-                template.render(object, is_strict, *as_json).context("error executing jsonpath")?.into()
+                let show = if *as_json { |found: &[&Tree]| pretty_json(&json!(found), None) } else { joined };
+                template.render(object, is_strict, show).context("error executing jsonpath")?.into()
             }
             Format::GoTemplate(template) => {
                 template.render(object, is_strict).context("error executing template")?.into()
@@ -145,4 +144,8 @@ pub fn pretty_json(value: &Tree, schema: Option<Schema<'_>>) -> String {
     let narrow = indent(&to_json(value, schema));
     let widen = |line: &str| format!("{}{line}\n", &line[..line.len() - line.trim_start().len()]);
     String::from_utf8_lossy(&narrow).lines().map(widen).collect()
+}
+
+fn joined(values: &[&Tree]) -> String {
+    values.iter().map(|value| value.as_str().map_or_else(|| value.json(), String::from)).collect::<Vec<_>>().join(" ")
 }

@@ -1,11 +1,11 @@
 //! The tables of `get`: the server's columns, or custom columns.
 
-use super::jsonpath::Path;
 use super::{columns, type_name};
 use crate::cli::fields::{self, go_value};
 use crate::cli::prelude::*;
 use crate::cli::{manifests, output};
 use crate::object::Quantity;
+use crate::object::jsonpath::Path;
 
 pub struct TablePrinter<'a> {
     cx: &'a Context,

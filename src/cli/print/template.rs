@@ -1,8 +1,9 @@
 //! Go templates: pipelines, variables, `if`, `with` and `range`. Named templates are not supported.
 
-use super::functions::{self, NESTING_MAX, find_outside, find_where, is_true, unquote};
+use super::functions::{self, is_true};
 use crate::cli::fields::go_value;
 use crate::cli::prelude::*;
+use crate::object::jsonpath::syntax::{NESTING_MAX, find_outside, find_where, unquote};
 
 pub struct Template(Vec<Node>);
 

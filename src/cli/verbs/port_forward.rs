@@ -10,10 +10,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::Message;
 
+use crate::base::spdy::{self, Frame};
 use crate::cli::api::Api;
 use crate::cli::prelude::*;
 use crate::cli::stream::{self, CHUNK_BYTES, PING_INTERVAL};
-use crate::kubelet::server::spdy::{self, Frame};
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "port-forward",

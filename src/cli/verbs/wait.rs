@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::cli::fields::go_value;
 use crate::cli::prelude::*;
-use crate::cli::print::jsonpath::Path;
+use crate::object::jsonpath::{Path, syntax};
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "wait",
@@ -66,7 +66,7 @@ impl<'a> Goal<'a> {
                 let (name, status) = rest.split_once('=').unwrap_or((rest, "true"));
                 Self::Condition { name, status }
             }
-            ("jsonpath", false) => match crate::cli::print::find_outside(rest, "=") {
+            ("jsonpath", false) => match syntax::find_outside(rest, "=") {
                 Some(at) => Self::Field(Path::relaxed(&rest[..at])?, Some(rest[at + 1..].trim_matches(['"', '\'']))),
                 None => Self::Field(Path::relaxed(rest)?, None),
             },

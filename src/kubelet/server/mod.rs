@@ -13,7 +13,6 @@ mod log_search;
 mod node_logs;
 mod numbers;
 pub mod route;
-pub mod spdy;
 mod streams;
 mod summary;
 pub mod websocket;

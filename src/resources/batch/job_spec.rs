@@ -3,7 +3,7 @@
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Map, Name, Tree, TreePath, json};
 use crate::resources::cells::has_condition;
-use crate::resources::check::{Field, at};
+use crate::resources::check::{Field, at, check_prefixed_path};
 use crate::resources::defaults::{each, set_if_empty};
 use crate::resources::labels::{self, selects};
 use crate::resources::names;
@@ -158,7 +158,7 @@ fn check_managed_by(place: &Field, errors: &mut FieldErrors) {
     if !place.exists() {
         return;
     }
-    names::check_prefixed_path(place, errors);
+    check_prefixed_path(place, errors);
     if place.len() > 63 {
         errors.too_long(&*place.path, 63);
     }

@@ -4,7 +4,7 @@ use super::check_local_reference;
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
 use crate::resources::cells::class_name;
-use crate::resources::check::At;
+use crate::resources::check::{At, check_prefixed_path};
 use crate::resources::names;
 use crate::resources::{Column, ResourceDef, Rules, Version};
 
@@ -55,7 +55,7 @@ impl Rules for IngressClass {
         if controller.len() > 250 {
             errors.too_long(&*controller.path, 250);
         }
-        names::check_prefixed_path(&controller, errors);
+        check_prefixed_path(&controller, errors);
         if parameters.exists() {
             check_parameters(&parameters, errors);
         }

@@ -1,5 +1,6 @@
 //! Defaults of pod specs.
 
+use crate::object::names::is_image_name;
 use crate::object::tree::{Map, Tree, TreePath, json};
 use crate::resources::defaults::{each, set_if_empty};
 use crate::resources::quantities::{self, amount};
@@ -212,38 +213,6 @@ pub fn pull_policy(image: &str) -> &'static str {
     let tag = last.split_once(':').map(|(_, tag)| tag);
     let latest = tag == Some("latest") || (tag.is_none() && !digest);
     if latest && is_image_name(name) { "Always" } else { "IfNotPresent" }
-}
-
-/// Whether an image reference without digest can be parsed.
-fn is_image_name(name: &str) -> bool {
-    const BYTES_MAX: usize = 255;
-    let (first, rest) = name.split_once('/').unwrap_or(("", name));
-    let is_domain = first.contains(['.', ':']) || first == "localhost" || first.chars().any(|c| c.is_ascii_uppercase());
-    let (domain, path) = if is_domain { (first, rest) } else { ("docker.io", name) };
-    let path = match path.rsplit_once(':') {
-        Some((path, tag)) if !tag.contains('/') => path,
-        _ => path,
-    };
-    let component = |part: &str| {
-        let outer = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-        part.starts_with(outer) && part.ends_with(outer) && part.chars().all(|c| outer(c) || "._-".contains(c))
-    };
-    let is_id = name.len() == 64 && name.chars().all(|c| c.is_ascii_hexdigit());
-    // Names without a slash belong to Docker Hub's `library/`.
-    let library = if is_domain || path.contains('/') { 0 } else { "library/".len() };
-    let fits = domain.len() + 1 + library + path.len() <= BYTES_MAX;
-    !is_id && fits && is_registry(domain) && path.split('/').all(component)
-}
-
-/// Whether a registry is a host with an optional port.
-fn is_registry(domain: &str) -> bool {
-    let (host, port) = domain.rsplit_once(':').unwrap_or((domain, "0"));
-    let is_label = |label: &str| {
-        let outer = |c: char| c.is_ascii_alphanumeric();
-        label.starts_with(outer) && label.ends_with(outer) && label.chars().all(|c| outer(c) || c == '-')
-    };
-    let is_port = !port.is_empty() && port.bytes().all(|c| c.is_ascii_digit());
-    is_port && (host.split('.').all(is_label) || (host.starts_with('[') && host.ends_with(']')))
 }
 
 #[cfg(test)]

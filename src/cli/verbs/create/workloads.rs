@@ -1,8 +1,8 @@
 //! Generators of workloads, and of the policies that apply to pods.
 
 use super::{int_or_string, pairs};
-use crate::api::selector::LabelQuery;
 use crate::cli::prelude::*;
+use crate::object::selector::LabelQuery;
 
 pub const COMMANDS: &[Command] = &[
     generator!("deployment|deploy", "NAME [-- COMMAND...]", "apps/v1/Deployment", [IMAGE, DEPLOYMENT], deployment),

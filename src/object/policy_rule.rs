@@ -4,8 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{AccessTarget, AuthorizationAttributes};
-
 /// `rbac/v1.PolicyRule`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -23,21 +21,20 @@ pub struct Rule {
 }
 
 /// A list that may be `null`, which Go writes for an empty one.
-pub(super) fn or_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+pub fn or_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
 impl Rule {
-    pub fn allows(&self, ask: &AuthorizationAttributes<'_>) -> bool {
-        has(&self.verbs, ask.verb)
-            && match ask.what {
-                AccessTarget::Path(path) => self.non_resource_urls.iter().any(|url| url_covers(url, path)),
-                AccessTarget::Resource(at) => {
-                    has(&self.api_groups, at.group)
-                        && self.resources.iter().any(|mine| resource_covers(mine, at.resource, at.subresource))
-                        && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == at.name))
-                }
-            }
+    pub fn allows_path(&self, verb: &str, path: &str) -> bool {
+        has(&self.verbs, verb) && self.non_resource_urls.iter().any(|url| url_covers(url, path))
+    }
+
+    pub fn allows_resource(&self, verb: &str, group: &str, resource: &str, subresource: &str, name: &str) -> bool {
+        has(&self.verbs, verb)
+            && has(&self.api_groups, group)
+            && self.resources.iter().any(|mine| resource_covers(mine, resource, subresource))
+            && (self.resource_names.is_empty() || self.resource_names.iter().any(|mine| mine == name))
     }
 
     /// Whether this rule allows everything that `other` allows.
@@ -100,7 +97,7 @@ impl fmt::Display for Rule {
 }
 
 /// `["a" "b"]`, as Go prints a list of quoted strings.
-pub(super) fn quoted(list: &[String]) -> String {
+pub fn quoted(list: &[String]) -> String {
     let quoted: Vec<String> = list.iter().map(|text| format!("{text:?}")).collect();
     format!("[{}]", quoted.join(" "))
 }

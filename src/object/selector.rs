@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use crate::object::field::FieldErrors;
+use crate::object::names::{is_label_value, is_qualified_name};
 use crate::object::tree::{Tree, json};
 use crate::object::{Status, StringMap};
-use crate::resources::names::{is_label_value, is_qualified_name};
 
 /// Requirements on labels, all of which must hold.
 #[derive(Clone, Debug, Default, PartialEq)]

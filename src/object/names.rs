@@ -8,10 +8,6 @@ const DNS1123_SUBDOMAIN: &str = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z
 const DNS1035_LABEL: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
 const LABEL_KEY: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
-use crate::object::field::FieldErrors;
-
-use super::check::Field;
-
 type Messages = Vec<String>;
 
 pub fn dns1123_label(name: &str, is_prefix: bool) -> Messages {
@@ -318,23 +314,6 @@ pub fn is_condition_reason(value: &str) -> Messages {
     )]
 }
 
-/// Validates a domain-prefixed path such as `example.com/ingress-controller`.
-pub fn check_prefixed_path(place: &Field, errors: &mut FieldErrors) {
-    match place.str().split_once('/') {
-        _ if place.is_empty() => place.required(errors, ""),
-        Some((host, path)) if !host.is_empty() && !path.is_empty() => {
-            for message in is_dns1123_subdomain(host) {
-                errors.invalid(&*place.path, host, message);
-            }
-            let allowed = |c: u8| c.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&c);
-            if !path.bytes().all(allowed) {
-                errors.invalid(&*place.path, path, regex("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]));
-            }
-        }
-        _ => place.invalid(errors, "must be a domain-prefixed path (such as \"acme.io/foo\")"),
-    }
-}
-
 /// Upstream's message for a value that does not match a regular expression.
 pub fn regex(message: &str, expression: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
@@ -377,6 +356,38 @@ fn framed(value: &str, first: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool, l
         [only] => first(*only),
         [head, middle @ .., end] => first(*head) && middle.iter().all(|c| inner(*c)) && last(*end),
     }
+}
+
+/// Whether an image reference without digest can be parsed.
+pub fn is_image_name(name: &str) -> bool {
+    const BYTES_MAX: usize = 255;
+    let (first, rest) = name.split_once('/').unwrap_or(("", name));
+    let is_domain = first.contains(['.', ':']) || first == "localhost" || first.chars().any(|c| c.is_ascii_uppercase());
+    let (domain, path) = if is_domain { (first, rest) } else { ("docker.io", name) };
+    let path = match path.rsplit_once(':') {
+        Some((path, tag)) if !tag.contains('/') => path,
+        _ => path,
+    };
+    let component = |part: &str| {
+        let outer = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+        part.starts_with(outer) && part.ends_with(outer) && part.chars().all(|c| outer(c) || "._-".contains(c))
+    };
+    let is_id = name.len() == 64 && name.chars().all(|c| c.is_ascii_hexdigit());
+    // Names without a slash belong to Docker Hub's `library/`.
+    let library = if is_domain || path.contains('/') { 0 } else { "library/".len() };
+    let fits = domain.len() + 1 + library + path.len() <= BYTES_MAX;
+    !is_id && fits && is_registry(domain) && path.split('/').all(component)
+}
+
+/// Whether a registry is a host with an optional port.
+fn is_registry(domain: &str) -> bool {
+    let (host, port) = domain.rsplit_once(':').unwrap_or((domain, "0"));
+    let is_label = |label: &str| {
+        let outer = |c: char| c.is_ascii_alphanumeric();
+        label.starts_with(outer) && label.ends_with(outer) && label.chars().all(|c| outer(c) || c == '-')
+    };
+    let is_port = !port.is_empty() && port.bytes().all(|c| c.is_ascii_digit());
+    is_port && (host.split('.').all(is_label) || (host.starts_with('[') && host.ends_with(']')))
 }
 
 #[cfg(test)]
