@@ -49,6 +49,8 @@ fn of_kind(tree: &Tree, format: Format) -> Option<Schema<'static>> {
     match api_version.starts_with("meta.k8s.io/") {
         true if format.encoding != Encoding::Protobuf => None,
         true => builtin().named(&format!("apimachinery.pkg.apis.meta.v1.{kind}")),
+        // The document of the core group has no `apiVersion`.
+        false if kind == "APIResourceList" && format.encoding != Encoding::Protobuf => builtin().kind("v1", kind),
         false => builtin().kind(api_version, kind),
     }
 }
