@@ -1,5 +1,6 @@
 //! The life cycle of a HelmChart. The test reports the status of pods, as a kubelet would.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 use crate::objects::Objects;
@@ -44,4 +45,18 @@ async fn a_chart_fails_is_corrected_and_is_uninstalled() {
     for path in [CHART, BINDING, &values] {
         api.until(path, Value::is_null).await;
     }
+}
+
+#[tokio::test]
+async fn a_chart_in_an_oci_registry_waits_for_its_credentials() {
+    let server = Server::start().await;
+    let api = Objects(server.admin().await);
+    api.apply(CHART, "HelmChart", "spec: {chart: web, repo: 'oci://registry.test/a/', authSecret: {name: s}}").await;
+    api.until_has(CHART, "Secret s does not exist").await;
+
+    api.apply(&format!("{CORE}/secrets/s"), "Secret", "stringData: {username: u, password: p}").await;
+    let job = api.until_has("/apis/batch/v1/namespaces/default/jobs/helm-install-web", "/.docker").await.to_string();
+    assert!(job.contains(r#""oci://registry.test/a/web""#) && !job.contains("REPO"), "{job}");
+    let config = BASE64_STANDARD.encode(r#"{"auths":{"registry.test":{"auth":"dTpw"}}}"#);
+    api.until_has(&format!("{CORE}/secrets/chart-values-web"), &config).await;
 }

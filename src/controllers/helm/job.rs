@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha2::{Digest, Sha256};
 
-use super::{CHART, CHART_LABEL, CONFIG_HASH, Chart, JobSettings, values};
+use super::{CHART, CHART_LABEL, CONFIG_HASH, Chart, DOCKER_CONFIG, JobSettings, registry, values};
 use crate::base::hex::hex;
 use crate::client::Snapshot;
 use crate::object::kind::{CONFIG_MAP, SECRET, SERVICE_ACCOUNT};
@@ -18,7 +18,6 @@ const COMMAND: [&str; 4] = ["sh", "-c", r#"entry "$@"; status=$?; true >/dev/ter
 
 /// Variable, field and default. A field of the HelmChartConfig overrides that of the chart.
 const VARIABLES: &[(&str, &str, &str)] = &[
-    ("REPO", "spec.repo", ""),
     ("VERSION", "spec.version", ""),
     ("TIMEOUT", "spec.timeout", ""),
     ("HELM_DRIVER", "spec.driver", "secret"),
@@ -50,6 +49,7 @@ pub(super) fn objects(snap: &Snapshot, chart: &Chart<'_>, settings: &JobSettings
     if !chart.is_deleting() {
         let (files, name) = (values::files(snap, chart)?, format!("chart-values-{}", chart.name()));
         hasher.update(files.tracked.join("\n"));
+        volumes.extend(files.data.contains_key(DOCKER_CONFIG).then(|| docker_config(&name)));
         let secret =
             json!({"metadata": metadata(chart, &name), "type": "helmcharts.helm.cattle.io/values", "data": files.data});
         inputs.push((&SECRET, secret));
@@ -111,14 +111,17 @@ fn content(chart: &Chart<'_>) -> Result<Option<String>, String> {
 }
 
 fn credentials(chart: &Chart<'_>) -> impl Iterator<Item = (String, Tree)> {
-    let docker =
-        |name| json!({"secret": {"secretName": name, "items": [{"key": ".dockerconfigjson", "path": "config.json"}]}});
     let volumes = [
         text(chart, "spec.authSecret.name").map(|name| ("/auth".into(), json!({"secret": {"secretName": name}}))),
         text(chart, "spec.repoCAConfigMap.name").map(|name| ("/ca-files".into(), json!({"configMap": {"name": name}}))),
-        text(chart, "spec.dockerRegistrySecret.name").map(|name: &str| (format!("{HOME}/.docker"), docker(name))),
+        text(chart, "spec.dockerRegistrySecret.name").map(docker_config),
     ];
     volumes.into_iter().flatten()
+}
+
+fn docker_config(secret: &str) -> (String, Tree) {
+    let items = json!([{"key": DOCKER_CONFIG, "path": "config.json"}]);
+    (format!("{HOME}/.docker"), json!({"secret": {"secretName": secret, "items": items}}))
 }
 
 fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
@@ -178,13 +181,19 @@ fn arguments(chart: &Chart<'_>) -> Vec<String> {
 }
 
 fn environment(chart: &Chart<'_>, settings: &JobSettings) -> Vec<Tree> {
-    // The image adds the repository under the release's name.
-    let repository = text(chart, "spec.repo").map(|_| format!("{}/", chart.name())).unwrap_or_default();
+    let (repository, name) = (chart.tree.text("spec.repo"), chart.tree.text("spec.chart"));
+    let (repository, name) = match registry::url(chart) {
+        Some(url) => ("", url),
+        None if repository.trim().is_empty() => (repository, name.to_owned()),
+        // The image adds the repository under the release's name.
+        None => (repository, format!("{}/{name}", chart.name())),
+    };
     let mut variables = vec![
         ("NAME", chart.name().to_owned()),
-        ("CHART", repository + chart.tree.text("spec.chart")),
+        ("CHART", name),
         ("CHART_NAMESPACE", chart.namespace().to_owned()),
         ("TARGET_NAMESPACE", target_namespace(chart).to_owned()),
+        ("REPO", repository.to_owned()),
     ];
     for (name, field, default) in VARIABLES {
         let value = chart.config.at(field).or(chart.tree.at(field));

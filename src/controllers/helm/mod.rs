@@ -4,6 +4,7 @@
 //! account is a cluster administrator only while the Job is unfinished.
 
 mod job;
+mod registry;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,11 @@ const MANAGED_BY: &str = "helmcharts.cattle.io/managed-by";
 const UNMANAGED: &str = "helmcharts.helm.cattle.io/unmanaged";
 const CHART_LABEL: &str = "helmcharts.helm.cattle.io/chart";
 const CONFIG_HASH: &str = "helmcharts.helm.cattle.io/configHash";
+
+const DOCKER_CONFIG: &str = ".dockerconfigjson";
+/// Fields that name a Secret, with the key that it must have.
+const CREDENTIALS: [(&str, Option<&str>); 2] =
+    [("spec.authSecret.name", None), ("spec.dockerRegistrySecret.name", Some(DOCKER_CONFIG))];
 
 pub static CONTROLLER: Controller = Controller {
     name: "system:skiff:helm-controller",
@@ -74,6 +80,10 @@ impl<'a> Chart<'a> {
 
     fn namespace(&self) -> &str {
         self.object.key().namespace()
+    }
+
+    fn secret(&self, snap: &Snapshot, name: &str) -> Option<Tree> {
+        snap.object(&SECRET.key(self.namespace(), name)).map(|secret| secret.tree())
     }
 
     fn is_deleting(&self) -> bool {
@@ -197,7 +207,10 @@ fn chart_of_binding(_: &Snapshot, change: &Change) -> Vec<Key> {
 
 fn charts_of_secret(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let Some(secret) = change.latest().map(|secret| secret.key()) else { return Vec::new() };
-    let uses = |tree: &Tree| tree.items("spec.valuesSecrets").iter().any(|it| it.text("name") == secret.name());
+    let uses = |tree: &Tree| {
+        tree.items("spec.valuesSecrets").iter().any(|it| it.text("name") == secret.name())
+            || CREDENTIALS.iter().any(|(field, _)| tree.text(field) == secret.name())
+    };
     let prefix = CHART.resource().namespace_prefix(secret.namespace());
     let charts = snap.range(&prefix).map(|object| Chart::read(snap, object));
     charts.filter(|chart| uses(&chart.tree) || uses(&chart.config)).map(|chart| chart.object.key().clone()).collect()

@@ -2,7 +2,7 @@
 
 use super::super::runtime::Plan;
 use super::super::runtime::plan::Step;
-use super::{CHART, Chart};
+use super::{CHART, CREDENTIALS, Chart};
 use crate::client::{ObjectEvent, ObjectView, Snapshot};
 use crate::object::tree::json;
 use crate::object::view::{ContainerStatus, Job, Pod};
@@ -23,7 +23,22 @@ pub(super) fn failure(snap: &Snapshot, chart: &Chart<'_>, job: &ObjectView<Job>)
     // A Job that gives up deletes its pod, and with it Helm's message.
     let known = chart.tree.items("status.conditions").iter().find(|it| it.text("reason") == HELM_FAILED);
     let known = known.map(|condition| (HELM_FAILED, condition.text("message").to_owned()));
-    current.or(known).or_else(|| job.finished().map(|end| ("JobFailed", end.message.clone())))
+    current
+        .or(known)
+        .or_else(|| missing_secret(snap, chart))
+        .or_else(|| job.finished().map(|end| ("JobFailed", end.message.clone())))
+}
+
+/// A pod waits for a missing Secret without saying so in its status.
+fn missing_secret(snap: &Snapshot, chart: &Chart<'_>) -> Option<Failure> {
+    CREDENTIALS.iter().find_map(|(field, key)| {
+        let name = Some(chart.tree.text(field).trim()).filter(|name| !name.is_empty() && !chart.is_deleting())?;
+        let problem = match chart.secret(snap, name) {
+            None => "does not exist".to_owned(),
+            Some(secret) => format!("has no key {}", key.filter(|key| secret["data"].get(*key).is_none())?),
+        };
+        Some(("JobNotStarted", format!("{field}: Secret {name} {problem}")))
+    })
 }
 
 fn container_failure(status: &ContainerStatus) -> Option<Failure> {

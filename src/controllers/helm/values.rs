@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use super::Chart;
+use super::{Chart, DOCKER_CONFIG, registry};
 use crate::client::Snapshot;
 use crate::object::codec::yaml;
-use crate::object::kind::SECRET;
 use crate::object::{Tree, TreePath};
 
 /// The files in `/config`, in base64.
@@ -38,7 +37,7 @@ pub(super) fn files(snap: &Snapshot, chart: &Chart<'_>) -> Result<Files, String>
         }
         for source in object.items("spec.valuesSecrets") {
             let (name, is_tracked) = (source.text("name"), source.flag("ignoreUpdates") != Some(true));
-            let secret = snap.object(&SECRET.key(chart.namespace(), name)).map(|it| it.tree()).unwrap_or_default();
+            let secret = chart.secret(snap, name).unwrap_or_default();
             files.tracked.push(source.to_string());
             for key in source.items("keys").iter().filter_map(Tree::as_str) {
                 match secret.get("data").and_then(|data| data.get(key)?.as_str()) {
@@ -53,6 +52,10 @@ pub(super) fn files(snap: &Snapshot, chart: &Chart<'_>) -> Result<Files, String>
     if !authority.is_empty() {
         files.tracked.push(authority.to_owned());
         files.data.insert("ca-file.pem".into(), BASE64_STANDARD.encode(authority));
+    }
+    if let Some(login) = registry::login(snap, chart) {
+        files.tracked.push(login.clone());
+        files.data.insert(DOCKER_CONFIG.into(), login);
     }
     Ok(files)
 }
