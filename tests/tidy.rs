@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("backup", &["base", "object", "store", "security"]),
     ("migrate", &["base", "object", "resources", "store", "security"]),
     ("api", &["base", "object", "resources", "store", "security"]),
-    ("cli", &["base", "object", "security", "api", "kubelet"]),
+    ("cli", &["base", "object", "security", "kubelet"]),
     ("client", &["base", "object"]),
     ("dashboard", &["base"]),
     ("controllers", &["base", "object", "client"]),

@@ -50,6 +50,7 @@ mod strict;
 pub mod subresources;
 pub mod version;
 
+pub use crate::object::selector;
 pub use pipeline::{Api, Events, Setup};
 pub use settings::Settings;
 

@@ -19,6 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use super::args::Args;
 use super::error::ApiError;
+use super::http_proxy::HttpProxy;
 use super::kubeconfig::{SERVER_KUBECONFIG, Target};
 use super::prelude::*;
 use super::{credentials, output};
@@ -39,6 +40,7 @@ const WARNINGS_MAX: usize = 1000;
 pub struct Request {
     method: &'static str,
     path: String,
+    query: Vec<(String, String)>,
     headers: Vec<(&'static str, String)>,
     body: Bytes,
 }
@@ -49,6 +51,7 @@ pub struct Api {
     pub timeout: Duration,
     server: Uri,
     server_name: String,
+    proxy: Option<HttpProxy>,
     tls: TlsConnector,
     headers: Vec<(String, String)>,
     verbosity: i64,
@@ -62,6 +65,7 @@ impl Request {
         Self {
             method,
             path: path.into(),
+            query: Vec::new(),
             headers: vec![("accept", "application/json, */*".into())],
             body: Bytes::new(),
         }
@@ -80,8 +84,10 @@ impl Request {
         if value.is_empty() { self } else { self.parameter(name, value) }
     }
 
+    /// Parameters are sorted by name, as Go sends them.
     pub fn parameter(mut self, name: &str, value: &str) -> Self {
-        self.path += &format!("{}{name}={}", if self.path.contains('?') { '&' } else { '?' }, escape(value));
+        let at = self.query.partition_point(|(other, _)| other.as_str() <= name);
+        self.query.insert(at, (name.into(), escape(value)));
         self
     }
 
@@ -107,16 +113,15 @@ impl Api {
             !url.is_empty(),
             "no server is configured: no current context in --kubeconfig, $KUBECONFIG, ~/.kube/config or {SERVER_KUBECONFIG}"
         );
-        let server = if url.contains("://") { url.into() } else { format!("https://{url}") };
-        let server: Uri = server.parse().with_context(|| format!("invalid server URL {url:?}"))?;
+        let server: Uri = url.parse().with_context(|| format!("invalid server URL {url:?}"))?;
         let limit = or(args.text("request-timeout"), "0");
         let nanos = go_duration(limit).or_else(|_| go_duration(&format!("{limit}s")));
-        let nanos =
-            nanos.map_err(|_| anyhow!("invalid --request-timeout {limit:?}: expected a duration such as 30s"))?;
-        let (tls, headers) = credentials::load(target)?;
+        let nanos = nanos.map_err(|_| anyhow!("Invalid timeout value {limit:?}: expected a duration such as 30s"))?;
+        let (tls, headers) = credentials::load(target, args)?;
         Ok(Self {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
             timeout: if nanos > 0 { Duration::from_nanos(nanos as u64) } else { Duration::MAX },
+            proxy: HttpProxy::choose(target.cluster.text("proxy-url"), &server)?,
             server,
             server_name: target.cluster.show("tls-server-name"),
             tls: Arc::new(tls).into(),
@@ -182,17 +187,50 @@ impl Api {
 
     /// Sends a request and returns the response, whatever its status.
     pub async fn exchange(&self, request: &Request) -> Result<Response<Incoming>> {
-        let mut head = http::Request::builder()
-            .method(request.method)
-            .uri(format!("{}{}", self.server.path().trim_end_matches('/'), request.path))
-            .header("host", self.authority())
-            .header("user-agent", format!("kubectl/{}", crate::VERSION));
-        for (name, value) in &self.headers {
-            head = head.header(name, value);
+        let mut path = request.path.clone();
+        for (name, value) in &request.query {
+            path += &format!("{}{name}={value}", if path.contains('?') { '&' } else { '?' });
         }
+        let mut head =
+            http::Request::builder().method(request.method).header("user-agent", format!("kubectl/{}", crate::VERSION));
         for (name, value) in &request.headers {
             head = head.header(*name, value);
         }
+        self.forward(&path, head.body(Full::new(request.body.clone()))?).await
+    }
+
+    /// Sends any HTTP request to `path`. Credentials are added unless it has its own.
+    pub async fn forward(&self, path: &str, mut request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>> {
+        let path = format!("{}{path}", self.server.path().trim_end_matches('/'));
+        let url = format!("{}://{}{path}", self.server.scheme_str().unwrap_or_default(), self.authority());
+        let mut subject = format!(" verb=\"{}\" url={url:?}", request.method());
+        let proxy = self.proxy.as_ref().filter(|_| self.is_plain());
+        *request.uri_mut() = if proxy.is_some() { url } else { path }.parse()?;
+        let headers = request.headers_mut();
+        headers.insert("host", self.authority().parse()?);
+        headers.extend(proxy.map(|proxy| proxy.headers.clone()).unwrap_or_default());
+        for (name, value) in &self.headers {
+            if name != "authorization" || !headers.contains_key(name) {
+                headers.append(name.parse::<http::HeaderName>()?, value.parse()?);
+            }
+        }
+        if self.verbosity >= 7 {
+            let accept = headers.get("accept").and_then(|value| value.to_str().ok()).unwrap_or_default();
+            eprintln!("\"Request\"{} accept={accept:?}", std::mem::take(&mut subject));
+        }
+        let response = self.send(request).await;
+        if self.verbosity >= 6 {
+            let status = response.as_ref().map(|response| response.status().to_string()).unwrap_or_default();
+            eprintln!("\"Response\"{subject} status={status:?}");
+        }
+        response
+    }
+
+    pub fn warning_count(&self) -> usize {
+        self.warnings.borrow().len()
+    }
+
+    async fn send(&self, request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>> {
         // Lets the connection's task notice that the server has closed it, such as while an editor was open.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
@@ -200,17 +238,13 @@ impl Api {
             Some(sender) => sender,
             None => self.connect().await?,
         };
-        let response =
-            sender.send_request(head.body(Full::new(request.body.clone()))?).await.context("the request failed")?;
+        let response = sender.send_request(request).await.context("the request failed")?;
         self.idle.replace(Some(sender));
-        if self.verbosity >= 6 {
-            eprintln!("{} {}{} {}", request.method, self.authority(), request.path, response.status());
-        }
         Ok(response)
     }
 
-    pub fn warning_count(&self) -> usize {
-        self.warnings.borrow().len()
+    fn is_plain(&self) -> bool {
+        self.server.scheme_str() == Some("http")
     }
 
     fn authority(&self) -> &str {
@@ -219,10 +253,14 @@ impl Api {
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
         let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
-        let is_plain = self.server.scheme_str() == Some("http");
+        let is_plain = self.is_plain();
+        let port = self.server.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
         let connecting = async {
-            let stream =
-                TcpStream::connect((host, self.server.port_u16().unwrap_or(if is_plain { 80 } else { 443 }))).await?;
+            let stream = match &self.proxy {
+                None => TcpStream::connect((host, port)).await?,
+                Some(proxy) if is_plain => proxy.connect().await?,
+                Some(proxy) => proxy.tunnel(&format!("{}:{port}", self.server.host().unwrap_or_default())).await?,
+            };
             stream.set_nodelay(true)?;
             if is_plain {
                 return Ok(http1::client(&self.scope, stream).await?);

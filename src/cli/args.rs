@@ -107,6 +107,25 @@ impl Args {
         Ok(())
     }
 
+    /// Sets a flag that the command line does not have.
+    pub fn set_default(&mut self, known: &[Flag], name: &str, value: &str) -> Result<()> {
+        let flag = known.iter().find(|flag| flag.name == name).ok_or_else(|| anyhow!("unknown flag: --{name}"))?;
+        if self.value(name).is_some() { Ok(()) } else { self.add(flag, Some(value)) }
+    }
+
+    /// The arguments with flags in their long form, and without credentials.
+    pub fn to_words(&self) -> Vec<String> {
+        let flags = self.flags.iter().filter(|(name, _)| !matches!(*name, "token" | "username" | "password"));
+        self.words.iter().cloned().chain(flags.map(|(name, value)| format!("--{name}={value}"))).collect()
+    }
+
+    /// Prints a message if `-v` is at least `level`.
+    pub fn log(&self, level: i64, message: &str) {
+        if self.int("v") >= Some(level) {
+            eprintln!("{message}");
+        }
+    }
+
     /// The arguments without some flags.
     pub fn without(&self, flags: &[Flag]) -> Self {
         let mut args = self.clone();

@@ -1,12 +1,12 @@
 //! Tables of commands: dispatch, help and plugins.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt;
 
 use super::args::{self, Args, Flag};
+use super::kuberc::Kuberc;
 use super::prelude::*;
 use super::print::columns;
-use super::{error, output};
+use super::{error, output, plugins};
 
 pub struct Command {
     /// The words that select the command. `|` separates aliases: `create configmap|cm`.
@@ -80,7 +80,13 @@ impl Program {
         if words.first().is_some_and(|word| word == "help") {
             words[0] = "--help".into();
         }
+        let kuberc =
+            if self.global_flags.contains("--kuberc") { Kuberc::for_command_line(&words)? } else { Kuberc::default() };
+        let alias = self.expand_alias(&kuberc, &mut words);
         let Some((command, rest)) = self.find(&words) else { return self.without_command(&words) };
+        if command.name == "create" {
+            plugins::run_if_found(self.name, &words, 2)?;
+        }
         let see = format!("See '{} {} --help' for usage.", self.name, command.path().join(" "));
         let parsed = Args::parse(
             &rest,
@@ -91,6 +97,10 @@ impl Program {
         if args.on("help") {
             self.help(command);
             return Ok(());
+        }
+        let defaults = kuberc.content.find("defaults", "command", &command.path().join(" "));
+        for option in alias.unwrap_or(defaults).items("options") {
+            args.set_default(&self.flags(command), option.text("name"), &option.show("default")).context("kuberc")?;
         }
         if !command.usage.contains("-- ") {
             args.words.append(&mut args.trailing);
@@ -103,6 +113,21 @@ impl Program {
         let cx = Context::new(command, args)?;
         (command.run)(&cx)?;
         cx.finish()
+    }
+
+    /// Replaces an alias by its command and arguments, and returns it. An alias cannot hide a command.
+    fn expand_alias<'a>(&self, kuberc: &'a Kuberc, words: &mut Vec<String>) -> Option<&'a Tree> {
+        let at = *positional(words, &args::flags(&[self.global_flags])).first()?;
+        let alias = kuberc.content.find("aliases", "name", &words[at]);
+        if alias.is_null() || self.all().any(|command| command.matching(&[&words[at]]) > 0) {
+            return None;
+        }
+        words.splice(
+            at..=at,
+            alias.text("command").split_whitespace().map(String::from).chain(alias.strings("prependArgs")),
+        );
+        words.extend(alias.strings("appendArgs"));
+        Some(alias)
     }
 
     /// Lists the commands of a group, or runs a plugin such as `kubectl-foo`.
@@ -119,19 +144,21 @@ impl Program {
             print_flags("Global flags", &[self.global_flags]);
             return Ok(());
         }
-        let leading = words.iter().take_while(|word| !word.starts_with('-') && !word.contains('/'));
-        let leading: Vec<_> = leading.map(|word| word.replace('-', "_")).collect();
-        for len in (1..=leading.len()).rev() {
-            let plugin = format!("{}-{}", self.name, leading[..len].join("-"));
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            if let Some(file) = std::env::split_paths(&path)
-                .map(|dir| dir.join(&plugin))
-                .find(|file| file.is_absolute() && file.is_file())
-            {
-                bail!("cannot run {plugin}: {}", std::process::Command::new(file).args(&words[len..]).exec());
-            }
-        }
-        bail!("unknown command {:?} for {:?}", names.join(" "), self.name)
+        plugins::run_if_found(self.name, words, 1)?;
+        let known = self.all().map(|command| command.matching(&names)).max().unwrap_or(0);
+        let (group, unknown) = (&names[..known], names[known]);
+        let siblings = self.all().filter(|command| command.matching(group) == known);
+        let mut similar: Vec<_> = siblings
+            .filter_map(|command| command.path().get(known).copied())
+            .filter(|name| is_similar(unknown, name))
+            .collect();
+        similar.dedup();
+        let hint = if similar.is_empty() { "" } else { "\n\nDid you mean this?\n\t" };
+        bail!(
+            "unknown command {unknown:?} for {:?}{hint}{}",
+            [&[self.name], group].concat().join(" "),
+            similar.join("\n\t")
+        )
     }
 
     fn help(&self, command: &Command) {
@@ -172,4 +199,20 @@ fn print_flags(title: &str, tables: &[&str]) {
         format!("  {}{}\n", if line.starts_with("--") { "    " } else { "" }, line.replacen("  ", "\t", 1))
     };
     columns::print(&format!("\n{title}:\n{}", lines.map(row).collect::<String>()));
+}
+
+/// Whether `typed` is the start of `name`, has up to two typos, or is what other tools call it.
+fn is_similar(typed: &str, name: &str) -> bool {
+    fn is_within(a: &[u8], b: &[u8], edits: usize) -> bool {
+        match (a, b) {
+            ([x, a @ ..], [y, b @ ..]) if x == y => is_within(a, b, edits),
+            ([_, c @ ..], [_, d @ ..]) => {
+                edits > 0 && [(c, d), (a, d), (c, b)].iter().any(|(a, b)| is_within(a, b, edits - 1))
+            }
+            _ => a.len() + b.len() <= edits,
+        }
+    }
+    matches!((typed, name), ("list" | "ps", "get") | ("rm", "delete"))
+        || name.starts_with(typed)
+        || is_within(typed.as_bytes(), name.as_bytes(), 2)
 }

@@ -64,7 +64,18 @@ impl Context {
     }
 
     pub fn api(&self) -> Result<&Api> {
-        once(&self.api, || Api::new(self.target()?, self))
+        once(&self.api, || {
+            let api = Api::new(self.target()?, self)?;
+            if self.on("match-server-version") {
+                let version = api.json(&Request::get("/version"))?.show("gitVersion");
+                ensure!(
+                    version == crate::VERSION,
+                    "server version ({version}) differs from client version ({})",
+                    crate::VERSION
+                );
+            }
+            Ok(api)
+        })
     }
 
     pub fn discovery(&self) -> Result<&Discovery> {

@@ -5,15 +5,19 @@ use std::path::Path;
 use std::process::Stdio;
 
 use super::api::escape;
+use super::args::Args;
 use super::fields::{from_base64, go_value, to_base64};
 use super::kubeconfig::Target;
+use super::kuberc::Kuberc;
 use super::manifests;
 use super::prelude::*;
 use crate::base::text;
 use crate::security::{Identity, tls};
 
-pub fn load(Target { cluster, user, .. }: &Target) -> Result<(rustls::ClientConfig, Vec<(String, String)>)> {
-    ensure!(cluster.text("proxy-url").is_empty(), "proxy-url in the kubeconfig is not supported");
+pub fn load(
+    Target { cluster, user, .. }: &Target,
+    args: &Args,
+) -> Result<(rustls::ClientConfig, Vec<(String, String)>)> {
     ensure!(!user.has("auth-provider"), "auth-provider in the kubeconfig is not supported: use an exec plugin");
     let mut token = user.show("token");
     if let ("", file) = (token.as_str(), user.text("tokenFile"))
@@ -26,8 +30,9 @@ pub fn load(Target { cluster, user, .. }: &Target) -> Result<(rustls::ClientConf
         (Some(_), None) => bail!("client-key-data or client-key must be specified to use a client certificate"),
         _ => None,
     };
-    if user.has("exec") && token.is_empty() && identity.is_none() {
-        let status = run_plugin(&user["exec"], cluster).context("getting credentials")?;
+    if user.has("exec") && token.is_empty() && identity.is_none() && user.text("username").is_empty() {
+        Kuberc::load(args)?.check_plugin(user.text("exec.command"))?;
+        let status = run_plugin(&user["exec"], cluster, args).context("getting credentials")?;
         token = status.show("token");
         identity = status
             .has("clientKeyData")
@@ -79,8 +84,20 @@ fn pem(entry: &Tree, field: &str) -> Result<Option<String>> {
 }
 
 /// Runs a credential plugin and returns the status of its ExecCredential.
-fn run_plugin(exec: &Tree, cluster: &Tree) -> Result<Tree> {
-    let interactive = exec.text("interactiveMode") != "Never" && std::io::stdin().is_terminal();
+fn run_plugin(exec: &Tree, cluster: &Tree, args: &Args) -> Result<Tree> {
+    let obstacle = match exec.text("interactiveMode") {
+        _ if args.list("filename").contains(&"-") || args.words.iter().any(|word| word == "-") => {
+            "used by stdin resource manifest reader"
+        }
+        _ if !std::io::stdin().is_terminal() => "not a terminal",
+        "Never" => "not wanted",
+        _ => "",
+    };
+    let interactive = obstacle.is_empty();
+    ensure!(
+        interactive || exec["interactiveMode"] != "Always",
+        "exec plugin cannot support interactive mode: standard input is {obstacle}"
+    );
     let mut info =
         json!({"apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": {"interactive": interactive}});
     if exec.is("provideClusterInfo") {
@@ -96,7 +113,11 @@ fn run_plugin(exec: &Tree, cluster: &Tree) -> Result<Tree> {
         .output()
         .with_context(|| format!("cannot run {program}"))?;
     ensure!(output.status.success(), "{program} failed with {}", output.status);
-    let status = manifests::parse_one(&text::decode_file(&output.stdout)?)?["status"].take();
+    let credential: Tree = manifests::parse_one(&text::decode_file(&output.stdout)?)
+        .ok()
+        .filter(Tree::is_object)
+        .with_context(|| format!("decoding the output of {program}: json parse error"))?;
+    let status = credential["status"].clone();
     ensure!(status.has("token") || status.has("clientKeyData"), "{program} returned neither a token nor a certificate");
     Ok(status)
 }

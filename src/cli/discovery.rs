@@ -63,8 +63,21 @@ impl Discovery {
         let full = candidates.clone().find(|it| {
             it.plural == name || it.details["singularResource"] == name || it.kind.eq_ignore_ascii_case(name)
         });
-        let found = full.or_else(|| candidates.find(|it| it.lists("shortNames", name))).filter(|_| !name.is_empty());
-        found.cloned().ok_or_else(|| anyhow!("the server doesn't have a resource type {name:?}"))
+        let found = full.or_else(|| {
+            let first = candidates.find(|it| it.lists("shortNames", name))?;
+            if let Some(other) = candidates.find(|it| it.lists("shortNames", name) && it.plural != first.plural) {
+                eprintln!(
+                    "Warning: short name {name:?} could also match lower priority resource {}",
+                    other.qualified()
+                );
+            }
+            Some(first)
+        });
+        let place = if group.is_empty() { String::new() } else { format!(" in group {group:?}") };
+        found
+            .filter(|_| !name.is_empty())
+            .cloned()
+            .ok_or_else(|| anyhow!("the server doesn't have a resource type {name:?}{place}"))
     }
 
     /// Like [`Self::named`], but also resolves categories such as `all`.

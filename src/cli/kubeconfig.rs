@@ -12,6 +12,8 @@ use crate::object::codec::yaml::to_yaml;
 
 /// Written by `skiff server`. Used if the user has no kubeconfig.
 pub const SERVER_KUBECONFIG: &str = "/etc/skiff/skiff.yaml";
+/// The credentials of a pod.
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub const SECTIONS: [&str; 3] = ["clusters", "contexts", "users"];
 /// Fields that name a file, relative to the kubeconfig. Each has a variant with the suffix `-data`.
 pub const FILE_FIELDS: [&str; 3] = ["cluster.certificate-authority", "user.client-certificate", "user.client-key"];
@@ -73,17 +75,46 @@ impl Kubeconfig {
         let entry = |kind: &str, default: &str| {
             let name = or(args.text(kind), default);
             let entry = config.find(&format!("{kind}s"), "name", name);
-            ensure!(!entry.is_null() || !args.has(kind), "{kind} {name:?} does not exist");
-            Ok(entry[kind].clone())
+            match kind {
+                _ if !entry.is_null() || !args.has(kind) => Ok(entry[kind].clone()),
+                "context" => bail!("context was not found for specified context: {name}"),
+                "cluster" => bail!("no server found for cluster {name:?}"),
+                _ => bail!("auth info {name:?} does not exist"),
+            }
         };
-        let context = entry("context", config.text("current-context"))?;
+        let mut context = entry("context", config.text("current-context"))?;
         let mut target = json!({
             "cluster": entry("cluster", context.text("cluster"))?,
             "user": entry("user", context.text("user"))?,
         });
-        for path in ["cluster.server", "cluster.tls-server-name", "user.token", "user.as", "user.as-uid"]
-            .into_iter()
-            .chain(FILE_FIELDS)
+        ensure!(
+            target.text("user.exec.apiVersion") != "client.authentication.k8s.io/v1"
+                || target.has("user.exec.interactiveMode"),
+            "interactiveMode must be specified for {} to use exec authentication plugin",
+            or(args.text("user"), context.text("user"))
+        );
+        if target.text("cluster.server").is_empty()
+            && !args.has("server")
+            && let Some(own) = in_cluster()
+        {
+            args.log(4, "Using in-cluster configuration");
+            if !args.has("namespace") && !context.has("namespace") {
+                args.log(4, "Using in-cluster namespace");
+                context["namespace"] = own["namespace"].clone();
+            }
+            target = own;
+        }
+        for path in [
+            "cluster.server",
+            "cluster.tls-server-name",
+            "user.token",
+            "user.username",
+            "user.password",
+            "user.as",
+            "user.as-uid",
+        ]
+        .into_iter()
+        .chain(FILE_FIELDS)
         {
             let flag = path.rsplit('.').next().unwrap_or(path);
             if args.has(flag) {
@@ -91,11 +122,24 @@ impl Kubeconfig {
                 target.unset(&format!("{path}-data"));
             }
         }
+        for entry in args.all("as-user-extra") {
+            let (key, value) = entry.split_once('=').context("--as-user-extra must be KEY=VALUE")?;
+            match &mut target["user"]["as-user-extra"][key] {
+                Tree::Array(values) => values.push(value.into()),
+                other => *other = json!([value]),
+            }
+        }
         if args.has("as-group") {
             target.set("user.as-groups", args.all("as-group"));
         }
         if args.has("insecure-skip-tls-verify") || args.has("certificate-authority") {
             target.set("cluster.insecure-skip-tls-verify", args.on("insecure-skip-tls-verify"));
+        }
+        let server = target.show("cluster.server");
+        if !server.is_empty() && !server.contains("://") {
+            let has_tls = target.is("cluster.insecure-skip-tls-verify")
+                || FILE_FIELDS.iter().any(|field| target.has(field) || target.has(&format!("{field}-data")));
+            target.set("cluster.server", format!("{}://{server}", if has_tls { "https" } else { "http" }));
         }
         let namespace = or(args.text("namespace"), or(context.text("namespace"), "default")).to_owned();
         Ok(Target { cluster: target["cluster"].take(), user: target["user"].take(), namespace })
@@ -120,7 +164,10 @@ impl File {
             Err(error) => Err(error.into()),
         };
         let content = content.with_context(|| format!("error loading config file {path:?}"))?;
-        ensure!(content.is_null() || content.is_object(), "error loading config file {path:?}: not a kubeconfig");
+        ensure!(
+            content.is_null() || content.is_object() && matches!(content.text("apiVersion"), "" | "v1"),
+            "error loading config file {path:?}: not a kubeconfig"
+        );
         Ok(Self { path, content: if content.is_null() { empty() } else { content } })
     }
 
@@ -175,6 +222,19 @@ fn sort(config: &mut Tree) {
     for section in SECTIONS {
         super::fields::sort(config.items_mut(section), &|a, b| a.text("name").cmp(b.text("name")));
     }
+}
+
+/// The cluster, user and namespace of the pod that this process runs in.
+fn in_cluster() -> Option<Tree> {
+    let [host, port] = ["HOST", "PORT"].map(|name| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok());
+    let host = host.map(|host| if host.contains(':') { format!("[{host}]") } else { host })?;
+    let [authority, token, namespace] =
+        ["ca.crt", "token", "namespace"].map(|name| format!("{SERVICE_ACCOUNT_DIR}/{name}"));
+    let namespace = std::env::var("POD_NAMESPACE").or_else(|_| text::read(namespace.as_ref())).unwrap_or_default();
+    let cluster = json!({"server": format!("https://{host}:{}", port?), "certificate-authority": authority});
+    Path::new(&token)
+        .is_file()
+        .then(|| json!({"cluster": cluster, "user": {"tokenFile": token}, "namespace": namespace.trim()}))
 }
 
 #[cfg(test)]

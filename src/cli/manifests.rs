@@ -67,7 +67,8 @@ pub fn objects(text: &str, source: &str) -> Result<Vec<Tree>> {
         for field in ["apiVersion", "kind"] {
             ensure!(
                 !object.text(field).is_empty(),
-                "error validating {source:?}: error validating data: {field} not set"
+                "error validating {source:?}: error validating data: {field} not set{}",
+                if field == "kind" { " (Object 'Kind' is missing)" } else { "" }
             );
         }
         for field in ["metadata.name", "metadata.namespace"] {

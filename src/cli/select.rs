@@ -15,6 +15,7 @@ pub const ALL_NAMESPACES: &str = "-A, --all-namespaces  Use all namespaces";
 pub const LOCAL: &str = "--local  Change the objects of --filename without contacting the server";
 pub const CHUNK_SIZE: &str = "--chunk-size=N  Objects per list request; 0 disables paging [default: 500]";
 pub const SUBRESOURCE: &str = "--subresource=NAME  Use a subresource, such as status or scale";
+pub const ONE_FILE: &str = "-f, --filename=FILE  File with the object, instead of its name";
 pub const USAGE: &str = "TYPE NAME... | TYPE/NAME...";
 
 /// An object with its resource. A reference has only type, namespace and name; without a name it means the collection.
@@ -161,6 +162,7 @@ pub fn references(cx: &Context, words: &[String], may_list: bool) -> Result<Vec<
     for kind in types.split(',').filter(|kind| !kind.is_empty()) {
         for resource in cx.discovery()?.expand(kind)? {
             if names.is_empty() {
+                ensure!(!cx.has("subresource"), "subresource cannot be used when bulk resources are specified");
                 ensure!(may_list || has_selector, "resource(s) were provided, but no name was specified");
                 items.push(Item::reference(&resource, namespace, ""));
             }
@@ -182,8 +184,7 @@ pub fn resolve(cx: &Context, references: &[Item]) -> Vec<Item> {
         Ok(if cx.on("local") {
             vec![reference.clone()]
         } else if reference.name().is_empty() {
-            let items = list(cx, reference.list_request(cx))?.into_iter().map(|object| reference.with(object));
-            items.map(|item| if cx.has("subresource") { item.fetch(cx) } else { Ok(item) }).collect::<Result<_>>()?
+            list(cx, reference.list_request(cx))?.into_iter().map(|object| reference.with(object)).collect()
         } else if cx.on("ignore-not-found") {
             reference.fetch_if_exists(cx)?.into_iter().collect()
         } else {
@@ -210,6 +211,18 @@ pub fn one(cx: &Context, default_type: &str, word: &str) -> Result<Item> {
     Item::reference(&cx.resource(kind)?, cx.namespace()?, name).fetch(cx)
 }
 
+/// The only object of `-f`, or else that of the argument `POD` or `TYPE/NAME`.
+pub fn pod_or_file(cx: &Context, action: &str) -> Result<Item> {
+    if !cx.has("filename") {
+        return one(cx, "pods", cx.name()?);
+    }
+    match references(cx, &cx.words, false)?.as_slice() {
+        [] => bail!("no object to {action}"),
+        [item] => item.fetch(cx),
+        _ => bail!("cannot {action} multiple objects at a time"),
+    }
+}
+
 /// Lists a resource by label and field selector.
 pub fn search(cx: &Context, resource: &str, namespace: &str, labels: &str, fields: &str) -> Result<Vec<Tree>> {
     list(
@@ -233,7 +246,11 @@ pub fn list(cx: &Context, request: Request) -> Result<Vec<Tree>> {
 
 /// Reads all pages of a list or table, and joins them.
 pub fn pages(cx: &Context, request: Request) -> Result<Tree> {
-    let request = request.query("limit", or(cx.text("chunk-size"), "500"));
+    let request = if cx.int("chunk-size") == Some(0) {
+        request
+    } else {
+        request.query("limit", or(cx.text("chunk-size"), "500"))
+    };
     let mut all = cx.send(request.clone())?;
     let field = if all.kind() == "Table" { "rows" } else { "items" };
     let mut token = all.show("metadata.continue");

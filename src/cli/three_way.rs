@@ -8,6 +8,27 @@ pub fn patch(original: &Tree, modified: &Tree, current: &Tree) -> Result<Tree> {
     diff_maps(original, modified, current, modified.schema(), false)
 }
 
+/// The path of a field that has changed from `original` to `current`, and that `modified` would overwrite.
+pub fn conflict(original: &Tree, modified: &Tree, current: &Tree, schema: Option<Schema<'_>>) -> Option<String> {
+    original.entries().into_iter().chain(modified.entries()).find_map(|(name, _)| {
+        let (before, child) = (&original[name], schema.and_then(|schema| schema.child(name)));
+        let key = schema.and_then(|schema| schema.field(name)?.patch_merge_key.as_deref());
+        let rest = match (&modified[name], &current[name], key) {
+            (wanted @ (Tree::Object(_) | Tree::Null), live @ Tree::Object(_), _) => {
+                conflict(before, wanted, live, child)
+            }
+            (Tree::Array(items), _, Some(key)) => items.iter().find_map(|item| {
+                let [before, live] = [original, current].map(|parent| parent.find(name, key, &item.show(key)));
+                conflict(before, item, live, child.and_then(Schema::items))
+            }),
+            (wanted, live, _) => {
+                (live != wanted && live != before && (!wanted.is_null() || !before.is_null())).then(String::new)
+            }
+        };
+        rest.map(|rest| format!(".{name}{rest}"))
+    })
+}
+
 pub fn is_empty(patch: &Tree) -> bool {
     patch.as_object().is_some_and(|map| map.is_empty())
 }

@@ -34,6 +34,11 @@ impl<'a> Watch<'a> {
         Ok(Self { api, body, buffer: Vec::new(), request_deadline: Instant::now().checked_add(api.timeout) })
     }
 
+    /// Whether `--request-timeout` has passed.
+    pub fn has_timed_out(&self) -> bool {
+        remaining(self.request_deadline).is_zero()
+    }
+
     /// The next event; `None` when the watch ends or the deadline passes.
     pub fn next(&mut self, deadline: Deadline) -> Result<Option<Tree>> {
         loop {

@@ -7,6 +7,8 @@ use crate::object::patch::{json as json_patch, merge, strategic};
 pub const MANAGER: &str = "--field-manager=NAME  Owner of the changed fields";
 pub const VALIDATE: &str = "--validate[=strict]  Unknown fields: strict, warn or ignore [default: strict]";
 pub const SAVE_CONFIG: &str = "--save-config  Record the configuration in an annotation, for a later apply";
+pub const RECORD: &str = "--record  Store this command line as the change cause";
+pub const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -79,7 +81,8 @@ pub fn send(cx: &Context, request: Request) -> Result<Tree> {
 }
 
 pub fn create(cx: &Context, item: &Item) -> Result<Tree> {
-    let mut object = if cx.on("save-config") { with_last_applied(item) } else { item.object.clone() };
+    let object = recorded(cx, item.object.clone());
+    let mut object = if cx.on("save-config") { with_last_applied(&object) } else { object };
     if cx.is_client_only() {
         return Ok(object);
     }
@@ -97,7 +100,8 @@ pub fn patch(cx: &Context, item: &Item, kind: PatchType, patch: &Tree) -> Result
 
 /// Sends the difference between `item` and `changed`.
 pub fn update(cx: &Context, item: &Item, changed: Tree) -> Result<Tree> {
-    if cx.is_client_only() || changed == item.object {
+    let changed = recorded(cx, changed);
+    if cx.is_client_only() || changed == item.object && !cx.has("resource-version") {
         return Ok(changed);
     }
     let mut difference = three_way::patch(item, &changed, item)?;
@@ -132,4 +136,18 @@ pub fn with_last_applied(object: &Tree) -> Tree {
 /// Adds the name of the object's file to an error.
 pub fn in_source(error: anyhow::Error, action: &str, item: &Item) -> anyhow::Error {
     if item.source.is_empty() { error } else { error.context(format!("error when {action} {:?}", item.source)) }
+}
+
+/// With `--record`, adds the command line as an annotation.
+pub fn recorded(cx: &Context, mut object: Tree) -> Tree {
+    if cx.on("record") {
+        let line = format!("kubectl {} {}", cx.command.path().join(" "), cx.to_words().join(" "));
+        object["metadata"]["annotations"][CHANGE_CAUSE] = line.into();
+    }
+    object
+}
+
+/// With `--record`, annotates an object after a request that could not include the annotation.
+pub fn record_afterwards(cx: &Context, item: &Item) -> Result<Tree> {
+    if cx.on("record") { patch(cx, item, PatchType::Merge, &recorded(cx, json!({}))) } else { Ok(item.object.clone()) }
 }

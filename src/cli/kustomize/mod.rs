@@ -3,6 +3,7 @@
 mod generators;
 mod patches;
 mod references;
+mod replacements;
 mod transformers;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kusto
 /// See [`check_fields`].
 const FIELDS: &str = "apiVersion kind metadata{} resources[] bases[] components[] namespace namePrefix nameSuffix \
     commonLabels{} labels[] commonAnnotations{} images[] replicas[] configMapGenerator[] secretGenerator[] \
-    generatorOptions{} patches[] patchesStrategicMerge[] patchesJson6902[]";
+    generatorOptions{} patches[] patchesStrategicMerge[] patchesJson6902[] replacements[]";
 /// Order of the output. `*` is every other kind.
 const ORDER: &str = "Namespace ResourceQuota StorageClass CustomResourceDefinition ServiceAccount PodSecurityPolicy Role \
     ClusterRole RoleBinding ClusterRoleBinding ConfigMap Secret Endpoints Service LimitRange PriorityClass \
@@ -81,7 +82,20 @@ fn accumulate(dir: &Path, is_restricted: bool, parents: &[&Path], resources: &mu
 
 impl Root {
     fn apply(&self, file: &str, parents: &[&Path], resources: &mut Vec<Resource>) -> Result<()> {
-        let config = manifests::parse_one(&self.read(file)?)?;
+        let mut config = manifests::parse_one(&self.read(file)?)?;
+        // The names of these fields are case-insensitive.
+        for field in FIELDS.split(' ').map(|field| field.trim_end_matches(['[', ']', '{', '}'])) {
+            let written = config
+                .entries()
+                .into_iter()
+                .map(|(name, _)| name.to_owned())
+                .find(|name| name.eq_ignore_ascii_case(field));
+            if !config.has(field)
+                && let Some(value) = written.and_then(|name| config.unset(&name))
+            {
+                config[field] = value;
+            }
+        }
         check_fields(&config, FIELDS)?;
         for name in [config.strings("resources"), config.strings("bases")].concat() {
             if self.dir.join(&name).is_dir() {
@@ -105,7 +119,8 @@ impl Root {
         references::update(resources)?;
         config.items("patchesJson6902").iter().try_for_each(|patch| patches::apply(self, patch, resources))?;
         transformers::replicas(&config, resources)?;
-        transformers::images(&config, resources)
+        transformers::images(&config, resources)?;
+        config.items("replacements").iter().try_for_each(|entry| replacements::apply(self, entry, resources))
     }
 
     fn locate(&self, name: &str) -> Result<String> {

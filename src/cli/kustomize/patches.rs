@@ -18,7 +18,10 @@ pub(super) fn apply(root: &Root, entry: &Tree, resources: &mut Vec<Resource>) ->
         );
         let mut count = 0;
         for resource in resources.iter_mut() {
-            if entry.get("target").map_or(Ok(resource.is(&patch)), |target| is_target(target, resource))? {
+            if entry
+                .get("target")
+                .map_or(Ok(resource.is(&patch)), |target| is_target(target, &resource.object, &resource.ids[0]))?
+            {
                 count += 1;
                 let object = &resource.object;
                 resource.object =
@@ -36,10 +39,11 @@ pub(super) fn apply(root: &Root, entry: &Tree, resources: &mut Vec<Resource>) ->
     super::references::update(resources)
 }
 
-fn is_target(target: &Tree, Resource { object, ids, .. }: &Resource) -> Result<bool> {
+/// Whether `target` selects the object as it is, or with an earlier namespace and name.
+pub(super) fn is_target(target: &Tree, object: &Tree, (namespace, name): &(String, String)) -> Result<bool> {
     check_fields(target, "group version kind name namespace labelSelector annotationSelector")?;
     let version = object.text("apiVersion").rsplit('/').next().unwrap_or_default();
-    let (namespace, name) = &ids[0];
+
     let fields = [
         ("group", [object.group(); 2]),
         ("version", [version; 2]),

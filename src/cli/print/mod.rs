@@ -100,9 +100,11 @@ impl<'a> Printer<'a> {
                 let show = if *as_json { |found: &[&Tree]| pretty_json(&json!(found), None) } else { joined };
                 template.render(object, is_strict, show).context("error executing jsonpath")?.into()
             }
-            Format::GoTemplate(template) => {
-                template.render(object, is_strict).context("error executing template")?.into()
-            }
+            Format::GoTemplate(template) => template
+                .render(object, is_strict)
+                .inspect_err(|error| outln!("Error executing template: {error}"))
+                .context("error executing template")?
+                .into(),
         });
         Ok(())
     }

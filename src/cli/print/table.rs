@@ -103,6 +103,16 @@ impl<'a> TablePrinter<'a> {
         output::write(columns::table(&std::mem::take(&mut self.pending), &mut self.widths));
     }
 
+    /// Custom columns have headers even without rows. Returns whether the columns are custom.
+    pub fn print_custom_headers(&self) -> bool {
+        let headers: Vec<_> = self.custom.iter().map(|(header, _)| header.as_str()).collect();
+        if !headers.is_empty() && !self.cx.on("no-headers") && !self.cx.on("ignore-not-found") && !self.cx.has_failed()
+        {
+            columns::print(&(headers.join("\t") + "\n"));
+        }
+        !headers.is_empty()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.last_type.is_empty()
     }

@@ -1,5 +1,6 @@
 //! `kubectl apply`: client-side and server-side, with pruning.
 
+use super::apply_set::{self, ApplySet};
 use super::delete;
 use crate::cli::prelude::*;
 use crate::cli::write::{LAST_APPLIED, PatchType};
@@ -15,10 +16,13 @@ pub const COMMANDS: &[Command] = &[
             FILES,
             SERVER_SIDE,
             FLAGS,
+            PRUNE,
+            apply_set::FLAG,
             SELECTOR,
             ALL,
             DRY_RUN,
             OUTPUT,
+            write::RECORD,
             write::MANAGER,
             write::VALIDATE,
             select::SUBRESOURCE,
@@ -47,6 +51,9 @@ pub const SERVER_SIDE: &str = "
     --force-conflicts  With --server-side, take over fields of other managers";
 const FLAGS: &str = "
     --force  Delete and create an object that cannot be patched
+    --overwrite  Also reset fields that changed since the last apply [default: true]";
+
+pub const PRUNE: &str = "
     --prune  Delete applied objects that match -l or --all and are not in the files
     --prune-allowlist=GROUP/VERSION/KIND  Type to prune instead of the usual ones; repeatable";
 
@@ -66,12 +73,13 @@ fn run(cx: &Context) -> Result<()> {
     );
     ensure!(!cx.on("force") || cx.dry_run != DryRun::Server, "--dry-run=server cannot be used with --force");
     ensure!(
-        !cx.on("prune") || cx.on("all") || cx.has("selector"),
+        !cx.on("prune") || cx.on("all") || cx.has("selector") || cx.has("applyset"),
         "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all flag. \
          If you did not mean to prune all resources, specify a label selector"
     );
-    let (printer, items) = (Printer::new(cx)?, select::from_files(cx)?);
+    let (printer, mut items) = (Printer::new(cx)?, select::from_files(cx)?);
     ensure!(!items.is_empty() || cx.has_failed(), "no objects passed to apply");
+    let set = cx.has("applyset").then(|| ApplySet::begin(cx, &mut items)).transpose()?;
     let mut results = Vec::new();
     for item in &items {
         let Some((object, operation)) = cx.report(apply(cx, item)) else { continue };
@@ -84,7 +92,13 @@ fn run(cx: &Context) -> Result<()> {
     }
     // The objects of a file that could not be read would look as if they had been removed.
     if cx.on("prune") && !cx.has_failed() {
-        prune(cx, &items, &printer)?;
+        match set {
+            Some(set) => {
+                prune(cx, without(set.previous_members(cx)?, &items), &printer)?;
+                set.finish(cx, &items)?;
+            }
+            None => prune(cx, prunable(cx, &items)?, &printer)?,
+        }
     }
     Ok(())
 }
@@ -95,13 +109,14 @@ fn apply(cx: &Context, item: &Item) -> Result<(Tree, &'static str)> {
         "from {}: cannot use generate name with apply",
         item.text("metadata.generateName")
     );
+    let item = &item.with(write::recorded(cx, item.object.clone()));
     if cx.on("server-side") {
         let applied = item.with(server_side(cx, item)?);
         let is_migrated = cx.dry_run == DryRun::None && migrate_ownership(cx, &applied)?;
         return Ok((if is_migrated { server_side(cx, item)? } else { applied.object }, "serverside-applied"));
     }
     let wanted = item.with(write::with_last_applied(item));
-    let Some(live) = item.fetch_if_exists(cx)? else { return Ok((write::create(cx, &wanted)?, "created")) };
+    let Some(live) = item.fetch_if_exists(cx)? else { return Ok((create(cx, &wanted)?, "created")) };
     if live.annotation(LAST_APPLIED).is_empty() {
         eprintln!(
             "Warning: resource {}/{} is missing the {LAST_APPLIED} annotation, which will be added.",
@@ -116,11 +131,41 @@ fn apply(cx: &Context, item: &Item) -> Result<(Tree, &'static str)> {
     if three_way::is_empty(&patch) {
         return Ok((live.object, "unchanged"));
     }
+    if cx.off("overwrite") {
+        let original = manifests::parse_one(live.annotation(LAST_APPLIED))?;
+        if let Some(path) = three_way::conflict(&original, item, &live, item.schema()) {
+            bail!("{}: {path} has changed since the last apply, and --overwrite is false", item.name());
+        }
+    }
     match write::patch(cx, &live, PatchType::of(item), &patch) {
         Err(error) if cx.on("force") && matches!(status_code(&error), 409 | 422) => recreate(cx, &live, &wanted),
         other => other.map_err(|error| write::in_source(error, "patching", item)),
     }
     .map(|object| (object, "configured"))
+}
+
+/// Creates an object without its `null` fields, which a later apply would remove.
+pub fn create(cx: &Context, item: &Item) -> Result<Tree> {
+    fn without_nulls(value: &Tree) -> Tree {
+        match value {
+            Tree::Array(items) => items.iter().map(without_nulls).collect(),
+            Tree::Object(_) => {
+                let mut map = json!({});
+                for (key, value) in value.entries().into_iter().filter(|(_, value)| !value.is_null()) {
+                    map[key] = without_nulls(value);
+                }
+                map
+            }
+            other => other.clone(),
+        }
+    }
+    write::create(cx, &item.with(without_nulls(item)))
+}
+
+pub fn last_applied(object: &Tree) -> Result<Tree> {
+    let applied = manifests::parse_one(object.annotation(LAST_APPLIED))?;
+    ensure!(!applied.is_null(), "no last-applied-configuration annotation found on resource: {}", object.name());
+    Ok(applied)
 }
 
 pub fn client_side_patch(wanted: &Tree, live: &Tree) -> Result<Tree> {
@@ -143,10 +188,13 @@ pub fn server_side(cx: &Context, item: &Item) -> Result<Tree> {
 /// Transfers the fields of client-side apply to server-side apply, which could not remove them otherwise.
 fn migrate_ownership(cx: &Context, live: &Item) -> Result<bool> {
     const PATH: &str = "metadata.managedFields";
-    let old = live.find(PATH, "manager", "kubectl-client-side-apply");
-    if old["operation"] != "Update" || cx.has("subresource") {
-        return Ok(false);
-    }
+    let key = format!("f:{LAST_APPLIED}");
+    let owner = |operation: &str| {
+        live.items(PATH).iter().find(|entry| {
+            entry["operation"] == operation && entry.field("fieldsV1.f:metadata.f:annotations").get(&key).is_some()
+        })
+    };
+    let Some(old) = owner("Update").filter(|_| !cx.has("subresource")) else { return Ok(false) };
     let mut entries: Vec<_> = live.items(PATH).iter().filter(|entry| *entry != old).cloned().collect();
     let manager = or(cx.text("field-manager"), "kubectl");
     for entry in entries
@@ -154,6 +202,14 @@ fn migrate_ownership(cx: &Context, live: &Item) -> Result<bool> {
         .filter(|entry| entry["manager"] == manager && entry["operation"] == "Apply" && !entry.has("subresource"))
     {
         entry["fieldsV1"] = PatchType::Merge.apply_locally(&entry["fieldsV1"], &old["fieldsV1"])?;
+    }
+    // The server keeps the annotation current for this manager, which allows a return to client-side apply.
+    if manager == "kubectl" && owner("Apply").is_none() {
+        let mut keeper = old.clone();
+        keeper["manager"] = "kubectl-last-applied".into();
+        keeper["operation"] = "Apply".into();
+        keeper["fieldsV1"] = json!({"f:metadata": {"f:annotations": {key: {}}}});
+        entries.push(keeper);
     }
     let patch =
         json!({"metadata": {"managedFields": entries, "resourceVersion": live.text("metadata.resourceVersion")}});
@@ -164,7 +220,7 @@ fn migrate_ownership(cx: &Context, live: &Item) -> Result<bool> {
 }
 
 /// Deletes and creates an object. If the new one is rejected, the old one is created again.
-fn recreate(cx: &Context, live: &Item, wanted: &Item) -> Result<Tree> {
+pub fn recreate(cx: &Context, live: &Item, wanted: &Item) -> Result<Tree> {
     delete::delete(cx, live)?;
     watch::until_deleted(cx, live, watch::deadline(cx))?;
     write::create(cx, wanted).inspect_err(|_| {
@@ -172,7 +228,19 @@ fn recreate(cx: &Context, live: &Item, wanted: &Item) -> Result<Tree> {
     })
 }
 
-fn prune(cx: &Context, applied: &[Item], printer: &Printer<'_>) -> Result<()> {
+fn prune(cx: &Context, items: Vec<Item>, printer: &Printer<'_>) -> Result<()> {
+    for item in items {
+        delete::delete(cx, &item)?;
+        printer.print(&item, "pruned")?;
+        if cx.on("wait") && cx.dry_run == DryRun::None {
+            watch::until_deleted(cx, &item, watch::deadline(cx))?;
+        }
+    }
+    Ok(())
+}
+
+/// The objects of earlier applies that match the selector and are not among `applied`.
+pub fn prunable(cx: &Context, applied: &[Item]) -> Result<Vec<Item>> {
     let mut resources = Vec::new();
     for entry in cx.all("prune-allowlist") {
         let (version, kind) = entry.rsplit_once('/').context("--prune-allowlist must be GROUP/VERSION/KIND")?;
@@ -183,28 +251,26 @@ fn prune(cx: &Context, applied: &[Item], printer: &Printer<'_>) -> Result<()> {
         resources.retain(|resource| resource.is_namespaced || !cx.has("namespace"));
     }
     let namespaces: std::collections::BTreeSet<_> = applied.iter().map(|item| item.namespace()).chain([""]).collect();
-    let id = |item: &Item| (item.resource.qualified(), item.namespace().to_owned(), item.name().to_owned());
+
+    let mut found = Vec::new();
     for namespace in namespaces {
         for resource in resources.iter().filter(|resource| resource.is_namespaced != namespace.is_empty()) {
-            for item in select::resolve(cx, &[Item::reference(resource, namespace, "")]) {
-                if item.annotation(LAST_APPLIED).is_empty() || applied.iter().any(|kept| id(kept) == id(&item)) {
-                    continue;
-                }
-                delete::delete(cx, &item)?;
-                printer.print(&item, "pruned")?;
-                if cx.on("wait") && cx.dry_run == DryRun::None {
-                    watch::until_deleted(cx, &item, watch::deadline(cx))?;
-                }
-            }
+            found.extend(select::resolve(cx, &[Item::reference(resource, namespace, "")]));
         }
     }
-    Ok(())
+    found.retain(|item| !item.annotation(LAST_APPLIED).is_empty());
+    Ok(without(found, applied))
+}
+
+fn without(mut items: Vec<Item>, applied: &[Item]) -> Vec<Item> {
+    let id = |item: &Item| (item.resource.qualified(), item.namespace().to_owned(), item.name().to_owned());
+    items.retain(|item| applied.iter().all(|kept| id(kept) != id(item)));
+    items
 }
 
 fn view_last_applied(cx: &Context) -> Result<()> {
     for item in select::objects(cx, &cx.words)? {
-        let applied = manifests::parse_one(item.annotation(LAST_APPLIED))?;
-        ensure!(!applied.is_null(), "no last-applied-configuration annotation found on resource: {}", item.name());
+        let applied = last_applied(&item)?;
         output::write(if cx.text("output") == "json" { format!("{applied:#}\n") } else { to_yaml(&applied) });
     }
     Ok(())

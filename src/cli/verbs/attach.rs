@@ -37,12 +37,16 @@ pub fn when_started(cx: &Context, pod: &Item, container: &str) -> Result<()> {
     let pod = pod.with(started.with_context(|| {
         format!("container {container} did not start ({})", or(state.text("waiting.reason"), "Pending"))
     })?);
-    // Without input, the log is better than a session: it also has the output from before now.
+    let log = Request::get(&pod.path("log")).query("container", container);
+    // Without input, the log is better than a session: nothing is lost while it connects.
     if state.has("running") && cx.on("stdin") {
+        if let Err(error) = cx.api()?.print(&log) {
+            eprintln!("warning: cannot read the earlier output: {error:#}");
+        }
         let Err(error) = attach(cx, &pod, container) else { return Ok(()) };
         eprintln!("warning: couldn't attach to pod/{}, falling back to streaming logs: {error:#}", pod.name());
     }
-    cx.api()?.print(&Request::get(&pod.path("log")).query("container", container).query("follow", "true"))
+    cx.api()?.print(&log.query("follow", "true"))
 }
 
 fn attach(cx: &Context, pod: &Item, name: &str) -> Result<()> {

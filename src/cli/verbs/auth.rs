@@ -35,6 +35,7 @@ fn can_i(cx: &Context) -> Result<()> {
         bail!("you must specify two arguments: verb resource or verb resource/resourceName")
     };
     let spec = if subject.starts_with('/') {
+        ensure!(!cx.has("subresource"), "--subresource can not be used with NonResourceURL");
         json!({"nonResourceAttributes": {"verb": verb, "path": subject}})
     } else {
         let (kind, name) = subject.split_once('/').unwrap_or((subject, ""));
@@ -50,6 +51,9 @@ fn can_i(cx: &Context) -> Result<()> {
             attributes["group"] = json!(resource.group);
             if !resource.is_namespaced {
                 attributes.unset("namespace");
+                if !cx.on("all-namespaces") && !cx.on("quiet") {
+                    eprintln!("Warning: resource '{}' is not namespace scoped\n", resource.qualified());
+                }
             }
         } else if !matches!(kind, "*" | "users" | "groups") {
             eprintln!("Warning: the server doesn't have a resource type '{kind}'\n");

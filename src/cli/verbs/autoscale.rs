@@ -7,7 +7,7 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "autoscale",
     usage: select::USAGE,
     about: "Create a HorizontalPodAutoscaler for a workload",
-    flags: &[FLAGS, FILES, DRY_RUN, OUTPUT, write::MANAGER, write::SAVE_CONFIG],
+    flags: &[FLAGS, FILES, DRY_RUN, OUTPUT, write::RECORD, write::MANAGER, write::SAVE_CONFIG],
     run,
 }];
 
@@ -35,7 +35,9 @@ fn run(cx: &Context) -> Result<()> {
         spec.push("metrics", json!({"type": "Resource", "resource": {"name": resource, "target": target}}));
     }
     let printer = Printer::new(cx)?;
-    for item in select::objects(cx, &cx.words)? {
+    // The workloads of files need not exist yet.
+    let references = select::references(cx, &cx.words, false)?;
+    for item in if cx.words.is_empty() { references } else { select::resolve(cx, &references) } {
         ensure!(
             !item.resource.details.find("subresources", "subresource", "scale").is_null(),
             "cannot autoscale a {}",

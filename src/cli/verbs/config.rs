@@ -27,12 +27,13 @@ pub const COMMANDS: &[Command] = &[
     command!("delete-context", "NAME", "Remove a context", [], |cx| delete(cx, "context")),
     command!("delete-cluster", "NAME", "Remove a cluster", [], |cx| delete(cx, "cluster")),
     command!("delete-user", "NAME", "Remove a user", [], |cx| delete(cx, "user")),
-    command!("set", "PROPERTY VALUE", "Set a field, such as clusters.NAME.server", [], set),
+    command!("set", "PROPERTY VALUE", "Set a field, such as clusters.NAME.server", [RAW_BYTES], set),
     command!("unset", "PROPERTY", "Remove a field or an entry", [], |cx| set_property(cx, cx.name()?, None)),
 ];
 
 const VIEW: &str = "
     --minify  Only what the current context uses
+    --merge  Merge all files; false needs --kubeconfig [default: true]
     --raw  Show keys and tokens
     --flatten  Embed the referenced files; implies --raw";
 // These three tables also list the fields of the entries.
@@ -43,6 +44,7 @@ const CONTEXT: &str = "
 const CLUSTER: &str = "
     --server=URL  API server
     --certificate-authority=FILE  CA certificate
+    --proxy-url=URL  HTTP proxy
     --tls-server-name=NAME  Name to expect in the server's certificate
     --insecure-skip-tls-verify  Accept any server certificate";
 const USER: &str = "
@@ -51,12 +53,14 @@ const USER: &str = "
     --token=TOKEN  Bearer token
     --username=NAME  User for basic authentication
     --password=TEXT  Password for basic authentication";
+const RAW_BYTES: &str = "--set-raw-bytes  Encode the value of a -data field in base64";
 const CURRENT: &str = "--current  Change the current context";
 const EMBED: &str = "--embed-certs  Store the content of the files instead of their paths";
 const EXEC: &str = "
     --exec-command=PROGRAM  Credential plugin
     --exec-api-version=VERSION  API version of the plugin
     --exec-interactive-mode=Never|IfAvailable|Always  Whether the plugin reads standard input
+    --exec-provide-cluster-info  Pass the cluster to the plugin
     --exec-arg=ARG  Argument of the plugin; repeatable
     --exec-env=NAME=VALUE  Environment variable of the plugin; repeatable";
 
@@ -70,6 +74,7 @@ fn fields_of(kind: &str) -> Vec<&'static str> {
 }
 
 fn view(cx: &Context) -> Result<()> {
+    ensure!(!cx.off("merge") || cx.has("kubeconfig"), "--merge=false needs --kubeconfig");
     let mut config = Kubeconfig::load(cx)?.merged(cx.on("flatten"));
     if cx.on("minify") {
         let name = or(cx.text("context"), config.text("current-context")).to_owned();
@@ -222,6 +227,9 @@ fn apply_flags(cx: &Context, kind: &str, entry: &mut Tree) -> Result<()> {
             entry["exec"][field] = value.into();
         }
     }
+    if cx.has("exec-provide-cluster-info") {
+        entry.set("exec.provideClusterInfo", cx.on("exec-provide-cluster-info"));
+    }
     if cx.has("exec-arg") {
         entry.set("exec.args", cx.all("exec-arg"));
     }
@@ -235,7 +243,7 @@ fn apply_flags(cx: &Context, kind: &str, entry: &mut Tree) -> Result<()> {
 
 fn typed(field: &str, value: &str) -> Result<Tree> {
     if field.ends_with("-data") {
-        from_base64(value).context("the value must be base64")?;
+        return Ok(to_base64(&from_base64(value).context("the value must be base64")?).into());
     }
     Ok(if field == "insecure-skip-tls-verify" { value.parse::<bool>()?.into() } else { value.into() })
 }
@@ -280,7 +288,8 @@ fn remove_entry(config: &mut Kubeconfig, kind: &str, name: &str) -> Result<Strin
 
 fn set(cx: &Context) -> Result<()> {
     let [property, value] = cx.words.as_slice() else { bail!("a property and a value are required") };
-    set_property(cx, property, Some(value))
+    let is_raw = cx.on("set-raw-bytes") && property.ends_with("-data");
+    set_property(cx, property, Some(&if is_raw { to_base64(value.as_bytes()) } else { value.clone() }))
 }
 
 fn set_property(cx: &Context, property: &str, value: Option<&str>) -> Result<()> {

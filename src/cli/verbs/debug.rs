@@ -2,23 +2,23 @@
 
 use super::{attach, create, delete, run};
 use crate::base::rand::{SystemRand, name_suffix};
-use crate::cli::manifests;
 use crate::cli::prelude::*;
 use crate::cli::stream::INTERACTIVE;
 use crate::cli::write::PatchType;
+use crate::cli::{manifests, three_way};
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "debug",
     usage: "POD | node/NAME [-- COMMAND...]",
     about: "Start a debugging container in a pod or on a node",
-    flags: &[run::CONTAINER, INTERACTIVE, FLAGS, COPY, pods::RUNNING_TIMEOUT],
+    flags: &[run::CONTAINER, INTERACTIVE, FLAGS, COPY, pods::RUNNING_TIMEOUT, select::ONE_FILE],
     run,
 }];
 
 const FLAGS: &str = "
     -c, --container=NAME  Name of the debugging container
     --target=NAME  Container whose processes the ephemeral container sees
-    --profile=general|baseline|restricted|netadmin|sysadmin  Privileges [default: general]
+    --profile=general|baseline|restricted|netadmin|sysadmin|legacy  Privileges [default: general]
     --custom=FILE  Fields to merge into the container
     --arguments-only  Keep the image's entrypoint";
 const COPY: &str = "
@@ -39,7 +39,7 @@ fn run(cx: &Context) -> Result<()> {
     for flag in crate::cli::args::flags(&[COPY]) {
         ensure!(cx.has("copy-to") || !cx.has(flag.name), "--{} may only be used with --copy-to", flag.name);
     }
-    let item = select::one(cx, "pods", cx.name()?)?;
+    let item = select::pod_or_file(cx, "debug")?;
     let suffix = name_suffix(&*SystemRand::shared(), 5);
     let default_name = if item.kind() == "Node" { "debugger".into() } else { format!("debugger-{suffix}") };
     let name = or(cx.text("container"), &default_name);
@@ -51,15 +51,15 @@ fn run(cx: &Context) -> Result<()> {
         "Pod" => {
             let mut container = configure(cx, run::container(cx, name)?, false)?;
             container["targetContainerName"] = cx.text("target").into();
-            write::send(
-                cx,
-                PatchType::Strategic
-                    .request(&item.path("ephemeralcontainers"), &json!({"spec": {"ephemeralContainers": [container]}})),
-            )?
+            let mut changed = item.object.clone();
+            changed.push("spec.ephemeralContainers", container);
+            let patch = three_way::patch(&item, &changed, &item)?;
+            write::send(cx, PatchType::Strategic.request(&item.path("ephemeralcontainers"), &patch))?
         }
         "Node" => on_node(cx, item.name(), name, &suffix)?,
         other => bail!("{other:?} not supported by debug"),
     };
+    warn_if_not_root(&pod, name);
     if attach::is_wanted(cx) {
         let name = pods::container(cx, &pod, name)?.show("name");
         attach::when_started(cx, &Item::of(cx, pod, "")?, &name)?;
@@ -93,7 +93,9 @@ fn configure(cx: &Context, mut container: Tree, is_on_node: bool) -> Result<Tree
 
 fn copy(cx: &Context, original: &Item, name: &str) -> Result<Tree> {
     let mut copy = Item::reference(&original.resource, original.namespace(), cx.text("copy-to"));
-    for field in ["labels", "annotations"].into_iter().filter(|field| cx.on(&format!("keep-{field}"))) {
+    let is_legacy = cx.text("profile") == "legacy";
+    let is_kept = |field: &&str| if is_legacy { *field == "annotations" } else { cx.on(&format!("keep-{field}")) };
+    for field in ["labels", "annotations"].into_iter().filter(is_kept) {
         copy.object["metadata"][field] = original["metadata"][field].clone();
     }
     let spec = copy.object.set("spec", original["spec"].clone());
@@ -101,7 +103,7 @@ fn copy(cx: &Context, original: &Item, name: &str) -> Result<Tree> {
     for (field, is_kept) in [
         ("ephemeralContainers", false),
         ("nodeName", cx.on("same-node")),
-        ("initContainers", !cx.off("keep-init-containers")),
+        ("initContainers", !cx.off("keep-init-containers") || is_legacy),
     ] {
         if !is_kept {
             spec.unset(field);
@@ -114,7 +116,9 @@ fn copy(cx: &Context, original: &Item, name: &str) -> Result<Tree> {
     }
     let images = create::pairs(&cx.list("set-image"))?;
     for container in spec.items_mut("containers") {
-        for probe in ["liveness", "readiness", "startup"].iter().filter(|probe| !cx.on(&format!("keep-{probe}"))) {
+        for probe in
+            ["liveness", "readiness", "startup"].iter().filter(|probe| !is_legacy && !cx.on(&format!("keep-{probe}")))
+        {
             container.unset(&format!("{probe}Probe"));
         }
         if let Some(image) = images.get(container.text("name")).or(images.get("*")) {
@@ -143,9 +147,9 @@ fn on_node(cx: &Context, node: &str, name: &str, suffix: &str) -> Result<Tree> {
         .object
         .set("spec", json!({"nodeName": node, "restartPolicy": "Never", "tolerations": [{"operator": "Exists"}]}));
     for field in ["hostNetwork", "hostPID", "hostIPC"] {
-        spec[field] = matches!(profile, "general" | "netadmin" | "sysadmin").into();
+        spec[field] = matches!(profile, "general" | "netadmin" | "sysadmin" | "legacy").into();
     }
-    if matches!(profile, "general" | "sysadmin") {
+    if matches!(profile, "general" | "sysadmin" | "legacy") {
         spec.push("volumes", json!({"name": "host-root", "hostPath": {"path": "/"}}));
         container.push("volumeMounts", json!({"name": "host-root", "mountPath": "/host"}));
     }
@@ -154,4 +158,19 @@ fn on_node(cx: &Context, node: &str, name: &str, suffix: &str) -> Result<Tree> {
         outln!("Creating debugging pod {} with container {name} on node {node}.", pod.name());
     }
     write::create(cx, &pod)
+}
+
+fn warn_if_not_root(pod: &Tree, name: &str) {
+    let Some(container) = pods::containers(pod).into_iter().find(|container| container["name"] == name) else { return };
+    let security = &container["securityContext"];
+    if pod.number("spec.securityContext.runAsUser") != 0
+        && security.int("runAsUser") != Some(0)
+        && (security.is("privileged") || security.has("capabilities.add"))
+    {
+        eprintln!(
+            "Warning: Non-root user is configured for the entire target Pod, and some capabilities granted by debug \
+             profile may not work. Please consider using \"--custom\" with a custom profile that specifies \
+             \"securityContext.runAsUser: 0\"."
+        );
+    }
 }

@@ -41,6 +41,9 @@ fn run(cx: &Context) -> Result<()> {
     if items.is_empty() && !cx.has_failed() {
         outln!("No resources found");
     }
+    if cx.has("namespace") && items.iter().any(|item| !item.resource.is_namespaced) {
+        eprintln!("Warning: deleting cluster-scoped resources, not scoped to the provided namespace");
+    }
     if cx.on("interactive") && !is_confirmed(&items)? {
         outln!("deletion is cancelled");
         return Ok(());

@@ -11,7 +11,7 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "diff",
     usage: "",
     about: "Show what apply would change, with diff or $KUBECTL_EXTERNAL_DIFF",
-    flags: &[FILES, SELECTOR, apply::SERVER_SIDE, write::MANAGER, FLAGS],
+    flags: &[FILES, SELECTOR, apply::SERVER_SIDE, apply::PRUNE, write::MANAGER, FLAGS],
     run,
 }];
 
@@ -28,18 +28,26 @@ fn run(cx: &Context) -> Result<()> {
 
 fn compare(cx: &Context) -> Result<u8> {
     let dirs = [ScratchDir::new("LIVE")?, ScratchDir::new("MERGED")?];
-    for item in select::from_files(cx)? {
+    let (items, mut pairs) = (select::from_files(cx)?, Vec::new());
+    for item in &items {
         let live = item.fetch_if_exists(cx)?;
         let merged = match &live {
-            _ if cx.on("server-side") => apply::server_side(cx, &item)?,
+            _ if cx.on("server-side") => apply::server_side(cx, item)?,
             Some(live) => {
                 let mut wanted = item.object.clone();
                 wanted["metadata"]["annotations"][LAST_APPLIED] = live["metadata"]["annotations"][LAST_APPLIED].clone();
                 write::patch(cx, live, PatchType::of(live), &apply::client_side_patch(&wanted, live)?)?
             }
-            None => write::create(cx, &item)?,
+            None => apply::create(cx, item)?,
         };
-        let mut sides = [live.map(|live| visible(cx, &live)).unwrap_or_default(), visible(cx, &merged)];
+        pairs.push([live.map(|live| live.object).unwrap_or_default(), merged]);
+    }
+    if cx.on("prune") && !cx.has_failed() {
+        pairs.extend(apply::prunable(cx, &items)?.into_iter().map(|item| [item.object, Tree::Null]));
+    }
+    for pair in pairs {
+        let item = &pair[usize::from(pair[0].is_null())];
+        let mut sides = pair.each_ref().map(|side| visible(cx, side));
         if item.kind() == "Secret" && !cx.on("show-secrets") {
             mask(&mut sides);
         }

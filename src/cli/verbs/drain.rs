@@ -1,7 +1,7 @@
 //! `kubectl cordon`, `uncordon` and `drain`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::delete;
 use crate::cli::fields::now;
@@ -46,6 +46,12 @@ const FLAGS: &str = "
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 fn cordon(cx: &Context, is_cordoned: bool) -> Result<Vec<Item>> {
+    ensure!(
+        !cx.words.is_empty() || cx.has("selector"),
+        "USAGE: {} NODE [flags]: you must provide one or more resources by name or selector",
+        cx.command.name
+    );
+    ensure!(cx.words.is_empty() || !cx.has("selector"), "cannot specify both a node name and a --selector option");
     let nodes = select::of_type(cx, "nodes")?;
     write::update_each(cx, &nodes, &|node| {
         let operation = if is_cordoned { "already cordoned" } else { "already uncordoned" };
@@ -136,7 +142,11 @@ fn evict_all(cx: &Context, pods: &[Item], printer: &Printer<'_>) -> Result<()> {
         }
     }
     for pod in pods.iter().filter(|_| cx.dry_run == DryRun::None) {
-        watch::until_deleted(cx, pod, deadline)?;
+        let patience = patience(cx, pod)?;
+        match watch::until_deleted(cx, pod, deadline.into_iter().chain(patience).min()) {
+            Err(_) if watch::remaining(patience).is_zero() => continue,
+            other => other?,
+        }
         printer.print(pod, if cx.on("disable-eviction") { "deleted" } else { "evicted" })?;
     }
     Ok(())
@@ -157,4 +167,12 @@ fn evict(cx: &Context, pod: &Item) -> Result<()> {
         "deleteOptions": delete::options(cx)?,
     });
     cx.send(Request::post(&pod.path("eviction"), &eviction)).map(drop)
+}
+
+/// When `--skip-wait-for-delete-timeout` ends the wait for a terminating pod.
+fn patience(cx: &Context, pod: &Item) -> Result<watch::Deadline> {
+    let Some(secs @ 1..) = cx.int("skip-wait-for-delete-timeout") else { return Ok(None) };
+    let deleted = pod.fetch_if_exists(cx)?.and_then(|pod| Timestamp::parse(pod.text("metadata.deletionTimestamp")));
+    let left = deleted.map(|time| secs.saturating_sub(now().secs_since(time)).max(0));
+    Ok(left.and_then(|secs| Instant::now().checked_add(Duration::from_secs(secs as u64))))
 }

@@ -1,75 +1,76 @@
-//! `kubectl edit`. If a change is rejected, the edited file is kept.
+//! `kubectl edit` and `kubectl apply edit-last-applied`.
 
-use crate::cli::manifests;
+use crate::cli::editor::{self, LINE_ENDINGS};
 use crate::cli::prelude::*;
-use crate::cli::print::{pretty_json, typed_name, visible};
-use crate::cli::scratch::ScratchDir;
-use crate::object::codec::yaml::to_yaml;
+use crate::cli::print::{typed_name, visible};
+use crate::cli::three_way;
 
-pub const COMMANDS: &[Command] = &[Command {
-    name: "edit",
-    usage: select::USAGE,
-    about: "Change objects in $KUBE_EDITOR, $EDITOR or vi",
-    flags: &[
-        "-o, --output=yaml|json  Format to edit",
-        FILES,
-        write::MANAGER,
-        write::VALIDATE,
-        write::SAVE_CONFIG,
-        select::SUBRESOURCE,
-    ],
-    run,
-}];
+pub const COMMANDS: &[Command] = &[
+    Command {
+        name: "edit",
+        usage: select::USAGE,
+        about: "Change objects in $KUBE_EDITOR, $EDITOR or vi",
+        flags: &[
+            FORMAT,
+            FLAGS,
+            LINE_ENDINGS,
+            FILES,
+            write::MANAGER,
+            write::VALIDATE,
+            write::SAVE_CONFIG,
+            write::RECORD,
+            select::SUBRESOURCE,
+        ],
+        run,
+    },
+    Command {
+        name: "apply edit-last-applied",
+        usage: select::USAGE,
+        about: "Edit the last applied configuration",
+        flags: &[FORMAT, LINE_ENDINGS, FILES, write::MANAGER],
+        run: last_applied,
+    },
+];
 
-const HEADER: &str = "# Save to apply the changes. An empty or unchanged file cancels the edit.\n";
+const FORMAT: &str = "-o, --output=yaml|json  Format to edit";
+const FLAGS: &str = "
+    --output-patch  Print the patch
+    --show-managed-fields  Also edit managedFields";
 
 fn run(cx: &Context) -> Result<()> {
+    edit(cx, &|item| Ok(item.clone()), &|_, edited| {
+        if cx.on("save-config") { write::with_last_applied(&edited) } else { edited }
+    })
+}
+
+fn last_applied(cx: &Context) -> Result<()> {
+    edit(cx, &super::apply::last_applied, &|live, edited| {
+        let mut changed = live.clone();
+        changed["metadata"]["annotations"][write::LAST_APPLIED] = (edited.json() + "\n").into();
+        changed
+    })
+}
+
+/// `show` returns what to edit of an object, and `merge` the object with the edit.
+fn edit(cx: &Context, show: &dyn Fn(&Tree) -> Result<Tree>, merge: &dyn Fn(&Tree, Tree) -> Tree) -> Result<()> {
     let items = select::resolve(cx, &select::references(cx, &cx.words, true)?);
     cx.finish()?;
     let items: Vec<_> = items.iter().map(|item| item.with(visible(cx, item))).collect();
-    let shown = match items.as_slice() {
-        [] => bail!("edit cancelled, no objects found"),
-        [item] => item.object.clone(),
-        _ => {
-            json!({"apiVersion": "v1", "kind": "List", "items": items.iter().map(|item| &item.object).collect::<Vec<_>>()})
+    let shown = items.iter().map(|item| show(item)).collect::<Result<Vec<_>>>()?;
+    let id =
+        |object: &Tree| ["apiVersion", "kind", "metadata.namespace", "metadata.name"].map(|path| object.show(path));
+    editor::edit(cx, &shown, &|edited| {
+        let at = shown
+            .iter()
+            .position(|object| id(object) == id(&edited))
+            .context("apiVersion, kind, namespace and name cannot be changed")?;
+        let (item, operation) = (&items[at], if edited == shown[at] { "skipped" } else { "edited" });
+        let changed = merge(item, edited);
+        if cx.on("output-patch") {
+            outln!("Patch: {}", three_way::patch(item, &changed, item)?.json());
         }
-    };
-    let format = or(cx.text("output"), "yaml");
-    let before = if format == "json" { pretty_json(&shown, None) } else { format!("{HEADER}{}", to_yaml(&shown)) };
-    let dir = ScratchDir::new("kubectl-edit")?;
-    let file = format!("{}/objects.{format}", dir.0.display());
-    std::fs::write(&file, &before)?;
-    let editor = ["KUBE_EDITOR", "EDITOR"]
-        .iter()
-        .flat_map(std::env::var)
-        .find(|editor| !editor.is_empty())
-        .unwrap_or("vi".into());
-    let status = std::process::Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh", &file]).status()?;
-    ensure!(status.success(), "there was a problem with the editor {editor:?}");
-    if cx.report(save(cx, &items, &file, &before)).is_none() {
-        eprintln!("A copy of your changes has been stored to {file:?}");
-        dir.keep();
-    }
-    Ok(())
-}
-
-fn save(cx: &Context, items: &[Item], file: &str, before: &str) -> Result<()> {
-    let text = manifests::read_text(file)?;
-    let objects = manifests::objects(&text, file)?;
-    if text == before || objects.is_empty() {
-        eprintln!("Edit cancelled, no changes made.");
-        return Ok(());
-    }
-    for edited in objects {
-        let is_same = |item: &&Item| {
-            ["apiVersion", "kind", "metadata.namespace", "metadata.name"]
-                .iter()
-                .all(|path| item.text(path) == edited.text(path))
-        };
-        let item = items.iter().find(is_same).context("apiVersion, kind, namespace and name cannot be changed")?;
-        let operation = if edited == item.object { "skipped" } else { "edited" };
-        write::update(cx, item, if cx.on("save-config") { write::with_last_applied(&edited) } else { edited })?;
+        write::update(cx, item, changed)?;
         outln!("{} {operation}", typed_name(item));
-    }
-    Ok(())
+        Ok(())
+    })
 }

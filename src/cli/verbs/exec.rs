@@ -7,14 +7,15 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "exec",
     usage: "POD | TYPE/NAME -- COMMAND [ARG...]",
     about: "Run a command in a container",
-    flags: &[pods::CONTAINER, INTERACTIVE, pods::RUNNING_TIMEOUT],
+    flags: &[pods::CONTAINER, INTERACTIVE, pods::RUNNING_TIMEOUT, select::ONE_FILE],
     run,
 }];
 
 fn run(cx: &Context) -> Result<()> {
     ensure!(cx.words.len() < 2, "exec [POD] [COMMAND] is not supported anymore. Use exec [POD] -- [COMMAND] instead");
     ensure!(!cx.trailing.is_empty(), "you must specify at least one command for the container");
-    exec(cx, &pods::named(cx, cx.name()?)?, &cx.trailing, Session::standard(cx.on("stdin"), cx.on("tty")))
+    let pods = pods::of(cx, &select::pod_or_file(cx, "exec into")?)?;
+    exec(cx, &pods[0], &cx.trailing, Session::standard(cx.on("stdin"), cx.on("tty")))
 }
 
 pub fn exec(cx: &Context, pod: &Item, command: &[String], session: Session) -> Result<()> {

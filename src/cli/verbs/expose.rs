@@ -8,7 +8,7 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "expose",
     usage: "TYPE NAME | TYPE/NAME",
     about: "Create a Service for a workload, pod or Service",
-    flags: &[FLAGS, FILES, create::OVERRIDES, DRY_RUN, OUTPUT, write::MANAGER, write::SAVE_CONFIG],
+    flags: &[FLAGS, FILES, create::OVERRIDES, DRY_RUN, OUTPUT, write::RECORD, write::MANAGER, write::SAVE_CONFIG],
     run,
 }];
 
@@ -24,6 +24,8 @@ const FLAGS: &str = "
     --external-ip=IP  Additional external IP
     --load-balancer-ip=IP  IP to request from the load balancer
     --session-affinity=None|ClientIP  Session affinity";
+
+const NAME_BYTES_MAX: usize = 63;
 
 fn run(cx: &Context) -> Result<()> {
     // `select::objects` would read --selector as a filter.
@@ -53,7 +55,11 @@ fn service(cx: &Context, object: &Tree) -> Result<Tree> {
     };
     let flag_or = |flag, own: &Tree| if cx.has(flag) { pairs(&cx.list(flag)) } else { Ok(own.clone()) };
     let selector = flag_or("selector", own_selector)?;
-    ensure!(!selector.is_null(), "couldn't retrieve selectors via --selector flag or introspection");
+    ensure!(
+        !selector.is_null(),
+        "couldn't retrieve selectors via --selector flag or introspection: invalid {}: no selectors that a Service can use",
+        object.kind().to_lowercase()
+    );
     let mut spec = json!({"selector": selector, "ports": ports(cx, object)?, "externalIPs": cx.list("external-ip")});
     for (flag, field) in [
         ("type", "type"),
@@ -64,7 +70,7 @@ fn service(cx: &Context, object: &Tree) -> Result<Tree> {
         spec[field] = cx.value(flag).into();
     }
     let metadata = json!({
-        "name": or(cx.text("name"), object.name()),
+        "name": or(cx.text("name"), object.name().get(..NAME_BYTES_MAX).unwrap_or(object.name())),
         "labels": flag_or("labels", object.field("metadata.labels"))?,
     });
     Ok(json!({"metadata": metadata, "spec": spec}))

@@ -54,7 +54,14 @@ fn run(cx: &Context) -> Result<()> {
     let is_mixed = references.windows(2).any(|pair| pair[0].resource.qualified() != pair[1].resource.qualified());
     let table = TablePrinter::new(cx, is_mixed || cx.on("show-kind"))?;
     if cx.on("watch") || cx.on("watch-only") {
-        ensure!(references.len() == 1, "you may only specify a single resource type");
+        ensure!(
+            references.len() == 1,
+            if is_mixed && !manifests::are_given(cx) {
+                "you may only specify a single resource type"
+            } else {
+                "watch is only supported on individual resources and resource collections, but several were given"
+            }
+        );
         return follow(cx, &references[0], table);
     }
     ensure!(
@@ -81,8 +88,7 @@ fn print_tables(cx: &Context, references: &[Item], mut table: TablePrinter<'_>) 
     let mut errors = Vec::new();
     for group in references.chunk_by(|a, b| a.resource.qualified() == b.resource.qualified()) {
         let mut rows = Vec::new();
-        let is_listing_subresources = cx.has("subresource") && group[0].name().is_empty();
-        for reference in if is_listing_subresources { select::resolve(cx, group) } else { group.to_vec() } {
+        for reference in group {
             let response = match reference.name() {
                 "" => select::pages(cx, table.negotiate(reference.list_request(cx))),
                 _ => cx.send(table.negotiate(Request::get(&reference.path(cx.text("subresource"))))),
@@ -98,7 +104,7 @@ fn print_tables(cx: &Context, references: &[Item], mut table: TablePrinter<'_>) 
     }
     table.flush();
     errors.iter().for_each(|error| cx.fail(error));
-    if table.is_empty() {
+    if table.is_empty() && !table.print_custom_headers() {
         cx.print_nothing_found(references.iter().all(|reference| reference.resource.is_namespaced))?;
     }
     Ok(())
@@ -134,7 +140,10 @@ fn follow(cx: &Context, reference: &Item, mut table: Option<TablePrinter<'_>>) -
                 )?;
             }
         }
-        let Some(next) = events.next(None)? else { return Ok(()) };
+        let Some(next) = events.next(None)? else {
+            cx.log(5, if events.has_timed_out() { "watch ended: context deadline exceeded" } else { "watch ended" });
+            return Ok(());
+        };
         event = next;
     }
 }

@@ -15,8 +15,19 @@ pub const COMMANDS: &[Command] = &[
 ];
 
 const USAGE: &str = "TYPE NAME... KEY=VALUE... KEY-...";
-const FLAGS: &[&str] =
-    &[OWN_FLAGS, FILES, SELECTOR, FIELD_SELECTOR, ALL, ALL_NAMESPACES, LOCAL, DRY_RUN, OUTPUT, write::MANAGER];
+const FLAGS: &[&str] = &[
+    OWN_FLAGS,
+    FILES,
+    SELECTOR,
+    FIELD_SELECTOR,
+    ALL,
+    ALL_NAMESPACES,
+    LOCAL,
+    DRY_RUN,
+    OUTPUT,
+    write::RECORD,
+    write::MANAGER,
+];
 const OWN_FLAGS: &str = "
     --overwrite  Change keys that have a value
     --list  Print the keys and values

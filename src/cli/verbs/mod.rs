@@ -2,6 +2,7 @@
 
 mod api_resources;
 mod apply;
+mod apply_set;
 mod attach;
 mod auth;
 mod autoscale;
@@ -22,11 +23,14 @@ mod exec;
 mod explain;
 mod expose;
 mod get;
+mod kuberc;
 mod kustomize;
 mod label;
 mod logs;
 mod patch;
 mod port_forward;
+mod proxy;
+mod reconcile;
 mod replace;
 mod rollout;
 mod run;
@@ -62,6 +66,7 @@ pub static KUBECTL: Program = Program {
         attach::COMMANDS,
         cp::COMMANDS,
         port_forward::COMMANDS,
+        proxy::COMMANDS,
         run::COMMANDS,
         debug::COMMANDS,
         expose::COMMANDS,
@@ -76,10 +81,13 @@ pub static KUBECTL: Program = Program {
         explain::COMMANDS,
         api_resources::COMMANDS,
         auth::COMMANDS,
+        reconcile::COMMANDS,
         drain::COMMANDS,
         taint::COMMANDS,
         certificate::COMMANDS,
         config::COMMANDS,
+        kuberc::COMMANDS,
+        super::plugins::COMMANDS,
         cluster_info::COMMANDS,
         version::COMMANDS,
         completion::COMMANDS,
@@ -99,9 +107,16 @@ pub const GLOBAL_FLAGS: &str = "
     --client-certificate=FILE  Client certificate
     --client-key=FILE  Key of the client certificate
     --token=TOKEN  Bearer token
+    --username=NAME  User for basic authentication
+    --password=TEXT  Password for basic authentication
     --as=USER  User to impersonate
     --as-group=GROUP  Group to impersonate; repeatable
     --as-uid=UID  UID to impersonate
+    --as-user-extra=KEY=VALUE  Extra attribute to impersonate; repeatable
+    --kuberc=FILE  Aliases and default flags [default: $KUBERC, ~/.kube/kuberc]
+    --match-server-version  Fail if the server has another version than this client
+    --cache-dir=DIR  No effect: nothing is cached
+    --disable-compression  No effect: compression is never requested
     --request-timeout=TIME  Time limit for each request [default: none]
     --warnings-as-errors  Fail if the server sends a warning
     -v, --v=N  From 6 on, log each request";

@@ -7,7 +7,7 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "patch",
     usage: select::USAGE,
     about: "Change fields of objects",
-    flags: &[FLAGS, FILES, LOCAL, DRY_RUN, OUTPUT, write::MANAGER, select::SUBRESOURCE],
+    flags: &[FLAGS, FILES, LOCAL, DRY_RUN, OUTPUT, write::RECORD, write::MANAGER, select::SUBRESOURCE],
     run,
 }];
 
@@ -26,6 +26,7 @@ fn run(cx: &Context) -> Result<()> {
         let Some(patched) = cx.report(write::patch(cx, &item, write::PatchType::named(cx.text("type")), &patch)) else {
             continue;
         };
+        let patched = write::record_afterwards(cx, &item.with(patched))?;
         printer.print(&patched, if patched == item.object { "patched (no change)" } else { "patched" })?;
     }
     Ok(())

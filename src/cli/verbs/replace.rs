@@ -12,6 +12,7 @@ pub const COMMANDS: &[Command] = &[Command {
         FILES,
         DRY_RUN,
         OUTPUT,
+        write::RECORD,
         write::MANAGER,
         write::VALIDATE,
         write::SAVE_CONFIG,
@@ -58,6 +59,7 @@ fn run(cx: &Context) -> Result<()> {
 }
 
 fn replace(cx: &Context, item: &Item) -> Result<Tree> {
+    let item = &item.with(write::recorded(cx, item.object.clone()));
     let records = cx.on("save-config") || !item.annotation(write::LAST_APPLIED).is_empty();
     let mut object = if records { write::with_last_applied(item) } else { item.object.clone() };
     if cx.is_client_only() {

@@ -7,6 +7,7 @@ use crate::cli::fields::now;
 use crate::cli::prelude::*;
 use crate::cli::print::columns;
 use crate::cli::select::USAGE;
+use crate::cli::write::CHANGE_CAUSE;
 
 pub const COMMANDS: &[Command] = &[
     Command {
@@ -57,7 +58,15 @@ const REVISION: &str = "deployment.kubernetes.io/revision";
 fn workloads(cx: &Context) -> Result<Vec<Item>> {
     let mut items = select::resolve(cx, &select::references(cx, &cx.words, true)?);
     for item in items.extract_if(.., |item| !matches!(item.kind(), "Deployment" | "DaemonSet" | "StatefulSet")) {
-        cx.fail(&anyhow!("{} {:?} has no rollouts", item.resource.qualified(), item.name()));
+        let reason = match cx.command.name {
+            "rollout pause" => "pausing is not supported".into(),
+            "rollout resume" => "resuming is not supported".into(),
+            "rollout undo" => {
+                format!("cannot be rolled back: no rollbacker has been implemented for {:?}", item.kind())
+            }
+            _ => "has no rollouts".to_owned(),
+        };
+        cx.fail(&anyhow!("{} {:?} {reason}", item.resource.qualified(), item.name()));
     }
     if items.is_empty() {
         cx.print_nothing_found(true)?;
@@ -69,7 +78,7 @@ fn status(cx: &Context) -> Result<()> {
     let deadline = watch::deadline(cx);
     for item in workloads(cx)? {
         let mut last = String::new();
-        watch::until(cx, watch::by_name(&item), deadline, &mut |object| {
+        let result = watch::until(cx, watch::by_name(&item), deadline, &mut |object| {
             ensure!(!object.is_null(), "object has been deleted");
             let (wanted, running) = (or(cx.text("revision"), "0"), object.annotation(REVISION));
             ensure!(
@@ -82,7 +91,8 @@ fn status(cx: &Context) -> Result<()> {
             }
             last = message;
             Ok(!last.to_lowercase().starts_with("waiting") || cx.off("watch"))
-        })?;
+        });
+        cx.report(result);
     }
     Ok(())
 }
@@ -160,15 +170,14 @@ fn template(revision: &Tree) -> Tree {
 }
 
 fn history(cx: &Context) -> Result<()> {
-    const CAUSE: &str = "kubernetes.io/change-cause";
     let printer = Printer::new(cx)?;
     for item in workloads(cx)? {
         let revisions = revisions(cx, &item)?;
         if let Some(number) = cx.int("revision").filter(|number| *number != 0) {
             let revision = revisions.get(&number).context("unable to find the specified revision")?;
             let mut template = template(revision);
-            if !revision.annotation(CAUSE).is_empty() {
-                template["metadata"]["annotations"][CAUSE] = revision.annotation(CAUSE).into();
+            if !revision.annotation(CHANGE_CAUSE).is_empty() {
+                template["metadata"]["annotations"][CHANGE_CAUSE] = revision.annotation(CHANGE_CAUSE).into();
             }
             printer.print(
                 if cx.has("output") { revision } else { &item },
@@ -179,7 +188,7 @@ fn history(cx: &Context) -> Result<()> {
         } else {
             let rows: String = revisions
                 .iter()
-                .map(|(number, revision)| format!("{number}\t{}\n", or(revision.annotation(CAUSE), "<none>")))
+                .map(|(number, revision)| format!("{number}\t{}\n", or(revision.annotation(CHANGE_CAUSE), "<none>")))
                 .collect();
             printer.print(&item, &columns::description(&format!("\nREVISION\tCHANGE-CAUSE\n{rows}")))?;
         }
@@ -204,6 +213,11 @@ fn undo(cx: &Context) -> Result<()> {
                 .ok_or_else(|| anyhow!("unable to find specified revision {number} in history")),
         }?;
         let mut template = template(revision);
+        if cx.is_client_only() && !printer.shows_content() {
+            let intent = if item.kind() == "Deployment" { "" } else { "will roll back to " };
+            printer.print(&item, &format!("{intent}{}", describe::pod_template(&template)))?;
+            continue;
+        }
         template.remove("metadata.labels", "pod-template-hash");
         if template == *item.field("spec.template") {
             printer.print(&item, &format!("skipped rollback (current template already matches revision {number})"))?;

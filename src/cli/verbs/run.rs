@@ -4,6 +4,7 @@ use super::create::{self, pairs};
 use super::{attach, delete};
 use crate::cli::prelude::*;
 use crate::cli::stream::INTERACTIVE;
+use crate::object::names::is_image_name;
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "run",
@@ -15,8 +16,10 @@ pub const COMMANDS: &[Command] = &[Command {
         INTERACTIVE,
         create::OVERRIDES,
         pods::RUNNING_TIMEOUT,
+        delete::OPTIONS,
         DRY_RUN,
         OUTPUT,
+        write::RECORD,
         write::MANAGER,
         write::SAVE_CONFIG,
     ],
@@ -80,7 +83,9 @@ fn run(cx: &Context) -> Result<()> {
         if !cx.on("quiet") {
             delete::print_deleted(cx, &item);
         }
-        watch::until_deleted(cx, &item, None)?;
+        if !cx.off("wait") {
+            watch::until_deleted(cx, &item, watch::deadline(cx))?;
+        }
     }
     result
 }
@@ -88,8 +93,12 @@ fn run(cx: &Context) -> Result<()> {
 /// A container from the flags in [`CONTAINER`] and [`INTERACTIVE`].
 pub fn container(cx: &Context, name: &str) -> Result<Tree> {
     ensure!(cx.on("stdin") || !cx.on("tty"), "-i/--stdin is required for containers with -t/--tty=true");
-    let mut container =
-        json!({"name": name, "image": cx.required("image")?, "stdin": cx.on("stdin"), "tty": cx.on("tty")});
+    let image = cx.required("image")?;
+    ensure!(
+        is_image_name(image.split('@').next().unwrap_or(image)),
+        "Invalid image name {image:?}: invalid reference format"
+    );
+    let mut container = json!({"name": name, "image": image, "stdin": cx.on("stdin"), "tty": cx.on("tty")});
     if let Some(policy) = cx.value("image-pull-policy") {
         container["imagePullPolicy"] = policy.into();
     }
@@ -100,14 +109,16 @@ pub fn container(cx: &Context, name: &str) -> Result<Tree> {
     Ok(container)
 }
 
-/// Attaches, and ends with the container's exit code if it is not restarted.
+/// Attaches, and ends with the container's exit code unless it is always restarted.
 fn session(cx: &Context, pod: &Item) -> Result<()> {
     let container = pod["spec"]["containers"][0].text("name");
     attach::when_started(cx, pod, container)?;
-    if pod.text("spec.restartPolicy") != "Never" || cx.on("leave-stdin-open") {
+    if pod.text("spec.restartPolicy") == "Always" || cx.on("leave-stdin-open") {
         return Ok(());
     }
-    let ended = watch::until(cx, watch::by_name(pod), None, &mut |pod| Ok(pod.is_null() || pods::is_finished(pod)))?;
+    let ended = watch::until(cx, watch::by_name(pod), pods::running_deadline(cx), &mut |pod| {
+        Ok(pod.is_null() || pods::is_finished(pod))
+    })?;
     if ended.text("status.phase") == "Succeeded" {
         return Ok(());
     }

@@ -6,7 +6,7 @@ pub const COMMANDS: &[Command] = &[Command {
     name: "scale",
     usage: select::USAGE,
     about: "Set the number of replicas",
-    flags: &[FLAGS, FILES, SELECTOR, ALL, DRY_RUN, OUTPUT],
+    flags: &[FLAGS, FILES, SELECTOR, ALL, DRY_RUN, OUTPUT, write::RECORD],
     run,
 }];
 
@@ -28,7 +28,7 @@ fn run(cx: &Context) -> Result<()> {
         if item.has("spec.replicas") {
             item.object.set("spec.replicas", replicas);
         }
-        printer.print(&item, "scaled")?;
+        printer.print(&write::record_afterwards(cx, &item)?, "scaled")?;
     }
     Ok(())
 }

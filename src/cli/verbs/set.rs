@@ -10,7 +10,7 @@ macro_rules! command {
             name: concat!("set ", $name),
             usage: concat!("TYPE NAME | TYPE/NAME ", $usage),
             about: $about,
-            flags: &[$($flags,)* FILES, SELECTOR, ALL, LOCAL, DRY_RUN, OUTPUT, write::MANAGER],
+            flags: &[$($flags,)* FILES, SELECTOR, ALL, LOCAL, DRY_RUN, OUTPUT, write::RECORD, write::MANAGER],
             run: $run,
         }
     };
@@ -21,13 +21,14 @@ pub const COMMANDS: &[Command] = &[
     command!("env", "NAME=VALUE... NAME-...", "Change or list environment variables", [CONTAINERS, ENV], env),
     command!("resources", "", "Change requests and limits", [CONTAINERS, RESOURCES], resources),
     command!("serviceaccount|sa", "ACCOUNT", "Change the service account of pods", [], service_account),
-    command!("selector", "KEY=VALUE,...", "Change the selector of a Service", [], selector),
+    command!("selector", "KEY=VALUE,...", "Change the selector of a Service", [VERSION], selector),
     command!("subject", "", "Add subjects to a role binding", [rbac::SUBJECTS], subject),
 ];
 
+const VERSION: &str = "--resource-version=VERSION  Change the object only at this version";
 const CONTAINERS: &str = "-c, --containers=PATTERN  Containers to change, with * as a wildcard [default: *]";
 const ENV: &str = "
-    -e, --env=NAME=VALUE  Variable to set; repeatable
+    -e, --env=NAME=VALUE  Variable to set; - reads lines from standard input; repeatable
     --from=TYPE/NAME  Refer to the keys of a ConfigMap or Secret
     --keys=KEYS  Only these keys of --from
     --prefix=TEXT  Prefix for the names
@@ -88,7 +89,15 @@ fn image(cx: &Context) -> Result<()> {
 fn env(cx: &Context) -> Result<()> {
     let (words, changes) = select::split_changes(&cx.words);
     let (mut added, mut removed) = (Vec::new(), Vec::new());
-    for change in cx.all("env").into_iter().chain(changes.iter().map(String::as_str)) {
+    let mut changes: Vec<_> = cx.all("env").into_iter().chain(changes.iter().map(String::as_str)).collect();
+    let input;
+    if let Some(at) = changes.iter().position(|change| *change == "-") {
+        ensure!(!cx.list("filename").contains(&"-"), "standard input cannot be used for multiple arguments");
+        input = crate::cli::manifests::read_text("-")?;
+        let lines = input.split(['\n', '\r']).map(str::trim_start);
+        changes.splice(at..=at, lines.filter(|line| !line.is_empty() && !line.starts_with('#')));
+    }
+    for change in changes {
         match change.strip_suffix('-').filter(|name| !name.is_empty() && !name.contains('=')) {
             Some(name) => removed.push(name),
             None => added.push(

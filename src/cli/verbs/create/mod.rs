@@ -19,7 +19,7 @@ pub mod rbac;
 pub mod workloads;
 
 use crate::cli::prelude::*;
-use crate::cli::{key_values, manifests};
+use crate::cli::{editor, key_values, manifests};
 use crate::object::schema::{decode, fill_zeroes};
 
 pub const COMMANDS: &[Command] = &[
@@ -35,6 +35,9 @@ pub const COMMANDS: &[Command] = &[
             write::MANAGER,
             write::VALIDATE,
             write::SAVE_CONFIG,
+            write::RECORD,
+            "--edit  Edit the objects first",
+            editor::LINE_ENDINGS,
             "--raw=PATH  Send the file with POST to a URL path",
         ],
         run,
@@ -51,10 +54,17 @@ const CLUSTER_SCOPED: [&str; 4] = ["Namespace", "ClusterRole", "ClusterRoleBindi
 
 fn run(cx: &Context) -> Result<()> {
     if cx.has("raw") {
+        ensure!(!cx.on("edit"), "--raw and --edit are mutually exclusive");
         return raw(cx, "POST");
     }
     let (printer, items) = (Printer::new(cx)?, select::from_files(cx)?);
     ensure!(!items.is_empty() || cx.has_failed(), "no objects passed to create");
+    if cx.on("edit") {
+        let objects: Vec<_> = items.into_iter().map(|item| item.object).collect();
+        return editor::edit(cx, &objects, &|edited| {
+            printer.print(&write::create(cx, &Item::of(cx, edited, "")?)?, "created")
+        });
+    }
     for item in items {
         cx.report(write::create(cx, &item).and_then(|object| printer.print(&object, "created")));
     }
