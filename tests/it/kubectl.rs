@@ -22,7 +22,7 @@ async fn check(transcript: &str, program: &str) {
             .args(["120", "sh", "-c", &format!("exec 2>&1; {command}")])
             .current_dir(home)
             .env_clear()
-            .env("PATH", format!("{}:/usr/bin:/bin", home.display()))
+            .env("PATH", format!("{}:/usr/bin:/bin:{}", home.display(), std::env::var("PATH").unwrap()))
             .envs([("HOME", home), ("TMPDIR", home), ("KUBECONFIG", &server.kubeconfig_path())])
             .output()
             .unwrap();
@@ -54,4 +54,9 @@ async fn generators_kustomize_and_config_print_what_kubectl_does() {
 #[tokio::test]
 async fn unusual_input_works_or_is_an_error_that_names_the_cause() {
     check("own.txt", SKIFF).await;
+}
+
+#[tokio::test]
+async fn editors_proxies_preferences_and_descriptions_work_like_kubectl() {
+    check("workflows.txt", &kubectl()).await;
 }

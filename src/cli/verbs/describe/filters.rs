@@ -32,6 +32,9 @@ pub fn apply(name: &str, value: &Tree) -> String {
             &|port| format!("{}/{}{}", port.number(name), port.text("protocol"), optional(" (", port, "name", ")")),
             ", ",
         ),
+        "ips" => each(&|item| item.show("ip"), ","),
+        "go-time" => holder.text("it").replace('T', " ").replace('Z', " +0000 UTC"),
+        "requirements" => each(&requirement, "\n\t"),
         "plural" => if holder.items("it").len() > 1 { "s" } else { "" }.into(),
         "taints" => each(&taint, "\n\t"),
         "tolerations" => {
@@ -111,4 +114,9 @@ fn probe(probe: &Tree) -> String {
         ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"]
             .map(|field| probe.number(field));
     format!("{action} delay={delay}s timeout={timeout}s period={period}s #success={success} #failure={failure}")
+}
+
+fn requirement(term: &Tree) -> String {
+    let values = if term.has("values") { format!(" [{}]", term.strings("values").join(", ")) } else { String::new() };
+    format!("{} {}{values}", term.text("key"), term.text("operator").to_lowercase())
 }

@@ -105,6 +105,18 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
                 }
             }
         }
+        "PersistentVolume" => number(object.items_mut("spec.nodeAffinity.required.nodeSelectorTerms")),
+        "NetworkPolicy" => {
+            for direction in own.strings("spec.policyTypes") {
+                number(object.items_mut(&format!("spec.{}", direction.to_lowercase())));
+                object["affects"][direction] = true.into();
+            }
+        }
+        "HorizontalPodAutoscaler" => {
+            for (at, metric) in own.items("spec.metrics").iter().enumerate() {
+                object.push("rows", metric_row(metric, &own["status"]["currentMetrics"][at]).into());
+            }
+        }
         "StorageClass" => object["isDefault"] = own.annotation("storageclass.kubernetes.io/is-default-class").into(),
         "Role" | "ClusterRole" => object["rows"] = rule_rows(own.items("rules")).into(),
         "ResourceQuota" => {
@@ -215,4 +227,37 @@ fn backend(cx: &Context, namespace: &str, backend: &Tree) -> String {
     let found =
         service.and_then(|service| endpoints(cx, &service, service.find("spec.ports", key, &port).text("name")));
     format!("{}:{port} ({})", target.text("name"), found.unwrap_or_else(|error| format!("<error: {error}>")))
+}
+
+fn number(items: &mut [Tree]) {
+    items.iter_mut().enumerate().for_each(|(at, item)| item["index"] = at.into());
+}
+
+/// The name of an autoscaler's metric, its current value and its target.
+fn metric_row(metric: &Tree, status: &Tree) -> String {
+    let Some((kind, source)) = metric.entries().into_iter().find(|(_, source)| source.is_object()) else {
+        return String::new();
+    };
+    let (name, target, current) =
+        (or(source.text("name"), source.text("metric.name")), &source["target"], &status[kind]["current"]);
+    let (field, label) =
+        if target.has("averageValue") { ("averageValue", "average value") } else { ("value", "value") };
+    let title = match kind {
+        "resource" => format!("resource {name} on pods"),
+        "containerResource" => format!("resource {name} of container {} on pods", source["container"]),
+        "pods" => format!("{name:?} on pods"),
+        "object" => format!(
+            "{name:?} on {}/{} (target {label})",
+            source.text("describedObject.kind"),
+            source.text("describedObject.name")
+        ),
+        _ => format!("{name:?} (target {label})"),
+    };
+    let Some(percent) = target.int("averageUtilization") else {
+        return format!("{title}:\t{} / {}", or(current.text(field), "<unknown>"), target.text(field));
+    };
+    let used = current
+        .int("averageUtilization")
+        .map_or("<unknown>".into(), |used| format!("{used}% ({})", current.text("averageValue")));
+    format!("{title}  (as a percentage of request):\t{used} / {percent}%")
 }
