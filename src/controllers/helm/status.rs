@@ -24,8 +24,8 @@ pub(super) fn failure(snap: &Snapshot, chart: &Chart<'_>, job: &ObjectView<Job>)
     let known = chart.tree.items("status.conditions").iter().find(|it| it.text("reason") == HELM_FAILED);
     let known = known.map(|condition| (HELM_FAILED, condition.text("message").to_owned()));
     current
-        .or(known)
         .or_else(|| missing_secret(snap, chart))
+        .or(known)
         .or_else(|| job.finished().map(|end| ("JobFailed", end.message.clone())))
 }
 
