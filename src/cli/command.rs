@@ -80,8 +80,7 @@ impl Program {
         if words.first().is_some_and(|word| word == "help") {
             words[0] = "--help".into();
         }
-        let kuberc =
-            if self.global_flags.contains("--kuberc") { Kuberc::for_command_line(&words)? } else { Kuberc::default() };
+        let kuberc = if self.name == "kubectl" { Kuberc::for_command_line(&words)? } else { Kuberc::default() };
         let alias = self.expand_alias(&kuberc, &mut words);
         let Some((command, rest)) = self.find(&words) else { return self.without_command(&words) };
         if command.name == "create" {
