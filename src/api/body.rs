@@ -129,6 +129,15 @@ impl<P: Parts> http_body::Body for Spliced<P> {
     }
 }
 
+/// A body whose parts come from an iterator.
+pub struct Generated<I>(pub I);
+
+impl<I: Iterator<Item = Vec<u8>> + Send + Unpin + 'static> Parts for Generated<I> {
+    fn next(&mut self, chunk: &mut BytesMut) -> bool {
+        self.0.next().inspect(|part| chunk.extend_from_slice(part)).is_some()
+    }
+}
+
 /// A body with a single part.
 pub struct Whole(pub Option<Bytes>);
 

@@ -14,7 +14,7 @@ const V3_ONLY: &[&str] = &["nullable", "oneOf", "anyOf", "allOf", "not"];
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 
 /// The schema as it was written, in JSON.
-pub fn source(schema: &SchemaRef) -> Option<&str> {
+fn source(schema: &SchemaRef) -> Option<&str> {
     match schema {
         SchemaRef::Named(_) => None,
         SchemaRef::Own(schema) => Some(schema.source()),
@@ -28,7 +28,7 @@ pub fn name(resource: &Resource, at: &ResourceVersion, kind: &str) -> String {
 }
 
 /// Adds the definitions of a custom kind and its list.
-pub fn describe(needed: &mut Definitions<'_>, resource: &Resource, at: &ResourceVersion) {
+pub fn describe(needed: &mut Definitions, resource: &Resource, at: &ResourceVersion) {
     let form = needed.form;
     let written = source(&at.schema).and_then(|text| serde_json::from_str(text).ok());
     let mut definition: Tree = written.unwrap_or_else(|| json!({"type": "object"}));
@@ -40,7 +40,7 @@ pub fn describe(needed: &mut Definitions<'_>, resource: &Resource, at: &Resource
     } else if form == Form::V2 {
         definition = as_v2(definition, true);
     }
-    let common = |needed: &Definitions<'_>, kind: &str, meta: &str| {
+    let common = |needed: &Definitions, kind: &str, meta: &str| {
         let mut fields = ["apiVersion", "kind"].map(|field| (field, json!({"type": "string"}))).to_vec();
         fields.push(("metadata", reference(form, meta)));
         for (field, property) in &mut fields {

@@ -1,6 +1,7 @@
 //! Definitions of types, from the schema table, and of everything they refer to.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use crate::object::schema::types::UPSTREAM_PREFIX;
 use crate::object::schema::{
@@ -9,7 +10,8 @@ use crate::object::schema::{
 use crate::object::tree::{Map, Tree, json};
 use crate::resources::Served;
 
-use super::{Descriptions, Form, Named, group_versions};
+use super::document::Entry;
+use super::{Descriptions, Form, group_versions};
 
 /// Types that are primitives in JSON, with their form in each OpenAPI version.
 const SIMPLE: &[(&str, &str, &str)] = &[
@@ -36,24 +38,26 @@ const SIMPLE: &[(&str, &str, &str)] = &[
 ];
 
 /// A set of definitions, closed under references.
-pub struct Definitions<'s> {
+pub struct Definitions {
     pub form: Form,
-    served: &'s Served,
-    texts: &'s Descriptions,
-    done: Named,
+    served: Arc<Served>,
+    texts: Arc<Descriptions>,
+    done: HashSet<String>,
+    /// Described, but not yet taken.
+    ready: Vec<Entry>,
     /// Names still to be described.
     wanted: Vec<String>,
     kinds: HashMap<NodeId, Vec<&'static str>>,
 }
 
-impl<'s> Definitions<'s> {
-    pub fn new(form: Form, served: &'s Served, texts: &'s Descriptions) -> Self {
+impl Definitions {
+    pub fn new(form: Form, served: Arc<Served>, texts: Arc<Descriptions>) -> Self {
         let mut kinds: HashMap<NodeId, Vec<&'static str>> = HashMap::new();
         let types: &'static Types = builtin();
         for (kind, id) in &types.kinds {
             kinds.entry(*id).or_default().push(kind);
         }
-        Self { form, served, texts, done: Named::new(), wanted: Vec::new(), kinds }
+        Self { form, served, texts, done: HashSet::new(), ready: Vec::new(), wanted: Vec::new(), kinds }
     }
 
     /// Adds the built-in type `name` and all that it refers to.
@@ -61,7 +65,7 @@ impl<'s> Definitions<'s> {
         self.wanted.push(name.strip_prefix(UPSTREAM_PREFIX).unwrap_or(name).to_owned());
         while let Some(name) = self.wanted.pop() {
             let full = format!("{UPSTREAM_PREFIX}{name}");
-            if self.done.contains_key(&full) {
+            if self.done.contains(&full) {
                 continue;
             }
             let mut described = match SIMPLE.iter().find(|(simple, ..)| *simple == name) {
@@ -77,7 +81,7 @@ impl<'s> Definitions<'s> {
             if let Some(text) = self.texts.of_type(&name) {
                 described["description"] = text.into();
             }
-            self.done.insert(full, described);
+            self.insert(full, described);
         }
     }
 
@@ -88,11 +92,14 @@ impl<'s> Definitions<'s> {
 
     /// Adds a definition that is not in the table.
     pub fn insert(&mut self, name: String, definition: Tree) {
-        self.done.insert(name, definition);
+        if self.done.insert(name.clone()) {
+            self.ready.push((name, definition));
+        }
     }
 
-    pub fn finish(self) -> BTreeMap<String, Tree> {
-        self.done
+    /// The definitions added since the last call.
+    pub fn take(&mut self) -> Vec<Entry> {
+        std::mem::take(&mut self.ready)
     }
 
     fn definition(&mut self, schema: Schema<'_>, name: &str) -> Tree {
@@ -128,7 +135,7 @@ impl<'s> Definitions<'s> {
     fn kinds_of(&self, id: NodeId, name: &str) -> Vec<Tree> {
         let everywhere = ["DeleteOptions", "WatchEvent"];
         if let Some(kind) = everywhere.iter().find(|kind| name == format!("apimachinery.pkg.apis.meta.v1.{kind}")) {
-            let each = group_versions(self.served);
+            let each = group_versions(&self.served);
             return each
                 .map(|(group, version)| json!({"group": group.name, "kind": kind, "version": version}))
                 .collect();
@@ -221,7 +228,7 @@ impl<'s> Definitions<'s> {
 
     fn reference(&mut self, name: &str) -> Tree {
         let full = format!("{UPSTREAM_PREFIX}{name}");
-        if !self.done.contains_key(&full) {
+        if !self.done.contains(&full) {
             self.wanted.push(name.to_owned());
         }
         self.form.reference(&full)

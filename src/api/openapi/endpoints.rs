@@ -2,12 +2,12 @@
 //!
 //! In v3 each has its own document, except a group version's resource list, which is in that group version's document.
 
-use crate::object::tree::{Map, Tree, json};
+use crate::object::tree::{Tree, json};
 use crate::resources::{Group, Served};
 
 use super::definitions::Definitions;
 use super::paths::{self, PRODUCES, content};
-use super::{Descriptions, Form, group_versions};
+use super::{Form, group_versions};
 
 const META: &str = "apimachinery.pkg.apis.meta.v1";
 const JSON: &[&str] = &["application/json"];
@@ -94,17 +94,9 @@ pub fn all(served: &Served) -> Vec<Endpoint> {
     own(served).into_iter().chain(of_versions.map(|(group, version)| of_version(&group.name, version))).collect()
 }
 
-/// The document of one endpoint.
-pub fn document(served: &Served, texts: &Descriptions, name: &str) -> Option<Tree> {
-    let endpoint = own(served).into_iter().find(|endpoint| endpoint.document == name)?;
-    let mut needed = Definitions::new(Form::V3, served, texts);
-    let paths = Map::from_iter([endpoint.path(&mut needed)]);
-    Some(super::document_v3("Kubernetes", paths, needed))
-}
-
 impl Endpoint {
     /// The path with its operation; adds the definitions that it names.
-    pub fn path(&self, needed: &mut Definitions<'_>) -> (String, Tree) {
+    pub fn path(&self, needed: &mut Definitions) -> (String, Tree) {
         let schema = match &self.gives {
             Some(name) => {
                 needed.add(name);

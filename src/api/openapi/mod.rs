@@ -6,12 +6,11 @@
 mod custom;
 mod definitions;
 mod descriptions;
+mod document;
 mod endpoints;
 mod paths;
 mod proto;
 mod serve;
-
-use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};
 
@@ -25,7 +24,6 @@ use definitions::Definitions;
 pub use descriptions::{DescriptionCache, Descriptions};
 pub use serve::serve;
 
-const VERSION: &str = concat!("v", env!("SKIFF_KUBERNETES_VERSION"));
 /// Request and response kinds common to all group versions.
 const COMMON: &[&str] = &["DeleteOptions", "Status", "Patch", "WatchEvent", "APIResourceList"];
 
@@ -71,70 +69,23 @@ fn own_hash() -> String {
     digest([env!("CARGO_PKG_VERSION")])
 }
 
-/// A document of `/openapi/v3/`, such as `api/v1`, `apis/apps/v1` or `version`; `None` if there is none.
-pub fn v3(served: &Served, texts: &Descriptions, name: &str) -> Option<Tree> {
-    let found = group_versions(served).find(|(group, version)| path_of(&group.name, version) == name);
-    let Some((group, version)) = found else { return endpoints::document(served, texts, name) };
-    let mut paths = Map::new();
-    let mut needed = Definitions::new(Form::V3, served, texts);
-    for (resource, at) in resources(group, version) {
-        paths.extend(paths::of(resource, at, Form::V3));
-        describe(&mut needed, resource, at);
-    }
-    if is_custom(group, version) {
-        return Some(document_v3("Kubernetes CRD Swagger", paths, needed));
-    }
-    paths.extend([endpoints::of_version(&group.name, version).path(&mut needed)]);
-    Some(document_v3("Kubernetes", paths, needed))
-}
-
-fn document_v3(title: &str, paths: Map, needed: Definitions<'_>) -> Tree {
-    let version = if title == "Kubernetes" { VERSION } else { "v0.1.0" };
-    json!({
-        "openapi": "3.0.0",
-        "info": {"title": title, "version": version},
-        "paths": paths,
-        "components": {
-            "schemas": needed.finish(),
-            "securitySchemes": {"BearerToken": {
-                "description": "Bearer Token authentication", "in": "header", "name": "authorization", "type": "apiKey",
-            }},
-        },
-    })
-}
-
 fn is_custom(group: &Group, version: &str) -> bool {
     resources(group, version).all(|(resource, _)| resource.is_custom)
 }
 
-/// `/openapi/v2`: everything in one document.
-pub fn v2(served: &Served, texts: &Descriptions) -> Tree {
-    let mut paths = Map::new();
-    let mut needed = Definitions::new(Form::V2, served, texts);
-    for (group, version) in group_versions(served) {
-        for (resource, at) in resources(group, version) {
-            paths.extend(paths::of(resource, at, Form::V2));
-            describe(&mut needed, resource, at);
-        }
-    }
-    paths.extend(endpoints::all(served).iter().map(|endpoint| endpoint.path(&mut needed)));
-    json!({
-        "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": paths,
-        "definitions": needed.finish(),
-        "securityDefinitions": {"BearerToken": {
-            "description": "Bearer Token authentication", "in": "header", "name": "authorization", "type": "apiKey",
-        }},
-        "security": [{"BearerToken": []}],
-    })
+/// Changes whenever any document does.
+fn hash_of_all(served: &Served) -> String {
+    digest(group_versions(served).map(|(group, version)| hash(group, version)))
 }
 
 /// Changes whenever the document of a group version does.
 pub fn hash(group: &Group, version: &str) -> String {
     let described = resources(group, version).map(|(resource, at)| {
         let subresources: Vec<&str> = at.subresources.iter().map(|sub| sub.name()).collect();
-        let schema = custom::source(&at.schema).unwrap_or_default();
+        let schema = match &at.schema {
+            SchemaRef::Named(name) => *name,
+            SchemaRef::Own(schema) => schema.stamp.as_str(),
+        };
         format!("{}/{}/{}/{subresources:?}{schema}", resource.name, at.name, resource.kind)
     });
     digest([env!("CARGO_PKG_VERSION").to_owned(), descriptions::LEN.to_owned()].into_iter().chain(described))
@@ -159,7 +110,7 @@ fn resources<'s>(group: &'s Group, version: &str) -> impl Iterator<Item = (&'s R
 }
 
 /// Adds the definitions that a resource's operations name.
-fn describe(needed: &mut Definitions<'_>, resource: &Resource, at: &ResourceVersion) {
+fn describe(needed: &mut Definitions, resource: &Resource, at: &ResourceVersion) {
     let meta = |kind: &&str| format!("apimachinery.pkg.apis.meta.v1.{kind}");
     COMMON.iter().map(meta).for_each(|name| needed.add(&name));
     match &at.schema {
@@ -192,9 +143,6 @@ fn list_definition_name(resource: &Resource, at: &ResourceVersion) -> String {
         SchemaRef::Own(..) => custom::name(resource, at, &resource.list_kind),
     }
 }
-
-/// Keys sorted by name, as a map is written.
-type Named = BTreeMap<String, Tree>;
 
 #[cfg(test)]
 mod tests;

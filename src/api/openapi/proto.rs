@@ -2,6 +2,7 @@
 //!
 //! Only the parts that our document has; the messages are those of `openapi.v2` in gnostic.
 
+use super::document::Entry;
 use crate::object::codec::protobuf::Writer;
 use crate::object::tree::{Tree, TreePath};
 
@@ -11,20 +12,17 @@ pub const CONTENT_TYPE: &str = "application/com.github.proto-openapi.spec.v2.v1.
 
 const METHODS: &[(&str, u32)] = &[("get", 2), ("put", 3), ("post", 4), ("delete", 5), ("patch", 8)];
 
-pub fn document(tree: &Tree) -> Vec<u8> {
+/// The document without paths and definitions. These follow one by one: decoders merge repeated messages.
+pub fn head(info: &Tree, security_schemes: &Tree) -> Vec<u8> {
     let mut out = Writer::default();
-    text(&mut out, 1, tree, "swagger");
+    out.bytes(1, b"2.0");
     out.message(2, |out| {
-        text(out, 1, &tree["info"], "title");
-        text(out, 2, &tree["info"], "version");
+        text(out, 1, info, "title");
+        text(out, 2, info, "version");
     });
-    out.message(8, |out| named(out, 2, &tree["paths"], path_item));
-    out.message(9, |out| named(out, 1, &tree["definitions"], schema));
-    for requirement in tree.items("security") {
-        out.message(12, |out| named(out, 1, requirement, |_, _| ()));
-    }
+    out.message(12, |out| named(out, 1, security_schemes, |_, _| ()));
     out.message(13, |out| {
-        named(out, 1, &tree["securityDefinitions"], |out, definition| {
+        named(out, 1, security_schemes, |out, definition| {
             out.message(2, |out| {
                 for (number, key) in [(1, "type"), (2, "name"), (3, "in"), (4, "description")] {
                     text(out, number, definition, key);
@@ -35,13 +33,29 @@ pub fn document(tree: &Tree) -> Vec<u8> {
     out.0
 }
 
+pub fn path((name, item): Entry) -> Vec<u8> {
+    let mut out = Writer::default();
+    out.message(8, |out| entry(out, 2, &name, &item, path_item));
+    out.0
+}
+
+pub fn definition((name, value): Entry) -> Vec<u8> {
+    let mut out = Writer::default();
+    out.message(9, |out| entry(out, 1, &name, &value, schema));
+    out.0
+}
+
+fn entry(out: &mut Writer, number: u32, name: &str, value: &Tree, write: impl Fn(&mut Writer, &Tree)) {
+    out.message(number, |out| {
+        out.bytes(1, name.as_bytes());
+        out.message(2, |out| write(out, value));
+    });
+}
+
 /// Writes every entry of a map as a message of its name and value.
 fn named(out: &mut Writer, number: u32, map: &Tree, write: impl Fn(&mut Writer, &Tree)) {
     for (name, value) in map.as_object().into_iter().flatten().filter(|(name, _)| !name.starts_with("x-")) {
-        out.message(number, |out| {
-            out.bytes(1, name.as_bytes());
-            out.message(2, |out| write(out, value));
-        });
+        entry(out, number, name, value, &write);
     }
 }
 
@@ -148,10 +162,7 @@ fn schema(out: &mut Writer, tree: &Tree) {
         out.message(25, |out| {
             // Here a name may begin with `x-` and still be a property.
             for (name, value) in properties.as_object().into_iter().flatten() {
-                out.message(1, |out| {
-                    out.bytes(1, name.as_bytes());
-                    out.message(2, |out| schema(out, value));
-                });
+                entry(out, 1, name, value, schema);
             }
         });
     }
@@ -160,10 +171,7 @@ fn schema(out: &mut Writer, tree: &Tree) {
 
 fn extensions(out: &mut Writer, number: u32, tree: &Tree) {
     for (name, value) in tree.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("x-")) {
-        out.message(number, |out| {
-            out.bytes(1, name.as_bytes());
-            out.message(2, |out| any(out, value));
-        });
+        entry(out, number, name, value, any);
     }
 }
 

@@ -2,18 +2,17 @@
 
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, StatusCode};
-use sha2::{Digest, Sha256};
 
+use super::document::Document;
 use super::proto;
 use crate::api::answer::{Answer, text, write};
-use crate::api::body::{self, GZIP_BYTES_MIN, Whole};
+use crate::api::body::{self, Generated};
 use crate::api::context::RequestContext;
-use crate::api::encode;
-use crate::api::negotiate::Format;
 use crate::api::pipeline::Api;
 use crate::api::respond::EncodedResponse;
-use crate::object::{Timestamp, Tree};
+use crate::object::Timestamp;
 
+const JSON: &str = "application/json";
 /// The cache lifetime of a document requested by its hash.
 const YEAR_SECS: i64 = 365 * 24 * 3600;
 
@@ -22,10 +21,15 @@ pub fn serve(api: &Api, context: &RequestContext, name: &str) -> Option<Answer> 
     let served = api.registry.load();
     let texts = || api.descriptions.get(&api.scope);
     if name == "v2" {
-        return Some(respond(context, &super::v2(&served, &texts()), accepts_protobuf(context)));
+        let (document, hash) = (Document::v2(&served, texts()), super::hash_of_all(&served));
+        return Some(match accepts_protobuf(context) {
+            true => respond(context, &hash, proto::CONTENT_TYPE, document.protobuf()),
+            false => respond(context, &hash, JSON, document.json()),
+        });
     }
     if name == "v3" {
-        return Some(respond(context, &super::index(&served), false));
+        let index = super::index(&served).to_string().into_bytes();
+        return Some(respond(context, &super::digest([&index]), JSON, std::iter::once(index)));
     }
     let name = name.strip_prefix("v3/")?;
     let hash = super::hash_of(&served, name)?;
@@ -33,7 +37,7 @@ pub fn serve(api: &Api, context: &RequestContext, name: &str) -> Option<Answer> 
     if asked.is_some_and(|asked| asked != hash) {
         return Some(moved(&format!("/openapi/v3/{name}?hash={hash}")));
     }
-    let mut answer = respond(context, &super::v3(&served, &texts(), name)?, false);
+    let mut answer = respond(context, &hash, JSON, Document::v3(&served, texts(), name)?.json());
     if asked.is_some() {
         keep_for_a_year(answer.headers_mut(), api.now());
     }
@@ -42,23 +46,20 @@ pub fn serve(api: &Api, context: &RequestContext, name: &str) -> Option<Answer> 
 
 fn accepts_protobuf(context: &RequestContext) -> bool {
     let accept = context.header(header::ACCEPT);
-    accept.contains(proto::ACCEPTED) && !accept.contains("application/json")
+    accept.contains(proto::ACCEPTED) && !accept.contains(JSON)
 }
 
 /// Writes a document. Its hash is its ETag, so that clients fetch each only once.
-fn respond(context: &RequestContext, tree: &Tree, as_protobuf: bool) -> Answer {
-    let digest = Sha256::digest(tree.to_string());
-    let etag = format!("\"{}\"", digest.iter().map(|byte| format!("{byte:02X}")).collect::<String>());
-    let content_type = if as_protobuf { proto::CONTENT_TYPE } else { "application/json" };
+fn respond(
+    context: &RequestContext,
+    hash: &str,
+    content_type: &'static str,
+    parts: impl Iterator<Item = Vec<u8>> + Send + Unpin + 'static,
+) -> Answer {
+    let etag = format!("\"{hash}\"");
     let is_known = context.header(header::IF_NONE_MATCH) == etag;
-    let bytes = match (is_known, as_protobuf) {
-        (true, _) => Default::default(),
-        (false, true) => proto::document(tree).into(),
-        (false, false) => encode::plain(tree, Format::JSON),
-    };
-    let gzip = context.accepts_gzip() && bytes.len() as u64 >= GZIP_BYTES_MIN;
-    let len = bytes.len() as u64;
-    let body = if gzip { body::spliced(Whole(Some(bytes)), len, true) } else { body::full(bytes) };
+    let gzip = context.accepts_gzip() && !is_known;
+    let body = if is_known { body::full("") } else { body::unsized_splice(Generated(parts), gzip) };
     let code = if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK }.as_u16();
     let mut answer = write(EncodedResponse { code, content_type: content_type.into(), gzip, body });
     let headers = answer.headers_mut();
@@ -93,9 +94,8 @@ mod tests {
     use http::Request;
     use http_body_util::{BodyExt, Full};
 
-    use super::*;
     use crate::api::tests::world;
-    use crate::object::tree::TreePath;
+    use crate::object::tree::{Tree, TreePath};
 
     #[tokio::test]
     async fn large_documents_are_compressed_and_documents_with_a_hash_are_kept() {

@@ -1,9 +1,24 @@
 //! Tests of the OpenAPI documents.
 
+use std::sync::Arc;
+
+use super::document::Document;
 use super::*;
 use crate::object::{Key, Object, Revision};
 use crate::resources::Registry;
 use crate::resources::custom::{outline, resource_of};
+
+fn parse(document: Document) -> Tree {
+    serde_json::from_slice(&document.json().collect::<Vec<_>>().concat()).unwrap()
+}
+
+fn v2(served: &Arc<Served>, texts: &Arc<Descriptions>) -> Tree {
+    parse(Document::v2(served, texts.clone()))
+}
+
+fn v3(served: &Arc<Served>, texts: &Arc<Descriptions>, name: &str) -> Option<Tree> {
+    Document::v3(served, texts.clone(), name).map(parse)
+}
 
 /// Returns the `$ref`s that do not resolve.
 fn dangling(document: &Tree, folder: &str) -> Vec<String> {
@@ -30,11 +45,11 @@ fn every_group_version_has_a_document_that_stands_alone() {
     let index = index(&served);
     assert!(index["paths"].get("apis/apps/v1").is_some() && index["paths"].get("api/v1").is_some());
     for (group, version) in group_versions(&served) {
-        let document = v3(&served, &Descriptions::default(), &path_of(&group.name, version)).unwrap();
+        let document = v3(&served, &Arc::default(), &path_of(&group.name, version)).unwrap();
         assert_eq!(dangling(&document, "/components/schemas"), Vec::<String>::new(), "{}/{version}", group.name);
     }
-    assert_eq!(dangling(&v2(&served, &Descriptions::default()), "/definitions"), Vec::<String>::new());
-    assert!(v3(&served, &Descriptions::default(), "apis/apps/v9").is_none());
+    assert_eq!(dangling(&v2(&served, &Arc::default()), "/definitions"), Vec::<String>::new());
+    assert!(v3(&served, &Arc::default(), "apis/apps/v9").is_none());
 }
 
 #[test]
@@ -52,20 +67,20 @@ fn groups_and_the_servers_own_endpoints_have_documents_too() {
         ("version", "getCodeVersion", "io.k8s.apimachinery.pkg.version.Info"),
     ] {
         assert!(index["paths"].get(name).is_some(), "{name}");
-        let document = v3(&served, &Descriptions::default(), name).unwrap();
+        let document = v3(&served, &Arc::default(), name).unwrap();
         assert_eq!(dangling(&document, "/components/schemas"), Vec::<String>::new(), "{name}");
         let get = &document["paths"][format!("/{name}/")]["get"];
         assert_eq!(get["operationId"], operation);
         let schema = &get["responses"]["200"]["content"]["application/json"]["schema"];
         assert_eq!(schema["$ref"], format!("#/components/schemas/{gives}"));
     }
-    let versions = v3(&served, &Descriptions::default(), "apis/apps/v1").unwrap();
+    let versions = v3(&served, &Arc::default(), "apis/apps/v1").unwrap();
     assert_eq!(versions["paths"]["/apis/apps/v1/"]["get"]["operationId"], "getAppsV1APIResources");
 }
 
 #[test]
 fn kubectl_finds_the_kind_it_patches_and_the_fields_it_explains() {
-    let document = v3(&Registry::built_in().load(), &Descriptions::default(), "apis/apps/v1").unwrap();
+    let document = v3(&Registry::built_in().load(), &Arc::default(), "apis/apps/v1").unwrap();
     let patch = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     assert_eq!(
         patch["x-kubernetes-group-version-kind"],
@@ -88,7 +103,7 @@ fn kubectl_finds_the_kind_it_patches_and_the_fields_it_explains() {
 
 #[test]
 fn both_versions_say_what_fields_mean() {
-    let (served, texts) = (Registry::built_in().load(), Descriptions::unpack());
+    let (served, texts) = (Registry::built_in().load(), Arc::new(Descriptions::unpack()));
     let three = v3(&served, &texts, "apis/apps/v1").unwrap();
     let two = v2(&served, &texts);
     for all in [&three["components"]["schemas"], &two["definitions"]] {
@@ -122,20 +137,21 @@ fn a_custom_kind_with_the_name_of_a_built_in_one_is_told_of_by_itself() {
     });
     let key = Key::of("customresourcedefinitions.apiextensions.k8s.io", "", "services.example.com");
     let stored = Object::new(key, Revision(1), definition.to_string().into());
-    registry.add(std::sync::Arc::new(resource_of(&stored, &outline(&stored)).unwrap()));
+    registry.add(Arc::new(resource_of(&stored, &outline(&stored)).unwrap()));
     let served = registry.load();
+    assert_ne!(hash_of_all(&served), hash_of_all(&Registry::built_in().load()));
     let ours = json!([{"group": "example.com", "kind": "Service", "version": "v1"}]);
     let kinds = |all: &Tree, name: &str| all[name]["x-kubernetes-group-version-kind"].clone();
-    let own = v3(&served, &Descriptions::default(), "apis/example.com/v1").unwrap();
+    let own = v3(&served, &Arc::default(), "apis/example.com/v1").unwrap();
     let get = &own["paths"]["/apis/example.com/v1/namespaces/{namespace}/services/{name}"]["get"];
     assert_eq!(get["x-kubernetes-group-version-kind"], ours[0]);
-    let whole = v2(&served, &Descriptions::default());
+    let whole = v2(&served, &Arc::default());
     for all in [&own["components"]["schemas"], &whole["definitions"]] {
         let of_ours = all.as_object().unwrap().keys().filter(|name| kinds(all, name) == ours);
         assert_eq!(of_ours.collect::<Vec<_>>(), ["com.example.v1.Service"]);
         assert_eq!(all["com.example.v1.Service"]["properties"]["spec"]["description"], "Of ours.");
     }
-    let core = v3(&served, &Descriptions::default(), "api/v1").unwrap();
+    let core = v3(&served, &Arc::default(), "api/v1").unwrap();
     for all in [&core["components"]["schemas"], &whole["definitions"]] {
         let theirs = json!([{"group": "", "kind": "Service", "version": "v1"}]);
         assert_eq!(kinds(all, "io.k8s.api.core.v1.Service"), theirs);
