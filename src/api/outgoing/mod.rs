@@ -1,11 +1,12 @@
 //! Requests to servers outside the cluster, with time and size limits.
 
+mod connection;
 pub mod pool;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode, Uri, header};
+use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -41,11 +42,11 @@ impl Outgoing {
     /// Sends an idempotent request to an absolute `https` URL.
     pub async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
         let url = request.uri().to_string();
-        let answer = tokio::time::timeout(self.timeout, self.context(request)).await;
+        let answer = tokio::time::timeout(self.timeout, self.round_trip(request)).await;
         answer.unwrap_or(Err(TransportError::TimedOut)).map_err(|why| why.about(&url))
     }
 
-    async fn context(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
+    async fn round_trip(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
         let uri = request.uri().clone();
         if uri.scheme_str() != Some("https") {
             return Err("URL scheme must be https".to_owned().into());
@@ -54,7 +55,6 @@ impl Outgoing {
         let (host, port) = (authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(443));
         let (node, trust) = (String::new(), String::new());
         let peer = Peer { address: host.into(), port, node, name: host.into(), trust };
-        *request.uri_mut() = origin_form(&uri)?;
         let host = HeaderValue::from_str(authority.as_str()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(header::HOST, host);
         let response = self.pool.send(&peer, request).await?;
@@ -108,9 +108,4 @@ pub fn trusting(authorities_pem: Option<&str>) -> Result<ClientConfig, String> {
         }
     };
     tls::client_config(pem, None).map_err(|error| ErrorChain(&error).to_string())
-}
-
-fn origin_form(uri: &Uri) -> Result<Uri, String> {
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    path.parse().map_err(|error: http::uri::InvalidUri| error.to_string())
 }

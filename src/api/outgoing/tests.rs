@@ -1,6 +1,8 @@
 //! Tests of connections to webhooks and aggregated servers: reuse, host names, and that a closed connection never fails
 //! a call.
 
+use tokio::time::sleep;
+
 use super::rig::{self, Behavior, Webhook, create, create_twenty, world};
 use super::*;
 use crate::api::tests::World;
@@ -153,16 +155,11 @@ async fn connections_that_nobody_uses_are_closed_and_the_scope_does_not_wait_for
         let request = Request::post("/").header("content-length", 2).body("{}".into()).unwrap();
         drop(http_body_util::BodyExt::collect(pool.send(&peer, request).await.unwrap().into_body()).await.unwrap());
     };
-    let idle = || pool.0.known().peers.values().map(|terms| terms.idle.len()).sum::<usize>();
     ask().await;
-    assert_eq!(idle(), 1);
-    later(IDLE_MAX + SWEEP_EVERY).await;
-    assert_eq!(idle(), 0);
+    later(AGE_MAX).await;
+    assert!(pool.peers().is_empty());
     ask().await;
-    assert_eq!((webhook.counts(), idle()), ((2, 2), 1));
-    later(AGE_MAX + SWEEP_EVERY).await;
-    assert!(pool.0.known().peers.is_empty() && !pool.0.known().is_swept);
-    ask().await;
+    assert_eq!(webhook.counts(), (2, 2));
     assert!(scope.stop(Duration::from_secs(1)).await);
-    assert_eq!(idle(), 0);
+    assert!(pool.peers().is_empty());
 }

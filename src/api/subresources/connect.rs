@@ -22,7 +22,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::api::answer::{Answer, read_body_up_to};
 use crate::api::context::RequestContext;
-use crate::api::outgoing::pool::PooledBody;
 use crate::api::pipeline::Api;
 use crate::base::{http1, websocket};
 use crate::object::{Reason, Status};
@@ -113,7 +112,7 @@ pub async fn serve(
     let request = outgoing(&location, context, body, is_upgrade)?;
     let failed = |error: hyper::Error| unreachable(connect, &location, &io::Error::other(error));
     let mut sender = http1::client(&api.scope, wire).await.map_err(failed)?;
-    let response = sender.send_request(request).await.map_err(failed)?.map(PooledBody::once);
+    let response = sender.send_request(request).await.map_err(failed)?;
     if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
         return relay::join(api, response, upgrade, seat);
     }

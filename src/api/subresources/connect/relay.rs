@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use http::header::{self, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::BodyStream;
+use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
@@ -16,7 +17,6 @@ use crate::api::answer::Answer;
 use crate::api::body::BoxError;
 use crate::api::context::RequestContext;
 use crate::api::flow::Seat;
-use crate::api::outgoing::pool::PooledBody;
 use crate::api::pipeline::Api;
 use crate::object::Status;
 
@@ -47,7 +47,7 @@ pub fn place(context: &RequestContext, location: &Location) -> LinkMapping {
 }
 
 /// Relays a response. For `proxy`, it rewrites redirects and the links in uncompressed pages.
-pub fn pass(response: Response<PooledBody>, place: Option<LinkMapping>, seat: Option<Seat>) -> Answer {
+pub fn pass(response: Response<Incoming>, place: Option<LinkMapping>, seat: Option<Seat>) -> Answer {
     let (mut parts, incoming) = response.into_parts();
     strip(&mut parts.headers, false);
     let text = |name| parts.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
@@ -86,7 +86,7 @@ pub fn pass(response: Response<PooledBody>, place: Option<LinkMapping>, seat: Op
 /// Splices the client's connection with the upgraded backend connection.
 pub fn join(
     api: &Arc<Api>,
-    mut response: Response<PooledBody>,
+    mut response: Response<Incoming>,
     client: Option<OnUpgrade>,
     seat: Option<Seat>,
 ) -> Result<Answer, Status> {
