@@ -1,5 +1,7 @@
 //! HTTP helpers: size-limited request bodies, and responses with their headers.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode};
@@ -20,6 +22,9 @@ pub struct Lasts;
 
 /// Maximum request body size.
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// If the warnings of a response are longer together, each is truncated, and those beyond this are dropped.
+const WARNINGS_CHARS_MAX: usize = 4096;
+const TRUNCATED_WARNING_CHARS: usize = 256;
 
 /// Reads a whole body, if it is not too large.
 pub async fn read_body(body: Body) -> Result<Bytes, Status> {
@@ -79,17 +84,22 @@ pub fn text(code: u16, text: impl Into<Bytes>) -> Answer {
     answer
 }
 
-/// Adds a `Warning` header for each text.
+/// Adds a `Warning` header for each distinct text without control characters, within upstream's limits.
 pub fn warn(headers: &mut HeaderMap, warnings: &[String]) {
-    let mut seen: Vec<&str> = Vec::new();
-    for warning in warnings {
-        if seen.contains(&warning.as_str()) {
-            continue;
+    let mut seen = HashSet::new();
+    let texts: Vec<&String> =
+        warnings.iter().filter(|text| !text.contains(char::is_control) && seen.insert(*text)).collect();
+    let fits = texts.iter().map(|text| text.chars().count()).sum::<usize>() <= WARNINGS_CHARS_MAX;
+    let chars_max = if fits { WARNINGS_CHARS_MAX } else { TRUNCATED_WARNING_CHARS };
+    let mut written = 0;
+    for warning in texts {
+        if written >= WARNINGS_CHARS_MAX {
+            break;
         }
-        seen.push(warning);
+        written += warning.chars().count().min(chars_max);
         let quoted: String = warning
             .chars()
-            .filter(|c| !c.is_control())
+            .take(chars_max)
             .flat_map(|c| matches!(c, '"' | '\\').then_some('\\').into_iter().chain([c]))
             .collect();
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
@@ -104,4 +114,23 @@ pub(super) fn stopping() -> Answer {
     answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
     answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(warnings: &[String]) -> Vec<String> {
+        let mut headers = HeaderMap::new();
+        warn(&mut headers, warnings);
+        headers.values().map(|value| value.to_str().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn warnings_are_distinct_single_lines_of_limited_length() {
+        assert_eq!(sent(&["a", "b\nc", "a"].map(String::from)), [r#"299 - "a""#]);
+        let long: Vec<String> = (0..100).map(|n| format!("{n:<1000}")).collect();
+        assert_eq!(sent(&long[..4])[3].len(), 1008);
+        assert_eq!(sent(&long).iter().map(String::len).collect::<Vec<_>>(), [264; 16]);
+    }
 }
