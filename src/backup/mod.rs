@@ -176,8 +176,8 @@ fn warnings(taken: u64, limit: u64, free: Option<u64>) -> Vec<String> {
 }
 
 fn free_bytes(folder: &Path) -> Option<u64> {
-    let disk = nix::sys::statvfs::statvfs(folder).ok()?;
-    Some(disk.blocks_available().saturating_mul(disk.fragment_size()))
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Names and sizes of all snapshots in `folder`.

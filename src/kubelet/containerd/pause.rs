@@ -7,14 +7,13 @@
 const WAITED_SIGNALS: u64 = 1 << 1 | 1 << 14 | 1 << 16;
 
 const LOAD_ADDRESS: u64 = 0x40_0000;
-const FILE_HEADER_LEN: u64 = 64;
-const PROGRAM_HEADER_LEN: u64 = 56;
 
 /// Supported architectures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arch {
     Amd64,
     Arm64,
+    Arm,
 }
 
 impl Arch {
@@ -23,6 +22,7 @@ impl Arch {
         match std::env::consts::ARCH {
             "x86_64" => Some(Self::Amd64),
             "aarch64" => Some(Self::Arm64),
+            "arm" => Some(Self::Arm),
             _ => None,
         }
     }
@@ -32,36 +32,39 @@ impl Arch {
         match self {
             Self::Amd64 => "amd64",
             Self::Arm64 => "arm64",
+            Self::Arm => "arm",
         }
     }
 }
 
 /// The executable file.
 pub fn elf(arch: Arch) -> Vec<u8> {
-    let (machine, code) = match arch {
-        Arch::Amd64 => (62u16, amd64()),
-        Arch::Arm64 => (183u16, arm64()),
+    const EABI_5: u64 = 5 << 24;
+    const EXECUTABLE: (u64, usize) = (2, 2);
+    const LOAD: (u64, usize) = (1, 4);
+    const READ_AND_EXECUTE: (u64, usize) = (5, 4);
+    let (machine, flags, word, code) = match arch {
+        Arch::Amd64 => (62, 0, 8, amd64()),
+        Arch::Arm64 => (183, 0, 8, arm64()),
+        Arch::Arm => (40, EABI_5, 4, arm()),
     };
-    let text_offset = FILE_HEADER_LEN + PROGRAM_HEADER_LEN;
+    let (class, file_header_len, program_header_len) = if word == 8 { (2, 64, 56) } else { (1, 52, 32) };
+    let text_offset = file_header_len + program_header_len;
     let size = text_offset + code.len() as u64;
-    let mut file = Vec::with_capacity(size as usize);
-    file.extend(b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0"); // 64 bit, little endian, version 1
-    file.extend(2u16.to_le_bytes()); // executable
-    file.extend(machine.to_le_bytes());
-    file.extend(1u32.to_le_bytes());
-    file.extend((LOAD_ADDRESS + text_offset).to_le_bytes()); // entry
-    file.extend(FILE_HEADER_LEN.to_le_bytes()); // program headers
-    file.extend(0u64.to_le_bytes()); // no section headers
-    file.extend(0u32.to_le_bytes());
-    file.extend((FILE_HEADER_LEN as u16).to_le_bytes());
-    file.extend((PROGRAM_HEADER_LEN as u16).to_le_bytes());
-    for count in [1u16, 0, 0, 0] {
-        file.extend(count.to_le_bytes());
-    }
-    file.extend(1u32.to_le_bytes()); // load
-    file.extend(5u32.to_le_bytes()); // read and execute
-    for field in [0, LOAD_ADDRESS, LOAD_ADDRESS, size, size, 0x1000] {
-        file.extend(field.to_le_bytes());
+    // Values with their width in bytes. One program header, no section headers.
+    let mut fields = vec![EXECUTABLE, (machine, 2), (1, 4)];
+    fields.extend([LOAD_ADDRESS + text_offset, file_header_len, 0].map(|value| (value, word)));
+    fields.push((flags, 4));
+    fields.extend([file_header_len, program_header_len, 1, 0, 0, 0].map(|value| (value, 2)));
+    fields.push(LOAD);
+    let mut segment = [0, LOAD_ADDRESS, LOAD_ADDRESS, size, size, 0x1000].map(|value| (value, word)).to_vec();
+    segment.insert(if word == 8 { 0 } else { 5 }, READ_AND_EXECUTE);
+    fields.extend(segment);
+
+    let mut file = vec![0x7f, b'E', b'L', b'F', class, 1, 1]; // little endian, version 1
+    file.resize(16, 0);
+    for (value, width) in fields {
+        file.extend(&value.to_le_bytes()[..width]);
     }
     file.extend(code);
     file
@@ -152,6 +155,38 @@ fn arm64() -> Vec<u8> {
     code.iter().flat_map(|word: &u32| word.to_le_bytes()).collect()
 }
 
+fn arm() -> Vec<u8> {
+    const SVC: u32 = 0xef00_0000;
+    let mov = |register: u32, value: u32| 0xe3a0_0000 | register << 12 | value;
+    let cmp_r0 = |value: u32| 0xe350_0000 | value;
+    // Distances are in instructions. The program counter is two instructions ahead.
+    let branch_if = |condition: u32, distance: i32| condition << 28 | 0x0a00_0000 | ((distance - 2) as u32 & 0xff_ffff);
+    let adr = |register: u32, distance: u32| 0xe28f_0000 | register << 12 | (distance - 2) << 2;
+    const EQ: u32 = 0;
+    const NE: u32 = 1;
+    const GT: u32 = 12;
+    const ALWAYS: u32 = 14;
+    const MASK: u32 = 30;
+    #[rustfmt::skip]
+    let code = [
+        // start: rt_sigprocmask(SIG_BLOCK, &mask, NULL, 8)
+        mov(7, 175), mov(0, 0), adr(1, MASK - 2), mov(2, 0), mov(3, 8), SVC,
+        // wait (6): rt_sigtimedwait(&mask, NULL, NULL, 8)
+        mov(7, 177), adr(0, MASK - 7), mov(1, 0), mov(2, 0), mov(3, 8), SVC,
+        cmp_r0(17), branch_if(EQ, 21 - 13),
+        cmp_r0(15), branch_if(EQ, 18 - 15),
+        cmp_r0(2), branch_if(NE, 6 - 17),
+        // exit (18): exit_group(0)
+        mov(0, 0), mov(7, 248), SVC,
+        // reap (21): wait4(-1, NULL, WNOHANG, NULL) while it finds one
+        0xe3e0_0000, mov(1, 0), mov(2, 1), mov(3, 0), mov(7, 114), SVC,
+        cmp_r0(0), branch_if(GT, 21 - 28),
+        branch_if(ALWAYS, 6 - 29),
+        WAITED_SIGNALS as u32, (WAITED_SIGNALS >> 32) as u32,
+    ];
+    code.iter().flat_map(|word: &u32| word.to_le_bytes()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,6 +196,7 @@ mod tests {
         let code = amd64();
         let mask_at = code.len() - 8;
         assert_eq!(mask_at, 99);
+        assert_eq!(arm()[120..], WAITED_SIGNALS.to_le_bytes());
         let arm = arm64();
         assert_eq!(arm.len(), 34 * 4);
         assert_eq!(arm[128..136], WAITED_SIGNALS.to_le_bytes());
@@ -169,9 +205,6 @@ mod tests {
     #[test]
     fn the_program_ends_on_sigterm_with_code_zero() {
         use std::os::unix::fs::PermissionsExt;
-        if Arch::current() != Some(Arch::Amd64) && Arch::current() != Some(Arch::Arm64) {
-            return;
-        }
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pause");
         std::fs::write(&path, elf(Arch::current().unwrap())).unwrap();

@@ -27,9 +27,8 @@ impl Facts {
     pub fn read(data_dir: &Path, pods_max: u32) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
         let memory_bytes = meminfo("MemTotal").unwrap_or_default() * 1024;
-        let disk = nix::sys::statvfs::statvfs(data_dir).ok();
-        #[allow(clippy::unnecessary_cast, reason = "narrower on 32-bit machines")]
-        let disk_bytes = disk.map_or(0, |disk| disk.blocks() as u64 * disk.fragment_size() as u64);
+        let disk = rustix::fs::statvfs(data_dir).ok();
+        let disk_bytes = disk.map_or(0, |disk| disk.f_blocks * disk.f_frsize);
         let pids = [PID_MAX, THREADS_MAX].iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
         let pids = pids.min().unwrap_or_default();
         Self { cpus, memory_bytes, disk_bytes, pids, pods_max, huge_pages: HugePages::read() }

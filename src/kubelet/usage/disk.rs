@@ -17,14 +17,14 @@ pub struct Disk {
 impl Disk {
     /// The file system of `path`; `None` if statvfs fails.
     pub fn of(path: &Path) -> Option<Self> {
-        let stat = nix::sys::statvfs::statvfs(path).ok()?;
-        let unit = stat.fragment_size() as u64;
+        let stat = rustix::fs::statvfs(path).ok()?;
+        let unit = stat.f_frsize;
         Some(Self {
-            capacity_bytes: stat.blocks() as u64 * unit,
-            available_bytes: stat.blocks_available() as u64 * unit,
-            used_bytes: (stat.blocks() as u64).saturating_sub(stat.blocks_free() as u64) * unit,
-            inodes: stat.files() as u64,
-            inodes_free: stat.files_available() as u64,
+            capacity_bytes: stat.f_blocks * unit,
+            available_bytes: stat.f_bavail * unit,
+            used_bytes: stat.f_blocks.saturating_sub(stat.f_bfree) * unit,
+            inodes: stat.f_files,
+            inodes_free: stat.f_favail,
         })
     }
 

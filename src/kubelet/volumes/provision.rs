@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 
-use nix::sys::statvfs::{FsFlags, statvfs};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::quota::{self, Projects};
 use crate::base::beneath::Dir;
@@ -91,10 +91,10 @@ fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError> {
         path: base.to_owned(),
         source: errno.into(),
     })?;
-    if stat.flags().contains(FsFlags::ST_RDONLY) {
+    if stat.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Err(ProvisionError::ReadOnly { base: base.to_owned() });
     }
-    let size = (stat.blocks() as u64).saturating_mul(stat.fragment_size() as u64);
+    let size = stat.f_blocks.saturating_mul(stat.f_frsize);
     if wanted > size {
         let amount = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
         let base = base.to_owned();
