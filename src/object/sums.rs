@@ -67,7 +67,7 @@ pub fn raise(sum: &mut Sum, floor: &Sum) {
 
 /// The quality-of-service class: `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn qos_class(spec: &Tree) -> &'static str {
-    let pod_level = spec.at("resources").filter(|r| ["requests", "limits"].iter().any(|kind| has_any(r, kind)));
+    let pod_level = spec.at("resources"); // even if empty, as upstream
     let of_containers = spec.items("containers").iter().chain(spec.items("initContainers"));
     let all: Vec<&Tree> = match pod_level {
         Some(resources) => vec![resources],
@@ -90,10 +90,6 @@ pub fn qos_class(spec: &Tree) -> &'static str {
         () if each(&fixed, false) => "Guaranteed",
         () => "Burstable",
     }
-}
-
-fn has_any(resources: &Tree, kind: &str) -> bool {
-    resources.map(kind).is_some_and(|list| list.keys().any(|name| matches!(name.as_str(), "cpu" | "memory")))
 }
 
 #[cfg(test)]

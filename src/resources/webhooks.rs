@@ -89,7 +89,7 @@ pub fn check_service(service: &Field, errors: &mut FieldErrors) {
             if !text.starts_with('/') {
                 path.invalid(errors, "must start with a '/'");
             }
-            let inner: String = text.chars().skip(1).collect();
+            let inner = String::from_utf8_lossy(&text.as_bytes()[1..]);
             for (i, step) in inner.strip_suffix('/').unwrap_or(&inner).split('/').enumerate() {
                 if step.is_empty() {
                     path.invalid(errors, format!("segment[{i}] may not be empty"));

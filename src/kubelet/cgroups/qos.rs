@@ -1,6 +1,6 @@
 //! QoS classes.
 
-use crate::kubelet::spec::{PodSpec, Resources};
+use crate::kubelet::spec::{Pod, PodSpec, Resources};
 use crate::object::quantity::Quantity;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +21,15 @@ impl QosClass {
         }
     }
 
+    /// The class in the pod's status, which is immutable. Static pods have no status.
+    pub fn of_pod(pod: &Pod) -> Self {
+        let mut all = [Self::Guaranteed, Self::Burstable, Self::BestEffort].into_iter();
+        all.find(|class| pod.status["qosClass"] == class.as_str()).unwrap_or_else(|| Self::of(&pod.spec))
+    }
+
     pub fn of(spec: &PodSpec) -> Self {
         let of_containers = || spec.init_containers.iter().chain(&spec.containers).map(|one| &one.resources);
-        let of_pod = spec.resources.iter().filter(|resources| amounts(resources).next().is_some());
-        let all: Vec<&Resources> = match of_pod.clone().next() {
+        let all: Vec<&Resources> = match &spec.resources {
             Some(resources) => vec![resources],
             None => of_containers().collect(),
         };

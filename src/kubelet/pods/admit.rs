@@ -162,7 +162,7 @@ fn unbearable(pod: &Pod, pressure: Pressure) -> Option<&'static str> {
             (one.key.is_empty() && one.operator == "Exists") || (one.key == key && one.effect != "NoExecute")
         })
     };
-    let is_modest = QosClass::of(&pod.spec) != QosClass::BestEffort || tolerates("node.kubernetes.io/memory-pressure");
+    let is_modest = QosClass::of_pod(pod) != QosClass::BestEffort || tolerates("node.kubernetes.io/memory-pressure");
     match pressure {
         Pressure { disk: true, .. } => Some("DiskPressure"),
         Pressure { pids: true, .. } => Some("PIDPressure"),

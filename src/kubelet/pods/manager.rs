@@ -175,7 +175,7 @@ impl Pods {
         let workers = self.lock();
         let updates = workers.values().map(|worked| worked.handle.orders.borrow().clone());
         let pods: Vec<Arc<Pod>> = updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect();
-        let burstable = pods.iter().map(|pod| &**pod).filter(|pod| QosClass::of(&pod.spec) == QosClass::Burstable);
+        let burstable = pods.iter().map(|pod| &**pod).filter(|pod| QosClass::of_pod(pod) == QosClass::Burstable);
         admit::count(&admit::requests_of(&burstable.collect::<Vec<&Pod>>()), "cpu")
     }
 

@@ -39,7 +39,7 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
     let cluster = ClusterDns { servers: ctx.config.cluster_dns.clone(), domain: ctx.config.cluster_domain.clone() };
     let dns = make::resolv::dns_config(pod, &cluster, &host);
     let parent = match &ctx.cgroups {
-        Some(cgroups) => cgroups.pod_path(pod.uid(), QosClass::of(&pod.spec)),
+        Some(cgroups) => cgroups.pod_path(pod.uid(), QosClass::of_pod(pod)),
         None => String::new(),
     };
     let mut config = make::sandbox::config(pod, attempt, &ctx.paths, &parent, dns, &ctx.config.cluster_domain);
@@ -53,7 +53,7 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
 /// Creates the pod's cgroup and log directory, then its sandbox.
 pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, CriError> {
     if let Some(cgroups) = &ctx.cgroups {
-        let made = cgroups.make_pod(pod.uid(), QosClass::of(&pod.spec), &amounts::of_pod(&pod.spec)).await;
+        let made = cgroups.make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec)).await;
         if let Err(error) = made {
             tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot limit the pod");
         }

@@ -47,7 +47,7 @@ impl PodStats {
 
     /// The path of the pod's cgroup.
     pub fn group_path(&self, ctx: &Context) -> String {
-        let class = QosClass::of(&self.pod.spec);
+        let class = QosClass::of_pod(&self.pod);
         ctx.cgroups.as_ref().map_or_else(String::new, |cgroups| cgroups.pod_path(self.pod.uid(), class))
     }
 }

@@ -221,14 +221,15 @@ impl Node {
     /// Finds the fields under the variable `root` whose path `is_known` rejects. Does not descend into them.
     pub fn undefined_fields(&self, root: &str, is_known: &dyn Fn(&[&str]) -> bool, found: &mut Vec<(usize, String)>) {
         self.children().iter().for_each(|child| child.undefined_fields(root, is_known, found));
-        if let Expr::Select { field, .. } = &self.expr
+        if let Expr::Select { field, test, .. } = &self.expr
             && let Some([of, path @ ..]) = self.chain().as_deref()
             && let [parents @ .., _] = path
             && *of == root
             && !is_known(path)
             && (parents.is_empty() || is_known(parents))
         {
-            found.push((self.at, format!("undefined field '{field}'")));
+            let at = self.at + if *test { "has".len() } else { 0 };
+            found.push((at, format!("undefined field '{field}'")));
         }
     }
 }

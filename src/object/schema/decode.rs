@@ -481,7 +481,7 @@ pub fn is_empty(value: &Tree) -> bool {
 pub fn zero(types: &Types, id: NodeId) -> Tree {
     match types.node(id).shape {
         Shape::Struct { .. } => Tree::Object(Map::new()),
-        Shape::String => Tree::String(String::new()),
+        Shape::String | Shape::Bytes => Tree::String(String::new()),
         Shape::Int32 | Shape::Int64 | Shape::Number | Shape::IntOrString => 0.into(),
         Shape::Bool => false.into(),
         Shape::Quantity => "0".into(),
@@ -522,7 +522,8 @@ pub fn go_type(types: &Types, id: NodeId) -> String {
         Shape::Time => "v1.Time".into(),
         Shape::MicroTime => "v1.MicroTime".into(),
         Shape::Duration => "v1.Duration".into(),
-        Shape::Struct { .. } | Shape::Any(_) | Shape::SchemaOr { .. } => "map[string]interface {}".into(),
+        Shape::Any(_) => "v1.JSON".into(),
+        Shape::Struct { .. } | Shape::SchemaOr { .. } => "map[string]interface {}".into(),
     }
 }
 

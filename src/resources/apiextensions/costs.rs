@@ -1,6 +1,7 @@
 //! Cost limits of a definition's CEL rules: each rule's estimated cost times its maximum number of evaluations
 //! for one object, and the sum of all rules.
 
+use super::schema_checks::TYPES;
 use crate::object::cel::Decl;
 use crate::object::field::FieldErrors;
 use crate::resources::check::Field;
@@ -19,6 +20,10 @@ pub struct SchemaContext {
     count_max: Option<u64>,
     /// Path of the outermost schema below which old values cannot be correlated.
     pub uncorrelated: Option<String>,
+    /// Whether an enclosing schema has rules.
+    is_below_rules: bool,
+    /// Whether an enclosing schema that rules can see has no CEL type.
+    pub is_untyped: bool,
 }
 
 /// A step from a schema to a nested one.
@@ -31,7 +36,7 @@ pub enum Step {
 
 impl SchemaContext {
     pub fn root() -> Self {
-        Self { count_max: Some(1), uncorrelated: None }
+        Self { count_max: Some(1), uncorrelated: None, is_below_rules: false, is_untyped: false }
     }
 
     pub fn below(&self, schema: &Field, step: Step) -> Self {
@@ -48,7 +53,9 @@ impl SchemaContext {
             Step::Values => false,
         };
         let uncorrelated = self.uncorrelated.clone().or_else(|| is_lost.then(|| schema.path.to_string()));
-        Self { count_max, uncorrelated }
+        let is_below_rules = self.is_below_rules || !schema.child("x-kubernetes-validations").is_empty();
+        let has_type = TYPES.contains(&schema.text("type")) || schema.child("x-kubernetes-int-or-string").flag();
+        Self { count_max, uncorrelated, is_below_rules, is_untyped: self.is_untyped || (is_below_rules && !has_type) }
     }
 
     pub fn count_max(&self, decl: &Decl) -> u64 {

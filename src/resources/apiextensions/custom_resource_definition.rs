@@ -136,9 +136,10 @@ fn check_stored_versions(new: &Tree, errors: &mut FieldErrors) {
         return errors.invalid(&*stored.path, Tree::Null, "must have at least one stored version");
     }
     let versions = new.items("spec.versions");
-    for version in versions.iter().filter(|version| version.flag("storage") == Some(true)) {
+    for (index, version) in versions.iter().enumerate().filter(|(_, version)| version.flag("storage") == Some(true)) {
         let name = version.text("name");
-        if !stored.items().any(|one| one.str() == name) {
+        let is_duplicate = versions[..index].iter().any(|earlier| earlier.text("name") == name);
+        if is_duplicate || !stored.items().any(|one| one.str() == name) {
             stored.invalid(errors, format!("must have the storage version {name}"));
         }
     }

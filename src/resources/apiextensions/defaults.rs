@@ -2,7 +2,7 @@
 
 use crate::object::field::FieldErrors;
 use crate::object::schema::custom::{Props, prune, validate};
-use crate::object::tree::{Tree, json};
+use crate::object::tree::{Tree, TreePath, json};
 use crate::resources::check::Field;
 use crate::resources::custom::{embedded, expressions};
 
@@ -10,23 +10,50 @@ use crate::resources::custom::{embedded, expressions};
 pub fn check(schema: &Field, errors: &mut FieldErrors) {
     if let Some(mut props) = Props::read(schema.value) {
         props.embedded = true; // the root has a type and metadata too
-        walk(&props, &schema.path, false, errors);
+        ignore_int_or_string(&mut props);
+        walk(&props, &schema.path, &[], errors);
     }
 }
 
-/// Defaults within `additionalProperties` are not allowed, which is checked elsewhere.
-fn walk(schema: &Props, path: &str, in_metadata: bool, errors: &mut FieldErrors) {
-    let in_metadata = in_metadata && !schema.embedded;
+/// Upstream validates a default against the declared type, even if `x-kubernetes-int-or-string` overrides it.
+fn ignore_int_or_string(schema: &mut Props) {
+    schema.int_or_string &= schema.r#type.is_empty();
+    schema.properties.values_mut().chain(schema.items.as_deref_mut()).for_each(ignore_int_or_string);
+}
+
+/// Defaults within `additionalProperties` are not allowed, which is checked elsewhere. `steps` lead from the enclosing
+/// resource to `schema`; `None` is an item of a list.
+fn walk(schema: &Props, path: &str, steps: &[Option<&str>], errors: &mut FieldErrors) {
+    let steps = if schema.embedded { &[] } else { steps };
     if let Some(default) = &schema.default {
-        check_default(default, schema, &format!("{path}.default"), in_metadata, errors);
+        let path = format!("{path}.default");
+        let in_metadata = matches!(steps, [Some("metadata" | "apiVersion" | "kind"), ..]);
+        match in_metadata.then(|| metadata_errors(default, steps)).filter(|found| !found.is_empty()) {
+            Some(found) => {
+                errors.invalid(path, default.clone(), format!("must result in valid metadata: {}", found.message()))
+            }
+            None => check_default(default, schema, &path, in_metadata, errors),
+        }
     }
     if let Some(items) = &schema.items {
-        walk(items, &format!("{path}.items"), in_metadata, errors);
+        walk(items, &format!("{path}.items"), &[steps, &[None]].concat(), errors);
     }
     for (name, property) in &schema.properties {
-        let is_metadata = schema.embedded && matches!(name.as_str(), "metadata" | "apiVersion" | "kind");
-        walk(property, &format!("{path}.properties[{name}]"), in_metadata || is_metadata, errors);
+        walk(property, &format!("{path}.properties[{name}]"), &[steps, &[Some(name.as_str())]].concat(), errors);
     }
+}
+
+/// Validates an otherwise valid resource that has `default` at `steps`.
+fn metadata_errors(default: &Tree, steps: &[Option<&str>]) -> FieldErrors {
+    let mut resource = steps.iter().rfold(default.clone(), |inner, step| match step {
+        Some(name) => json!({(name.to_string()): inner}),
+        None => json!([inner]),
+    });
+    resource.set_default("apiVersion", "validation/v1");
+    resource.set_default("kind", "Validation");
+    let mut errors = FieldErrors::default();
+    embedded::check(&resource, &Props { embedded: true, ..Props::default() }, &mut errors);
+    errors
 }
 
 fn check_default(default: &Tree, schema: &Props, path: &str, in_metadata: bool, errors: &mut FieldErrors) {
@@ -100,6 +127,14 @@ mod tests {
             found(list(json!([{"b": 1}]))),
             [r#"s.properties[l].default: Invalid value: [{"b":1}]: must not have unknown fields"#]
         );
+    }
+
+    #[test]
+    fn defaults_of_type_and_metadata_must_give_a_valid_resource() {
+        let kind =
+            |default: &str| json!({"type": "object", "properties": {"kind": {"type": "string", "default": default}}});
+        assert!(found(kind("Pod")).is_empty());
+        assert!(found(kind("a b"))[0].contains("must result in valid metadata: kind: Invalid value"));
     }
 
     #[test]

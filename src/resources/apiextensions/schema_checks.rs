@@ -8,7 +8,7 @@ use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
 use crate::resources::check::Field;
 
-const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
+pub const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 const ROOT_FIELDS: [&str; 22] = [
     "description",
     "type",

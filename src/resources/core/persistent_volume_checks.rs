@@ -236,10 +236,13 @@ fn is_same_place(new: &Tree, old: &Tree) -> bool {
             for (place, before) in expressions.iter_mut().enumerate() {
                 let now = new.items(TERMS).get(at).and_then(|term| term.items("matchExpressions").get(place));
                 let renamed = RENAMED.iter().find(|(name, _)| *name == before.text("key"));
-                if let (Some(now), Some((_, name))) = (now, renamed)
-                    && now.text("key") == *name
-                {
-                    before.set("key", *name);
+                // Upstream also accepts an empty key for any other label; validation rejects that.
+                let name = renamed.map_or("", |(_, name)| *name);
+                if let Some(now) = now.filter(|now| now.text("key") == name) {
+                    match now.get("key") {
+                        Some(key) => drop(before.set("key", key.clone())),
+                        None => drop(before.unset("key")),
+                    }
                 }
             }
         }

@@ -53,7 +53,7 @@ pub fn status_of(facts: &Facts) -> Tree {
         "observedGeneration": pod.metadata.generation,
         "conditions": conditions::conditions(facts, &told, phase, has_sandbox),
         "startTime": facts.start_time,
-        "qosClass": old.get("qosClass").and_then(Tree::as_str).unwrap_or(QosClass::of(&pod.spec).as_str()),
+        "qosClass": old.get("qosClass").and_then(Tree::as_str).unwrap_or(QosClass::of_pod(pod).as_str()),
     });
     for key in ["nominatedNodeName", "resourceClaimStatuses", "resize", "extendedResourceClaimStatus"] {
         if let Some(kept) = old.get(key) {
@@ -168,7 +168,7 @@ pub fn rejected(pod: &Pod, why: &Waiting, start_time: Timestamp) -> Tree {
     status["message"] = format!("Pod was rejected: {}", why.message).into();
     status["startTime"] = start_time.into();
     status["observedGeneration"] = pod.metadata.generation.into();
-    status["qosClass"] = QosClass::of(&pod.spec).as_str().into();
+    status["qosClass"] = QosClass::of_pod(pod).as_str().into();
     status
 }
 
