@@ -74,7 +74,8 @@ impl Subscription {
 
 impl Mailbox {
     fn wants(&self, key: &Key) -> bool {
-        self.wanted.as_ref().is_none_or(|wanted| wanted.iter().any(|resource| resource.as_str() == key.resource()))
+        let resource = key.resource();
+        self.wanted.as_ref().is_none_or(|wanted| wanted.iter().any(|one| one.as_str() == resource))
     }
 
     fn pick(&self, state: &State) -> Vec<(Key, Change)> {

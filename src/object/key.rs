@@ -73,7 +73,8 @@ impl Key {
 
     /// The resource with its group, such as `deployments.apps`.
     pub fn resource(&self) -> &str {
-        self.part(0)
+        // Asked for every change by every subscriber. Keys are short, so this beats setting up a search.
+        self.0.bytes().position(|byte| byte == b'/').map_or(&self.0, |end| &self.0[..end])
     }
 
     pub fn namespace(&self) -> &str {

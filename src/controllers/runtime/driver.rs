@@ -132,15 +132,16 @@ impl Driver {
     }
 
     fn wake(&self, snap: &Snapshot, key: &Key, change: &Change, queue: &mut WorkQueue<Key>) {
-        if self.controller.kind.is_some_and(|kind| kind.is(key.resource())) {
+        let resource = key.resource();
+        if self.controller.kind.is_some_and(|kind| kind.is(resource)) {
             queue.add(key.clone());
         }
         for wake in self.controller.woken_by {
             match wake {
-                Wake::OwnerOf(kind) if kind.is(key.resource()) => {
+                Wake::OwnerOf(kind) if kind.is(resource) => {
                     change.states().filter_map(|object| self.owner(object)).for_each(|key| queue.add(key));
                 }
-                Wake::By(kind, find) if kind.is(key.resource()) => {
+                Wake::By(kind, find) if kind.is(resource) => {
                     find(snap, change).into_iter().for_each(|key| queue.add(key));
                 }
                 Wake::Any(find) => find(snap, change).into_iter().for_each(|key| queue.add(key)),

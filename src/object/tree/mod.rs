@@ -138,6 +138,7 @@ pub trait TreePath {
 
 impl TreePath for Tree {
     fn at(&self, path: &str) -> Option<&Tree> {
+        self.as_object()?;
         let (mut here, mut rest) = (self, path);
         // Paths are short and read all the time: looking at each byte beats setting up a search.
         while let Some(dot) = rest.bytes().position(|byte| byte == b'.') {

@@ -24,11 +24,11 @@ pub fn warn(volume: &Tree, warnings: &mut Vec<String>) {
     for (field, kind, of) in
         [("configMap", "ConfigMap", "name"), ("secret", "Secret", "secretName"), ("downwardAPI", "DownwardAPI", "")]
     {
-        let Some(source) = volume.get(field) else { continue };
+        let Some(source) = volume.get(field).filter(|source| source.has("items")) else { continue };
         let shown = if of.is_empty() { kind.to_owned() } else { format!("{kind} {}", Quoted(source.text(of))) };
         let mut written = Vec::new();
         for file in items(source, "") {
-            report(&mut written, file, &format!("volume {name} ({shown})"), warnings);
+            report(&mut written, file, format_args!("volume {name} ({shown})"), warnings);
         }
     }
     let mut written = Vec::new();
@@ -38,7 +38,7 @@ pub fn warn(volume: &Tree, warnings: &mut Vec<String>) {
         }
         // Each is compared with the files of the sources before it.
         for file in projected(source) {
-            report(&mut written, file, &format!("volume {name} (Projected)"), warnings);
+            report(&mut written, file, format_args!("volume {name} (Projected)"), warnings);
         }
     }
 }
@@ -54,7 +54,7 @@ fn items(source: &Tree, shown: &str) -> Vec<File> {
 fn projected(source: &Tree) -> Vec<File> {
     let named = |kind: &str, name: &str| format!("{kind} {}", Quoted(name));
     let file = |path: &str, source: String| File { path: path.to_owned(), source };
-    let has_items = |field: &str| !source.items(&format!("{field}.items")).is_empty();
+    let has_items = |field: &str| source.get(field).is_some_and(|own| !own.items("items").is_empty());
     let own = |field: &str| source.get(field).unwrap_or(&Tree::Null);
     match () {
         () if has_items("configMap") => items(own("configMap"), &named("ConfigMap", source.text("configMap.name"))),
@@ -80,9 +80,11 @@ fn projected(source: &Tree) -> Vec<File> {
     }
 }
 
-fn report(written: &mut Vec<File>, file: File, volume: &str, warnings: &mut Vec<String>) {
+fn report(written: &mut Vec<File>, file: File, volume: fmt::Arguments<'_>, warnings: &mut Vec<String>) {
     let file = File { path: file.path.trim_end_matches('/').to_owned(), ..file };
-    let is_within = |inner: &str, outer: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
+    let is_within = |inner: &str, outer: &str| {
+        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
     let meets = |other: &&File| {
         !other.path.is_empty() && (is_within(&other.path, &file.path) || is_within(&file.path, &other.path))
     };

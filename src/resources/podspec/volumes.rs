@@ -97,7 +97,7 @@ pub fn check_volumes<'t>(volumes: &Field<'t>, pod: &str, is_pod: bool, errors: &
 
 fn check_source(volume: &Field, pod: &str, is_pod: bool, errors: &mut FieldErrors) {
     let (mut found, around) = (false, Volume { name: volume.text("name"), is_pod });
-    for (field, shown, check) in SOURCES {
+    for (field, shown, check) in SOURCES.iter().filter(|(field, ..)| volume.value.get(*field).is_some()) {
         let source = volume.child(field);
         if !source.exists() {
             continue;
