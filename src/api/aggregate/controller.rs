@@ -12,7 +12,7 @@ use crate::api::pipeline::Api;
 use crate::api::post_start_hooks::Step;
 use crate::base::metrics::metrics;
 use crate::object::tree::{Tree, TreePath, json};
-use crate::object::view::{EndpointSlice, Service};
+use crate::object::view::{ApiService, EndpointSlice, Service};
 use crate::object::{Body, GroupResource, Key, Reason, Status, Target, Timestamp, Verb};
 use crate::store::{KeyRange, State, Watch, WatchEnd};
 
@@ -107,7 +107,7 @@ async fn sync_remote(api: &Api) -> Duration {
     let known = api.aggregator.load();
     let mut remotes = Vec::new();
     let range = KeyRange::resource(&GroupResource::new("apiregistration.k8s.io", "apiservices"));
-    for object in state.range(&range) {
+    for object in state.range(&range).filter(|object| object.view::<ApiService>().spec.service.is_some()) {
         let tree = object.tree();
         let Some(mut remote) = Remote::read(&tree) else { continue };
         if let Some(before) = known.get(&remote.serves()) {

@@ -58,39 +58,48 @@ pub fn changes(state: &State, served: &Served) -> Changes {
         }
     }
     let is_missing = |name: &String| state.get(&Key::of(SERVICES, "", name)).is_none();
-    changes.create = wanted.into_iter().filter(|(name, _)| is_missing(name)).map(|(_, object)| object).collect();
+    changes.create =
+        wanted.into_iter().filter(|(name, _)| is_missing(name)).map(|(name, local)| local.object(&name)).collect();
     changes
 }
 
-fn wanted(state: &State, served: &Served) -> BTreeMap<String, Tree> {
+fn wanted(state: &State, served: &Served) -> BTreeMap<String, LocalService> {
     let mut wanted = BTreeMap::new();
     for (group, priority, versions) in PRIORITIES {
         for version in served.group(group).map_or(&[][..], |group| &group.versions) {
             let own = versions.iter().find(|(name, _)| name == version).map_or(STABLE, |(_, own)| *own);
-            let (name, object) = service(group, version, (*priority, own), "onstart");
-            wanted.insert(name, object);
+            wanted
+                .insert(format!("{version}.{group}"), LocalService { priority: (*priority, own), managed: "onstart" });
         }
     }
     let definitions = GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
     for object in state.range(&KeyRange::resource(&definitions)).filter(|object| !object.meta().is_deleting()) {
         let definition = object.view::<CustomResourceDefinition>();
         for version in definition.spec.versions.iter().filter(|version| version.served) {
-            let (name, object) = service(&definition.spec.group, &version.name, CUSTOM, "true");
-            wanted.entry(name).or_insert(object);
+            let name = [version.name.as_str(), ".", definition.spec.group.as_str()].concat();
+            wanted.entry(name).or_insert(LocalService { priority: CUSTOM, managed: "true" });
         }
     }
     wanted
 }
 
-fn service(group: &str, version: &str, priority: (i64, i64), managed: &str) -> (String, Tree) {
-    let name = format!("{version}.{group}");
-    let object = json!({
-        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
-        "metadata": {"name": name, "labels": {MANAGED: managed}},
-        "spec": {
-            "group": group, "version": version,
-            "groupPriorityMinimum": priority.0, "versionPriority": priority.1,
-        },
-    });
-    (name, object)
+struct LocalService {
+    /// Of the group and of the version.
+    priority: (i64, i64),
+    /// The value of the label [`MANAGED`].
+    managed: &'static str,
+}
+
+impl LocalService {
+    fn object(&self, name: &str) -> Tree {
+        let (version, group) = name.split_once('.').unwrap_or_default();
+        json!({
+            "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
+            "metadata": {"name": name, "labels": {MANAGED: self.managed}},
+            "spec": {
+                "group": group, "version": version,
+                "groupPriorityMinimum": self.priority.0, "versionPriority": self.priority.1,
+            },
+        })
+    }
 }

@@ -30,8 +30,10 @@ pub struct Definitions {
     seen: HashMap<Key, (Revision, Tree)>,
     /// Groups to reconcile.
     changed: BTreeSet<String>,
-    /// Revision, group and plural of each served CRD.
-    served: HashMap<Key, (Revision, String, String)>,
+    /// CRDs whose entry in the registry is outdated.
+    outdated: BTreeSet<Key>,
+    /// Keys of the CRDs in the registry.
+    served: BTreeSet<Key>,
 }
 
 /// Watches CRDs until the server stops.
@@ -64,21 +66,22 @@ impl Definitions {
         self.load(api);
         let mut is_pending = false;
         let changed = std::mem::take(&mut self.changed);
-        let is_changed = |tree: &Tree| changed.contains(tree.text("spec.group"));
-        let mut keys: Vec<Key> =
-            self.seen.iter().filter(|(_, (_, tree))| is_changed(tree)).map(|(key, _)| key.clone()).collect();
-        keys.sort();
-        for key in keys {
-            let mut is_unfinished = false;
-            if let Err(status) = self.keep_one(api, &key, &mut is_unfinished).await {
-                is_unfinished = true;
-                if !matches!(status.reason, Reason::Conflict | Reason::NotFound) {
-                    tracing::warn!(definition = key.name(), %status, "cannot reconcile a CustomResourceDefinition");
+        let mut keys: Vec<Key> = self.seen.keys().filter(|key| changed.contains(group_of(key))).cloned().collect();
+        keys.sort_by(|a, b| (group_of(a), a).cmp(&(group_of(b), b)));
+        let groups: Vec<&[Key]> = keys.chunk_by(|a, b| group_of(a) == group_of(b)).collect();
+        for group in groups {
+            for key in group {
+                let mut is_unfinished = false;
+                if let Err(status) = self.reconcile(api, key, group, &mut is_unfinished).await {
+                    is_unfinished = true;
+                    if !matches!(status.reason, Reason::Conflict | Reason::NotFound) {
+                        tracing::warn!(definition = key.name(), %status, "cannot reconcile a CustomResourceDefinition");
+                    }
                 }
-            }
-            if is_unfinished {
-                is_pending = true;
-                self.changed.extend(self.seen.get(&key).map(|(_, tree)| tree.text("spec.group").to_owned()));
+                if is_unfinished {
+                    is_pending = true;
+                    self.changed.insert(group_of(key).to_owned());
+                }
             }
         }
         is_pending
@@ -93,20 +96,25 @@ impl Definitions {
     /// Reads the definitions that changed.
     fn read(&mut self, state: &State) {
         let range = KeyRange::resource(&GroupResource::new(GROUP, "customresourcedefinitions"));
-        let mut present = BTreeSet::new();
+        let mut count = 0;
         for object in state.range(&range) {
-            present.insert(object.key().clone());
+            count += 1;
             if self.seen.get(object.key()).is_none_or(|(revision, _)| *revision != object.revision()) {
                 self.see(object);
             }
         }
-        let gone = self.seen.extract_if(|key, _| !present.contains(key));
-        self.changed.extend(gone.map(|(_, (_, tree))| tree.text("spec.group").to_owned()));
+        if count < self.seen.len() {
+            for (key, (_, tree)) in self.seen.extract_if(|key, _| state.get(key).is_none()) {
+                self.changed.insert(tree.text("spec.group").to_owned());
+                self.outdated.insert(key);
+            }
+        }
     }
 
     fn see(&mut self, definition: &ObjectRef) {
         let tree = outline(definition);
         self.changed.insert(tree.text("spec.group").to_owned());
+        self.outdated.insert(definition.key().clone());
         self.seen.insert(definition.key().clone(), (definition.revision(), tree));
     }
 
@@ -118,41 +126,32 @@ impl Definitions {
             .filter(|resource| resource.is_custom && resource.is_idle())
             .map(|resource| resource.name.as_str())
             .collect();
-        self.served.retain(|key, _| !idle.contains(key.name()));
+        self.outdated.extend(self.served.iter().filter(|key| idle.contains(key.name())).cloned());
         self.serve(api);
     }
 
     /// Makes the registry serve exactly the established CRDs.
     fn serve(&mut self, api: &Api) {
-        let gone: Vec<Key> = self.served.keys().filter(|key| !self.is_established(key)).cloned().collect();
-        for key in gone {
-            if let Some((_, group, plural)) = self.served.remove(&key) {
-                api.registry.remove(&group, &plural);
-            }
-        }
         let state = api.state();
-        for (key, (revision, tree)) in &self.seen {
-            let is_current = self.served.get(key).is_some_and(|(served, ..)| served == revision);
-            if is_current || !is_true(tree, "Established") {
-                continue;
+        for key in std::mem::take(&mut self.outdated) {
+            let resource = match self.seen.get(&key).filter(|(_, tree)| is_true(tree, "Established")) {
+                Some((revision, tree)) => match state.get(&key).filter(|stored| stored.revision() == *revision) {
+                    Some(definition) => resource_of(definition, tree),
+                    None => continue, // deleted or changed meanwhile: the next pass handles it
+                },
+                None => None,
+            };
+            if let Some(resource) = resource {
+                api.registry.add(Arc::new(resource));
+                self.served.insert(key);
+            } else if self.served.remove(&key) {
+                let (plural, group) = key.name().split_once('.').unwrap_or_default();
+                api.registry.remove(group, plural);
             }
-            let (group, plural) = (tree.text("spec.group").to_owned(), tree.text("spec.names.plural").to_owned());
-            // A CRD that was deleted or changed meanwhile is handled by the next pass.
-            let definition = state.get(key).filter(|definition| definition.revision() == *revision);
-            let Some(definition) = definition else { continue };
-            match resource_of(definition, tree) {
-                Some(resource) => api.registry.add(Arc::new(resource)),
-                None => drop(api.registry.remove(&group, &plural)),
-            }
-            self.served.insert(key.clone(), (*revision, group, plural));
         }
     }
 
-    fn is_established(&self, key: &Key) -> bool {
-        self.seen.get(key).is_some_and(|(_, tree)| is_true(tree, "Established"))
-    }
-
-    async fn keep_one(&mut self, api: &Api, key: &Key, is_pending: &mut bool) -> Result<(), Status> {
+    async fn reconcile(&mut self, api: &Api, key: &Key, group: &[Key], is_pending: &mut bool) -> Result<(), Status> {
         let Some((revision, tree)) = self.seen.get(key) else { return Ok(()) };
         let mut wanted = tree.clone();
         if tree.has("metadata.deletionTimestamp") {
@@ -161,8 +160,7 @@ impl Definitions {
             }
             *is_pending |= !finalize_objects(api, &mut wanted).await?;
         } else {
-            let group = tree.text("spec.group").to_owned();
-            let same_group = self.seen.values().map(|(_, tree)| tree).filter(|tree| tree.text("spec.group") == group);
+            let same_group = group.iter().filter_map(|other| self.seen.get(other)).map(|(_, tree)| tree);
             settle_names(&mut wanted, &UsedNames::of(same_group), api.now());
         }
         if wanted == *tree {
@@ -170,14 +168,14 @@ impl Definitions {
         }
         write_status(api, key, *revision, &wanted).await?;
         // The names just accepted affect the remaining CRDs.
-        let state = api.state();
-        match state.get(key) {
-            Some(object) => self.see(object),
-            None => drop(self.seen.remove(key)),
-        }
-        self.serve(api);
+        self.load(api);
         Ok(())
     }
+}
+
+/// The name of a CRD is `plural.group`.
+fn group_of(key: &Key) -> &str {
+    key.name().split_once('.').map_or("", |(_, group)| group)
 }
 
 /// Deletes a CRD's objects and removes its finalizer when none remain. Returns whether any remain.
