@@ -16,9 +16,6 @@ pub struct Field<'t> {
     pub path: Path,
 }
 
-/// The former name of [`Field`].
-pub type At<'t> = Field<'t>;
-
 impl<'t> Field<'t> {
     pub fn root(value: &'t Tree) -> Self {
         Self { value, path: Path::default() }

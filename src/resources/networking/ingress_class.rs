@@ -4,7 +4,7 @@ use super::check_local_reference;
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
 use crate::resources::cells::class_name;
-use crate::resources::check::{At, check_prefixed_path};
+use crate::resources::check::{Field, check_prefixed_path};
 use crate::resources::names;
 use crate::resources::{Column, ResourceDef, Rules, Version};
 
@@ -46,12 +46,12 @@ impl Rules for IngressClass {
     fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
         if let Some(old) = old {
             let before = old.text("spec.controller");
-            let controller = At::root(new).child("spec.controller");
+            let controller = Field::root(new).child("spec.controller");
             if controller.str() != before {
                 controller.invalid_text(errors, "field is immutable");
             }
         }
-        let (controller, parameters) = (At::root(new).child("spec.controller"), At::root(new).child("spec.parameters"));
+        let (controller, parameters) = (Field::root(new).child("spec.controller"), Field::root(new).child("spec.parameters"));
         if controller.len() > 250 {
             errors.too_long(&*controller.path, 250);
         }
@@ -66,7 +66,7 @@ impl Rules for IngressClass {
     }
 }
 
-fn check_parameters(parameters: &At, errors: &mut FieldErrors) {
+fn check_parameters(parameters: &Field, errors: &mut FieldErrors) {
     check_local_reference(parameters, errors);
     let (scope, namespace) = (parameters.child("scope"), parameters.child("namespace"));
     match scope.str() {

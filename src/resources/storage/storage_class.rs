@@ -4,7 +4,7 @@ use super::{check_parameters, check_provisioner};
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
 use crate::resources::cells::class_name;
-use crate::resources::check::{At, immutable};
+use crate::resources::check::{Field, immutable};
 use crate::resources::names;
 use crate::resources::{Column, ResourceDef, Rules, Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ impl Rules for StorageClass {
     }
 
     fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
-        let root = At::root(new);
+        let root = Field::root(new);
         let (policy, mode) = (root.child("reclaimPolicy"), root.child("volumeBindingMode"));
         check_provisioner(&root.child("provisioner"), errors);
         check_parameters(&root.child("parameters"), true, errors);
@@ -61,7 +61,7 @@ impl Rules for StorageClass {
     }
 }
 
-fn check_topologies(topologies: &At, errors: &mut FieldErrors) {
+fn check_topologies(topologies: &Field, errors: &mut FieldErrors) {
     // Upstream compares each term with as many empty ones as there are terms, and with those before it.
     let mut terms: Vec<BTreeMap<&str, BTreeSet<&str>>> = vec![BTreeMap::new(); topologies.len()];
     for term in topologies.items() {
