@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""image.py ARCHIVE TAG - writes a test image made from the machine's static busybox."""
+"""image.py ARCHIVE TAG [BUSYBOX ARCHITECTURE] - writes a test image made from a static busybox, by default the machine's."""
 
 import hashlib
 import io
@@ -16,10 +16,10 @@ def add(archive, name, data, mode=0o644):
     archive.addfile(entry, io.BytesIO(data))
 
 
-def main(path, tag):
+def main(path, tag, program=None, architecture=None):
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as archive:
-        with open(shutil.which("busybox"), "rb") as busybox:
+        with open(program or shutil.which("busybox"), "rb") as busybox:
             add(archive, "bin/busybox", busybox.read(), 0o755)
         for applet in ("sh", "sleep", "httpd", "wget", "cat", "echo", "hostname"):
             link = tarfile.TarInfo(f"bin/{applet}")
@@ -27,7 +27,7 @@ def main(path, tag):
             archive.addfile(link)
     digest = hashlib.sha256(layer.getvalue()).hexdigest()
     config = {
-        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+        "architecture": architecture or {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
         "os": "linux",
         "config": {"Env": ["PATH=/bin"], "Cmd": ["sh"]},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
