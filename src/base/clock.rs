@@ -118,6 +118,6 @@ mod tests {
     async fn an_unchanged_clock_reports_no_change() {
         let set = SystemClock::shared().set();
         assert!(tokio::time::timeout(Duration::from_millis(50), set).await.is_err());
-        assert!(cancelled_when_set().is_ok(), "else it could not say anything");
+        assert!(cancelled_when_set().is_ok(), "clock changes must be detectable");
     }
 }

@@ -187,7 +187,7 @@ mod tests {
         let seen = runs.clone();
         scope.supervise("fails", move || {
             let run = seen.fetch_add(1, Ordering::SeqCst);
-            async move { if run == 1 { panic!("on purpose") } else { Err::<(), _>("on purpose") } }
+            async move { if run == 1 { panic!("intentional panic") } else { Err::<(), _>("on purpose") } }
         });
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert!(runs.load(Ordering::SeqCst) > 3);

@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(queue.pop(NOW), Some("a"));
         assert_eq!(queue.pop(NOW), None);
         queue.add("a");
-        assert_eq!(queue.pop(NOW), None, "one at a time");
+        assert_eq!(queue.pop(NOW), None, "the key is being processed");
         queue.done(&"a");
         assert_eq!(queue.pop(NOW), Some("a"));
         queue.done(&"a");
