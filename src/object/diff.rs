@@ -1,8 +1,7 @@
 //! Line-based unified diffs.
 //!
-//! Matches lines as Python's `difflib` does (the longest common run first, then what is left and
-//! right of it; lines that are frequent in a long text start no run), because the libraries that
-//! upstream uses do, and which lines are shown depends on it.
+//! Matches lines like Python's `difflib`, as upstream's libraries do, because the output depends on it: the longest
+//! common run first, then the parts before and after it. Frequent lines of a long text start no run.
 
 use std::collections::HashMap;
 
@@ -167,7 +166,7 @@ mod tests {
     use super::unified;
 
     #[test]
-    fn far_changes_have_a_hunk_each_and_near_ones_share_one() {
+    fn only_nearby_changes_share_a_hunk() {
         let old = "a\nb\nc\nd\ne\nf\ng\nh\ni\nj\nk";
         assert_eq!(unified(old, old), "");
         assert_eq!(unified(old, &old.replace('b', "B")), "@@ -1,5 +1,5 @@\n a\n-b\n+B\n c\n d\n e\n");
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_more_or_less_moves_the_ranges() {
+    fn hunk_ranges_reflect_line_counts() {
         assert_eq!(unified("a\nb", "a\nx\nb"), "@@ -1,2 +1,3 @@\n a\n+x\n b\n");
         assert_eq!(unified("a", "b"), "@@ -1 +1 @@\n-a\n+b\n");
     }

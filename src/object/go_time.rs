@@ -138,7 +138,7 @@ mod tests {
     use super::complaint;
 
     #[test]
-    fn a_complaint_names_the_first_element_that_does_not_fit() {
+    fn errors_name_the_first_mismatching_element() {
         let seconds = |text| complaint(text, false).unwrap_or_default();
         let layout = r#"as "2006-01-02T15:04:05Z07:00""#;
         assert_eq!(seconds("2020-01-02T03:04:05.5+02:00"), "");

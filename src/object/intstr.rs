@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentages_round_the_way_that_is_asked() {
+    fn percentages_round_up_or_down_as_requested() {
         let quarter = IntOrString::String("25%".into());
         assert_eq!((quarter.scaled(10, true), quarter.scaled(10, false)), (Some(3), Some(2)));
         assert_eq!(IntOrString::Int(4).scaled(10, true), Some(4));

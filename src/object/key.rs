@@ -1,8 +1,8 @@
 //! Names of resources and of the objects in them.
 //!
-//! A [`Key`] is how one object is found everywhere: in the store, in caches, in work queues. Its
-//! text form `resource.group/namespace/name` sorts a kind's objects by namespace, then by name,
-//! which is the order upstream lists them in. Cluster-scoped objects have an empty namespace.
+//! A [`Key`] identifies an object in the store, in caches and in work queues. Its text form
+//! `resource.group/namespace/name` sorts by namespace, then by name, which is upstream's list order. Cluster-scoped
+//! objects have an empty namespace.
 
 use std::fmt;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl std::borrow::Borrow<str> for Key {
 
 /// A version of the whole store, and of each object: the `resourceVersion` of the API.
 ///
-/// Zero is before the first write. Revisions rise by one with each applied write and never go back.
+/// Zero precedes the first write. Revisions increase with each applied write and never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Revision(pub u64);
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_take_apart_into_what_made_them() {
+    fn keys_split_into_their_components() {
         let key = Key::new(&GroupResource::new("apps", "deployments"), "default", "web");
         assert_eq!(key.as_str(), "deployments.apps/default/web");
         assert_eq!((key.resource(), key.namespace(), key.name()), ("deployments.apps", "default", "web"));

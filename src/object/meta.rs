@@ -27,7 +27,7 @@ pub struct Meta {
     deletion: Option<Box<(Timestamp, Option<i64>)>>,
 }
 
-const _: () = assert!(size_of::<Meta>() <= 160, "an allocator's step");
+const _: () = assert!(size_of::<Meta>() <= 160, "must fit an allocator size class");
 
 /// The JSON form of [`Meta`].
 #[derive(Default, Deserialize)]

@@ -147,7 +147,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_path_leads_through_maps_alone() {
+    fn paths_traverse_only_maps() {
         let json = br#"{"kind":"Pod","spec":{"list":[{"nodeName":"x"}],"nodeName":"n1","n":null},"status":{"phase":"Running"}}"#;
         assert_eq!(pick(json, "spec.nodeName"), Some("n1".into()));
         assert_eq!(pick(json, "status.phase"), Some("Running".into()));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_found_in_lists_too() {
+    fn fields_are_also_omitted_inside_lists() {
         let json = br#"{"a":[{"b":{"c":1,"d":2}},{"b":null},3],"e":{"f":true},"b":"x"}"#;
         let left = without(json, &[&["a", "b", "c"], &["e", "f"]]);
         assert_eq!(left, Some(json!({"a": [{"b": {"d": 2}}, {"b": null}, 3], "e": {}, "b": "x"})));

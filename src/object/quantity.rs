@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_written_back_as_upstream_does() {
+    fn quantities_are_canonicalized_like_upstream() {
         for (read, written) in [
             ("0", "0"),
             ("00", "0"),
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_in_upstreams_words() {
+    fn invalid_formats_and_suffixes_are_rejected() {
         assert_eq!(Quantity::parse(""), Err(QuantityError::Format));
         assert_eq!(Quantity::parse("1 Gi"), Err(QuantityError::Format));
         assert_eq!(Quantity::parse("1ki"), Err(QuantityError::Suffix));

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_survives_the_wire() {
+    fn a_status_round_trips() {
         let status = Status::not_found(&GroupResource::new("apps", "deployments"), "web");
         assert_eq!(status.message, "deployments.apps \"web\" not found");
         let body = serde_json::to_vec(&status.to_json()).unwrap();

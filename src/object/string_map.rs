@@ -149,7 +149,7 @@ impl Index<&str> for StringMap {
     type Output = str;
 
     fn index(&self, key: &str) -> &str {
-        self.get(key).expect("the key is there")
+        self.get(key).expect("the key exists")
     }
 }
 
@@ -229,7 +229,7 @@ mod tests {
     proptest! {
         /// Compares it with a standard map as the model.
         #[test]
-        fn it_is_a_map(
+        fn behaves_like_a_btree_map(
             pairs in prop::collection::vec(("[a-c\u{e4}]{0,2}", ".{0,4}"), 0..8),
             more in prop::collection::vec(("[a-c\u{e4}]{0,2}", ".{0,4}"), 0..4),
             key in "[a-c\u{e4}]{0,2}",

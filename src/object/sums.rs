@@ -98,7 +98,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn sidecars_add_up_and_other_init_containers_compete() {
+    fn sidecars_are_summed_and_init_containers_use_the_maximum() {
         let requests = |cpu: &str| json!({"requests": {"cpu": cpu}});
         let spec = json!({
             "containers": [{"resources": requests("1")}],
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_limits_guarantee_and_nothing_at_all_is_best_effort() {
+    fn qos_class_follows_requests_and_limits() {
         let pod = |resources: Tree| json!({"containers": [{"resources": resources}]});
         let full = json!({"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}});
         assert_eq!(qos_class(&pod(full)), "Guaranteed");

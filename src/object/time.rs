@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_cut_and_micros_kept() {
+    fn timestamps_are_truncated_to_seconds_or_microseconds() {
         let time = Timestamp::parse("2026-01-02T03:04:05.678901234+01:00").unwrap();
         assert_eq!(time.to_string(), "2026-01-02T02:04:05Z");
         assert_eq!(time.micros(), "2026-01-02T02:04:05.678901Z");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_gos_with_gos_complaints() {
+    fn duration_parsing_matches_go() {
         assert_eq!(go_duration("1h30m"), Ok(5_400_000_000_000));
         assert_eq!(go_duration("-1.5s"), Ok(-1_500_000_000));
         assert_eq!(go_duration("0"), Ok(0));

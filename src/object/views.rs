@@ -99,27 +99,27 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_stays_and_the_oldest_of_the_others_goes() {
+    fn the_oldest_unread_view_is_evicted() {
         let mut kept = VecDeque::new();
         let views = ["a", "b", "c", "d"].map(held);
         views[..3].iter().for_each(|view| keep(&mut kept, view, 3));
-        views[0].get(|| unreachable!("it is kept"));
+        views[0].get(|| unreachable!("the view is cached"));
         keep(&mut kept, &views[3], 3);
         assert_eq!(views.each_ref().map(|view| is_kept(view)), [true, false, true, true]);
         ["e", "f", "g"].map(held).iter().for_each(|view| keep(&mut kept, view, 3));
-        assert!(!is_kept(&views[0]), "read once, long ago");
+        assert!(!is_kept(&views[0]), "its second chance is used up");
         assert_eq!(*views[0].get(|| Arc::new("again")).downcast::<&str>().unwrap(), "again");
     }
 
     #[test]
-    fn those_of_gone_objects_go_once_they_are_half() {
+    fn dead_entries_are_purged_when_they_reach_half() {
         let views: Vec<_> = (0..8).map(|_| held("")).collect();
         let mut kept: VecDeque<_> = views.iter().map(Arc::downgrade).collect();
         let gone = AtomicUsize::new(3);
         let rest = views[3..].to_vec();
         drop(views);
         forget(&mut kept, &gone);
-        assert_eq!(kept.len(), 8, "not worth it yet");
+        assert_eq!(kept.len(), 8, "below the threshold");
         gone.store(4, Ordering::Relaxed);
         forget(&mut kept, &gone);
         assert_eq!((kept.len(), gone.into_inner()), (5, 0));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn one_goes_even_where_all_were_read_and_none_lingers_without_its_object() {
+    fn one_view_is_evicted_even_if_all_were_read() {
         let mut kept = VecDeque::new();
         let views: Vec<_> = (0..2 * CHANCES).map(|_| held("")).collect();
         views.iter().for_each(|view| {

@@ -1,4 +1,4 @@
-//! Time zones by name, from a database inside the binary: small machines often carry none.
+//! Time zones by name, from an embedded database: small machines often have none installed.
 
 use jiff::tz::TimeZone;
 
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_print_with_the_offset_of_their_season() {
+    fn times_print_with_the_daylight_saving_offset() {
         let zone = Zone::named("Europe/Berlin").unwrap();
         let print = |text: &str| zone.print(Timestamp::parse(text).unwrap());
         assert_eq!(print("2026-01-15T12:00:00Z"), "2026-01-15T13:00:00+01:00");

@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_must_fit() {
+    fn operand_types_must_match_an_overload() {
         let no = "found no matching overload for";
         check("object.spec.replicas > '1'", &[&format!("1:22: {no} '_>_' applied to '(int, string)'")]);
         check("object.spec.replicas == '1'", &[&format!("1:22: {no} '_==_' applied to '(int, string)'")]);

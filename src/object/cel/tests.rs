@@ -15,7 +15,7 @@ fn run(source: &str) -> String {
 }
 
 #[test]
-fn the_language_means_what_it_means_elsewhere() {
+fn standard_expressions_are_evaluated() {
     for (source, value) in [
         ("1 + 2 * 3 == 7 && !(2 > 3)", "true"),
         ("self.tags.all(t, t.size() == 1)", "true"),
@@ -48,7 +48,7 @@ fn the_language_means_what_it_means_elsewhere() {
 }
 
 #[test]
-fn literals_that_mean_nothing_are_found() {
+fn invalid_regexp_and_duration_literals_are_reported() {
     let source = "self.matches('(') || duration('1x') > duration('1s') || 'a'.matches('a+')";
     let found = Program::compile(source, &["self"]).unwrap().check_literals(source).unwrap_err();
     assert!(found.starts_with("ERROR: <input>:1:14: invalid matches argument"), "{found}");
@@ -56,7 +56,7 @@ fn literals_that_mean_nothing_are_found() {
 }
 
 #[test]
-fn kubernetes_own_kinds_are_there() {
+fn kubernetes_libraries_are_available() {
     for source in [
         "quantity('1Gi').isGreaterThan(quantity('1M'))",
         "ip('10.0.0.1').family() == 4 && cidr('10.0.0.0/8').containsIP('10.2.3.4')",
@@ -71,7 +71,7 @@ fn kubernetes_own_kinds_are_there() {
 }
 
 #[test]
-fn what_cannot_be_read_is_shown_with_its_place() {
+fn compile_errors_include_their_position() {
     assert_eq!(
         run("foo == 1"),
         "error: ERROR: <input>:1:1: undeclared reference to 'foo' (in container '')\n | foo == 1\n | ^"
@@ -81,7 +81,7 @@ fn what_cannot_be_read_is_shown_with_its_place() {
 }
 
 #[test]
-fn work_without_end_is_cut_off() {
+fn evaluation_stops_at_the_cost_limit() {
     let nested = "[1,2,3,4,5,6,7,8,9,10]";
     let source = format!(
         "{nested}.all(a, {nested}.all(b, {nested}.all(c, {nested}.all(d, {nested}.all(e, {nested}.all(f, true))))))"

@@ -7,7 +7,7 @@ use serde_json::Number;
 use super::super::schema::{Empty, Field, Schema, Shape, zero};
 use super::super::tree::{Map, Tree};
 
-/// An object's bytes, with room for its revision.
+/// An encoded object with a placeholder for its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encoded {
     pub bytes: Vec<u8>,
@@ -307,7 +307,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn fields_are_in_upstreams_order_with_room_for_the_revision() {
+    fn fields_use_upstream_order_with_a_revision_placeholder() {
         let schema = builtin().kind("v1", "ConfigMap").unwrap();
         let tree = json!({"data": {"b": "<1>", "a": "2"}, "kind": "ConfigMap", "apiVersion": "v1",
             "metadata": {"uid": "u", "name": "cm", "labels": {"x": "y"}, "resourceVersion": "7"}});
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoded_object_is_written_as_it_was_read() {
+    fn decoded_objects_round_trip() {
         let schema = builtin().kind("apps/v1", "Deployment").unwrap();
         let text = br#"{"kind":"Deployment","metadata":{"name":"web","resourceVersion":"5"},"spec":{"selector":null,"template":{"metadata":{},"spec":{"containers":null}},"strategy":{}},"status":{}}"#;
         let tree = decode(text, schema).unwrap().tree;

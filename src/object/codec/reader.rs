@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_are_worded_as_in_go() {
+    fn syntax_errors_match_go() {
         for (text, message) in [
             (r#" {"a": [1, -2.5e+3, "x\u00e9\n", true, null, {}]} "#, "fine"),
             ("", "unexpected end of JSON input"),

@@ -23,7 +23,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_come_twice_are_told_with_their_lines() {
+    fn duplicate_keys_are_reported_with_line_numbers() {
         assert_eq!(repeated_keys(b"a: 1\nb:\n  c: 1\n  c: 2\n"), ["line 4: key \"c\" already set in map"]);
     }
 
@@ -34,7 +34,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_are_worded_as_upstream_words_them() {
+    fn errors_match_upstream() {
         let complaint = |text: &[u8]| to_json(text).unwrap_err().to_string();
         assert_eq!(
             complaint(b"a: ["),
@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_before_a_comma_is_refused_and_no_panic() {
+    fn a_tag_before_a_comma_is_rejected_without_panicking() {
         let words = "error converting YAML to JSON: yaml: did not find expected whitespace or line break";
         assert_eq!(to_json(b"{a: !t, b: c}").unwrap_err().to_string(), words);
         assert!(documents(b"a: 1\n---\n[!, x]\n").is_err());
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn anchors_in_what_is_merged_stay_known() {
+    fn anchors_inside_merged_values_remain_defined() {
         let text = b"<<:\n- &x {a: 1}\n- {b: &y two}\nc: *x\nd: [*y]\n";
         assert_eq!(to_json(text).unwrap(), br#"{"c":{"a":1},"d":["two"],"a":1,"b":"two"}"#);
         assert_eq!(to_json(b"<<: {k: &k key}\n*k : 1").unwrap(), br#"{"key":1,"k":"key"}"#);
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_may_begin_with_any_letter() {
+    fn input_may_start_with_a_bom_or_multibyte_character() {
         for text in ["\u{ff21}", "\u{f5d0}: 1", "\u{feff}a: 1"] {
             let json = to_json(text.as_bytes()).unwrap();
             let tree = serde_json::from_slice(&json).unwrap();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn alias_bombs_and_nonsense_are_refused() {
+    fn alias_bombs_and_invalid_syntax_are_rejected() {
         let mut bomb = String::from("a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n");
         for level in 1..10 {
             bomb += &format!("a{level}: &a{level} [{}]\n", vec![format!("*a{}", level - 1); 10].join(","));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_quoted_only_where_they_would_mean_something_else() {
+    fn strings_are_quoted_only_when_ambiguous() {
         let tree = crate::object::tree::json!({
             "plain": "some text: no", "bool": "yes", "number": "1e3", "empty": "", "date": "2026-01-02", "colon": "a:b",
             "lines": "one\ntwo\n", "chomped": "one\n\ntwo", "hash": "a #b", "star": "*a", "quote": "'", "tab": "a\tb", "space": " a",

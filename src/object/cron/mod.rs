@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_hold_lists_ranges_steps_and_names() {
+    fn fields_accept_lists_ranges_steps_and_names() {
         let schedule = Schedule::parse("*/20 1-3,5 * jan sun").unwrap();
         assert_eq!(schedule.minutes, 1 | 1 << 20 | 1 << 40);
         assert_eq!(schedule.hours, 0b10_1110);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_say_what_is_wrong() {
+    fn parse_errors_explain_the_problem() {
         let complaint = |text| Schedule::parse(text).unwrap_err();
         assert_eq!(complaint("* * *"), "expected exactly 5 fields, found 3: [* * *]");
         assert_eq!(complaint("61 * * * *"), "end of range (61) above maximum (59): 61");

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_time_is_the_first_that_fits_all_fields() {
+    fn the_next_time_is_the_earliest_matching_all_fields() {
         check("*/20 * * * *", "", "2026-03-01T10:05:30Z", &["2026-03-01T10:20:00Z", "2026-03-01T10:40:00Z"]);
         check("0 6 1 1 *", "", "2026-03-01T10:05:30Z", &["2027-01-01T06:00:00Z"]);
         check("59 23 29 2 *", "", "2026-03-01T00:00:00Z", &["2028-02-29T23:59:00Z"]);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_and_a_weekday_are_alternatives() {
+    fn either_day_of_month_or_weekday_may_match() {
         check("0 0 13 * 5", "", "2026-03-01T00:00:00Z", &["2026-03-06T00:00:00Z", "2026-03-13T00:00:00Z"]);
         check("0 0 */2 * 1", "", "2026-03-01T00:00:00Z", &["2026-03-02T00:00:00Z", "2026-03-03T00:00:00Z"]);
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_change_skip_or_repeat() {
+    fn daylight_saving_changes_skip_or_repeat_runs() {
         let berlin = "Europe/Berlin";
         let spring = &["2026-03-28T02:30:00+01:00", "2026-03-30T02:30:00+02:00"];
         check("30 2 * * *", berlin, "2026-03-28T00:00:00Z", spring);

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_carried_out_in_order() {
+    fn operations_are_applied_in_order() {
         check(
             json!({"data": {"a": "1", "b": "2"}, "list": [1, 2, 3]}),
             json!([
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_cannot_be_carried_out_fails_the_patch() {
+    fn a_failing_operation_rejects_the_patch() {
         for operation in [
             json!({"op": "test", "path": "/a", "value": 2}),
             json!({"op": "remove", "path": "/none"}),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_patches_are_complained_about() {
+    fn duplicate_and_unknown_fields_are_reported() {
         let patched = apply(json!({}), br#"[{"op":"add","path":"/a","value":1,"colour":"red","op":"add"}]"#).unwrap();
         assert_eq!(
             patched.complaints,
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_operation_is_told_by_its_kind() {
+    fn decoding_errors_name_the_json_type() {
         let told = |patch: &str| apply(json!({}), patch.as_bytes()).map(|_| ()).unwrap_err().message;
         let begin = "error decoding patch: json: cannot unmarshal";
         assert_eq!(told("7"), format!("{begin} number into Go value of type []handlers.jsonPatchOp"));

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_is_an_object() {
+    fn a_patch_must_be_an_object() {
         let message = |patch: &[u8]| apply(json!({}), patch).unwrap_err().message;
         assert_eq!(
             message(b"[]"),

@@ -83,7 +83,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn what_a_patch_reaches_into_is_shown_sorted() {
+    fn patched_maps_are_printed_with_sorted_keys() {
         let schema = builtin().kind("coordination.k8s.io/v1", "Lease").unwrap();
         let lease = json!({
             "kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": {"name": "l", "uid": "u", "labels": {}},

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn services_take_node_ports_by_type() {
+    fn node_port_usage_depends_on_the_service_type() {
         let service =
             |kind: &str| json!({"spec": {"type": kind, "ports": [{"port": 1}, {"port": 2, "nodePort": 31000}]}});
         assert_eq!(
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_take_storage_of_their_class_too() {
+    fn claims_also_count_against_their_storage_class() {
         let claim = json!({"spec": {"storageClassName": "gold", "resources": {"requests": {"storage": "1Gi"}}}});
         assert_eq!(
             used("persistentvolumeclaims", claim),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_speaks_of_one_resource() {
+    fn quota_names_map_to_resources() {
         assert_eq!(resource_of("count/widgets.example.com"), Some("widgets.example.com"));
         assert_eq!(resource_of("requests.example.com/gpu"), Some("pods"));
         assert_eq!(resource_of("gold.storageclass.storage.k8s.io/requests.storage"), Some("persistentvolumeclaims"));

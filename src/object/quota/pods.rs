@@ -155,7 +155,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn running_pods_take_what_they_ask_for_and_ended_ones_nothing() {
+    fn only_non_terminal_pods_use_quota() {
         let mut pod = json!({"spec": {
             "containers": [{"name": "c", "resources": {
                 "requests": {"cpu": "1", "example.com/gpu": "2"}, "limits": {"cpu": "2", "example.com/gpu": "2"},
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_must_say_what_a_quota_limits() {
+    fn containers_must_specify_resources_limited_by_a_quota() {
         let pod = json!({"spec": {"containers": [
             {"name": "b"}, {"name": "a", "resources": {"requests": {"cpu": "1"}}},
         ]}});

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_are_chosen_by_name() {
+    fn priority_class_scope_matches_by_name() {
         let rule = |operator: &str| {
             json!({"spec": {"scopeSelector": {"matchExpressions": [
                 {"scopeName": "PriorityClass", "operator": operator, "values": ["high"]},
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_chosen_by_any_of_their_attributes_classes() {
+    fn claims_match_by_any_of_their_volume_attributes_classes() {
         let rule = |operator: &str, values: Tree| {
             json!({"spec": {"scopeSelector": {"matchExpressions": [
                 {"scopeName": "VolumeAttributesClass", "operator": operator, "values": values},

@@ -11,7 +11,7 @@ fn matches(pattern: &str, yes: &[&str], no: &[&str]) {
 }
 
 #[test]
-fn patterns_mean_what_they_mean_in_go() {
+fn patterns_have_go_semantics() {
     matches("^(?i)(abort|warn)?$", &["", "Abort", "WARN"], &["abort "]);
     matches(r"^[^[\]]+$", &["a"], &["[", "]", ""]);
     matches("^[a&&b]$", &["a", "&", "b"], &["&&"]);
@@ -31,7 +31,7 @@ fn patterns_mean_what_they_mean_in_go() {
 }
 
 #[test]
-fn what_go_refuses_is_refused_in_its_words() {
+fn syntax_errors_match_go() {
     for (pattern, expected) in [
         ("a(b", "missing closing ): `a(b`"),
         ("a)b", "unexpected ): `a)b`"),
@@ -53,7 +53,7 @@ fn what_go_refuses_is_refused_in_its_words() {
 }
 
 #[test]
-fn deep_and_large_patterns_end() {
+fn pattern_depth_and_size_are_limited() {
     let nested = |depth| "(".repeat(depth) + "a" + &")".repeat(depth);
     assert!(Regexp::new(&nested(999)).unwrap().is_match("a"));
     assert!(check(&nested(1000)).unwrap_err().to_string().contains("nests too deeply"));
@@ -61,7 +61,7 @@ fn deep_and_large_patterns_end() {
 }
 
 #[test]
-fn patterns_used_lately_are_compiled_once() {
+fn recently_used_patterns_are_cached() {
     let first = Regexp::cached("^cached$").unwrap();
     assert!(Arc::ptr_eq(&first, &Regexp::cached("^cached$").unwrap()));
     for n in 0..2 * CACHED_BYTES_MAX / ENTRY_BYTES {

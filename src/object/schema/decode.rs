@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_and_null_values_are_gone_unless_they_mean_something() {
+    fn empty_and_null_values_are_dropped_unless_significant() {
         let text = r#"{"kind":"Deployment","metadata":{"name":"web","labels":null,"annotations":{}},
             "spec":{"replicas":0,"paused":false,"template":{"spec":{"nodeName":"","containers":[{"name":"","env":[]}],
             "terminationGracePeriodSeconds":0}}}}"#;
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_duplicate_fields_are_told_in_upstreams_words() {
+    fn unknown_and_duplicate_fields_are_reported_like_upstream() {
         let text = r#"{"data":{"a":"1","a":"2"},"data":{"b":"1"},"Data":{},"metadata":{"labelz":{"x":[1]}}}"#;
         let decoded = read("v1/ConfigMap", text).unwrap();
         assert_eq!(decoded.tree, json!({"data": {"a": "2", "b": "1"}, "metadata": {}}));
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_wrong_where_go_says_so() {
+    fn base64_error_offsets_match_go() {
         for (text, at) in [("a\nb", Some(1)), ("YQ==", None), ("YQ=\n=\n", None), ("YQ=", Some(3)), ("YQ==x", Some(4))]
         {
             assert_eq!(wrong_base64(text.as_bytes()), at, "{text:?}");
@@ -580,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_types_are_told_as_go_tells_them() {
+    fn type_errors_match_go() {
         for (kind, text, message) in [
             (
                 "apps/v1/Deployment",

@@ -83,7 +83,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn what_go_always_writes_is_put_in_to_any_depth() {
+    fn defaults_and_go_zero_values_are_filled_recursively() {
         let mut tree = json!({"spec": {"selector": {}, "template": {"spec": {"containers": [{"name": "c", "ports": [{"containerPort": 1}]}]}}}});
         fill(&mut tree, builtin().kind("apps/v1", "Deployment").unwrap());
         assert_eq!(tree["spec"]["strategy"], json!({"type": "RollingUpdate"}));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn zeroes_are_no_defaults() {
+    fn filling_zero_values_applies_no_defaults() {
         let mut tree = json!({"spec": {}});
         fill_zeroes(&mut tree, builtin().kind("autoscaling/v1", "HorizontalPodAutoscaler").unwrap());
         assert_eq!(tree["spec"], json!({"maxReplicas": 0, "scaleTargetRef": {"kind": "", "name": ""}}));

@@ -1,4 +1,4 @@
-//! Schemas as data, and the walks over them.
+//! Schemas as data, and the operations that traverse them.
 
 pub mod custom;
 mod decode;

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_knows_pods_as_upstream_does() {
+    fn the_pod_schema_matches_upstream() {
         let pod = builtin().kind("v1", "Pod").unwrap();
         let ports = pod.at("spec.containers.ports").unwrap();
         let Shape::List { kind: ListKind::Map(keys), .. } = ports.shape() else { panic!("{:?}", ports.shape()) };
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_line_is_named() {
+    fn parse_errors_name_the_invalid_entry() {
         assert_eq!(parse(&["a.B\n x nothing 1\n"]).unwrap_err(), "a.B: nothing");
     }
 }

@@ -228,13 +228,13 @@ impl<Q: Borrow<str> + ?Sized> Index<&Q> for Map {
     type Output = Tree;
 
     fn index(&self, name: &Q) -> &Tree {
-        self.get(name).expect("the entry is there")
+        self.get(name).expect("the entry exists")
     }
 }
 
 impl<Q: Borrow<str> + ?Sized> IndexMut<&Q> for Map {
     fn index_mut(&mut self, name: &Q) -> &mut Tree {
-        self.get_mut(name).expect("the entry is there")
+        self.get_mut(name).expect("the entry exists")
     }
 }
 
@@ -371,7 +371,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_map_that_outgrows_its_array_goes_on_as_before() {
+    fn a_map_works_after_outgrowing_its_array() {
         let mut map = Map::new();
         for number in (0..200).rev() {
             assert_eq!(map.insert(format!("k{number:03}").into(), number.into()), None);
@@ -388,7 +388,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_are_as_in_a_search_tree(steps in prop::collection::vec((0u8..80, any::<bool>()), 0..300)) {
+        fn behaves_like_a_btree_map(steps in prop::collection::vec((0u8..80, any::<bool>()), 0..300)) {
             let (mut map, mut model) = (Map::new(), BTreeMap::new());
             for (key, put) in steps {
                 let name = Name::from(format!("{key:02}"));

@@ -140,7 +140,7 @@ impl TreePath for Tree {
     fn at(&self, path: &str) -> Option<&Tree> {
         self.as_object()?;
         let (mut here, mut rest) = (self, path);
-        // Paths are short and read all the time: looking at each byte beats setting up a search.
+        // Paths are short, so a byte-by-byte scan is faster than a substring search.
         while let Some(dot) = rest.bytes().position(|byte| byte == b'.') {
             here = here.get(&rest[..dot])?;
             rest = &rest[dot + 1..];
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn set_makes_the_way_and_unset_takes_only_the_end() {
+    fn set_creates_parents_and_unset_removes_only_the_leaf() {
         let mut tree = Tree::Null;
         tree.set("spec.replicas", 3);
         tree.set_default("spec.replicas", 9);

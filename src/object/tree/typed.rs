@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn typed_values_are_read_and_written_as_from_json() {
+    fn typed_values_round_trip_through_trees() {
         let tree = json!({"shapes": ["Dot", {"Circle": 2.5}, {"Named": {"name": "x"}}], "note": null, "size": [-1, 2],
             "rest": {"a": [1, {"b": true}]}});
         let drawing: Drawing = from_tree(&tree).unwrap();

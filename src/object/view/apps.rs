@@ -155,7 +155,7 @@ fields! {
         conditions: Vec<Condition>,
     }
 
-    /// A template that a daemon set or stateful set once had.
+    /// A revision of the template of a DaemonSet or StatefulSet.
     ControllerRevision {
         revision: i64,
         data: Raw,

@@ -1,4 +1,4 @@
-//! Pieces that many views share.
+//! Types shared by several views.
 
 use crate::object::StringMap;
 use std::fmt;

@@ -15,7 +15,7 @@ macro_rules! fields {
     )*};
 }
 
-/// Says which resource each view reads.
+/// Associates each view with its resource.
 macro_rules! views {
     ($($view:ty = $resource:literal),* $(,)?) => {$(
         impl crate::object::View for $view { const RESOURCE: &'static str = $resource; }

@@ -20,7 +20,7 @@ fn text() -> Tree {
 }
 
 #[test]
-fn a_list_is_as_long_as_a_request_allows() {
+fn unbounded_collections_are_limited_by_request_size() {
     costs(list_of(json!({"type": "number"})), "self.all(x, true)", 4_718_591);
     costs(list_of(text()), "self.all(x, true)", 3_145_727);
     costs(list_of(json!({"type": "boolean"})), "self.all(x, true)", 1_887_437);
@@ -35,7 +35,7 @@ fn a_list_is_as_long_as_a_request_allows() {
 }
 
 #[test]
-fn loops_in_loops_multiply() {
+fn nested_loops_multiply_the_cost() {
     let ten = json!({"type": "array", "maxItems": 10, "items": {"type": "number"}});
     costs(ten.clone(), "self.all(x, self.all(y, true))", 352);
     costs(ten, "self.all(x, self.all(y, self.all(z, true)))", 3_552);
@@ -43,7 +43,7 @@ fn loops_in_loops_multiply() {
 }
 
 #[test]
-fn texts_cost_by_their_length() {
+fn string_cost_depends_on_length() {
     costs(text(), "self.contains('test')", 314_574);
     costs(json!({"type": "string", "maxLength": 10}), "self.contains('test')", 5);
     costs(text(), "self.startsWith('test')", 2);
@@ -60,7 +60,7 @@ fn texts_cost_by_their_length() {
 }
 
 #[test]
-fn values_of_the_library_are_equal_at_a_fixed_cost() {
+fn library_types_compare_at_a_fixed_cost() {
     let short = json!({"type": "string", "maxLength": 48});
     costs(short.clone(), "cidr(self) == cidr(self).masked()", 44);
     costs(short.clone(), "cidr(self).ip() == ip(self)", 44);
@@ -78,7 +78,7 @@ fn values_of_the_library_are_equal_at_a_fixed_cost() {
 }
 
 #[test]
-fn what_an_index_gives_has_the_size_of_its_place() {
+fn indexed_elements_take_their_size_from_the_schema() {
     costs(list_of(text()), "self[1] == self[1]", 314_577);
     costs(list_of(json!({"type": "number"})), "self[1] == 0.0", 2);
     costs(list_of(json!({"x-kubernetes-int-or-string": true})), "self[0] == 5", 3);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stands_for_what_it_was_given_last() {
+    fn the_latest_definition_of_an_anchor_wins() {
         let mut anchors = Anchors::default();
         anchors.insert("a".into(), 0..1);
         anchors.insert("a".into(), 2..3);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_aside_outlives_what_is_written_and_the_rest_stays() {
+    fn saved_anchors_survive_truncation_of_the_output() {
         let mut anchors = Anchors::default();
         anchors.insert("before".into(), 0..1);
         let count = anchors.count();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_inside_of_a_merge_keeps_its_place() {
+    fn anchors_survive_nested_merges() {
         let mut anchors = Anchors::default();
         anchors.insert("inner".into(), 5..6);
         anchors.put_aside(0, b"xxxxx7", 5);

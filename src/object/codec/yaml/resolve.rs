@@ -1,6 +1,6 @@
 //! Resolves plain scalars by the YAML 1.1 rules of upstream's library.
 
-/// A plain scalar as JSON has it.
+/// A plain scalar's JSON value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Scalar {
     Null,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_words_and_numbers_mean_what_they_mean_upstream() {
+    fn plain_scalars_resolve_like_upstream() {
         for (text, meaning) in [
             ("yes", Scalar::Bool(true)),
             ("off", Scalar::Bool(false)),

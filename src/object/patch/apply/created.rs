@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_has_what_a_comparison_with_an_empty_object_finds() {
+    fn created_fields_equal_the_diff_against_an_empty_object() {
         let resets = [Set::default(), Set::of(&["status", "metadata.labels"])];
         let (mut kinds, mut fields) = (0, 0);
         for (kind, id) in &builtin().kinds {

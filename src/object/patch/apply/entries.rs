@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_eleventh_updater_pushes_the_oldest_two_together() {
+    fn the_eleventh_updater_merges_the_two_oldest_entries() {
         let mut managed = Managed::default();
         for number in 0..11 {
             let entry = Entry {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn times_alone_are_no_change() {
+    fn timestamps_alone_do_not_count_as_a_change() {
         let object = |time: &str, value: &str| json!({"metadata": {"managedFields": [{"manager": "m", "time": time}]}, "data": {"a": value}});
         let mut same = object("2026-01-01T00:00:09Z", "1");
         keep_times(&mut same, &object("2026-01-01T00:00:00Z", "1"));

@@ -379,7 +379,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn fields_are_written_as_they_were_read() {
+    fn field_sets_round_trip() {
         let fields = json!({"f:metadata": {"f:labels": {".": {}, "f:app": {}}, "f:finalizers": {"v:\"a/b\"": {}}},
             "f:spec": {"f:containers": {"k:{\"name\":\"c\"}": {".": {}, "f:ports": {
                 "k:{\"containerPort\":80,\"protocol\":\"TCP\"}": {".": {}, "f:containerPort": {}}}}}, "f:paused": {}}});
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_takes_away_itself_or_all_below_it() {
+    fn difference_removes_members_and_without_removes_subtrees() {
         let mine = Set::of(&["metadata.labels", "metadata.labels.a", "status.x"]);
         assert_eq!(
             mine.clone().difference(&Set::of(&["metadata.labels", "status"])),

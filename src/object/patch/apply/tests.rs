@@ -93,7 +93,7 @@ impl Scenario {
 }
 
 #[test]
-fn what_an_applier_no_longer_says_goes_unless_another_says_it() {
+fn omitted_fields_are_removed_unless_another_manager_owns_them() {
     let mut talk = Scenario::about("v1", "ConfigMap");
     talk.apply("m1", json!({"data": {"a": "1", "b": "1"}}), false).unwrap();
     talk.apply("m2", json!({"data": {"a": "1"}}), false).unwrap();
@@ -107,7 +107,7 @@ fn what_an_applier_no_longer_says_goes_unless_another_says_it() {
 }
 
 #[test]
-fn taking_what_others_own_is_a_conflict_or_is_forced() {
+fn changing_fields_of_other_managers_conflicts_unless_forced() {
     let mut talk = Scenario::about("v1", "ConfigMap");
     talk.update("fidelity", json!({"data": {"a": "1", "b": "2"}}));
     assert_eq!(talk.owners(), "fidelity Update 1 .data .data.a .data.b\n");
@@ -154,7 +154,7 @@ fn lists_with_keys_are_owned_element_by_element() {
 }
 
 #[test]
-fn a_create_owns_what_it_set_but_not_what_is_always_there() {
+fn a_create_owns_set_fields_but_not_implicit_parents() {
     let mut talk = Scenario::about("apps/v1", "Deployment");
     talk.update(
         "kubectl-create",
@@ -170,7 +170,7 @@ fn a_create_owns_what_it_set_but_not_what_is_always_there() {
 }
 
 #[test]
-fn configs_that_do_not_fit_are_refused_in_upstreams_words() {
+fn errors_for_invalid_apply_configurations_match_upstream() {
     let refused = |config: Tree| Scenario::about("v1", "ConfigMap").apply("m1", config, false).err().unwrap();
     let what = "failed to create typed patch object (/x; /v1, Kind=ConfigMap)";
     assert_eq!(refused(json!({"bogus": 1})), format!("{what}: .bogus: field not declared in schema"));
@@ -187,7 +187,7 @@ fn configs_that_do_not_fit_are_refused_in_upstreams_words() {
 }
 
 #[test]
-fn kubectl_takes_over_what_it_applied_itself_before() {
+fn kubectl_upgrades_from_client_side_apply_without_conflicts() {
     let last =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"a": "1"}}).to_string();
     let object = json!({"metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": last}}, "data": {"a": "1"}});

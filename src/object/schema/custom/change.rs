@@ -38,7 +38,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn keyed_lists_may_be_in_another_order_and_others_not() {
+    fn order_is_ignored_only_in_map_lists() {
         let item = json!({"type": "object", "properties": {"n": {"type": "string"}, "v": {"type": "integer"}}});
         let list = |kind: &str| json!({"type": "array", "x-kubernetes-list-type": kind, "x-kubernetes-list-map-keys": ["n"], "items": item});
         let schema = json!({"type": "object", "properties": {"map": list("map"), "plain": list("atomic")}});
@@ -49,6 +49,6 @@ mod tests {
         assert!(same("map", &turned) && same("plain", &old));
         assert!(!same("plain", &turned) && !same("map", &json!([one])));
         assert!(!same("map", &json!([two, {"n": "a", "v": 3}])) && !same("map", &json!([two, {"n": "c", "v": 1}])));
-        assert!(!same("unknown", &old), "no schema says what it is");
+        assert!(!same("unknown", &old), "the field has no schema");
     }
 }

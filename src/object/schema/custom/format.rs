@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_take_what_upstream_takes() {
+    fn formats_are_validated_like_upstream() {
         for (format, good, bad) in [
             ("ipv4", "10.0.0.1", "10.0.0.256"),
             ("date-time", "2026-01-01T00:00:00.5Z", "2026-01-01"),

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_schema_does_not_know_goes_and_is_told() {
+    fn unknown_fields_are_pruned_and_reported() {
         let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
             "n": {"type": "integer"}, "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
             "list": {"type": "array", "items": {"type": "object", "properties": {"a": {"type": "string"}}}}}}}});
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_replace_absence_and_meaningless_nulls() {
+    fn defaults_replace_missing_fields_and_non_nullable_nulls() {
         let schema = json!({"type": "object", "properties": {
             "a": {"type": "integer", "default": 5}, "b": {"type": "string", "nullable": true, "default": "x"},
             "c": {"type": "string"}, "d": {"type": "object", "default": {}, "properties": {"e": {"type": "boolean", "default": true}}}}});

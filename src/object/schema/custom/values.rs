@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_has_upstreams_words() {
+    fn constraint_errors_match_upstream() {
         let schema = spec(json!({
             "n": {"type": "integer", "minimum": 1, "multipleOf": 2}, "s": {"type": "string", "maxLength": 4, "pattern": "^[a-z]+$"},
             "e": {"type": "string", "enum": ["A", "B"]}, "l": {"type": "array", "maxItems": 1, "items": {"type": "string"}},
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_wrong_before_and_did_not_change_may_stay() {
+    fn ratcheting_allows_unchanged_invalid_values() {
         let schema = spec(json!({"n": {"type": "integer", "minimum": 5}, "m": {"type": "integer"}}));
         let old = json!({"spec": {"n": 1, "m": 1}});
         assert!(told(schema.clone(), json!({"spec": {"n": 1, "m": 2}}), Some(old.clone())).is_empty());
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn alternatives_are_told_with_the_nearest_one() {
+    fn one_of_rejects_multiple_matches() {
         let schema = json!({"type": "object", "oneOf": [{"required": ["a"]}, {"required": ["b"]}]});
         let both = json!({"a": 1, "b": 1});
         assert_eq!(
