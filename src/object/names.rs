@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_and_subdomains_tell_what_they_want() {
+    fn dns_labels_and_subdomains_are_validated() {
         assert!(is_dns1123_label("a-1").is_empty() && is_dns1123_subdomain("a.b-c.1").is_empty());
         assert_eq!(is_dns1123_label("a.b"), ["must not contain dots"]);
         assert_eq!(is_dns1123_label(&"a".repeat(64)), ["must be no more than 63 characters"]);

@@ -252,8 +252,7 @@ pub trait Rules: Send + Sync + 'static {
     /// `ephemeralcontainers`, `approval`, `finalize`) cannot change.
     fn prepare_subresource(&self, subresource: &str, new: &mut Tree, old: &Tree) {}
 
-    /// What becomes of a created object after it was checked: what comes back from the store has taken on
-    /// defaults once more.
+    /// Adjusts a created object after validation: upstream defaults it again when it reads it back from storage.
     fn settle(&self, new: &mut Tree) {}
 
     /// Validates a created (`old` is none) or updated object, with errors in upstream's order. Metadata is
@@ -320,7 +319,7 @@ pub trait Rules: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Where the object's row is in the Table of a list: rows with a lower number come first.
+    /// The sort key of the object's row in a list Table; lower numbers come first.
     fn row_order(&self, object: &Tree) -> i64 {
         0
     }

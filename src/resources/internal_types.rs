@@ -186,7 +186,7 @@ fn escaped(json: &str) -> String {
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
-/// A schema, or what may be in its place, in the form of the struct that upstream reads either into.
+/// Converts a schema, or its alternative in a union, to upstream's union struct.
 fn schema_or(value: &Tree) -> Tree {
     match value {
         Tree::Array(_) => json!({"jSONSchemas": value, "property": value}),
@@ -220,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_keeps_its_own_names_and_leaves_out_what_is_empty() {
+    fn selectors_use_json_names_and_omit_empty_fields() {
         let selector = json!({"matchExpressions": [{"key": "a", "operator": "Exists"}], "matchLabels": {"b": "c"}});
         let shown = r#"{"matchLabels":{"b":"c"},"matchExpressions":[{"key":"a","operator":"Exists"}]}"#;
         assert_eq!(compact("selector", &selector), shown);
     }
 
     #[test]
-    fn a_changed_path_shows_with_its_neighbours() {
+    fn a_diff_includes_context_lines() {
         let volume = |path: &str| json!({"hostPath": {"path": path, "type": ""}});
         assert_eq!(
             difference("PersistentVolumeSource", &volume("/x"), &volume("/y")),

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_made_only_where_something_is_wrong() {
+    fn field_paths_are_built_only_on_errors() {
         let runs = Cell::new(0);
         let check = |is_wrong: bool| {
             runs.set(0);
@@ -167,7 +167,7 @@ mod tests {
         };
         runs.set(0);
         assert_eq!((collect_errors(plain).list.len(), runs.get()), (1, 1), "it needs no path");
-        let panicked = std::panic::catch_unwind(|| collect_errors(|_| panic!("on purpose")));
-        assert!(panicked.is_err() && &*Path::from("x").child("y") == "x.y", "paths are told again after a panic");
+        let panicked = std::panic::catch_unwind(|| collect_errors(|_| panic!("intentional panic")));
+        assert!(panicked.is_err() && &*Path::from("x").child("y") == "x.y", "paths are built again after a panic");
     }
 }

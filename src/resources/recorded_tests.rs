@@ -244,7 +244,7 @@ fn drop_token_volume(pod: &mut Tree) {
 }
 
 #[test]
-fn creates_are_answered_as_upstream_answers_them() {
+fn create_responses_match_upstream() {
     assert!(cases().is_dir(), "no recorded cases in {}: set SKIFF_FIDELITY", cases().display());
     let registry = Registry::built_in();
     let only = std::env::var("SKIFF_CASES").unwrap_or_default();
@@ -275,7 +275,7 @@ fn creates_are_answered_as_upstream_answers_them() {
     }
     println!("{same} steps the same, {} different", different.len());
     different.iter().for_each(|line| println!("{}", line.chars().take(900).collect::<String>()));
-    assert!(!only.is_empty() || same >= SAME_MIN, "only {same} steps are as upstream has them");
+    assert!(!only.is_empty() || same >= SAME_MIN, "only {same} steps match upstream");
 }
 
 /// The resource that a GET path refers to.
@@ -289,7 +289,7 @@ fn read_from(registry: &Registry, path: &str) -> Option<(std::sync::Arc<Resource
 }
 
 #[test]
-fn columns_say_of_themselves_what_upstreams_say() {
+fn column_definitions_match_upstream() {
     let dir = cases().join("tables");
     assert!(dir.is_dir(), "no recorded cases in {}: set SKIFF_FIDELITY", dir.display());
     let registry = Registry::built_in();

@@ -26,7 +26,7 @@ static ABOUT: LazyLock<HashMap<(&str, &str), String>> = LazyLock::new(|| {
     include_str!(concat!(env!("OUT_DIR"), "/columns.txt")).lines().filter_map(line).collect()
 });
 
-/// What the Table of a Scale shows, whatever is scaled.
+/// The Table columns of a Scale, for any resource.
 static SCALE: &[Column] = &[
     Column { format: "", ..Column::NAME },
     Column::number("Desired", "spec.replicas"),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_shows_ready_of_wished_and_its_containers() {
+    fn a_deployment_shows_replica_counts_and_containers() {
         let object = json!({
             "metadata": {"name": "web", "creationTimestamp": "2026-01-01T00:00:00Z"},
             "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}, "template": {"spec": {"containers": [
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_looping_pod_shows_why_and_how_often() {
+    fn a_crash_looping_pod_shows_reason_and_restarts() {
         let object = json!({
             "metadata": {"name": "p", "creationTimestamp": "2026-01-01T00:59:00Z"},
             "spec": {"containers": [{"name": "c"}], "nodeName": "n1"},

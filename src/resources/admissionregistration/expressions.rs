@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_comes_to_what_is_wanted() {
+    fn expressions_must_have_the_expected_result_type() {
         for (source, wanted) in [
             ("object.spec.x == 1 && request.userInfo.groups.exists(g, g == 'a')", BOOL),
             ("object.spec.flag == true", BOOL),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_known_from_where_they_are_declared() {
+    fn variables_are_visible_only_after_their_declaration() {
         let mut expressions = Expressions::new(false);
         let told = |expressions: &mut Expressions, name: &str, source: &str| {
             let mut errors = FieldErrors::default();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_is_told_at_once() {
+    fn all_compile_errors_are_reported_together() {
         assert_eq!(
             told("params.x == request.foo", BOOL),
             [

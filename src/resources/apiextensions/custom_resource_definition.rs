@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn approval_is_told_of_protected_groups_alone() {
+    fn the_approval_condition_applies_only_to_protected_groups() {
         let told = |group: &str, text: &str| {
             let annotations = json!({"api-approved.kubernetes.io": text});
             let condition =

@@ -78,7 +78,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn paths_lead_through_properties_and_maps() {
+    fn paths_resolve_through_properties_and_maps() {
         let schema = json!({"type": "object", "properties": {
             "spec": {"type": "object", "properties": {"a.b": {"type": "string"}}},
             "map": {"type": "object", "additionalProperties": {"type": "integer"}},

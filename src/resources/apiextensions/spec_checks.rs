@@ -93,7 +93,7 @@ pub fn check_spec(spec: &Field, schemas: bool, errors: &mut FieldErrors) {
     check_conversion(&spec.child("conversion"), errors);
 }
 
-/// What definitions that keep unknown fields cannot have.
+/// Validates the restrictions on CRDs with `preserveUnknownFields`.
 fn check_preserving(spec: &Field, errors: &mut FieldErrors) {
     let has_default = |version: Field| {
         let schema = Props::read(version.child("schema.openAPIV3Schema").value);

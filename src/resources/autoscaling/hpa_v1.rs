@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn v1_keeps_the_cpu_target_and_notes_the_rest() {
+    fn v1_keeps_the_cpu_target_and_annotates_other_metrics() {
         let pods = json!({"type": "Pods", "pods": {"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "5"}}});
         let v2 = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 3, "metrics": [pods, cpu(70)]}});
         let v1 = to_v1(v2.clone());
@@ -290,7 +290,7 @@ mod tests {
         assert_eq!(from_v1(v1), v2);
     }
     #[test]
-    fn a_first_version_that_names_no_metric_means_the_usual_use_of_cpu() {
+    fn v1_without_metrics_defaults_to_cpu_utilization() {
         let v2 = from_v1(json!({"spec": {"maxReplicas": 3}}));
         assert_eq!(v2.items("spec.metrics"), [cpu(USE_PERCENT)]);
     }

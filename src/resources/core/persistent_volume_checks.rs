@@ -292,7 +292,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn labels_of_nodes_may_become_those_of_today() {
+    fn node_affinity_may_change_from_beta_to_stable_labels() {
         let on = |key: &str| json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "Exists"}]}]}});
         let old = on("failure-domain.beta.kubernetes.io/zone");
         assert!(is_same_place(&on("topology.kubernetes.io/zone"), &old));

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_known_by_its_name_alone() {
+    fn secret_references_keep_only_the_name() {
         let mut account = json!({"secrets": [{"name": "a", "namespace": "b", "kind": "Secret"}, {"kind": "Secret"}]});
         ServiceAccount.prepare_create(&mut account);
         assert_eq!(account, json!({"secrets": [{"name": "a"}, {}]}));

@@ -24,7 +24,7 @@ fn schema() -> Tree {
 }
 
 #[test]
-fn broken_rules_are_told_where_and_as_the_author_wished() {
+fn failed_rules_use_their_field_path_and_message() {
     assert_eq!(told(schema(), json!({"spec": {"min": 5, "max": 3}}), None), ["spec.min: Invalid value: too small"]);
     assert_eq!(
         told(schema(), json!({"spec": {"tags": ["t-1", "q"]}}), None),
@@ -33,7 +33,7 @@ fn broken_rules_are_told_where_and_as_the_author_wished() {
 }
 
 #[test]
-fn rules_about_change_are_only_tried_on_changes() {
+fn transition_rules_run_only_on_updates() {
     let (a, b) = (json!({"spec": {"once": "a"}}), json!({"spec": {"once": "b"}}));
     assert!(told(schema(), a.clone(), None).is_empty());
     assert_eq!(told(schema(), b, Some(a)), [r#"spec.once: Invalid value: "b": cannot change"#]);
@@ -48,7 +48,7 @@ fn updated(schema: Tree, value: Tree, old: Tree) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn what_was_as_wrong_before_is_warned_of() {
+fn ratcheted_errors_become_warnings() {
     let (min, tags) = ("spec.min: Invalid value: too small", "spec.tags: Invalid value: bad tags: q");
     let wrong = json!({"spec": {"min": 5, "max": 3, "tags": ["q"]}, "other": 1});
     assert_eq!(updated(schema(), wrong.clone(), wrong.clone()), (vec![min.into(), tags.into()], vec![]));
@@ -57,7 +57,7 @@ fn what_was_as_wrong_before_is_warned_of() {
 }
 
 #[test]
-fn items_of_a_list_that_is_one_value_are_as_new_as_the_list() {
+fn atomic_list_items_ratchet_only_if_the_list_is_unchanged() {
     let item = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self != 'bad'", "message": "no"}]});
     let schema = json!({"type": "object", "properties": {"list": {"type": "array", "items": item}}});
     let told = vec![r#"list[0]: Invalid value: "bad": no"#.to_owned()];
@@ -76,7 +76,7 @@ fn costly(rules: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn a_rule_that_costs_too_much_is_the_last_that_is_tried() {
+fn exceeding_the_per_call_cost_limit_stops_validation() {
     const PAIRS: &str = "self.all(a, self.all(b, a + b >= 0))";
     let limit = "no further validation rules will be run due to call cost exceeds limit for";
     assert_eq!(
@@ -93,7 +93,7 @@ fn a_rule_that_costs_too_much_is_the_last_that_is_tried() {
 }
 
 #[test]
-fn rules_that_cost_too_much_together_are_told_so() {
+fn exhausting_the_cost_budget_stops_validation() {
     let fails = |rule: &str, message: &str| {
         let rules =
             json!([{"rule": "true || self > 0"}, {"rule": rule, "messageExpression": message}, {"rule": "false"}]);

@@ -153,7 +153,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_deprecated_version_names_the_newest_that_is_not() {
+    fn deprecation_warnings_suggest_a_newer_version() {
         let version = |name: &str, deprecated: bool| json!({"name": name, "deprecated": deprecated});
         let all = [version("v2", true), version("v1", false), version("v1beta1", true)];
         let served: Vec<&Tree> = all.iter().collect();

@@ -8,7 +8,7 @@ use crate::resources::check::{Field, check_prefixed_path};
 use crate::resources::names;
 use crate::resources::{Column, ResourceDef, Rules, Version};
 
-/// What marks the class of Ingresses that name none.
+/// The annotation that marks the default class.
 const DEFAULT: &[&str] = &["ingressclass.kubernetes.io/is-default-class"];
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_on_the_nodes_network_are_filled_in_for_pods_alone() {
+    fn host_network_ports_are_defaulted_for_pods_but_not_templates() {
         let spec = json!({"hostNetwork": true, "containers": [{"name": "c", "ports": [{"containerPort": 80}]}]});
         let port = |defaults: fn(&mut Tree)| {
             let mut spec = spec.clone();

@@ -58,7 +58,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_field_stays_only_where_it_was_in_use() {
+    fn disabled_fields_are_dropped_unless_already_in_use() {
         let spec = json!({
             "schedulingGroup": {"podGroupName": "g"},
             "containers": [{"lifecycle": {"stopSignal": "SIGTERM"}}],

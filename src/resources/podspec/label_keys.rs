@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_that_the_pod_has_are_selected() {
+    fn match_label_keys_are_merged_into_the_selector() {
         let mut pod = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"topologySpreadConstraints": [
             {"matchLabelKeys": ["a", "b"], "labelSelector": {"matchLabels": {"c": "d"}}},
             {"matchLabelKeys": ["a"]},

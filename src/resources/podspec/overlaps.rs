@@ -102,7 +102,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_file_below_another_is_told_with_both_sources() {
+    fn overlapping_paths_are_reported_with_both_sources() {
         let mut warnings = Vec::new();
         let source = json!({"name": "v", "projected": {"sources": [
             {"secret": {"name": "s", "items": [{"key": "k", "path": "a/b"}]}},

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_get_other_amounts_and_keep_their_order() {
+    fn a_resize_changes_resources_but_cannot_reorder_containers() {
         let old = pod(["a", "b"], "1");
         assert_eq!(resized(pod(["a", "b"], "2"), &old), (pod(["a", "b"], "2"), Vec::new()));
         let (_, errors) = resized(pod(["b", "a"], "1"), &old);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resize_changes_no_labels_and_takes_nothing_away() {
+    fn a_resize_ignores_labels_and_cannot_remove_resources() {
         let old = pod(["a", "b"], "1");
         let mut new = old.clone();
         new.set("metadata.labels", json!({"a": "b"}));

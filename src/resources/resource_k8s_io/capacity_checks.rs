@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_sorted_and_one_of_them_is_usual() {
+    fn valid_values_must_be_sorted_and_include_the_default() {
         assert!(told(json!({"default": "1Gi", "validValues": ["1Gi", "2Gi"]})).is_empty());
         assert_eq!(
             told(json!({"default": "3Gi", "validValues": ["2Gi", "1Gi", "20Gi"]})),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_have_a_beginning_and_steps_that_fit() {
+    fn range_bounds_and_steps_are_validated() {
         assert!(told(json!({"default": "2Gi", "validRange": {"min": "1Gi", "max": "9Gi", "step": "1Gi"}})).is_empty());
         assert_eq!(
             told(json!({"default": "512Mi", "validRange": {"min": "1Gi", "max": "20Gi", "step": "1Gi"}})),
@@ -140,6 +140,10 @@ mod tests {
                 "p.validRange.step: Invalid value: \"512Mi\": value is not a multiple of a given step (1Gi) from (1Gi)",
             ]
         );
-        assert_eq!(told(json!({"default": "1Gi", "validRange": {"min": "1Gi", "step": "0"}})).len(), 1, "no division");
+        assert_eq!(
+            told(json!({"default": "1Gi", "validRange": {"min": "1Gi", "step": "0"}})).len(),
+            1,
+            "no division by zero"
+        );
     }
 }

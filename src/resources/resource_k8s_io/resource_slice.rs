@@ -85,7 +85,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn what_is_not_served_yet_goes_and_what_was_there_stays() {
+    fn disabled_fields_are_dropped_unless_already_in_use() {
         let device = json!({
             "name": "a", "attributes": {"x": {"ints": [1]}}, "nodeAllocatableResourceMappings": {"cpu": {"capacityKey": "c"}},
         });

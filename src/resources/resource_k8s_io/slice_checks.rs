@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_is_in_one_place_and_of_a_pool() {
+    fn a_slice_requires_node_selection_and_a_valid_pool() {
         assert!(told(slice(json!([{"name": "gpu-0"}]))).is_empty());
         let mut nowhere = slice(json!([]));
         nowhere.unset("nodeName");
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_have_names_and_attributes_of_one_kind() {
+    fn device_names_and_attributes_are_validated() {
         let attributes = json!({
             "model": {"string": "x"}, "d.example.com/driver": {"version": "1.2.3-rc.1"},
             "both": {"int": 1, "bool": true}, "old": {"version": "v1"},

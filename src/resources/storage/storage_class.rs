@@ -1,4 +1,4 @@
-//! StorageClass: how volumes are made.
+//! StorageClass: parameters for provisioning volumes.
 
 use super::{check_parameters, check_provisioner};
 use crate::object::field::FieldErrors;
@@ -9,7 +9,7 @@ use crate::resources::names;
 use crate::resources::{Column, ResourceDef, Rules, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What marks the class of claims that name none.
+/// The annotations that mark the default class.
 const DEFAULT: &[&str] =
     &["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
