@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn records_lie_in_a_file_as_short_as_they_can_be() {
+    fn records_are_compressed_only_if_enabled_and_smaller() {
         let text = r#"{"kind":"Pod","metadata":{"name":"a"}}"#.repeat(40);
         for (pack, record, is_packed) in [(true, text.as_str(), true), (true, "x", false), (false, &text, false)] {
             let (mut records, mut file) = (Vec::new(), Vec::new());
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bit_that_turned_over_at_the_beginning_is_damage_and_no_newer_format() {
+    fn a_header_bit_flip_is_not_mistaken_for_a_newer_format() {
         let mut file = Vec::new();
         let nothing_sealed = crate::base::seal::NoSeal;
         assert!(write(&mut file, &SnapshotState::default(), &nothing_sealed, true).is_ok());
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_packed_by_nobody_is_refused_before_memory_is_taken_for_it() {
+    fn invalid_compressed_blocks_are_rejected() {
         for packed in [&b""[..], &[1], &[0xff, 0xff, 0xff, 0x7f, 0], &[9, 0, 0, 0, 0x10]] {
             let block = Block { kind: PACKED_RECORDS, bytes: packed.to_owned() };
             assert!(records_of(&block).is_err(), "{packed:?}");

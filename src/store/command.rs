@@ -159,7 +159,7 @@ impl Payload {
         Self { bytes: [&bytes[..at], &bytes[at + digits..]].concat().into(), revision_at: object.revision_at() }
     }
 
-    /// Finds the hole in JSON whose first `"resourceVersion":""` is empty.
+    /// Locates the revision placeholder: the first `"resourceVersion":""` in the JSON.
     ///
     /// For callers without an encoder; encoders know the position and set it directly.
     pub fn find(bytes: impl Into<Bytes>) -> Option<Self> {

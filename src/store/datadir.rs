@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_its_member_and_is_private() {
+    fn the_directory_is_private_and_keeps_its_member_id() {
         let dir = private();
         let path = dir.path().join("new/store");
         let member = open(&path).unwrap().member;

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_mount_of_the_device_is_meant() {
+    fn the_innermost_mount_of_the_device_is_selected() {
         let table = "\
 22 1 179:2 / / rw,relatime shared:1 - ext4 /dev/mmcblk0p2 rw
 30 22 0:26 / /var rw - tmpfs tmpfs rw

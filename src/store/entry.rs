@@ -282,19 +282,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_read_back_as_written(floor: u64, ops in prop::collection::vec(any_op(), 0..5)) {
+        fn entries_round_trip(floor: u64, ops in prop::collection::vec(any_op(), 0..5)) {
             let data = encode(Revision(floor), &ops);
             prop_assert_eq!(Entry::decode(&data).unwrap(), Entry { floor: Revision(floor), ops });
         }
 
         #[test]
-        fn damaged_entries_are_refused_or_read_but_never_panic(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Entry::decode(&bytes.into());
         }
     }
 
     #[test]
-    fn a_newer_format_is_named() {
+    fn a_newer_format_is_reported() {
         let error = Entry::decode(&Bytes::from_static(&[9, 0])).unwrap_err();
         assert_eq!(error.to_string(), "a log entry has format 9, this version supports up to 1");
     }

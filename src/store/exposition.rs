@@ -9,7 +9,7 @@ use crate::base::metrics::Samples;
 
 type Get = fn(&Metrics) -> f64;
 
-/// Name, kind, what it tells, and where it comes from.
+/// A metric's name, type, help text and source.
 const ROWS: &[(&str, &str, &str, Get)] = &[
     ("proposals_total", "counter", "Commands written to the log.", |it| it.proposals.get() as f64),
     ("volatile_writes_total", "counter", "Lease renewals applied in memory only.", |it| it.volatile.get() as f64),
@@ -45,7 +45,7 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
-/// What the page tells besides the counts.
+/// Store status that is exported in addition to the counters.
 pub(super) struct Shown<'a> {
     pub metrics: &'a Metrics,
     pub dir: &'a Path,

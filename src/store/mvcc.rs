@@ -81,7 +81,7 @@ fn perform(state: &mut State, revision: Revision, write: Write) -> (ObjectRef, E
             Event::put(object, previous)
         }
         Action::Delete => {
-            let previous = state.remove(&write.key).expect("a deletion of nothing was refused before");
+            let previous = state.remove(&write.key).expect("deleting a missing key was rejected earlier");
             Event::delete(revision, previous)
         }
     };

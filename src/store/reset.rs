@@ -18,7 +18,7 @@ use crate::base::rand::Rand;
 use crate::base::seal::SealRef;
 use crate::object::{ObjectRef, Revision};
 
-/// How much revisions are raised: more than anybody writes between a snapshot and its restore.
+/// The revision bump, which exceeds any realistic number of writes between a snapshot and its restore.
 const JUMP: u64 = 1_000_000_000;
 
 /// Why the reset failed. The old cluster is unchanged until the last step.

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_gives_back_what_a_burst_left_and_nothing_else() {
+    fn a_queue_shrinks_only_when_mostly_empty() {
         let mut queue: VecDeque<u64> = (0..4_000).collect();
         let full = queue.capacity();
         queue.truncate(2_000);

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_woken_once_and_who_left_is_not() {
+    fn waiters_are_woken_once_unless_removed() {
         let counts: [Arc<Count>; 4] = Default::default();
         let [one, two, three, other] = counts.clone().map(Waker::from);
         let (mut waiters, mut seats) = (Waiters::default(), [Seat::default(), Seat::default(), Seat::default()]);
@@ -75,6 +75,6 @@ mod tests {
         waiters.wait(&mut seats[1], &two);
         waiters.leave(&seats[0]);
         waiters.take().for_each(Waker::wake);
-        assert_eq!(woken(), [1, 1, 0, 1], "a seat of an earlier round is nobody's");
+        assert_eq!(woken(), [1, 1, 0, 1], "a stale slot does not remove another waiter");
     }
 }

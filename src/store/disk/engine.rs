@@ -1,4 +1,4 @@
-//! How the state database uses sled. The only file that names it.
+//! The state database's layout in sled. No other file uses sled.
 //!
 //! ```text
 //! id:u32 part:u16 → part of a block     the id keeps the order in which blocks were added
@@ -29,7 +29,7 @@ const SUMMARY: &[u8] = b"summary";
 const WHAT: &str = "a block of the state database";
 /// A node holds up to 19 parts for a moment.
 const PART_BYTES: usize = 6 << 10;
-/// How much is given to sled before it has to write it.
+/// Bytes written between flushes.
 const BATCH_BYTES: usize = 1 << 20;
 const CACHE_BYTES: u64 = 4 << 20;
 const READ_AHEAD_BLOCKS: usize = 16;
@@ -51,7 +51,7 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Whether the files are at fault: another attempt with them would fail like this one.
+    /// Whether the files are corrupted, so that a retry would fail too.
     pub(super) fn is_corruption(&self) -> bool {
         match self {
             Self::Sled(sled::Error::Io(error)) => {
@@ -114,7 +114,7 @@ impl Contents {
         groups.len() - groups.iter().filter(is_known).count()
     }
 
-    /// Each block with what tells whether it was written again.
+    /// Describes each block, so that tests can detect rewrites.
     #[cfg(test)]
     pub fn shown(&self) -> Vec<String> {
         self.blocks.iter().map(|(first, block)| format!("{first} {block:?}")).collect()
@@ -154,7 +154,7 @@ pub(super) fn read(
     })
 }
 
-/// Sends every block with its id, until nobody receives them.
+/// Sends every block with its ID, until the receiver is dropped.
 fn read_blocks(db: &sled::Db, blocks: &SyncSender<(u32, Vec<u8>)>) -> Result<(), EngineError> {
     let (mut id, mut block) = (0, Vec::new());
     for item in db.iter() {
@@ -189,7 +189,7 @@ fn load_block(id: u32, bytes: &[u8], loader: &mut Loader, contents: &mut Content
     Ok(())
 }
 
-/// Brings the database in `dir`, which holds `old`, to `groups` and `summary`. Nothing is durable yet.
+/// Updates the database in `dir` from `old` to `groups` and `summary`, without syncing.
 pub(super) fn write(
     dir: &Path,
     mut old: Contents,
@@ -244,8 +244,8 @@ impl Writer<'_> {
         if self.bytes >= BATCH_BYTES { self.write_added() } else { Ok(()) }
     }
 
-    /// First only the keys in their order, which splits the nodes, then the values. A batch of sled would have them in
-    /// the order of a hash map.
+    /// Inserts the keys in order first, which splits the nodes, and then the values. A sled batch would insert them in
+    /// hash order.
     fn write_added(&mut self) -> Result<(), EngineError> {
         let added = std::mem::take(&mut self.added);
         for (id, bytes) in &added {

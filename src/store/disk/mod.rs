@@ -1,9 +1,9 @@
 //! The state database: the replicated state at one log index, on this server's disk.
 //!
-//! It is updated when the log is about to be truncated, with the blocks of objects that changed, from a state that no
-//! longer changes. It is never what makes a write durable: the log is. Until an update is complete and fsynced the
-//! database lies under another name, so after a crash it is either complete or not used. It is rebuilt from scratch when
-//! most of it changed, when it takes too much space and when other keys encrypt it.
+//! Before the log is truncated, the changed blocks of an immutable state are written to it. Writes are durable through
+//! the log, not the database. The database has a temporary name until an update is complete and fsynced, so after a
+//! crash it is either complete or ignored. It is rebuilt from scratch when most of it changed, when it takes too much
+//! space, and when the encryption keys change.
 //!
 //! ```text
 //! checkpoint/state     the complete database
@@ -79,7 +79,7 @@ impl StateDatabase {
         }))
     }
 
-    /// Brings the database to `base`, whose records add up to `summary`. It is durable when this returns.
+    /// Updates the database to `base`, which `summary` describes. It is durable when this returns.
     pub fn update(
         &self,
         base: &SnapshotState,
@@ -163,7 +163,7 @@ impl StateDatabase {
         Ok(exists)
     }
 
-    /// Makes the updated database durable and gives it its name.
+    /// Syncs the updated database and renames it into place.
     fn complete(&self) -> Result<(), DatabaseError> {
         let (state, updating) = (self.state(), self.updating());
         self.disk.sync_tree(&updating).map_err(cannot("sync", &updating))?;

@@ -1,5 +1,5 @@
-//! Which objects share a block of the state database. Pure: equal states have equal blocks on every server and after
-//! every restart, so blocks that did not change need not be written again.
+//! Partitions objects into blocks of the state database. Deterministic: equal states have equal blocks on every server
+//! and after every restart, so unchanged blocks need not be rewritten.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -7,7 +7,7 @@ use crate::object::{Key, ObjectRef};
 use crate::store::state::State;
 use crate::store::wire::checksum;
 
-/// No block has more than so many times the wanted size, except for one that holds a single large object.
+/// Maximum block size as a multiple of the target size. A single large object may exceed it.
 const BLOCK_SIZES_MAX: usize = 4;
 
 /// Consecutive objects that share a block; at least one.
@@ -17,14 +17,14 @@ pub(super) struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// The key by which the block is found again.
+    /// The block's lookup key.
     pub fn first(&self) -> &Key {
         self.objects[0].key()
     }
 }
 
-/// Tells blocks apart by keys and revisions: an object never has two contents at the same revision. Another hash
-/// function in a later version only causes the database to be written again as a whole.
+/// A hash of keys and revisions, which determine the content. Changing the hash function only causes a full rewrite of
+/// the database.
 #[derive(Default)]
 pub(super) struct Fingerprint(DefaultHasher);
 
@@ -98,7 +98,7 @@ mod tests {
             assert_eq!((changed(&updated), fingerprints(&updated).len()), (1, before.len()));
             let mut deleted = state.clone();
             deleted.remove(object(name, 1).key());
-            assert!(changed(&deleted) <= 1, "{name}: what follows may join the next block");
+            assert!(changed(&deleted) <= 1, "{name}: the remaining objects may join the next block");
             let mut created = state.clone();
             created.put(object(name + 10_000, 2));
             assert!(changed(&created) <= 2);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_hold_every_object_once_and_large_ones_alone() {
+    fn each_object_is_in_one_block_and_block_size_is_bounded() {
         let mut state = State::default();
         (0..300).for_each(|name| drop(state.put(object(name, 1))));
         let large = Object::with_revision_at(object(150, 1).key().clone(), Revision(2), vec![b'x'; 100_000].into(), 0);

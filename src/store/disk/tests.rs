@@ -44,7 +44,7 @@ impl Rig {
         self.database.update(&self.base, &summary, &NoSeal, false, &Damages::default()).unwrap();
     }
 
-    /// What another process reads.
+    /// Reopens the database and compares it with the expected state.
     fn check(&self) {
         let loaded = open(self.dir.path()).load(&NoSeal::shared(), 0).unwrap().expect("a database");
         assert!(is_same(&loaded, &self.base));
@@ -89,7 +89,7 @@ fn an_update_writes_only_blocks_that_changed() {
 }
 
 #[test]
-fn objects_of_any_size_come_back_after_many_updates() {
+fn objects_of_any_size_survive_many_updates() {
     let mut rig = Rig::new();
     rig.update();
     rig.check();
@@ -109,7 +109,7 @@ fn objects_of_any_size_come_back_after_many_updates() {
 }
 
 #[test]
-fn what_changes_completely_is_rebuilt_without_garbage() {
+fn full_rewrites_leave_no_garbage() {
     let mut rig = Rig::new();
     for _ in 0..5 {
         rig.put(0..3_000, 1_000);
@@ -148,9 +148,9 @@ fn opening_changes_no_file() {
     assert!(before == files(), "a power cut after a start could leave a torn database");
 }
 
-/// Every corruption is noticed, and none ends the process.
+/// Corruption never yields wrong data or ends the process.
 #[test]
-fn a_corrupted_database_is_read_as_it_was_or_not_at_all() {
+fn a_corrupted_database_never_returns_wrong_data() {
     let mut rig = Rig::new();
     rig.put(0..300, 700);
     rig.update();

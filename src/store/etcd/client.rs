@@ -93,7 +93,7 @@ impl Etcd {
         Ok(self.txn(request).await?.succeeded)
     }
 
-    /// Puts another value under `name`.
+    /// Replaces the value under `name`.
     pub async fn replace_note(&self, name: &str, value: Bytes) -> Result<(), EtcdError> {
         let success = vec![put(self.0.layout.note(name), value, 0)];
         self.txn(TxnRequest { compare: Vec::new(), success, failure: Vec::new() }).await.map(drop)

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_leads_while_the_leader_key_hangs_on_its_lease_and_the_lease_holds() {
+    fn leadership_requires_the_leader_key_and_a_live_lease() {
         let role = watch::Sender::new(Role::Follower { term: 0, leader: None });
         let standing = LeaderElection::new(role.clone());
         let now = || *role.borrow();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_key_says_who_and_since_when() {
+    fn the_leader_key_encodes_identity_and_term() {
         let value = LeaderKey::value(0x2a, "abc").into();
         let kv = KeyValue { value, lease: 3, create_revision: 9, ..KeyValue::default() };
         let key = LeaderKey { id: 0x2a, instance: "abc".into(), lease: 3, term: 9 };

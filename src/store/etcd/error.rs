@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_etcd_says_is_told_apart_by_what_may_have_happened() {
+    fn etcd_errors_are_classified() {
         let endpoint: Arc<str> = "https://e:2379".into();
         let kind = |code, message: &str| EtcdError::of(&Status::new(code, message), &endpoint).kind;
         let full = kind(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_found_again_at_its_place_and_strangers_are_not() {
+    fn own_keys_are_parsed_and_foreign_keys_ignored() {
         let layout = Layout::new("/skiff");
         let key = Key::of("pods", "a", "x");
         let place = |key: &[u8]| layout.place(key);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_comes_back_with_the_revision_that_etcd_gave_it() {
+    fn decoded_objects_carry_the_etcd_revision() {
         let payload = Payload::find(r#"{"metadata":{"resourceVersion":""},"v":1}"#).unwrap();
         let kv = KeyValue { value: encode(&payload), mod_revision: 41, ..KeyValue::default() };
         let object = decode(Key::of("pods", "a", "x"), &kv).unwrap();

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn events_that_come_twice_change_nothing() {
+    fn duplicate_events_are_ignored() {
         let mut picture = EtcdMirror::default();
         picture.read(&layout(), &[kv("x", 1, 3), kv("y", 1, 4)]);
         picture.reach(Revision(5));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_strangers_put_there_is_left_out_and_passes_the_time() {
+    fn undecodable_values_are_skipped_but_advance_the_revision() {
         let mut picture = EtcdMirror::default();
         let strange = |name: &str, revision| KeyValue { value: "?".into(), ..kv(name, 0, revision) };
         let events = [event(EventType::Put, strange("x", 1)), event(EventType::Delete, strange("y", 2))];
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn two_readings_are_the_same_if_nothing_was_written_between() {
+    fn mirrors_are_equal_if_keys_and_revisions_match() {
         let read = |kvs: &[KeyValue]| {
             let mut picture = EtcdMirror::default();
             picture.read(&layout(), kvs);

@@ -8,9 +8,9 @@ use super::txn::{self, Room};
 use crate::object::Revision;
 use crate::store::command::Command;
 
-/// Writes like a server that believes to lead in `term`; returns whether the write succeeded.
+/// Writes as the leader of `term`; returns whether the write succeeded.
 pub(in crate::store) async fn write_in_term(etcd: &Etcd, command: &Command, term: u64) -> bool {
-    let answer = etcd.txn(txn::request(etcd.layout(), command, term, Room::Enough)).await.expect("an answer");
+    let answer = etcd.txn(txn::request(etcd.layout(), command, term, Room::Enough)).await.expect("a response");
     answer.succeeded
 }
 
@@ -31,14 +31,14 @@ pub(in crate::store) async fn compact(etcd: &Etcd, to: Revision) -> Result<(), E
 
 /// Defragments a full etcd and disarms its alarm, as its operator does.
 pub(in crate::store) async fn make_room(etcd: &Etcd) {
-    etcd.read(etcd.layout().head()).await.expect("an answer");
+    etcd.read(etcd.layout().head()).await.expect("a response");
     super::compact::compact(etcd, etcd.newest()).await.expect("a compaction");
     etcd.write::<_, Nothing>("/etcdserverpb.Maintenance/Defragment", Nothing {}).await.expect("a defragmentation");
     let alarms: Alarms = etcd.write("/etcdserverpb.Maintenance/Alarm", Alarm::default()).await.expect("a list");
     assert!(!alarms.alarms.is_empty(), "etcd is not full");
     for raised in alarms.alarms {
         let end = Alarm { action: 2, member: raised.member, kind: raised.kind };
-        etcd.write::<_, Alarms>("/etcdserverpb.Maintenance/Alarm", end).await.expect("an end");
+        etcd.write::<_, Alarms>("/etcdserverpb.Maintenance/Alarm", end).await.expect("disarm the alarm");
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Room {
     Enough,
-    /// There was none: the next successful write records that there is again.
+    /// etcd was full: the next successful write records that it has space again.
     Regained,
     /// Only for commands for which [`can_delete_alone`] is true.
     None,

@@ -163,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn heads_that_point_beyond_all_numbers_are_no_batch() {
+    fn overflowing_batch_lengths_are_rejected() {
         let file = [&[0][..], &[0xff; BATCH_HEAD_LEN], &[0; 40]].concat();
         assert_eq!(batch_end(&file, 1, 1), None);
         assert_eq!(next_good(&file, 0, 1), None);
     }
 
     #[test]
-    fn files_of_both_formats_are_told_apart() {
+    fn both_file_format_versions_are_recognized() {
         let of = |version: u64| [MAGIC, &version.to_be_bytes()[..], &[0; 8]].concat();
         assert_eq!(head(&of(1), 7), Some(Head { len: 61, number: 0 }));
         assert_eq!(head(&of(2), 7), Some(Head { len: 69, number: 7 }));
@@ -180,7 +180,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_one_bit_of_a_batch_is_found_again(
+        fn any_single_bit_flip_in_a_batch_is_corrected(
             entries in prop::collection::vec(any::<u8>(), 0..300),
             items in prop::collection::vec(any::<u8>(), 1..40),
             at: prop::sample::Index,
@@ -189,7 +189,7 @@ mod tests {
             let good = [vec![9; 5], batch(&entries, &items, 0), vec![0; 64]].concat();
             let end = good.len() - 64;
             prop_assert_eq!(batch_end(&good, 5, 0), Some(end));
-            prop_assert_eq!(batch_end(&good, 5, 8), None, "it is another file's");
+            prop_assert_eq!(batch_end(&good, 5, 8), None, "the batch belongs to another file");
             let flip = Flip { at: 5 + at.index(end - 5), mask: 1 << bit };
             prop_assume!((flip.at, flip.mask) != (12, 1), "whether it is compressed is under no checksum");
             let mut bad = good.clone();
@@ -199,7 +199,7 @@ mod tests {
         }
 
         #[test]
-        fn what_was_never_written_as_a_whole_is_not_mended(
+        fn a_torn_batch_is_not_repaired(
             entries in prop::collection::vec(any::<u8>(), 40..300),
             kept in 0..40usize,
         ) {
@@ -211,13 +211,13 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_file_left_behind_is_not_mended_into_this_one() {
+    fn stale_batches_in_a_recycled_file_are_not_repaired() {
         let old = batch(b"entries", b"items", 1);
         assert_eq!((batch_end(&old, 0, 3), mend(&old, 0, 3), next_good(&old, 0, 3)), (None, None, None));
     }
 
     #[test]
-    fn a_good_batch_is_found_behind_what_is_damaged() {
+    fn a_valid_batch_is_found_after_a_corrupted_one() {
         let (first, second) = (batch(b"entries", b"items", 3), batch(b"more", b"items", 3));
         let mut file = [first.clone(), second].concat();
         file[20] ^= 0xff;

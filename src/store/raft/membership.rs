@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_read_back_as_written() {
+    fn members_round_trip() {
         let members = Members { learners: vec![9, 300], auto_leave: true, ..Members::alone(1 << 60) };
         let mut bytes = Vec::new();
         members.encode(&mut bytes);

@@ -492,10 +492,10 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_is_written_before_its_new_owner_wants_to_lead() {
+    fn a_node_does_not_campaign_until_its_snapshot_is_persisted() {
         let dir = tempfile::tempdir().unwrap();
         let (mut node, _) = given(dir.path());
-        assert!(!asks_for_votes(&mut node), "before the write is begun");
+        assert!(!asks_for_votes(&mut node), "before the write starts");
         let write = node.start_write().unwrap();
         node.receive(Message {
             msg_type: MessageType::MsgTimeoutNow.into(),
@@ -504,14 +504,14 @@ mod tests {
             term: 2,
             ..Message::default()
         });
-        assert!(!asks_for_votes(&mut node), "while it is under way");
+        assert!(!asks_for_votes(&mut node), "during the write");
         node.log().append(&write).unwrap();
         node.written(0);
         assert!(asks_for_votes(&mut node));
     }
 
     #[test]
-    fn a_state_that_the_log_could_not_be_told_of_ends_raft_and_nothing_else() {
+    fn a_state_ahead_of_the_log_is_an_error_not_a_panic() {
         let dir = tempfile::tempdir().unwrap();
         let (node, members) = given(dir.path());
         let again = Node::new(1, node.log().clone(), &members, GIVEN.index, SystemRand::seeded(2));

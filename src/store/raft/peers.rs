@@ -204,7 +204,7 @@ mod tests {
     thread_local! { static BEGAN: std::cell::Cell<Option<Instant>> = const { std::cell::Cell::new(None) }; }
 
     fn age(now: Instant) -> Duration {
-        now - BEGAN.get().expect("a beginning")
+        now - BEGAN.get().expect("the start time")
     }
 
     /// Sends a message every 100 ms, ten in all; returns how long each took to arrive.
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_word_is_not_held_up_by_the_one_before_it_and_entries_are() {
+    async fn heartbeats_are_sent_concurrently_and_appends_sequentially() {
         let words = delays(MessageType::MsgHeartbeat).await;
         assert!(words.iter().all(|delay| *delay < DISTANCE + SLOW_REQUEST), "{words:?}");
         let entries = delays(MessageType::MsgAppend).await;

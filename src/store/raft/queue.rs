@@ -201,17 +201,17 @@ mod tests {
     }
 
     #[test]
-    fn who_led_learns_from_the_log_what_became_of_it() {
+    fn proposals_of_a_former_leader_are_resolved_from_the_log() {
         let mut queue = Queue::default();
         let (mut kept, mut replaced, mut later) =
             (asked(&mut queue, 5, 2), asked(&mut queue, 6, 2), asked(&mut queue, 7, 2));
         // The server leads again with an entry at the same index.
         let mut again = asked(&mut queue, 6, 4);
         assert_eq!(queue.take(Position { index: 5, term: 2 }).len(), 1);
-        assert!(kept.try_recv().is_err(), "it is for whoever took it to answer");
+        assert!(kept.try_recv().is_err(), "the caller of `take` sends the reply");
         assert_eq!(queue.take(Position { index: 6, term: 4 }).len(), 1);
         assert!(again.try_recv().is_err());
-        assert!(matches!(replaced.try_recv(), Ok(Err(ProposeError::NotLeader { .. }))), "certainly not done");
+        assert!(matches!(replaced.try_recv(), Ok(Err(ProposeError::NotLeader { .. }))), "definitely not committed");
         assert!(later.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Empty));
         queue.overtaken(9);
         assert!(matches!(later.try_recv(), Ok(Err(ProposeError::Unknown))));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_its_own_question_lets_a_reader_through() {
+    fn reads_are_released_only_by_a_matching_or_later_read_index_response() {
         let (mut pending_reads, mut restarted) = (PendingReadIndexes::from(u64::MAX - 1), PendingReadIndexes::from(70));
         let ask = |pending_reads: &mut PendingReadIndexes| {
             let (reply, answer) = oneshot::channel();
@@ -230,21 +230,18 @@ mod tests {
         let ((_, mut third), (old, mut later)) = (ask(&mut pending_reads), ask(&mut restarted));
         restarted.place(second, 1);
         restarted.release(9);
-        assert!(later.try_recv().is_err(), "that was asked before it was restarted");
+        assert!(later.try_recv().is_err(), "the response is for a request from before the restart");
         restarted.again();
         assert!(restarted.question().is_some_and(|anew| anew != old) && restarted.question().is_none());
         restarted.place(old, 1);
         restarted.release(9);
-        assert!(
-            later.try_recv().is_ok_and(|told| told.is_ok()),
-            "the answer to the first took longer than asking again"
-        );
+        assert!(later.try_recv().is_ok_and(|told| told.is_ok()), "a late response to the first attempt still counts");
         pending_reads.place(second, 5);
         pending_reads.release(4);
-        assert!(first.try_recv().is_err(), "the state is behind");
+        assert!(first.try_recv().is_err(), "the read index is not applied yet");
         pending_reads.release(5);
-        assert!(first.try_recv().is_ok_and(|told| told.is_ok()), "asked before the one that was answered");
+        assert!(first.try_recv().is_ok_and(|told| told.is_ok()), "queued before the confirmed request");
         assert!(other.try_recv().is_ok_and(|told| told.is_ok()));
-        assert!(third.try_recv().is_err(), "asked after it");
+        assert!(third.try_recv().is_err(), "queued after the confirmed request");
     }
 }

@@ -246,7 +246,7 @@ fn load(
     let newest = snapshots.first().map_or(0, |path| snapshot::index_of(path));
     let has_snapshot = newest >= log_base && !snapshots.is_empty();
     let copies = [Copy::Database(newest.max(log_base))].into_iter().chain(snapshots.into_iter().map(Copy::Snapshot));
-    let mut unreadable = None; // now; perhaps not later: that is no damage
+    let mut unreadable = None; // an I/O error may be transient, so it does not count as corruption
     for copy in copies.chain([Copy::Database(log_base)]) {
         match copy {
             Copy::Database(index_min) => match database.load(seal, index_min) {

@@ -53,7 +53,7 @@ mod tests {
     use crate::store::command::Payload;
 
     #[test]
-    fn renewals_read_back_as_written_and_hold_nothing_else() {
+    fn renewals_round_trip_and_reject_other_operations() {
         let payload = Payload { bytes: Bytes::from_static(b"{}"), revision_at: 1 };
         let restore = Op::Restore(Key::of("leases", "n", "a"), Revision(7), payload);
         let position = Position { index: 4, term: 2 };

@@ -73,7 +73,7 @@ impl LogStorage {
     /// Adds entries that Raft may read from now on, replacing those with the same indexes.
     pub fn append(&mut self, entries: &[Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        assert!(first.index > self.base.index && first.index <= self.last.index + 1, "the log has no holes");
+        assert!(first.index > self.base.index && first.index <= self.last.index + 1, "the log has no gaps");
         while self.tail.back().is_some_and(|entry| entry.index >= first.index) {
             self.tail.pop_back();
         }

@@ -1,7 +1,7 @@
-//! What every backend must do: the same as `mvcc::apply` does to a plain state, write by write.
+//! Model tests: every backend must behave like `mvcc::apply` on an in-memory state.
 //!
-//! Backends number differently, so revisions are compared by their order: what the plain state calls 3
-//! is what the backend gave to the third command that was committed.
+//! Backends assign different revisions, so these are compared by order: the model's revision 3 corresponds to the
+//! backend's third committed command.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ enum Wanted {
     Any,
     Absent,
     Present,
-    /// The revision of the key's object, or one that was given to another.
+    /// The object's current revision; `Stale` is the revision before it.
     Current,
     Stale,
     Zero,
@@ -26,7 +26,7 @@ enum Wanted {
 struct Planned {
     key: u8,
     wanted: Wanted,
-    /// Nothing is a deletion.
+    /// `None` deletes the key.
     value: Option<u16>,
 }
 
@@ -47,7 +47,7 @@ fn any_command() -> impl Strategy<Value = Vec<Planned>> {
     prop_oneof![4 => prop::collection::vec(any_write(), 1), 1 => prop::collection::vec(any_write(), 2..5)]
 }
 
-/// A plain state beside a store, and what each calls the same moments.
+/// The model state, and the mapping between its revisions and the store's.
 struct Twin {
     model: State,
     index: u64,
@@ -78,7 +78,7 @@ impl Twin {
         Command::new(planned.iter().map(write).collect())
     }
 
-    /// An object of the store, as the model would show it.
+    /// Formats an object of the store with the model's revision.
     fn show(&self, object: &ObjectRef) -> String {
         let shown = show(object);
         let (name, value) = shown.split_once('=').expect("a value");
@@ -100,7 +100,7 @@ impl Twin {
         let outcome = store.propose(in_store).await.expect("an outcome");
         match (&effects.outcome, &outcome) {
             (Outcome::Committed { revision: model, objects: wanted }, Outcome::Committed { revision, objects }) => {
-                assert!(self.modelled.keys().all(|earlier| *earlier < revision.0), "revisions rise");
+                assert!(self.modelled.keys().all(|earlier| *earlier < revision.0), "revisions increase");
                 self.real.insert(model.0, revision.0);
                 self.modelled.insert(revision.0, model.0);
                 let (wanted, got): (Vec<String>, Vec<String>) =
@@ -111,7 +111,7 @@ impl Twin {
                 assert_eq!(wanted, index, "{planned:?}");
                 assert_eq!(model.as_ref().map(|it| show(it)), current.as_ref().map(|it| self.show(it)));
             }
-            (wanted, got) => panic!("{planned:?}: {wanted:?} and not {got:?}"),
+            (wanted, got) => panic!("{planned:?}: expected {wanted:?}, got {got:?}"),
         }
         for wanted in &effects.events {
             let event = tokio::time::timeout(Duration::from_secs(10), watch.next()).await;
@@ -129,7 +129,7 @@ fn plain(state: &State) -> Vec<String> {
     state.range(&all).map(|object| show(object)).collect()
 }
 
-/// Runs the commands against an empty store and a plain state, and compares everything that can be seen.
+/// Runs the commands against an empty store and the model, and compares outcomes, events and history.
 async fn check(store: &Store, commands: &[Vec<Planned>]) {
     let mut twin = Twin { model: State::default(), index: 0, real: BTreeMap::new(), modelled: BTreeMap::new() };
     let from = store.state().revision();
@@ -142,14 +142,14 @@ async fn check(store: &Store, commands: &[Vec<Planned>]) {
     for (revision, wanted) in past {
         assert_eq!(twin.show_state(&store.state_at(revision).expect("history")), wanted);
     }
-    assert!(watch.try_next().expect("an open watch").is_none(), "nothing else happened");
+    assert!(watch.try_next().expect("an open watch").is_none(), "no extra events");
     let mut again = store.watch(KeyRange::all(), from).expect("history");
     let mut last = from;
     while let Some(event) = again.try_next().expect("an open watch") {
         assert!(event.revision() >= last);
         last = event.revision();
     }
-    store.read_barrier().await.expect("an answer");
+    store.read_barrier().await.expect("a response");
 }
 
 fn cases() -> ProptestConfig {
@@ -164,7 +164,7 @@ fn block_on(future: impl Future<Output = ()>) {
 proptest! {
     #![proptest_config(cases())]
     #[test]
-    fn the_built_in_log_does_as_apply_does(commands in prop::collection::vec(any_command(), 1..80)) {
+    fn the_raft_backend_matches_the_model(commands in prop::collection::vec(any_command(), 1..80)) {
         block_on(async {
             let rig = Rig::new().await;
             check(&rig.store, &commands).await;
@@ -174,7 +174,7 @@ proptest! {
 }
 
 #[test]
-fn etcd_does_as_apply_does() {
+fn the_etcd_backend_matches_the_model() {
     let server = super::etcd_server::EtcdServer::start();
     let clusters = std::cell::Cell::new(0);
     let mut runner = proptest::test_runner::TestRunner::new(cases());
@@ -187,11 +187,11 @@ fn etcd_does_as_apply_does() {
         });
         Ok(())
     });
-    done.expect("the same as apply");
+    done.expect("etcd matches the model");
 }
 
 #[tokio::test]
-async fn writes_of_the_log_add_up_however_short_they_are() {
+async fn short_log_writes_count_in_the_duration_metric() {
     let rig = Rig::new().await;
     rig.run("create a/x 1").await;
     let page = rig.store.metrics_page();

@@ -1,6 +1,6 @@
-//! Random faults under load: what was acknowledged is there, servers agree, and watches miss nothing.
+//! Random faults under load: acknowledged writes survive and servers converge.
 //!
-//! A failing seed is run again alone with `SKIFF_SEED=n`; `SKIFF_SEEDS=count` runs more of them.
+//! `SKIFF_SEED=n` reruns one seed; `SKIFF_SEEDS=count` runs more seeds.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ use super::*;
 const SERVERS: u64 = 3;
 const ROUNDS: u32 = 8;
 
-/// What writers were told. Values only grow, so that a later one proves the earlier.
+/// The last acknowledged write of each key. Values only increase, so a later value implies the earlier ones.
 #[derive(Clone, Default)]
 struct Told(Arc<Mutex<BTreeMap<String, (u64, Revision)>>>);
 
@@ -29,7 +29,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_acknowledged_is_lost_whatever_happens() {
+async fn acknowledged_writes_survive_random_faults() {
     let seeds = match number("SKIFF_SEED") {
         Some(seed) => seed..seed + 1,
         None => 1..1 + number("SKIFF_SEEDS").unwrap_or(2),
@@ -62,7 +62,7 @@ async fn survive(seed: u64) {
     cluster.run("put end/x 1").await;
     cluster.agreed().await;
     let state = cluster.store(1).state();
-    assert!(written.load(Ordering::SeqCst) > 20, "hardly anything could be written");
+    assert!(written.load(Ordering::SeqCst) > 20, "too few writes succeeded");
     for (name, (value, revision)) in told.0.lock().unwrap().iter() {
         let stored =
             state.get(&key(name)).unwrap_or_else(|| panic!("{name} was acknowledged at {revision} and is gone"));
@@ -75,7 +75,7 @@ async fn survive(seed: u64) {
     }
 }
 
-/// Counts its own key up, through whoever leads.
+/// Increments the writer's key through the current leader.
 async fn write(net: super::cluster::Net, writer: u64, told: Told, scope: Scope, written: Arc<AtomicU64>) {
     let name = format!("w/{writer}");
     for value in 1.. {

@@ -1,5 +1,4 @@
-//! Several servers in one process: everything a real one uses, over a network that loses, delays and
-//! parts, in simulated time.
+//! Several servers in one process, in simulated time, on a network with message loss, delays and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -11,21 +10,21 @@ use super::*;
 use crate::base::clock::Clock;
 use crate::base::rand::Rand;
 
-/// The network, as seen by nobody.
+/// The simulated network that all servers share.
 #[derive(Clone)]
 pub(super) struct Net(Arc<Mutex<NetState>>);
 
 struct NetState {
     stores: BTreeMap<u64, Store>,
-    /// Who can talk to nobody.
+    /// Servers that are partitioned from all others.
     isolated: BTreeSet<u64>,
-    /// Of a hundred questions so many are lost, or their answers are.
+    /// Percentage of requests for which the request or the response is lost.
     lost_percent: u64,
     delay_ms_max: u64,
     rand: RandRef,
 }
 
-/// The network as one server has it.
+/// One server's connection to the network.
 struct Port {
     from: u64,
     net: Net,
@@ -79,7 +78,7 @@ impl Clock for TestClock {
     }
 }
 
-/// One that is told its id: the store takes it from its source of randomness when it is new.
+/// Fixes the member ID, which a new store takes from its random source.
 struct Fixed(u64);
 
 impl Rand for Fixed {
@@ -88,7 +87,7 @@ impl Rand for Fixed {
     }
 }
 
-/// Servers 1 to n, of which the first founded the cluster.
+/// Servers 1 to n. Server 1 bootstraps the cluster.
 pub(super) struct Cluster {
     pub net: Net,
     scopes: BTreeMap<u64, Scope>,
@@ -97,12 +96,12 @@ pub(super) struct Cluster {
     limits: LogLimits,
     history: RingLimits,
     witnesses: BTreeSet<u64>,
-    /// Disks that are not simply the machine's.
+    /// Replacements for the system disk, by server.
     pub disks: BTreeMap<u64, DiskRef>,
 }
 
 impl Cluster {
-    /// The founder alone.
+    /// A cluster with only the first server.
     pub async fn founded(seed: u64) -> Self {
         Self::with(seed, LogLimits::default(), RingLimits::default()).await
     }
@@ -131,7 +130,7 @@ impl Cluster {
         cluster
     }
 
-    /// All voters.
+    /// A cluster of `count` voters.
     pub async fn of(count: u64, seed: u64) -> Self {
         let mut cluster = Self::founded(seed).await;
         for id in 2..=count {
@@ -164,7 +163,7 @@ impl Cluster {
         self.open(id, self.path(id)).await;
     }
 
-    /// Starts a server that knows others to get from what it lost; if it did, it is `id` from now on.
+    /// Starts a server in the directory of `old`. If its data is lost, it rejoins as `id`.
     pub async fn start_anew(&mut self, old: u64, id: u64) {
         self.open(id, self.path(old)).await;
     }
@@ -189,7 +188,7 @@ impl Cluster {
         self.starts += 1;
     }
 
-    /// What the server had on its disk is there; what was on its way is not.
+    /// Simulates a crash: written data survives, pending writes are lost.
     pub async fn crash(&mut self, id: u64) {
         let left = self.dir.path().join(format!("{id}-{}", self.starts));
         copy(&self.path(id), &left);
@@ -225,7 +224,7 @@ impl Cluster {
         self.net.0.lock().unwrap().rand.next_u64() % sides
     }
 
-    /// Waits until somebody leads who can be talked to.
+    /// Waits for a leader that is not partitioned.
     pub async fn leader(&self) -> u64 {
         loop {
             let isolated = self.net.0.lock().unwrap().isolated.clone();
@@ -243,7 +242,7 @@ impl Cluster {
         show_outcome(&self.store(leader).propose(command(line)).await.expect("an outcome"))
     }
 
-    /// What all servers say when they have everything; they must not differ.
+    /// Waits until all servers have caught up, asserts that their states are equal, and returns that state.
     pub async fn agreed(&self) -> String {
         let leader = self.leader().await;
         self.store(leader).read_barrier().await.unwrap();
@@ -259,7 +258,7 @@ impl Cluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_joins_is_given_everything_and_becomes_a_voter() {
+async fn a_joining_server_receives_the_state_and_becomes_a_voter() {
     let mut cluster = Cluster::founded(1).await;
     for n in 0..300 {
         cluster.run(&format!("create a/x{n} {n}")).await;
@@ -272,13 +271,13 @@ async fn a_server_that_joins_is_given_everything_and_becomes_a_voter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_joins_while_another_is_still_given_its_state() {
+async fn servers_join_in_quick_succession() {
     let mut cluster = Cluster::founded(1).await;
     cluster.run("create a/x 1").await;
     let before = Instant::now();
     cluster.join(2).await;
     cluster.join(3).await;
-    assert!(before.elapsed() < Duration::from_secs(5), "the state offered to the second is none for the third");
+    assert!(before.elapsed() < Duration::from_secs(5), "the second server's snapshot must not be reused for the third");
 }
 
 #[tokio::test(start_paused = true)]
@@ -298,7 +297,10 @@ async fn three_servers_survive_the_loss_of_their_leader() {
     assert_ne!(second, first);
     assert_eq!(lost.unwrap_err(), ProposeError::Unknown, "it might have been written");
     cluster.run("create a/z 1").await;
-    assert!(matches!(old.read_barrier().await, Err(ProposeError::NotLeader { .. })), "it may be behind, and knows");
+    assert!(
+        matches!(old.read_barrier().await, Err(ProposeError::NotLeader { .. })),
+        "a partitioned leader rejects linearizable reads"
+    );
 
     cluster.isolate([]);
     assert_eq!(cluster.agreed().await, "2: pods/a/x@1=1 pods/a/z@2=1");
@@ -308,7 +310,7 @@ async fn three_servers_survive_the_loss_of_their_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn watches_go_on_at_another_server_where_they_were() {
+async fn watches_resume_on_another_server() {
     let cluster = Cluster::of(3, 1).await;
     for n in 0..10 {
         cluster.run(&format!("put a/x {n}")).await;
@@ -325,21 +327,21 @@ async fn watches_go_on_at_another_server_where_they_were() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_in_memory_are_settled_before_another_server_joins() {
+async fn volatile_renewals_are_persisted_before_a_server_joins() {
     let mut cluster = Cluster::founded(1).await;
     cluster.run("create leases/n/a 0").await;
     for n in 1..=50 {
         cluster.store(1).propose(command(&format!("put leases/n/a {n}")).volatile()).await.unwrap();
     }
     cluster.join(2).await;
-    cluster.crash(1).await; // it replays its log, the other has what it was given
+    cluster.crash(1).await; // server 1 replays its log; server 2 has the snapshot
     cluster.start(1).await;
     cluster.run("create a/x 1").await;
-    assert!(cluster.agreed().await.contains("leases/n/a@51=50"), "settled as it was");
+    assert!(cluster.agreed().await.contains("leases/n/a@51=50"), "the last renewal keeps its revision");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_away_for_long_is_given_the_whole_state() {
+async fn a_lagging_follower_catches_up_from_a_snapshot() {
     let history = RingLimits { events: 3, ..RingLimits::default() };
     let mut cluster = Cluster::with(1, LogLimits { bytes: 0, entries: 8 }, history).await;
     cluster.join(2).await;
@@ -353,7 +355,7 @@ async fn who_was_away_for_long_is_given_the_whole_state() {
     }
     cluster.isolate([]);
     cluster.agreed().await;
-    assert_eq!(watch.next().await.unwrap_err(), WatchEnd::TooSlow, "it missed what nobody can tell any more");
+    assert_eq!(watch.next().await.unwrap_err(), WatchEnd::TooSlow, "the missed events are compacted");
     cluster.crash(away).await;
     cluster.start(away).await;
     cluster.run("put a/x0 end").await;
@@ -361,7 +363,7 @@ async fn who_was_away_for_long_is_given_the_whole_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_hands_over_first() {
+async fn a_resigning_leader_transfers_leadership() {
     let mut cluster = Cluster::of(3, 1).await;
     let first = cluster.leader().await;
     let before = Instant::now();
@@ -369,11 +371,11 @@ async fn a_leader_that_stops_hands_over_first() {
     assert!(!cluster.store(first).leads());
     cluster.stop(first).await;
     cluster.run("create a/x 1").await;
-    assert!(before.elapsed() < Duration::from_millis(400), "nobody waited for an election");
+    assert!(before.elapsed() < Duration::from_millis(400), "no election timeout elapsed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_are_removed_unless_the_rest_is_no_majority() {
+async fn member_removal_is_rejected_if_it_would_lose_quorum() {
     let mut cluster = Cluster::of(3, 1).await;
     let leader = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -386,14 +388,14 @@ async fn members_are_removed_unless_the_rest_is_no_majority() {
     assert_eq!(store.members().borrow().voters.len(), 2);
     cluster.run("create a/x 1").await;
 
-    // With its old directory it stays outside.
+    // A removed member cannot rejoin with its old data directory.
     cluster.start(others[0]).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(store.leads() && cluster.store(others[0]).state().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_of_three_goes_on_alone_when_it_is_told_to() {
+async fn cluster_reset_lets_the_last_server_run_alone() {
     let mut cluster = Cluster::of(3, 1).await;
     for n in 0..20 {
         cluster.run(&format!("create a/x{n} {n}")).await;
@@ -417,7 +419,7 @@ async fn the_last_of_three_goes_on_alone_when_it_is_told_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_write_nothing_to_any_disk_and_are_seen_everywhere() {
+async fn renewals_replicate_without_log_writes() {
     let cluster = Cluster::of(3, 1).await;
     cluster.run("create leases/n/a 0").await;
     let leader = cluster.leader().await;
@@ -437,7 +439,7 @@ async fn renewals_write_nothing_to_any_disk_and_are_seen_everywhere() {
     let seen = cluster.agreed().await;
     assert!(seen.contains("=50"), "{seen}");
 
-    // The leader renews once more, which it can tell nobody any more, and is replaced.
+    // The partitioned leader renews once more and is replaced.
     cluster.isolate([leader]);
     let unheard = renew(51).await;
     let next = cluster.leader().await;
@@ -447,11 +449,11 @@ async fn renewals_write_nothing_to_any_disk_and_are_seen_everywhere() {
     assert!(revision(&made) > revision(&unheard), "{made} after {unheard}");
     cluster.isolate([]);
     let seen = cluster.agreed().await;
-    assert!(seen.contains("=50") && !seen.contains("=51"), "what nobody heard of gives way: {seen}");
+    assert!(seen.contains("=50") && !seen.contains("=51"), "the unreplicated renewal is discarded: {seen}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_log_says_is_the_same_everywhere_after_a_leader_with_renewals_was_lost() {
+async fn unreplicated_renewals_do_not_cause_divergence() {
     let mut cluster = Cluster::of(3, 3).await;
     cluster.run("create leases/n/a 0").await;
     let leader = cluster.leader().await;
@@ -461,7 +463,7 @@ async fn what_the_log_says_is_the_same_everywhere_after_a_leader_with_renewals_w
     cluster.isolate([leader]);
     cluster.store(leader).propose(renewal(7)).await.unwrap();
     cluster.leader().await;
-    // Conditional on what the log says: the old leader, which has something newer, must decide the same.
+    // The precondition is the logged revision. The old leader has a newer one, but must reach the same result.
     let done = cluster.run(&format!("update leases/n/a@{logged} 8")).await;
     assert!(done.contains("=8"), "{done}");
     cluster.isolate([]);
@@ -483,7 +485,7 @@ async fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
         }
         cluster.isolate([lost]);
         let leader = cluster.leader().await;
-        assert_ne!(leader, 3, "a witness leads nobody");
+        assert_ne!(leader, 3, "a witness does not serve as leader");
         cluster.run("create a/y 1").await;
         cluster.isolate([]);
         cluster.run("create a/z 1").await;
@@ -496,7 +498,7 @@ async fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_witness_brings_the_newest_writes_to_the_server_that_lacks_them() {
+async fn a_witness_replicates_missing_entries_to_a_lagging_server() {
     let mut cluster = Cluster::founded(1).await;
     cluster.join(2).await;
     cluster.join_witness(3).await;
@@ -505,7 +507,7 @@ async fn a_witness_brings_the_newest_writes_to_the_server_that_lacks_them() {
     let other = 3 - first;
     cluster.isolate([other]);
     for n in 0..30 {
-        cluster.run(&format!("create a/y{n} {n}")).await; // only this one and the witness have it
+        cluster.run(&format!("create a/y{n} {n}")).await; // only on the leader and the witness
     }
     cluster.isolate([first]);
     assert_eq!(cluster.leader().await, other);
@@ -529,7 +531,7 @@ async fn the_log_of_a_witness_is_bounded_and_survives_its_restart() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let kept = std::fs::read_dir(cluster.path(3).join("snapshots")).unwrap().count();
-    assert_eq!(kept, 1, "it noted where its log begins");
+    assert_eq!(kept, 1, "a snapshot records the start of its log");
     cluster.crash(3).await;
     cluster.start(3).await;
     let leader = cluster.leader().await;
@@ -538,7 +540,7 @@ async fn the_log_of_a_witness_is_bounded_and_survives_its_restart() {
 }
 
 #[tokio::test]
-async fn the_directory_of_a_witness_is_nobody_elses() {
+async fn a_witness_directory_cannot_be_opened_as_a_full_server() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { joins: true, witness: true, ..Options::new(dir.path().join("store")) };
     let scope = Scope::root("test");

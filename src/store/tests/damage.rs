@@ -1,10 +1,10 @@
-//! Bits that flip and files that rot: nothing acknowledged goes missing in silence.
+//! Log corruption: acknowledged writes are never lost silently.
 
 use std::path::{Path, PathBuf};
 
 use super::*;
 
-/// Where the log's bytes are: the newest file that entries are appended to.
+/// The active log file.
 fn log_file(dir: &Path) -> PathBuf {
     let files = std::fs::read_dir(dir.join("log")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|it| it == "raftlog")).max().unwrap()
@@ -29,7 +29,7 @@ async fn written() -> (Rig, String) {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_log_is_turned_back() {
+async fn a_flipped_bit_in_the_log_is_corrected() {
     for at in [2, 9, 60, 300, 900] {
         let (rig, before) = written().await;
         assert!(rig.scope.stop(Duration::from_secs(30)).await);
@@ -44,7 +44,7 @@ async fn a_flipped_bit_in_the_log_is_turned_back() {
     }
 }
 
-/// As a loss of power leaves it that comes when the next file is begun.
+/// Simulates a power loss while the next log file is created.
 fn begin_torn_file(dir: &Path) {
     let newest = log_file(dir);
     let number: u64 = newest.file_stem().unwrap().to_str().unwrap().parse().unwrap();
@@ -52,7 +52,7 @@ fn begin_torn_file(dir: &Path) {
 }
 
 #[tokio::test]
-async fn a_file_of_the_log_that_was_begun_twice_is_as_good_as_others() {
+async fn a_log_file_recreated_after_a_torn_header_is_still_repairable() {
     let (rig, _) = written().await;
     assert!(rig.scope.stop(Duration::from_secs(30)).await);
     begin_torn_file(&rig.options.dir);
@@ -63,12 +63,12 @@ async fn a_file_of_the_log_that_was_begun_twice_is_as_good_as_others() {
     change(&rig.options.dir, 9, 1, |byte| byte ^ 4);
     begin_torn_file(&rig.options.dir);
     let rig = rig.reopen().await;
-    assert_eq!(rig.shown(), before, "nobody has to help");
-    assert_eq!(rig.store.damages().borrow().len(), 1, "the bit was turned back");
+    assert_eq!(rig.shown(), before, "recovery is automatic");
+    assert_eq!(rig.store.damages().borrow().len(), 1, "the bit was corrected");
 }
 
 #[tokio::test]
-async fn a_log_damaged_before_its_end_is_refused_and_can_be_salvaged() {
+async fn mid_log_corruption_fails_startup_and_cluster_reset_recovers() {
     let (rig, _) = written().await;
     assert!(rig.scope.stop(Duration::from_secs(30)).await);
     change(&rig.options.dir, 900, 30, |byte| byte ^ 0x5a);
@@ -78,26 +78,26 @@ async fn a_log_damaged_before_its_end_is_refused_and_can_be_salvaged() {
 
     let Options { dir, disk, clock, rand, .. } = rig.options.clone();
     let done = reset(&dir, None, &disk, &NoSeal::shared(), clock, &*rand, &|_, _| true).unwrap();
-    assert!((10..19).contains(&done.objects), "what is before the damage: {done:?}");
-    assert!(dir.join("log.damaged").exists(), "nothing is thrown away");
+    assert!((10..19).contains(&done.objects), "entries before the corruption are recovered: {done:?}");
+    assert!(dir.join("log.damaged").exists(), "the corrupted log is kept");
     let rig = rig.reopen().await;
     assert_eq!(rig.store.state().len(), done.objects);
     rig.run("create a/more 1").await;
 }
 
 #[tokio::test]
-async fn what_was_torn_by_a_loss_of_power_is_dropped_without_a_word() {
+async fn a_torn_final_write_is_dropped_and_not_reported_as_corruption() {
     let (rig, _) = written().await;
     let before = rig.shown();
     rig.run("create a/last 1").await;
     assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    change(&rig.options.dir, 40, 40, |_| 0); // had it not been acknowledged
+    change(&rig.options.dir, 40, 40, |_| 0); // as if it had not been acknowledged
     let rig = rig.reopen().await;
     assert_eq!((rig.shown(), rig.store.damages().borrow().len()), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_three_whose_log_is_damaged_gets_everything_anew() {
+async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
     let mut cluster = super::cluster::Cluster::of(3, 1).await;
     for n in 0..30 {
         cluster.run(&format!("create a/x{n} {n}")).await;
@@ -109,7 +109,7 @@ async fn one_of_three_whose_log_is_damaged_gets_everything_anew() {
     cluster.start_anew(harmed, 9).await;
     let store = cluster.store(9);
     assert_eq!((store.id(), store.replaces(), store.is_outside()), (9, Some(harmed), true));
-    assert!(store.state().is_empty(), "it votes for nothing and answers nothing");
+    assert!(store.state().is_empty(), "it has no state until it rejoins");
 
     let leader = cluster.leader().await;
     cluster.store(leader).change_members(Change::Remove(harmed)).await.unwrap();

@@ -1,4 +1,4 @@
-//! What is there after a stop or a crash.
+//! Durability across restarts and crashes.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -39,13 +39,13 @@ async fn a_restart_changes_nothing() {
 }
 
 #[tokio::test]
-async fn what_depends_on_a_write_without_the_log_is_there_after_a_crash() {
+async fn writes_that_depend_on_a_volatile_write_survive_a_crash() {
     let rig = Rig::new().await;
     rig.run("create leases/n/a 0").await;
     rig.renew("put leases/n/a 1").await; // goes through the log, and reserves revisions
     let renewed = rig.renew("put leases/n/a 2").await;
     let (revision, _) = renewed.split_once(':').expect("a revision");
-    // In one entry: the first finds only what memory held, the second is numbered after it.
+    // One log entry: the first write depends on the volatile revision, the second gets the next revision.
     let update = format!("update leases/n/a@{revision} 3");
     let (_, made) = tokio::join!(rig.run(&update), rig.run("create a/x 1"));
     let (made, _) = made.split_once(':').expect("a revision");
@@ -58,7 +58,7 @@ async fn what_depends_on_a_write_without_the_log_is_there_after_a_crash() {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_over_a_restart_where_it_was() {
+async fn a_watch_resumes_after_a_crash() {
     let rig = Rig::new().await;
     for line in ["create a/x 1", "update a/x@1 2", "delete a/x@2"] {
         rig.run(line).await;
@@ -71,7 +71,7 @@ async fn a_watch_goes_on_over_a_restart_where_it_was() {
 }
 
 #[tokio::test]
-async fn the_log_is_cut_and_history_survives_a_restart() {
+async fn history_survives_log_truncation_and_restart() {
     let rig = Rig::with(small_log).await;
     many(&rig, 40).await;
     checkpointed(&rig).await;
@@ -103,7 +103,7 @@ async fn a_corrupted_state_database_is_moved_aside_and_rebuilt_from_the_snapshot
     let keep_header = |path: &Path| OpenOptions::new().write(true).open(path).unwrap().set_len(100).unwrap();
     for damage in [overwrite, keep_header] {
         let rig = reopened_after(|dir| damage(&dir.join("checkpoint/state/db"))).await;
-        assert!(rig.options.dir.join("checkpoint.damaged").exists(), "kept for whoever wants to examine it");
+        assert!(rig.options.dir.join("checkpoint.damaged").exists(), "kept for inspection");
         rebuilt(&rig).await;
         assert!(rig.scope.stop(Duration::from_secs(30)).await);
         overwrite(&only_file(&rig.options.dir.join("snapshots")));
@@ -122,7 +122,7 @@ async fn rebuilt(rig: &Rig) {
 }
 
 #[tokio::test]
-async fn an_interrupted_update_of_the_state_database_is_no_damage() {
+async fn an_interrupted_database_update_is_not_treated_as_corruption() {
     let rig = reopened_after(|dir| {
         let checkpoint = dir.join("checkpoint");
         std::fs::rename(checkpoint.join("state"), checkpoint.join("updating")).unwrap();
@@ -180,13 +180,13 @@ async fn a_corrupted_snapshot_is_noticed_when_it_is_replaced() {
 }
 
 #[tokio::test]
-async fn what_a_crash_left_half_written_is_taken_away() {
+async fn partial_snapshots_are_removed_on_startup() {
     let half = |dir: &Path| dir.join("snapshots/00000000000000000007.snapshot.partial");
     let rig = reopened_after(|dir| std::fs::write(half(dir), "half").unwrap()).await;
     assert!(!half(&rig.options.dir).exists());
 }
 
-/// A store that was cut, stopped, damaged and opened again, and has everything.
+/// Truncates a store's log, stops it, applies `damage`, reopens it and checks that no data is lost.
 async fn reopened_after(damage: impl Fn(&Path)) -> Rig {
     let rig = Rig::with(small_log).await;
     many(&rig, 40).await;
@@ -204,7 +204,7 @@ async fn reopened_after(damage: impl Fn(&Path)) -> Rig {
 }
 
 #[tokio::test]
-async fn without_checkpoint_and_snapshot_a_cut_log_is_refused() {
+async fn a_truncated_log_without_checkpoint_or_snapshot_is_refused() {
     let rig = Rig::with(small_log).await;
     many(&rig, 40).await;
     checkpointed(&rig).await;
@@ -219,7 +219,7 @@ async fn without_checkpoint_and_snapshot_a_cut_log_is_refused() {
 async fn renewals_write_nothing_and_revisions_never_go_back() {
     let rig = Rig::new().await;
     rig.run("create leases/n/a 0").await;
-    rig.renew("put leases/n/a 1").await; // reserves, in the log
+    rig.renew("put leases/n/a 1").await; // reserves revisions in the log
     let written = rig.store.metrics().log_writes.get();
     let mut seen = String::new();
     for n in 0..100 {
@@ -250,7 +250,7 @@ async fn renewals_between_writes_replay_at_the_same_revisions() {
 }
 
 #[tokio::test]
-async fn a_snapshot_brings_everything_back_and_revisions_go_on_ahead() {
+async fn restoring_a_snapshot_recovers_objects_and_advances_the_revision() {
     let rig = Rig::with(small_log).await;
     many(&rig, 10).await;
     let (saved, file) = (rig.shown(), rig.dir.path().join("saved"));
@@ -280,7 +280,7 @@ async fn a_second_store_in_the_same_directory_is_refused() {
 }
 
 #[tokio::test]
-async fn a_closed_store_says_so() {
+async fn a_closed_store_fails_writes_and_watches() {
     let rig = Rig::new().await;
     rig.run("create a/x 1").await;
     let mut watch = rig.store.watch(KeyRange::all(), Revision(1)).unwrap();
@@ -290,7 +290,7 @@ async fn a_closed_store_says_so() {
 }
 
 #[tokio::test]
-async fn many_at_once_share_log_writes() {
+async fn concurrent_proposals_are_batched() {
     let rig = Rig::new().await;
     let before = rig.store.metrics().log_writes.get();
     let lines: Vec<String> = (0..500).map(|n| format!("create a/x{n} 1")).collect();
@@ -301,7 +301,7 @@ async fn many_at_once_share_log_writes() {
 }
 
 #[tokio::test]
-async fn reads_wait_for_nobody_when_there_is_nobody_else() {
+async fn read_barriers_complete_on_a_single_server() {
     let rig = Rig::new().await;
     rig.store.read_barrier().await.unwrap();
     assert!(matches!(*rig.store.role().borrow(), Role::Leader { .. }));

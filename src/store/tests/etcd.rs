@@ -1,4 +1,4 @@
-//! The store over a real etcd: several servers, one of which leads; breaks, restarts, compactions.
+//! Tests with a real etcd: leader election, outages, restarts and compaction.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,12 +24,12 @@ async fn open(etcd: Etcd, name: &str) -> (Store, Scope) {
     (Store::external(external, &scope).await.expect("a store"), scope)
 }
 
-/// The first server of a new cluster, which leads.
+/// Starts the first server of a new cluster and waits until it is the leader.
 pub(super) async fn store(port: u16, name: &str) -> (Store, Scope) {
     store_below(port, "/test", name).await
 }
 
-/// The same, of a cluster of its own in a shared etcd.
+/// Like [`store`], with its own key prefix in a shared etcd.
 pub(super) async fn store_below(port: u16, prefix: &str, name: &str) -> (Store, Scope) {
     let options = EtcdOptions { prefix: prefix.into(), ..options(port) };
     let (store, scope) = open(Etcd::new(&options), name).await;
@@ -45,7 +45,10 @@ pub(super) async fn another(port: u16, name: &str) -> (Store, Scope) {
 pub(super) async fn leads(store: &Store) {
     let mut role = store.role();
     let leading = role.wait_for(|role| matches!(role, Role::Leader { .. }));
-    tokio::time::timeout(Duration::from_secs(30), leading).await.expect("in time").expect("an open store");
+    tokio::time::timeout(Duration::from_secs(30), leading)
+        .await
+        .expect("leadership before the timeout")
+        .expect("an open store");
 }
 
 pub(super) async fn run(store: &Store, line: &str) -> Outcome {
@@ -58,7 +61,7 @@ pub(super) fn names(store: &Store) -> String {
 }
 
 #[tokio::test]
-async fn what_one_server_acknowledged_is_seen_at_another_after_a_barrier() {
+async fn writes_are_visible_on_other_servers_after_a_read_barrier() {
     let server = EtcdServer::start();
     let (one, _) = store(server.port, "one").await;
     let (two, _) = another(server.port, "two").await;
@@ -71,14 +74,14 @@ async fn what_one_server_acknowledged_is_seen_at_another_after_a_barrier() {
     two.read_barrier().await.unwrap();
     assert!(two.state().get(&key("a/7")).is_none());
     let Outcome::Committed { revision, objects } = deleted else { panic!("not deleted") };
-    assert_eq!(objects[0].revision(), revision, "a deleted object is shown as of its deletion");
+    assert_eq!(objects[0].revision(), revision, "a deleted object has the revision of its deletion");
     let refused = two.propose(command("create a/x 1")).await.unwrap_err();
     assert_eq!(refused, ProposeError::NotLeader { leader: Some(one.id()) });
     assert_eq!(two.members().borrow().voters.len(), 2);
 }
 
 #[tokio::test]
-async fn a_server_that_stops_lets_another_lead_at_once_and_writes_go_on() {
+async fn another_server_takes_over_when_the_leader_resigns() {
     let server = EtcdServer::start();
     let (one, scope) = store(server.port, "one").await;
     let (two, _) = another(server.port, "two").await;
@@ -88,7 +91,7 @@ async fn a_server_that_stops_lets_another_lead_at_once_and_writes_go_on() {
     assert!(!one.leads());
     assert!(scope.stop(Duration::from_secs(10)).await);
     leads(&two).await;
-    assert!(two.role().borrow().term() > term, "terms rise");
+    assert!(two.role().borrow().term() > term, "terms increase");
     run(&two, "replace a/x 2").await;
     let deposed = two.propose(command("replace a/x 3").in_term(term)).await.unwrap();
     assert!(matches!(deposed, Outcome::Deposed { .. }));
@@ -97,7 +100,7 @@ async fn a_server_that_stops_lets_another_lead_at_once_and_writes_go_on() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_know_yet_that_it_was_deposed_writes_nothing() {
+async fn writes_from_an_old_term_are_fenced() {
     let server = EtcdServer::start();
     let (one, _) = store(server.port, "one").await;
     run(&one, "create a/x 1").await;
@@ -115,7 +118,7 @@ async fn a_server_that_does_not_know_yet_that_it_was_deposed_writes_nothing() {
 }
 
 #[test]
-fn a_restarted_server_reads_page_by_page_what_is_there_and_takes_its_place_at_once() {
+fn a_restarted_server_loads_all_pages_and_leads_without_waiting_for_its_lease() {
     let server = EtcdServer::start();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let first = runtime();
@@ -127,7 +130,7 @@ fn a_restarted_server_reads_page_by_page_what_is_there_and_takes_its_place_at_on
         }
         show_state(&one.state())
     });
-    drop(first); // without a farewell: its lease is still there
+    drop(first); // no graceful shutdown: the lease remains
     runtime().block_on(async {
         let started = std::time::Instant::now();
         let (again, _) = another(server.port, "one").await;
@@ -139,7 +142,7 @@ fn a_restarted_server_reads_page_by_page_what_is_there_and_takes_its_place_at_on
 }
 
 #[tokio::test]
-async fn two_servers_of_one_name_are_not_let_in() {
+async fn duplicate_server_names_are_rejected() {
     let server = EtcdServer::start();
     let (_one, _) = store(server.port, "ab").await;
     let scope = Scope::root("test");
@@ -150,7 +153,7 @@ async fn two_servers_of_one_name_are_not_let_in() {
 }
 
 #[tokio::test]
-async fn objects_that_are_too_large_are_refused_and_large_ones_come_in_parts() {
+async fn large_objects_are_delivered_and_oversized_ones_rejected() {
     let server = EtcdServer::start();
     let (one, _) = store(server.port, "one").await;
     let mut watch = one.watch(KeyRange::all(), one.state().revision()).unwrap();
@@ -165,7 +168,7 @@ async fn objects_that_are_too_large_are_refused_and_large_ones_come_in_parts() {
     assert!(matches!(over, ProposeError::Invalid(CommandError::ObjectTooLarge { .. })), "{over:?}");
 }
 
-/// A way to etcd that can be cut.
+/// A TCP proxy to etcd that injects network faults.
 struct Proxy {
     port: u16,
     way: tokio::sync::watch::Sender<Way>,
@@ -174,16 +177,16 @@ struct Proxy {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     Open,
-    /// Connections end, and new ones at once.
+    /// Closes existing and new connections.
     Cut,
-    /// Connections stay, and nothing comes, as from a machine that lost its network.
+    /// Keeps connections open but forwards nothing.
     Silent,
 }
 
 impl Proxy {
     async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let port = listener.local_addr().expect("its number").port();
+        let port = listener.local_addr().expect("the local address").port();
         let way = tokio::sync::watch::Sender::new(Way::Open);
         let ways = way.clone();
         tokio::spawn(async move {
@@ -206,7 +209,7 @@ impl Proxy {
 }
 
 #[tokio::test]
-async fn a_compaction_that_passed_nothing_by_is_not_noticed_and_one_that_did_ends_watches() {
+async fn compaction_ends_watches_only_if_events_were_missed() {
     let server = EtcdServer::start();
     let proxy = Proxy::to(server.port).await;
     let (one, _) = store(server.port, "one").await;
@@ -232,7 +235,7 @@ async fn a_compaction_that_passed_nothing_by_is_not_noticed_and_one_that_did_end
     cut(&|| String::new()).await;
     assert_eq!(names(&two), "x");
     run(&one, "create a/y 1").await;
-    assert_eq!(watch.next().await.unwrap().key().name(), "y", "the watch goes on");
+    assert_eq!(watch.next().await.unwrap().key().name(), "y", "the watch continues");
 
     cut(&|| "create a/z 1".into()).await;
     assert_eq!(names(&two), "x y z");
@@ -240,7 +243,7 @@ async fn a_compaction_that_passed_nothing_by_is_not_noticed_and_one_that_did_end
 }
 
 #[tokio::test]
-async fn while_etcd_is_away_reads_go_on_and_afterwards_everything_does() {
+async fn an_etcd_outage_allows_cached_reads_and_recovers() {
     let mut server = EtcdServer::start();
     let (one, _) = store(server.port, "one").await;
     run(&one, "create a/x 1").await;
@@ -253,18 +256,18 @@ async fn while_etcd_is_away_reads_go_on_and_afterwards_everything_does() {
     let said = refused.to_string();
     assert!(matches!(refused, ProposeError::Unreachable { .. }) && said.contains("cannot reach etcd"), "{said}");
     assert!(matches!(one.read_barrier().await, Err(ProposeError::Unreachable { .. })));
-    // Longer than a lease lasts: nobody is sure to lead any more.
+    // Leadership ends when the outage outlasts the lease.
     let mut role = one.role();
     role.wait_for(|role| !matches!(role, Role::Leader { .. })).await.unwrap();
     server.launch();
     leads(&one).await;
     health.wait_for(|health| *health == Health::Good).await.unwrap();
     run(&one, "create a/y 1").await;
-    assert_eq!(watch.next().await.unwrap().key().name(), "y", "the watch goes on");
+    assert_eq!(watch.next().await.unwrap().key().name(), "y", "the watch continues");
 }
 
 #[tokio::test]
-async fn an_etcd_that_went_back_in_time_is_noticed_and_what_it_holds_counts() {
+async fn an_etcd_rollback_is_detected_and_the_state_reloaded() {
     let mut server = EtcdServer::start();
     let (one, _) = store(server.port, "one").await;
     for n in 0..20 {
@@ -282,12 +285,12 @@ async fn an_etcd_that_went_back_in_time_is_noticed_and_what_it_holds_counts() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
-    made.await.expect("it writes again");
+    made.await.expect("writes succeed again");
     assert_eq!(names(&one), "y");
 }
 
 #[tokio::test]
-async fn endpoints_that_do_not_answer_are_passed_over() {
+async fn unreachable_endpoints_are_skipped() {
     let server = EtcdServer::start();
     let mut options = options(server.port);
     options.endpoints.insert(0, Endpoint { port: 9, ..options.endpoints[0].clone() });
@@ -297,7 +300,7 @@ async fn endpoints_that_do_not_answer_are_passed_over() {
 }
 
 #[tokio::test]
-async fn reads_and_watches_go_on_at_another_endpoint_when_one_falls_silent() {
+async fn reads_and_watches_fail_over_from_an_unresponsive_endpoint() {
     let server = EtcdServer::start();
     let proxy = Proxy::to(server.port).await;
     let mut options = options(server.port);
@@ -309,11 +312,11 @@ async fn reads_and_watches_go_on_at_another_endpoint_when_one_falls_silent() {
     run(&one, "create a/x 1").await;
     two.read_barrier().await.expect("the other endpoint answers");
     assert_eq!(names(&two), "x");
-    assert_eq!(*two.health().borrow(), Health::Good, "nobody had to know");
+    assert_eq!(*two.health().borrow(), Health::Good, "failover does not affect health");
 }
 
 #[tokio::test]
-async fn who_cannot_be_trusted_or_does_not_trust_us_is_told_apart() {
+async fn tls_failures_are_classified() {
     use crate::security::ca::{Authority, Subject};
     use crate::security::tls;
     let folder = tempfile::tempdir().unwrap();
@@ -335,7 +338,7 @@ async fn who_cannot_be_trusted_or_does_not_trust_us_is_told_apart() {
         let tls = Some(tls::client_config(authority.pem(), identity).unwrap());
         let endpoints = vec![Endpoint { is_tls, host: "127.0.0.1".into(), port: server.port }];
         let etcd = Etcd::new(&EtcdOptions { endpoints, tls, prefix: "/t".into() });
-        // The alert that refuses a certificate may be lost with the connection that etcd closes behind it.
+        // The TLS alert can be lost when etcd closes the connection right after sending it.
         let mut told = Ok(());
         for _ in 0..10 {
             told = etcd.ready(Duration::from_secs(2)).await.map_err(|error| error.kind);

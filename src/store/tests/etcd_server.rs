@@ -1,4 +1,4 @@
-//! A real etcd for tests, on free ports of loopback, with a directory of its own.
+//! An etcd process for tests, with free loopback ports and a temporary directory.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Ends with the test.
+/// An etcd process, killed on drop.
 pub struct EtcdServer {
-    /// What it holds is in `data`.
+    /// Contains etcd's data directory, `data`.
     pub dir: tempfile::TempDir,
     pub port: u16,
     peer_port: u16,
-    /// More flags, and whether clients speak TLS to it.
+    /// Extra command-line flags.
     flags: Vec<String>,
     is_tls: bool,
     process: Option<Child>,
@@ -32,7 +32,7 @@ impl EtcdServer {
         server
     }
 
-    /// Starts it on the same data, and returns when it listens.
+    /// Starts etcd with the existing data and waits until it listens.
     pub fn launch(&mut self) {
         let (scheme, port) = (if self.is_tls { "https" } else { "http" }, self.port);
         let log = std::fs::File::create(self.dir.path().join("log")).expect("a log");
@@ -58,7 +58,7 @@ impl EtcdServer {
         }
     }
 
-    /// Gives it no chance to end in order.
+    /// Kills etcd with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -79,5 +79,5 @@ impl Drop for EtcdServer {
 }
 
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its number").port()
+    TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("the local address").port()
 }

@@ -1,4 +1,4 @@
-//! An etcd without space, and one that does not let us compact.
+//! Tests with an etcd that is over its quota or denies compaction.
 
 use http::{Request, Response};
 use http_body_util::{Either, Empty};
@@ -14,11 +14,14 @@ use super::*;
 async fn leads_after(store: &Store, revision: Revision) {
     let mut role = store.role();
     let leads = |role: &Role| matches!(role, Role::Leader { term } if *term > revision.0);
-    tokio::time::timeout(Duration::from_secs(30), role.wait_for(leads)).await.expect("in time").expect("an open store");
+    tokio::time::timeout(Duration::from_secs(30), role.wait_for(leads))
+        .await
+        .expect("leadership before the timeout")
+        .expect("an open store");
 }
 
 #[tokio::test]
-async fn a_full_etcd_deletes_every_server_sees_it_and_writes_go_on_when_there_is_room() {
+async fn a_full_etcd_allows_deletes_and_recovers_when_space_is_freed() {
     let server = EtcdServer::with(&["--quota-backend-bytes=2000000".to_owned()], false);
     let (one, scope) = store(server.port, "one").await;
     let (two, _) = another(server.port, "two").await;
@@ -44,7 +47,7 @@ async fn a_full_etcd_deletes_every_server_sees_it_and_writes_go_on_when_there_is
     assert_eq!(one.propose(mixed).await.unwrap_err(), ProposeError::DiskFull);
     assert_eq!(*one.health().borrow(), Health::DiskFull);
 
-    // A server that is started now finds no space for a lease.
+    // A server that starts now cannot get a lease.
     assert!(scope.stop(Duration::from_secs(10)).await);
     let (one, _) = another(server.port, "one").await;
     leads(&one).await;
@@ -69,10 +72,10 @@ async fn a_full_etcd_deletes_every_server_sees_it_and_writes_go_on_when_there_is
     }
 }
 
-/// A way to the etcd at `target` that lets nobody compact, as newer versions do with users that are not root.
+/// A proxy to the etcd at `target` that denies compaction, as newer versions do for non-root users.
 async fn without_compactions(target: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let port = listener.local_addr().expect("its number").port();
+    let port = listener.local_addr().expect("the local address").port();
     tokio::spawn(async move {
         while let Ok((from, _)) = listener.accept().await {
             let to = TokioIo::new(TcpStream::connect(("127.0.0.1", target)).await.expect("etcd"));
@@ -89,7 +92,7 @@ async fn without_compactions(target: u16) -> u16 {
                         .header("content-type", "application/grpc")
                         .header("grpc-status", "7")
                         .header("grpc-message", "etcdserver: permission denied");
-                    Ok(denied.body(Either::Right(Empty::<Bytes>::new())).expect("an answer"))
+                    Ok(denied.body(Either::Right(Empty::<Bytes>::new())).expect("a response"))
                 }
             });
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -100,7 +103,7 @@ async fn without_compactions(target: u16) -> u16 {
 }
 
 #[tokio::test]
-async fn who_may_not_compact_hears_of_it_unless_somebody_else_does() {
+async fn denied_compaction_is_an_error_unless_already_compacted() {
     let server = EtcdServer::start();
     let denied = Etcd::new(&options(without_compactions(server.port).await));
     let (one, _) = store(server.port, "one").await;

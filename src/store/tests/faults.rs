@@ -1,4 +1,4 @@
-//! Disks that are full, or fail.
+//! Full and failing disks.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,12 @@ use super::*;
 const GOOD: u8 = 0;
 const FULL: u8 = 1;
 const FAILS_TO_SYNC: u8 = 2;
-/// As full, and not even a file can be made before the one that is set aside goes.
+/// Like `FULL`, but creating files also fails until the reserve file is removed.
 const TO_THE_BRIM: u8 = 3;
-/// As full, but a file can be begun: there is what was set aside.
+/// Like `FULL`, but the freed reserve leaves space for a file header.
 const RESERVE_GIVEN: u8 = 4;
 
-/// The machine's disk, until it is told otherwise.
+/// The system disk with fault injection.
 #[derive(Clone)]
 struct FaultyDisk {
     fault: Arc<AtomicU8>,
@@ -68,7 +68,7 @@ impl Disk for FaultyDisk {
 }
 
 #[tokio::test]
-async fn a_snapshot_without_space_leaves_nothing_behind_and_says_so() {
+async fn a_snapshot_on_a_full_disk_fails_and_leaves_no_files() {
     let rig = Rig::new().await;
     rig.run("create a/x 1").await;
     let disk = FaultyDisk::new();
@@ -103,7 +103,7 @@ impl DiskFile for FaultyFile {
         let is_begun = offset > 0 || bytes.len() > 4_096;
         let is_full = self.is(FULL) || (self.is(RESERVE_GIVEN) && is_begun);
         if is_full && bytes.len() > 40 {
-            self.real.write_at(&bytes[..40], offset)?; // some of it fits
+            self.real.write_at(&bytes[..40], offset)?; // partial write
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.real.write_at(bytes, offset)
@@ -147,23 +147,23 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
     disk.becomes(FULL);
     assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull));
     assert_eq!(*rig.store.health().borrow(), Health::DiskFull);
-    assert_eq!(rig.shown(), "10002: leases/n/a@3=2 pods/a/x@1=1", "reads go on");
+    assert_eq!(rig.shown(), "10002: leases/n/a@3=2 pods/a/x@1=1", "reads still work");
     rig.store.read_barrier().await.unwrap();
-    assert!(rig.store.decides() && !rig.store.leads(), "who asks is told why by this server");
+    assert!(rig.store.decides() && !rig.store.leads(), "this server reports the error to clients");
     clock.advance(Duration::from_secs(2));
     assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "still full");
 
     disk.becomes(GOOD);
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "not asked again at once");
+    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "the disk is not retried immediately");
     clock.advance(Duration::from_secs(2));
-    assert_eq!(rig.run("create a/y 1").await, "10003: pods/a/y@10003=1", "nothing of the refused was written");
+    assert_eq!(rig.run("create a/y 1").await, "10003: pods/a/y@10003=1", "rejected writes were not persisted");
     assert_eq!(*rig.store.health().borrow(), Health::Good);
     let before = rig.shown();
     assert_eq!(rig.crash().await.shown(), before);
 }
 
 #[tokio::test]
-async fn a_lone_server_finds_out_by_itself_that_there_is_space() {
+async fn a_single_server_recovers_automatically_when_space_is_freed() {
     let (rig, disk, _) = faulty().await;
     disk.becomes(FULL);
     rig.try_run("create a/x 1").await.unwrap_err();
@@ -174,7 +174,7 @@ async fn a_lone_server_finds_out_by_itself_that_there_is_space() {
 }
 
 #[tokio::test]
-async fn a_store_opens_on_a_full_disk_also_if_its_log_must_make_a_file() {
+async fn a_store_opens_on_a_full_disk_using_its_reserve() {
     let (rig, disk, _) = faulty().await;
     rig.run("create a/x 1").await;
     assert!(rig.scope.stop(Duration::from_secs(30)).await);
@@ -182,7 +182,7 @@ async fn a_store_opens_on_a_full_disk_also_if_its_log_must_make_a_file() {
     let files = std::fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
     let begun: Vec<_> = files.filter(|path| path.extension().is_some_and(|it| it == "rewrite")).collect();
     assert_eq!(begun.len(), 1);
-    std::fs::remove_file(&begun[0]).unwrap(); // as a crash leaves it that comes just before
+    std::fs::remove_file(&begun[0]).unwrap(); // as after a crash just before its creation
     disk.becomes(TO_THE_BRIM);
 
     let rig = rig.reopen().await;
@@ -191,11 +191,11 @@ async fn a_store_opens_on_a_full_disk_also_if_its_log_must_make_a_file() {
     assert!(begun[0].exists() && !reserve.exists());
     disk.becomes(GOOD);
     let rig = rig.restart().await;
-    assert!(rig.shown().ends_with(": pods/a/x@1=1") && reserve.exists(), "set aside for the next time");
+    assert!(rig.shown().ends_with(": pods/a/x@1=1") && reserve.exists(), "the reserve is recreated");
 }
 
 #[tokio::test]
-async fn renewals_go_on_while_the_disk_is_full() {
+async fn renewals_are_rejected_while_the_disk_is_full() {
     let (rig, disk, _clock) = faulty().await;
     rig.run("create leases/n/a 1").await;
     rig.renew("put leases/n/a 2").await;
@@ -205,7 +205,7 @@ async fn renewals_go_on_while_the_disk_is_full() {
 }
 
 #[tokio::test]
-async fn after_a_failed_fsync_nothing_is_acknowledged_any_more() {
+async fn writes_are_rejected_after_a_failed_fsync_until_restart() {
     let (rig, disk, _clock) = faulty().await;
     rig.run("create a/x 1").await;
     disk.becomes(FAILS_TO_SYNC);
@@ -214,7 +214,7 @@ async fn after_a_failed_fsync_nothing_is_acknowledged_any_more() {
     let refused = rig.try_run("create a/z 1").await.unwrap_err();
     assert!(matches!(refused, ProposeError::LogFailed { .. }) && refused.to_string().contains("worn out"), "{refused}");
     assert!(matches!(*rig.store.role().borrow(), Role::Follower { .. }));
-    assert_eq!(rig.shown(), "1: pods/a/x@1=1", "reads go on");
+    assert_eq!(rig.shown(), "1: pods/a/x@1=1", "reads still work");
     let after = rig.restart().await;
     assert!(after.shown().contains("pods/a/x@1=1"));
     after.run("create a/z 1").await;
@@ -236,17 +236,17 @@ async fn a_leader_whose_fsync_fails_is_replaced_and_nothing_is_lost() {
     disks[first as usize - 1].becomes(FAILS_TO_SYNC);
     let store = cluster.store(first);
     let refused = store.propose(command("create a/y 1")).await.unwrap_err();
-    assert_eq!(refused, ProposeError::Unknown, "the others may have it");
+    assert_eq!(refused, ProposeError::Unknown, "followers may have the entry");
     assert!(matches!(*store.health().borrow(), Health::LogFailed { .. }) && !store.leads());
-    assert!(!store.state().is_empty(), "reads go on");
+    assert!(!store.state().is_empty(), "reads still work");
     disks[first as usize - 1].becomes(GOOD);
 
     let second = cluster.leader().await;
     assert_ne!(second, first);
     cluster.run("put a/y 2").await;
-    assert!(store.propose(command("create a/z 1")).await.is_err(), "it takes part in nothing any more");
+    assert!(store.propose(command("create a/z 1")).await.is_err(), "the failed server accepts no writes");
     cluster.stop(first).await;
-    cluster.start(first).await; // what the disk really holds
+    cluster.start(first).await; // reloads the state from disk
     let agreed = cluster.agreed().await;
     assert!(agreed.contains("a/x@1=1") && agreed.contains("=2"), "{agreed}");
 }

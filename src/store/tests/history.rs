@@ -1,4 +1,4 @@
-//! What watchers and readers of the past see.
+//! Watches and reads at past revisions.
 
 use super::super::mvcc::apply;
 use super::super::ring::{Kept, Record};
@@ -6,7 +6,7 @@ use super::super::watch_cache::WatchCache;
 use super::*;
 use crate::base::clock::Clock as _;
 
-/// A hub that applies lines, without a log.
+/// A watch cache that applies commands without a Raft log.
 struct Past {
     watch_cache: Arc<WatchCache>,
     state: State,
@@ -45,7 +45,7 @@ fn read(watch: &mut Watch) -> Vec<String> {
 }
 
 #[test]
-fn a_watch_delivers_what_it_missed_and_then_what_happens() {
+fn a_watch_replays_history_and_then_delivers_new_events() {
     let mut past = Past::new(RingLimits::default());
     past.run(&["create a/x 1", "create a/y 1", "update a/x@1 2"]);
     let mut watch = past.watch(KeyRange::all(), 1);
@@ -66,7 +66,7 @@ fn a_watch_sees_only_its_range() {
 }
 
 #[test]
-fn progress_tells_how_far_everything_is_read() {
+fn progress_is_reported_once_all_events_are_read() {
     let mut past = Past::new(RingLimits::default());
     let mut watch = past.watch(KeyRange::key(&key("a/x")), 0);
     past.run(&["create a/y 1", "create a/x 1", "create a/z 1"]);
@@ -76,7 +76,7 @@ fn progress_tells_how_far_everything_is_read() {
 }
 
 #[test]
-fn who_is_slower_than_history_is_cut_off_and_others_are_not() {
+fn only_watchers_that_fall_behind_history_are_closed() {
     let mut past = Past::new(RingLimits { events: 3, ..RingLimits::default() });
     let (mut slow, mut quick) = (past.watch(KeyRange::all(), 0), past.watch(KeyRange::all(), 0));
     past.run(&["create a/1 1", "create a/2 1"]);
@@ -87,7 +87,7 @@ fn who_is_slower_than_history_is_cut_off_and_others_are_not() {
 }
 
 #[test]
-fn nobody_watches_from_before_history_or_from_the_future() {
+fn watches_from_compacted_or_future_revisions_are_rejected() {
     let mut past = Past::new(RingLimits { events: 2, ..RingLimits::default() });
     past.run(&["create a/1 1", "create a/2 1", "create a/3 1"]);
     let refused = |from| past.watch_cache.watch(KeyRange::all(), Revision(from)).err();
@@ -97,7 +97,7 @@ fn nobody_watches_from_before_history_or_from_the_future() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn history_grows_old_also_while_nobody_writes() {
+async fn history_expires_without_writes() {
     let mut past = Past::new(RingLimits { age: Duration::from_secs(300), ..RingLimits::default() });
     let (metrics, clock) = (Arc::<Metrics>::default(), Arc::new(cluster::TestClock(tokio::time::Instant::now())));
     tokio::spawn(aging::run(past.watch_cache.clone(), metrics.clone(), clock.clone()));
@@ -116,7 +116,7 @@ async fn history_grows_old_also_while_nobody_writes() {
 }
 
 #[test]
-fn the_past_is_found_again_until_history_forgets_it() {
+fn past_revisions_are_readable_until_compacted() {
     let mut past = Past::new(RingLimits { age: Duration::from_secs(60), ..RingLimits::default() });
     past.run(&["create a/x 1", "create a/y 1"]);
     past.run(&["update a/x@1 2 & delete a/y@2", "create a/y 3"]);
@@ -160,14 +160,14 @@ async fn a_waiting_watcher_is_woken_and_a_closed_store_ends_it() {
     assert_eq!(watch.next().await.unwrap_err(), WatchEnd::Closed);
 }
 
-/// Two of the same history, of which one packs whatever it can.
+/// Two histories: one that compresses all events, and one that compresses none.
 fn packed_and_not() -> (Past, Past) {
     let limits = RingLimits { fresh: 0, ..RingLimits::default() };
     (Past::new(limits), Past::new(RingLimits { fresh: usize::MAX, ..limits }))
 }
 
 #[test]
-fn packed_history_reads_as_if_it_were_not() {
+fn compressed_and_uncompressed_history_are_equivalent() {
     let (mut packed, mut plain) = packed_and_not();
     let mut slow = [packed.watch(KeyRange::all(), 0), packed.watch(KeyRange::key(&key("a/2")), 0)];
     for n in 0..300 {
@@ -196,7 +196,7 @@ fn packed_history_reads_as_if_it_were_not() {
 }
 
 #[test]
-fn who_fell_behind_reads_on_in_packed_history() {
+fn a_lagging_watcher_reads_compressed_history() {
     let mut past = packed_and_not().0;
     past.run(&["create a/x 0"]);
     let mut watch = past.watch(KeyRange::all(), 1);
@@ -211,7 +211,7 @@ fn who_fell_behind_reads_on_in_packed_history() {
 }
 
 #[test]
-fn packed_history_is_forgotten_by_age_too() {
+fn compressed_history_expires_by_age() {
     let mut past = packed_and_not().0;
     past.run(&["create a/x 0", "put a/x 1"]);
     let mut slow = past.watch(KeyRange::all(), 0);

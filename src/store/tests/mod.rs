@@ -1,4 +1,4 @@
-//! Tests of the store, and the language they are written in.
+//! Store tests and their command notation.
 //!
 //! A command is a line of writes joined with `&`: `create KEY VALUE`, `update KEY@REVISION VALUE`,
 //! `put KEY VALUE`, `replace KEY VALUE`, `delete KEY@REVISION`, `remove KEY`. Keys are short for
@@ -31,7 +31,8 @@ fn key(text: &str) -> Key {
 }
 
 fn payload(value: &str) -> Payload {
-    Payload::find(format!(r#"{{"metadata":{{"resourceVersion":""}},"v":"{value}"}}"#)).expect("a hole")
+    Payload::find(format!(r#"{{"metadata":{{"resourceVersion":""}},"v":"{value}"}}"#))
+        .expect("resourceVersion placeholder")
 }
 
 fn command(line: &str) -> Command {
@@ -55,7 +56,7 @@ fn parse_write(text: &str) -> Write {
     Write { key: key(name), expect, action }
 }
 
-/// An object as `KEY@REVISION=VALUE`, after checking that its bytes say the same revision.
+/// Formats an object as `KEY@REVISION=VALUE`, after checking that its JSON has the same revision.
 fn show(object: &Object) -> String {
     let tree: serde_json::Value = serde_json::from_slice(object.bytes()).expect("JSON");
     assert_eq!(tree["metadata"]["resourceVersion"], object.revision().to_string());
@@ -89,7 +90,7 @@ fn show_state(state: &State) -> String {
     format!("{}: {}", state.revision(), objects.join(" "))
 }
 
-/// A store in a directory of its own.
+/// A store in a temporary directory.
 struct Rig {
     dir: TempDir,
     options: Options,
@@ -111,14 +112,13 @@ impl Rig {
         Self { dir, options, scope, store }
     }
 
-    /// Stops the store as a service manager would, and opens it again.
+    /// Stops the store gracefully and reopens it.
     async fn restart(self) -> Self {
         assert!(self.scope.stop(Duration::from_secs(30)).await);
         self.reopen().await
     }
 
-    /// Opens what a crashed store left behind. The crash is a copy of the directory, taken while the
-    /// store is running: what it had not written by then never gets there.
+    /// Simulates a crash by opening a copy of the running store's directory. Data not yet written is lost.
     async fn crash(self) -> Self {
         let left = tempfile::tempdir().expect("a directory");
         copy(self.dir.path(), left.path());
@@ -159,7 +159,7 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
     let attempt = || -> std::io::Result<bool> {
         let before = listing(from)?;
         for (path, len) in &before {
-            let target = to.join(path.strip_prefix(from).expect("a path below"));
+            let target = to.join(path.strip_prefix(from).expect("a path inside the directory"));
             if len.is_some() {
                 std::fs::copy(path, target)?;
             } else {

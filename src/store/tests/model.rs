@@ -1,4 +1,4 @@
-//! Random commands and crashes against a plain map.
+//! Model test: random commands and crashes, compared with an in-memory map.
 
 use std::collections::BTreeMap;
 
@@ -31,11 +31,11 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What must be there: value and revision by key.
+/// The expected value and revision of each key.
 #[derive(Default)]
 struct Model {
     objects: BTreeMap<String, (String, u64)>,
-    /// Of the disposable key: values that may be seen after a crash, with their revisions.
+    /// A value and revision of the volatile key that may be visible after a crash.
     renewed: Option<(String, u64)>,
     revision: u64,
 }
@@ -74,7 +74,7 @@ impl Model {
 
     fn committed(&mut self, outcome: &Outcome, removes: bool) {
         let Outcome::Committed { revision, objects } = outcome else { panic!("not committed") };
-        assert!(revision.0 > self.revision, "revisions rise");
+        assert!(revision.0 > self.revision, "revisions increase");
         self.revision = revision.0;
         for object in objects {
             let key = object.key().to_string();
@@ -87,7 +87,7 @@ impl Model {
     }
 
     fn compare(&mut self, state: &State, crashed: bool) {
-        assert!(state.revision().0 >= self.revision, "revisions never go back");
+        assert!(state.revision().0 >= self.revision, "revisions never decrease");
         self.revision = state.revision().0;
         let all = KeyRange::all();
         let mut seen: BTreeMap<String, (String, u64)> = state
@@ -101,7 +101,7 @@ impl Model {
         let expected = self.objects.remove(LEASE);
         assert_eq!(seen, self.objects);
         match crashed {
-            true => assert_eq!(lease.is_some(), expected.is_some(), "a renewed object is never lost as a whole"),
+            true => assert_eq!(lease.is_some(), expected.is_some(), "a crash may lose renewals, but not the object"),
             false => assert_eq!(lease, expected),
         }
         self.objects.extend(lease.map(|lease| (LEASE.to_owned(), lease)));
@@ -142,7 +142,7 @@ async fn run(steps: Vec<Step>) {
     rig.scope.stop(Duration::from_secs(30)).await;
 }
 
-/// Few cases, unless more are asked for: each opens real files again and again.
+/// Few cases by default, because each reopens real files many times.
 fn config() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|count| count.parse().ok()).unwrap_or(12);
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
@@ -151,7 +151,7 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
     #[test]
-    fn nothing_acknowledged_is_ever_lost(steps in prop::collection::vec(any_step(), 1..120)) {
+    fn the_store_matches_the_model_across_crashes(steps in prop::collection::vec(any_step(), 1..120)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(run(steps));
     }
 }

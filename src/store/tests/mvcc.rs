@@ -1,11 +1,11 @@
-//! What one command does to a state.
+//! Tests of applying commands to a state.
 
 use expect_test::{Expect as Golden, expect};
 
 use super::super::mvcc::apply;
 use super::*;
 
-/// Applies the lines in order to an empty store in term 1, and shows outcomes and the end.
+/// Applies the lines to an empty state in term 1, and checks the outcomes and the final state.
 fn check(lines: &str, golden: Golden) {
     let mut state = State::default();
     let mut shown = Vec::new();
@@ -40,7 +40,7 @@ fn each_committed_command_takes_the_next_revision() {
 }
 
 #[test]
-fn what_is_not_as_expected_fails_and_changes_nothing() {
+fn failed_preconditions_change_nothing() {
     check(
         "
         create a/x 1
@@ -65,7 +65,7 @@ fn what_is_not_as_expected_fails_and_changes_nothing() {
 }
 
 #[test]
-fn writes_of_one_command_happen_together_or_not_at_all() {
+fn writes_of_one_command_are_atomic() {
     check(
         "
         create a/x 1 & create a/y 1
@@ -84,7 +84,7 @@ fn writes_of_one_command_happen_together_or_not_at_all() {
 }
 
 #[test]
-fn a_deleted_object_is_shown_as_of_its_deletion() {
+fn a_deleted_object_has_the_revision_of_its_deletion() {
     check(
         "
         create a/x 1
@@ -139,7 +139,7 @@ fn commands_over_a_limit_are_refused_before_they_are_proposed() {
 }
 
 #[test]
-fn ranges_list_in_the_order_of_keys_and_go_on_behind_any_key() {
+fn ranges_are_ordered_by_key_and_resume_after_any_key() {
     let mut state = State::default();
     for (name, index) in ["pods/a/x", "pods/a/y", "pods/ab/x", "pods.other/a/x", "nodes//n"].into_iter().zip(1..) {
         apply(&mut state, Position { index, term: 1 }, command(&format!("create {name} 1")));

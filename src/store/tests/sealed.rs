@@ -1,4 +1,4 @@
-//! What is to be encrypted lies in no file readable, and what was there before is gone when asked.
+//! Encryption at rest: no file contains plaintext of encrypted resources, and a rewrite removes old plaintext.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use super::durable::small_log;
 use super::*;
 use crate::base::seal::{Seal, SealError, split_key};
 
-/// Turns every bit, and binds to the context with a checksum. Its key is its generation.
+/// A test cipher that inverts all bits and checksums the context. The generation identifies the key.
 struct Inverter {
     generation: AtomicU64,
     known: Vec<u64>,
@@ -53,7 +53,7 @@ impl Seal for Inverter {
     }
 }
 
-/// The files below `dir` in which `needle` is.
+/// The files under `dir` that contain `needle`.
 fn found(dir: &Path, needle: &str) -> Vec<String> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
@@ -74,7 +74,7 @@ async fn fill(rig: &Rig, from: u32) {
 }
 
 #[tokio::test]
-async fn sealed_objects_are_readable_in_no_file_and_come_back_after_a_crash() {
+async fn encrypted_objects_leave_no_plaintext_and_survive_a_crash() {
     let rig = Rig::with(|options| {
         small_log(options);
         options.seal = Inverter::new(1, &[1]);
@@ -83,20 +83,20 @@ async fn sealed_objects_are_readable_in_no_file_and_come_back_after_a_crash() {
     fill(&rig, 0).await;
     let file = rig.dir.path().join("a.snapshot");
     rig.store.save(file.clone(), false).await.unwrap();
-    assert!(rig.store.metrics().checkpoints.get() > 0, "the log was cut on the way");
+    assert!(rig.store.metrics().checkpoints.get() > 0, "a checkpoint was taken");
     assert_eq!(found(rig.dir.path(), "hunter2"), Vec::<String>::new());
-    assert!(!found(rig.dir.path(), "readable-59").is_empty(), "the rest is as it was");
+    assert!(!found(rig.dir.path(), "readable-59").is_empty(), "other resources are not encrypted");
     let before = rig.shown();
     let seal: SealRef = Inverter::new(1, &[1]);
     assert_eq!(show_state(&read_snapshot(&file, &seal).unwrap()), before);
     let rig = rig.crash().await;
     assert_eq!(rig.shown(), before);
     std::fs::remove_dir_all(rig.options.dir.join("snapshots")).unwrap();
-    assert_eq!(rig.restart().await.shown(), before, "the checkpoint holds the same");
+    assert_eq!(rig.restart().await.shown(), before, "the checkpoint has the same state");
 }
 
 #[tokio::test]
-async fn a_rewrite_leaves_nothing_as_it_was_before_and_watches_go_on() {
+async fn a_rewrite_reencrypts_all_files_without_ending_watches() {
     let seal = Inverter::new(0, &[1, 2]);
     let rig = Rig::with(|options| options.seal = seal.clone()).await;
     let mut watch = rig.store.watch(KeyRange::all(), rig.store.state().revision()).unwrap();
@@ -111,14 +111,18 @@ async fn a_rewrite_leaves_nothing_as_it_was_before_and_watches_go_on() {
         fill(&rig, 0).await;
         assert_eq!(found(&rig.options.dir, "hunter2"), Vec::<String>::new());
     }
-    assert_eq!(std::fs::read_to_string(rig.options.dir.join("version")).unwrap(), "2\n", "old programs stay away");
+    assert_eq!(
+        std::fs::read_to_string(rig.options.dir.join("version")).unwrap(),
+        "2\n",
+        "older versions refuse the directory"
+    );
     let first = watch.next().await.unwrap();
     assert!(show_event(&first).contains("hunter2-0"), "history is still there");
     let before = rig.shown();
     let rig = rig.crash().await;
     assert_eq!(rig.shown(), before);
 
-    // And back: everything is readable again, without the keys.
+    // After a rewrite with encryption disabled, the store opens without keys.
     seal.generation.store(0, Ordering::SeqCst);
     rig.store.rewrite().await.unwrap();
     rig.run("create secrets/a/last 1").await;
@@ -129,7 +133,7 @@ async fn a_rewrite_leaves_nothing_as_it_was_before_and_watches_go_on() {
 }
 
 #[tokio::test]
-async fn a_missing_key_is_named_and_nothing_is_moved_aside() {
+async fn a_missing_key_is_reported_and_no_files_are_quarantined() {
     let rig = Rig::with(|options| options.seal = Inverter::new(7, &[7])).await;
     fill(&rig, 0).await;
     let file = rig.dir.path().join("a.snapshot");
@@ -143,7 +147,7 @@ async fn a_missing_key_is_named_and_nothing_is_moved_aside() {
     let without = Options { seal: NoSeal::shared(), ..rig.options.clone() };
     let error = Store::open(without, &Scope::root("test")).await.err().expect("refused");
     assert!(crate::base::error::ErrorChain(&error).to_string().contains("key \"key-7\""), "{error:?}");
-    assert_eq!(rig.reopen().await.shown(), before, "with the key everything is there");
+    assert_eq!(rig.reopen().await.shown(), before, "all data is readable with the key");
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
-//! How much is written, and what it takes on the disk.
+//! Disk usage under repeated writes.
 
 use std::path::Path;
 
 use super::*;
 
-/// The limits of a real store, one thirty-second of them.
+/// Divisor for the default limits.
 const SCALE: u64 = 32;
 
 fn space(dir: &Path) -> u64 {
@@ -32,8 +32,8 @@ async fn updates_of_one_key_do_not_fill_the_disk() {
     let written = 200 * 50 * 2_000u64;
     let database = 2 << 20; // sled takes space in segments of 512 KiB
     let allowed = 4 * live + (64 << 20) / SCALE + database;
-    assert!(written > 3 * allowed, "the test writes more than may stay");
-    assert!(most <= allowed, "{most} bytes on the disk for {live} live ones");
+    assert!(written > 3 * allowed, "the test must write far more than the limit");
+    assert!(most <= allowed, "{most} bytes on disk for {live} live bytes");
     let before = rig.shown();
     assert_eq!(rig.restart().await.shown(), before);
 }

@@ -327,7 +327,7 @@ impl Driver {
         }
     }
 
-    /// Works until only waiting is left.
+    /// Does all work that needs no waiting.
     fn advance(&mut self) {
         while !self.failed {
             self.lead();
@@ -370,7 +370,7 @@ impl Driver {
         }
         let Role::Leader { term } = self.node.role() else {
             if self.leading.take().is_some() {
-                // The next leader decides about pending proposals, as the log will show; reads are repeated there.
+                // The next leader's log resolves pending proposals; reads are retried with that leader.
                 self.deposed_at = self.clock.elapsed();
                 self.pending_reads.again();
                 self.changes.drain(..).for_each(|(_, reply)| drop(reply.send(Err(ChangeError::Unknown))));
