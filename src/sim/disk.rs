@@ -336,7 +336,7 @@ impl Data {
             let bytes = if self.is_real { self.seen.to_vec() } else { Vec::new() };
             let written =
                 path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::write(path, bytes));
-            written.expect("a place for simulated files");
+            written.expect("the simulation directory is writable");
         }
     }
 
@@ -662,7 +662,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_synced_survives_every_cut_and_the_rest_only_some() {
+    async fn only_synced_data_is_guaranteed_to_survive_power_loss() {
         let (mut rest_gone, mut rest_there) = (false, false);
         for seed in 0..60 {
             let folder = tempfile::tempdir().unwrap();
@@ -676,7 +676,7 @@ mod tests {
             file.write_at(b"not", 6).unwrap();
             booted.create(&folder.path().join("b")).unwrap();
             disk.cut();
-            assert!(file.write_at(b"x", 0).is_err(), "the process before is gone");
+            assert!(file.write_at(b"x", 0).is_err(), "handles from before the power loss are invalid");
             let file = disk.boot().open(&path, false).unwrap();
             let mut bytes = [0; 20];
             let len = file.read_at(&mut bytes, 0).unwrap();
@@ -690,7 +690,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_that_was_not_synced_may_be_gone() {
+    async fn an_unsynced_directory_entry_may_be_lost() {
         let gone = (0..40).filter(|seed| {
             let folder = tempfile::tempdir().unwrap();
             let disk = SimDisk::new(folder.path().to_owned(), Dice::of(*seed), Trace::new(false));

@@ -14,17 +14,17 @@ const FULL: Faults = Faults { full: true, fails_to_sync: false, fails_to_read: f
 const UNREADABLE: Faults = Faults { full: false, fails_to_sync: false, fails_to_read: true, slow: 0 };
 
 #[tokio::test(start_paused = true)]
-async fn what_a_failed_fsync_left_in_memory_is_durable_before_more_is_built_on_it() {
+async fn data_left_in_the_page_cache_by_a_failed_fsync_is_made_durable_on_restart() {
     for seed in 0..40 {
         let mut rig = Rig::of(1, seed).await;
         for n in 0..seed % 9 {
             rig.run(&format!("put a{n}")).await.unwrap(); // the log is truncated at different places
         }
         rig.servers[0].disk.set(BROKEN);
-        rig.run("put b").await.expect_err("nothing is acknowledged that may not be on the disk");
+        rig.run("put b").await.expect_err("a write is not acknowledged unless it is durable");
         rig.servers[0].disk.set(Faults::default());
         rig.servers[0].crash(false, &rig.net, &rig.record).await; // the page cache survives
-        rig.servers[0].start(&rig.net, &rig.record).await.expect("what can be read can be written again");
+        rig.servers[0].start(&rig.net, &rig.record).await.expect("readable data is rewritten");
         rig.run("put c").await.unwrap();
         let before = shown(&rig.store(0).state());
         rig.power_cut(0).await;
@@ -33,22 +33,22 @@ async fn what_a_failed_fsync_left_in_memory_is_durable_before_more_is_built_on_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_still_fails_is_not_built_on() {
+async fn startup_fails_while_the_disk_is_faulty() {
     let mut rig = Rig::of(1, 1).await;
     rig.run("put a").await.unwrap();
     let before = shown(&rig.store(0).state());
     rig.servers[0].crash(false, &rig.net, &rig.record).await;
     for faults in [BROKEN, UNREADABLE] {
         rig.servers[0].disk.set(faults);
-        rig.servers[0].start(&rig.net, &rig.record).await.expect_err("nobody knows what is on the disk");
+        rig.servers[0].start(&rig.net, &rig.record).await.expect_err("the disk's content cannot be verified");
     }
     rig.servers[0].disk.set(Faults::default());
-    rig.servers[0].start(&rig.net, &rig.record).await.expect("nothing was thrown away");
+    rig.servers[0].start(&rig.net, &rig.record).await.expect("no data was discarded");
     assert_eq!(shown(&rig.store(0).state()), before);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_cannot_read_its_log_is_replaced_and_goes_on_serving_reads() {
+async fn a_leader_with_an_unreadable_log_steps_down_and_still_serves_reads() {
     let mut rig = Rig::of(3, 7).await;
     rig.run("put a").await.unwrap();
     let first = rig.leader().await.id();
@@ -63,7 +63,7 @@ async fn a_leader_that_cannot_read_its_log_is_replaced_and_goes_on_serving_reads
     let mut health = store.health();
     let told = health.wait_for(|health| *health != Health::Good).await.unwrap().clone();
     assert!(matches!(&told, Health::LogFailed { reason } if reason.contains("cannot be read")), "{told:?}");
-    assert!(!store.leads() && !store.state().is_empty(), "it leads no more, reads go on");
+    assert!(!store.leads() && !store.state().is_empty(), "it steps down and still serves reads");
     assert!(rig.leader().await.id() != first);
     rig.run("put c").await.unwrap();
 
@@ -75,7 +75,7 @@ async fn a_leader_that_cannot_read_its_log_is_replaced_and_goes_on_serving_reads
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_was_just_given_is_kept_twice_as_any_other() {
+async fn a_received_snapshot_is_stored_redundantly() {
     for part in ["snapshots/", "checkpoint"] {
         let mut rig = Rig::of(1, 3).await;
         for n in 0..20 {
@@ -85,9 +85,9 @@ async fn a_state_that_was_just_given_is_kept_twice_as_any_other() {
         tokio::time::sleep(Duration::from_secs(1)).await; // no writes that would trigger a checkpoint
         for again in 0..2 {
             rig.servers[1].crash(false, &rig.net, &rig.record).await;
-            rig.servers[1].disk.corrupt(&format!("/1/store/{part}")).expect("it is there");
+            rig.servers[1].disk.corrupt(&format!("/1/store/{part}")).expect("the file exists");
             let started = rig.servers[1].start(&rig.net, &rig.record).await;
-            started.unwrap_or_else(|error| panic!("damage {again} of {part} needs a human: {error:?}"));
+            started.unwrap_or_else(|error| panic!("corruption {again} of {part} was not repaired: {error:?}"));
             let states = rig.agreed().await;
             assert_eq!(shown(&states[1]), shown(&states[0]));
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -96,13 +96,13 @@ async fn a_state_that_was_just_given_is_kept_twice_as_any_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_lost_both_copies_of_its_state_is_given_everything_under_a_new_id() {
+async fn a_server_that_lost_both_state_copies_rejoins_with_a_new_id() {
     let mut rig = Rig::of(3, 6).await;
     for n in 0..40 {
         rig.run(&format!("put x{}", n % 7)).await.unwrap();
     }
     let ruined = rig.servers[2].lose_state(&rig.net, &rig.record).await;
-    let old = ruined.expect("no human is needed").expect("the log was cut");
+    let old = ruined.expect("automatic recovery").expect("the log was truncated");
     let id = rig.servers[2].id;
     for change in [Move::Remove(old), Move::Add(id)] {
         while rig.leader().await.change_members(change).await.is_err() {
@@ -120,7 +120,7 @@ async fn who_lost_both_copies_of_its_state_is_given_everything_under_a_new_id() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn servers_remember_through_a_loss_of_power_that_others_came() {
+async fn membership_survives_power_loss() {
     let mut rig = Rig::of(3, 5).await;
     tokio::time::sleep(Duration::from_secs(1)).await; // all servers know that the third one votes
     for place in 0..3 {
@@ -130,11 +130,11 @@ async fn servers_remember_through_a_loss_of_power_that_others_came() {
         rig.servers[place].start(&rig.net, &rig.record).await.unwrap();
     }
     let led = tokio::time::timeout(Duration::from_secs(30), rig.leader()).await;
-    assert!(led.is_ok(), "two of three are enough, whoever founded the cluster");
+    assert!(led.is_ok(), "two of three form a quorum without the first server");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_server_whose_disk_is_full_comes_back_with_all_it_acknowledged() {
+async fn a_single_server_restarts_on_a_full_disk_without_losing_writes() {
     for count in 1..6 {
         let mut rig = Rig::of(1, count).await;
         rig.run("put lease").await.unwrap();
@@ -149,21 +149,24 @@ async fn a_lone_server_whose_disk_is_full_comes_back_with_all_it_acknowledged() 
         rig.servers[0].start(&rig.net, &rig.record).await.expect("reads need no space");
         let state = rig.store(0).state();
         let held = state.get(&key(&format!("pods/a/x{}", count - 1))).map(|object| object.revision().0);
-        assert_eq!(held, newest, "{count} created, and reads go on");
+        assert_eq!(held, newest, "all {count} created objects are readable");
 
         rig.servers[0].disk.set(Faults::default());
         tokio::time::sleep(Duration::from_secs(2)).await;
         let new = [Change { key: "pods/a/new".into(), want: Want::Anything, value: Some(99) }];
         rig.store(0).propose(client::command(&new, 0)).await.expect("there is space again");
         let after = shown(&rig.store(0).state());
-        assert!(before.iter().all(|object| after.contains(object)), "what was told keeps its revisions: {after:?}");
+        assert!(
+            before.iter().all(|object| after.contains(object)),
+            "acknowledged writes keep their revisions: {after:?}"
+        );
         rig.power_cut(0).await;
         assert_eq!(shown(&rig.store(0).state()), after);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_whose_disk_was_full_numbers_as_the_others_do() {
+async fn revisions_stay_consistent_after_a_follower_runs_out_of_space() {
     let mut rig = Rig::of(3, 11).await;
     rig.run("put lease").await.unwrap();
     rig.run("renew lease").await.unwrap(); // reserves revisions that are not used up
@@ -172,7 +175,7 @@ async fn a_member_whose_disk_was_full_numbers_as_the_others_do() {
     rig.servers[follower].disk.set(FULL);
     let mut filled = 0..5_000;
     while *rig.store(follower).health().borrow() != Health::DiskFull {
-        let n = filled.next().expect("what was reserved for the log is used up some time");
+        let n = filled.next().expect("the log's preallocated space runs out");
         rig.run(&format!("put x{}", n % 4)).await.unwrap();
     }
     rig.servers[follower].disk.set(Faults::default());

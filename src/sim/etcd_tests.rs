@@ -24,7 +24,7 @@ fn sum(state: &State) -> u64 {
 /// 3.5.0 to 3.5.2: the applied index was saved separately from the data, so a crash in between applied entries twice
 /// or never.
 #[tokio::test(start_paused = true)]
-async fn etcd_13766_a_state_and_its_place_in_the_log_survive_together() {
+async fn etcd_13766_state_and_applied_index_are_saved_atomically() {
     for cut in 0..CUTS {
         let mut rig = Rig::of(1, cut).await;
         let mut replicas = Replicas::default();
@@ -32,7 +32,7 @@ async fn etcd_13766_a_state_and_its_place_in_the_log_survive_together() {
         rig.servers[0].disk.cut_soon(cut * 2);
         for n in 0..40 {
             match rig.run(&format!("swap x@{known}")).await {
-                Ok(revision) => known = revision.expect("nobody else writes"),
+                Ok(revision) => known = revision.expect("no concurrent writer"),
                 Err(_) => break,
             }
             let state = rig.store(0).state();
@@ -41,14 +41,14 @@ async fn etcd_13766_a_state_and_its_place_in_the_log_survive_together() {
         rig.power_cut(0).await;
         let state = rig.store(0).state();
         let held = state.get(&key("pods/a/x")).expect("it was created").revision().0;
-        assert!(held == known || held == known + 1, "cut {cut}: {known} was acknowledged, {held} is there");
-        rig.run(&format!("swap x@{held}")).await.unwrap().expect("it can be written on from what it shows");
+        assert!(held == known || held == known + 1, "cut {cut}: {known} was acknowledged, found {held}");
+        rig.run(&format!("swap x@{held}")).await.unwrap().expect("the recovered revision can be updated");
     }
 }
 
 /// Until 3.5.4: a single member acknowledged writes before they were durable.
 #[tokio::test(start_paused = true)]
-async fn etcd_14370_a_lone_server_acknowledges_what_is_on_its_disk() {
+async fn etcd_14370_a_single_server_acknowledges_only_durable_writes() {
     for seed in 0..CUTS {
         let mut rig = Rig::of(1, seed).await;
         for n in 0..=seed % 7 {
@@ -61,7 +61,7 @@ async fn etcd_14370_a_lone_server_acknowledges_what_is_on_its_disk() {
 
 /// Until 3.5.5: a crash during defragmentation left a member at a higher revision than the others.
 #[tokio::test(start_paused = true)]
-async fn etcd_14685_a_cut_while_space_is_given_back_leaves_no_member_ahead() {
+async fn etcd_14685_power_loss_during_compaction_leaves_no_member_ahead() {
     for cut in 0..CUTS / 6 {
         let mut rig = Rig::of(3, cut).await;
         for n in 0..30 {
@@ -82,7 +82,7 @@ async fn etcd_14685_a_cut_while_space_is_given_back_leaves_no_member_ahead() {
 /// Until 3.5.13: if the newest revisions were deletions, they were forgotten by a restart after compaction and
 /// assigned again.
 #[tokio::test(start_paused = true)]
-async fn etcd_17780_revisions_of_deletions_are_not_given_again() {
+async fn etcd_17780_revisions_of_deletions_are_not_reused() {
     for cut in 0..CUTS {
         let mut rig = Rig::of(1, cut).await;
         let mut last = 0;
@@ -123,7 +123,7 @@ async fn every_watch_is_complete(rig: &Rig, told: &[Told]) {
         while let Some(event) = watch.try_next().unwrap() {
             items.push((0, Item::Event(rig.record.told(&event))));
         }
-        items.push((0, Item::Bookmark(watch.progress().expect("all is read").0)));
+        items.push((0, Item::Bookmark(watch.progress().expect("no pending events").0)));
         let session = Session { watcher: 0, server: 0, prefix: "".into(), from, resumes: false, items };
         let changes = check::history::Changes::gather(told, &[]).unwrap();
         check::watches::check(&[session], &changes, |_| false).unwrap();
@@ -133,7 +133,7 @@ async fn every_watch_is_complete(rig: &Rig, told: &[Told]) {
 
 /// Until 3.5.15: a watch from the compacted revision missed a deletion at that revision.
 #[tokio::test(start_paused = true)]
-async fn etcd_18089_a_watch_at_the_edge_of_history_misses_no_deletion() {
+async fn etcd_18089_a_watch_from_the_compacted_revision_misses_no_deletion() {
     let mut rig = Rig::of(1, 1).await;
     let mut told = Vec::new();
     for n in 1..20 {
@@ -153,7 +153,7 @@ async fn etcd_18089_a_watch_at_the_edge_of_history_misses_no_deletion() {
 
 /// Until 3.5.18: the same after a restart during compaction.
 #[tokio::test(start_paused = true)]
-async fn etcd_19179_a_watch_after_a_cut_in_compaction_misses_no_deletion() {
+async fn etcd_19179_a_watch_after_an_interrupted_compaction_misses_no_deletion() {
     for cut in 0..CUTS / 2 {
         let mut rig = Rig::of(1, cut).await;
         rig.run("create x").await.unwrap().unwrap();
@@ -175,7 +175,7 @@ async fn etcd_19179_a_watch_after_a_cut_in_compaction_misses_no_deletion() {
         let mut held = store.state_at(oldest).unwrap().get(&key("pods/a/x")).map(|object| object.revision().0);
         while let Some(event) = watch.try_next().unwrap() {
             let told = rig.record.told(&event);
-            assert_eq!(told.before, held.unwrap_or(0), "cut {cut}: one was left out before {told:?}");
+            assert_eq!(told.before, held.unwrap_or(0), "cut {cut}: an event is missing before {told:?}");
             held = told.value.map(|_| told.revision);
         }
         assert_eq!(held, state.get(&key("pods/a/x")).map(|object| object.revision().0));
@@ -184,21 +184,21 @@ async fn etcd_19179_a_watch_after_a_cut_in_compaction_misses_no_deletion() {
 
 /// 3.5 and 3.6: a progress notification could overtake earlier events.
 #[tokio::test(start_paused = true)]
-async fn etcd_15220_progress_is_told_behind_the_events_it_speaks_for() {
+async fn etcd_15220_progress_notifications_do_not_overtake_events() {
     let mut rig = Rig::of(1, 1).await;
     let mut watch = rig.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
     for n in 0..4 {
         rig.run(&format!("put x{n}")).await.unwrap();
-        assert_eq!(watch.progress(), None, "an event waits to be read");
+        assert_eq!(watch.progress(), None, "an event is pending");
         let event = watch.next().await.unwrap();
         assert_eq!(watch.progress(), Some(event.revision()));
-        assert_eq!(watch.progress(), Some(event.revision()), "nor does it go back");
+        assert_eq!(watch.progress(), Some(event.revision()), "progress does not regress");
     }
 }
 
 /// 3.4 to 3.6: a watch from a revision that the member had not reached received older events.
 #[tokio::test(start_paused = true)]
-async fn etcd_20221_a_watch_from_the_future_is_told_so() {
+async fn etcd_20221_a_watch_from_a_future_revision_is_rejected() {
     let mut rig = Rig::of(1, 1).await;
     let last = rig.run("put x").await.unwrap().unwrap();
     let refused = rig.store(0).watch(KeyRange::all(), Revision(last + 1)).err().unwrap();
@@ -230,7 +230,7 @@ async fn etcd_13937_servers_refuse_the_same_commands() {
 /// 3.3: an entry was applied before it was durable; after a crash the first member had data that members which joined
 /// later never received.
 #[tokio::test(start_paused = true)]
-async fn etcd_10508_who_joins_after_a_crash_gets_all_that_the_founder_shows() {
+async fn etcd_10508_a_member_joining_after_a_crash_receives_the_full_state() {
     for cut in 0..CUTS / 3 {
         let mut rig = Rig::of(1, cut).await;
         rig.servers[0].disk.cut_soon(cut);
@@ -258,7 +258,7 @@ async fn etcd_10508_who_joins_after_a_crash_gets_all_that_the_founder_shows() {
 /// A watcher that cannot receive all events is closed instead of skipping some (slow watchers of the watch cache and
 /// of etcd).
 #[tokio::test(start_paused = true)]
-async fn a_slow_watcher_is_closed_and_not_left_with_a_hole() {
+async fn a_slow_watcher_is_closed_instead_of_skipping_events() {
     let mut rig = Rig::of(1, 1).await;
     let mut watch = rig.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
     for n in 0..20 {

@@ -159,7 +159,7 @@ impl Record {
 pub fn payload(value: u64, more: usize) -> Payload {
     let text =
         format!("{{\"metadata\":{{\"resourceVersion\":\"\"}},\"v\":\"{value}\",\"more\":\"{}\"}}", "x".repeat(more));
-    Payload::find(text).expect("it has a place for the revision")
+    Payload::find(text).expect("resourceVersion placeholder")
 }
 
 pub fn key(name: &str) -> Key {

@@ -36,7 +36,7 @@ fn delete(name: &str) -> Call {
 fn payload(name: &str) -> Payload {
     let mut object = object(name);
     object["metadata"]["resourceVersion"] = json!("");
-    Payload::find(object.to_string()).expect("a hole")
+    Payload::find(object.to_string()).expect("resourceVersion placeholder")
 }
 
 async fn commit(store: &Store, command: Command) {
@@ -44,7 +44,7 @@ async fn commit(store: &Store, command: Command) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_held_still_says_nothing_that_is_so_no_more() {
+async fn a_paused_deposed_leader_returns_no_stale_responses() {
     let rig = Rig::of(3, 7).await;
     let old = rig.leader().await;
     let place = (0..3).find(|place| rig.store(*place).id() == old.id()).unwrap();
@@ -75,7 +75,7 @@ async fn a_leader_that_was_held_still_says_nothing_that_is_so_no_more() {
     }
 
     rig.servers[place].resume();
-    assert!(old.leads(), "it has not heard of anything yet");
+    assert!(old.leads(), "it has not seen the new term yet");
     let mut dry = create("free");
     dry.options.dry_run = true;
     let api = &world.api;
@@ -88,7 +88,7 @@ async fn a_leader_that_was_held_still_says_nothing_that_is_so_no_more() {
     for (answer, truth) in
         [(taken, None), (missing, None), (going, Some(Reason::NotFound)), (free, Some(Reason::AlreadyExists))]
     {
-        let status = answer.expect_err("it cannot have been done here");
+        let status = answer.expect_err("a deposed leader cannot commit");
         let is_true = truth.is_some_and(|reason| status.is(reason));
         assert!(is_not_leader(&status) || is_true, "{status:?}");
     }

@@ -56,7 +56,7 @@ impl Rig {
     }
 
     pub fn store(&self, place: usize) -> Store {
-        self.servers[place].store().expect("it runs").clone()
+        self.servers[place].store().expect("the server is running").clone()
     }
 
     pub async fn leader(&self) -> Store {
@@ -94,7 +94,7 @@ impl Rig {
 
     pub async fn power_cut(&mut self, place: usize) {
         self.servers[place].crash(true, &self.net, &self.record).await;
-        self.servers[place].start(&self.net, &self.record).await.expect("a restart needs no human");
+        self.servers[place].start(&self.net, &self.record).await.expect("automatic recovery after a restart");
     }
 
     /// The states of all servers, once they have everything.

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_histories_are_fine() {
+    fn sequential_histories_are_linearizable() {
         checked(
             "
             1-2 create 7 @1
@@ -312,31 +312,31 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_may_have_happened_in_any_order() {
+    fn concurrent_operations_may_take_effect_in_any_order() {
         checked("1-10 create 7 @1\n2-3 get none\n4-5 get 7@1\n6-9 get 7@1", &[]).unwrap();
         let backwards = checked("1-10 create 7 @1\n2-3 get 7@1\n4-5 get none", &[]);
-        assert!(backwards.is_err(), "it was there and then it was not");
+        assert!(backwards.is_err(), "a later read missed a visible write");
     }
 
     #[test]
-    fn a_stale_read_is_refused() {
+    fn a_stale_read_is_detected() {
         let stale = checked("1-2 create 7 @1\n3-4 update@1 8 @2\n5-6 get 7@1", &[]);
         assert!(stale.unwrap_err().0.contains("k is not linearizable"));
     }
 
     #[test]
-    fn a_lost_write_is_refused() {
+    fn a_lost_write_is_detected() {
         assert!(checked("1-2 create 7 @1\n3-4 get none", &[]).is_err());
-        assert!(checked("1-2 create 7 @1\n3-4 create 8 @2", &[]).is_err(), "the second found nothing there");
+        assert!(checked("1-2 create 7 @1\n3-4 create 8 @2", &[]).is_err(), "both creates succeeded");
     }
 
     #[test]
-    fn two_swaps_of_the_same_revision_are_refused() {
+    fn two_updates_from_the_same_revision_are_detected() {
         assert!(checked("1-2 create 7 @1\n3-6 update@1 8 @2\n4-5 update@1 9 @3", &[]).is_err());
     }
 
     #[test]
-    fn a_refusal_without_reason_is_refused() {
+    fn an_unjustified_failure_is_detected() {
         assert!(checked("1-2 create 7 @1\n3-4 update@1 8 failed 7@1", &[]).is_err());
         assert!(checked("1-2 create 7 @1\n3-4 update@1 8 refused", &[]).is_err());
         assert!(checked("1-2 create 7 @1\n3-4 delete@1 @2\n5-6 create 8 refused", &[]).is_err());
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_happens_late_or_never_but_not_twice() {
+    fn an_unacknowledged_write_applies_at_most_once() {
         checked("1-2 create 7 lost\n3-4 get none\n5-6 get 7@1", &[(7, 1)]).unwrap();
         checked("1-2 create 7 lost\n3-4 get none\n5-6 get none", &[]).unwrap();
         let twice = checked("1-2 create 7 lost\n3-4 get 7@1\n5-6 delete@1 @2\n7-8 get 7@3", &[(7, 1), (7, 3)]);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_deletion_is_found_behind_any_number_of_others() {
+    fn an_unacknowledged_deletion_is_resolved_in_a_long_history() {
         let others = (0..20).map(|n| (10 * n, 2 * n)).map(|(at, revision)| {
             let (create, delete) = (revision + 1, revision + 2);
             format!(
@@ -370,11 +370,11 @@ mod tests {
         let ops = parse(&lost);
         check(&ops, &Changes::gather([&gone], &ops).unwrap(), |_| false).unwrap();
         let unseen = Changes::gather([], &ops).unwrap();
-        assert!(check(&ops, &unseen, |_| false).is_err(), "nobody was told that it is gone");
+        assert!(check(&ops, &unseen, |_| false).is_err(), "no watcher observed the deletion");
     }
 
     #[test]
-    fn a_deletion_that_did_not_last_is_refused() {
+    fn a_reverted_deletion_is_detected() {
         assert!(checked("1-2 create 7 @1\n3-4 delete@1 @2\n5-6 get 7@1", &[]).is_err());
     }
 }

@@ -137,24 +137,24 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_lacks_what_was_acknowledged_is_refused() {
+    fn a_list_missing_acknowledged_writes_is_detected() {
         let ops = [wrote(1, 2, "a", 1, 1), wrote(3, 4, "b", 2, 2), listed(5, None, 1, &[("a", 1, 1)])];
         assert!(checked(&ops).unwrap_err().0.contains("time went back"));
     }
 
     #[test]
-    fn a_revision_that_is_lower_than_an_earlier_one_is_refused() {
+    fn a_decreasing_revision_is_detected() {
         assert!(checked(&[wrote(1, 2, "a", 1, 5), wrote(3, 4, "b", 2, 4)]).is_err());
         checked(&[wrote(1, 9, "a", 1, 5), wrote(3, 4, "b", 2, 4)]).unwrap();
     }
 
     #[test]
-    fn a_revision_given_twice_is_refused() {
+    fn a_reused_revision_is_detected() {
         assert!(checked(&[wrote(1, 9, "a", 1, 5), wrote(3, 4, "b", 2, 5)]).is_err());
     }
 
     #[test]
-    fn an_answer_for_another_revision_is_refused() {
+    fn a_list_at_the_wrong_revision_is_detected() {
         assert!(checked(&[wrote(1, 2, "a", 1, 1), listed(5, Some(1), 2, &[("a", 1, 1)])]).is_err());
     }
 }

@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_that_differ_are_refused() {
+    fn diverging_replicas_are_detected() {
         let mut replicas = Replicas::default();
         replicas.seen(1, 5, 3, sum([&b"a"[..], b"b"])).unwrap();
         replicas.seen(2, 5, 3, sum([&b"a"[..], b"b"])).unwrap();
         replicas.seen(2, 6, 4, sum([&b"a"[..]])).unwrap();
-        assert!(replicas.seen(3, 5, 3, sum([&b"a"[..], b"c"])).is_err(), "other bytes");
-        assert!(replicas.seen(3, 6, 5, sum([&b"a"[..]])).is_err(), "another revision");
-        assert!(replicas.seen(1, 5, 3, sum([&b"ab"[..]])).is_err(), "the same bytes otherwise divided");
+        assert!(replicas.seen(3, 5, 3, sum([&b"a"[..], b"c"])).is_err(), "different bytes");
+        assert!(replicas.seen(3, 6, 5, sum([&b"a"[..]])).is_err(), "different revision");
+        assert!(replicas.seen(1, 5, 3, sum([&b"ab"[..]])).is_err(), "same bytes, different object boundaries");
     }
 }

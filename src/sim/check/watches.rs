@@ -101,7 +101,7 @@ mod tests {
                 return Item::Bookmark(number(at));
             }
             let (what, place) = text.split_once('@').expect("a revision");
-            let (revision, before) = place.split_once('<').expect("what was before");
+            let (revision, before) = place.split_once('<').expect("the previous revision");
             let (key, value) = match what.strip_prefix('-') {
                 Some(key) => (key, None),
                 None => what.split_once('=').map(|(key, value)| (key, Some(number(value)))).expect("a value"),
@@ -126,43 +126,43 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_tells_everything_is_fine() {
+    fn a_complete_watch_passes() {
         checked(&[session(0, false, "a=1@1<0 b=2@2<0 |2 a=3@3<1 -b@4<2 |4")]).unwrap();
         checked(&[session(0, false, "a=1@1<0 b=2@2<0 |2"), session(2, true, "a=3@3<1 -b@4<2 |4")]).unwrap();
     }
 
     #[test]
-    fn an_event_left_out_is_refused() {
+    fn a_missing_event_is_detected() {
         assert!(checked(&[session(0, false, "a=1@1<0 a=3@3<1 |3")]).unwrap_err().0.contains("left out"));
-        assert!(checked(&[session(0, false, "a=1@1<0 |2")]).unwrap_err().0.contains("left out"), "a hasty bookmark");
-        assert!(checked(&[session(0, false, "b=2@2<0 a=3@3<1")]).is_err(), "the first of a is not its first");
+        assert!(checked(&[session(0, false, "a=1@1<0 |2")]).unwrap_err().0.contains("left out"), "premature bookmark");
+        assert!(checked(&[session(0, false, "b=2@2<0 a=3@3<1")]).is_err(), "the first event of `a` is missing");
     }
 
     #[test]
-    fn an_event_told_twice_is_refused() {
+    fn a_duplicate_event_is_detected() {
         assert!(checked(&[session(0, false, "a=1@1<0 a=1@1<0")]).unwrap_err().0.contains("twice"));
         assert!(checked(&[session(0, false, "a=1@1<0 b=2@2<0 |2 b=2@2<0")]).is_err());
-        assert!(checked(&[session(2, false, "b=2@2<0 a=3@3<1")]).is_err(), "what it had before it began");
+        assert!(checked(&[session(2, false, "b=2@2<0 a=3@3<1")]).is_err(), "event at the start revision");
     }
 
     #[test]
-    fn events_out_of_order_are_refused() {
+    fn out_of_order_events_are_detected() {
         assert!(checked(&[session(0, false, "b=2@2<0 a=1@1<0")]).unwrap_err().0.contains("came after"));
     }
 
     #[test]
-    fn a_bookmark_that_goes_back_is_refused() {
+    fn a_regressing_bookmark_is_detected() {
         assert!(checked(&[session(0, false, "a=1@1<0 b=2@2<0 |1")]).is_err());
     }
 
     #[test]
-    fn taking_up_a_watch_elsewhere_than_it_ended_is_refused() {
+    fn resuming_from_the_wrong_revision_is_detected() {
         let sessions = [session(0, false, "a=1@1<0 |1"), session(2, true, "a=3@3<1 |3")];
         assert!(checked(&sessions).unwrap_err().0.contains("went on from"));
     }
 
     #[test]
-    fn an_event_that_does_not_follow_the_last_one_is_refused() {
+    fn a_wrong_previous_revision_is_detected() {
         assert!(checked(&[session(0, false, "a=1@1<0 b=2@2<0 a=3@3<2 |3")]).unwrap_err().0.contains("follows"));
     }
 }
