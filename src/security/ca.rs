@@ -366,7 +366,7 @@ mod tests {
         assert_ne!(third, second);
     }
 
-    /// Begin and end of the certificate's validity.
+    /// Start and end of the certificate's validity.
     fn times(pem: &str) -> (i64, i64) {
         let facts = x509::certificate_info(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
         (facts.not_before_secs, facts.not_after_secs)
@@ -383,7 +383,7 @@ mod tests {
 
         let first = ensure(NOW);
         for behind in [NOW - 40 * year, 0] {
-            assert_eq!(ensure(behind), first, "it is good as soon as the clock is");
+            assert_eq!(ensure(behind), first, "valid once the clock is corrected");
         }
         let ahead = ensure(NOW + year);
         assert!(times(&ahead).0 < NOW, "{:?}", times(&ahead));
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(issue(&server, last_month).1, authority.ends_secs());
         assert_eq!(issue(&client, last_month).1, authority.ends_secs());
         let ensure = |now| authority.ensure(&at("a.crt"), &at("a.key"), &server, now).unwrap().certificate;
-        assert_eq!(ensure(last_month), ensure(last_month + day), "another one would end no later");
+        assert_eq!(ensure(last_month), ensure(last_month + day), "reissuing would not extend it");
 
         // Certificates of earlier versions have this validity.
         let old = |until_secs| {
@@ -426,7 +426,7 @@ mod tests {
             std::fs::read_to_string(at("a.crt")).unwrap()
         };
         assert_eq!(old(NOW + 800 * day), ensure(NOW));
-        assert_ne!(old(NOW + 900 * day), ensure(NOW), "it is made anew");
+        assert_ne!(old(NOW + 900 * day), ensure(NOW), "it is reissued");
     }
 
     #[test]
@@ -436,7 +436,7 @@ mod tests {
         let open = |now| Authority::open(&at("ca.crt"), &at("ca.key"), "test-ca", now);
         let error = open(86_400).map(|_| ()).unwrap_err().to_string();
         assert_eq!(error, "this machine's clock is wrong (1970-01-02): set it, then start again");
-        assert!(std::fs::read_dir(folder.path()).unwrap().next().is_none(), "nothing is made");
+        assert!(std::fs::read_dir(folder.path()).unwrap().next().is_none(), "no files are created");
         open(NOW).unwrap();
     }
 

@@ -206,7 +206,7 @@ xDSf1prm6/LM57dIgbHjDH6vB1jdrCZZNxVbgOgAOg==
         assert_eq!(certificate.subject().to_string(), "O=one, O=two, OU=unit, CN=ann");
         let request = x509_parser::pem::parse_x509_pem(UNUSUAL.as_bytes()).unwrap().1.contents;
         let key = certificate.public_key().raw;
-        assert!(request.windows(key.len()).any(|part| part == key), "its key is another");
+        assert!(request.windows(key.len()).any(|part| part == key), "the public key differs from the request's");
         assert_eq!(certificate.extensions().len(), 5, "{:?}", certificate.extensions());
     }
 }

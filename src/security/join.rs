@@ -1,7 +1,7 @@
-//! The tokens with which machines join: a secret, and the hash of the authority to expect.
+//! Join tokens: a secret and the hash of the cluster's CA.
 //!
-//! In k3s's forms, `K10<hash>::<user>:<secret>` and, for bootstrap tokens, `K10<hash>::<id>.<secret>`: the hash lets a
-//! new machine trust the server before it has seen its authority, and the secret lets the server trust the machine.
+//! The formats are k3s's: `K10<hash>::<user>:<secret>` and, for bootstrap tokens, `K10<hash>::<id>.<secret>`. A joining
+//! machine verifies the server's CA with the hash, and the server authenticates the machine with the secret.
 
 use std::fmt;
 use std::path::Path;
@@ -13,16 +13,16 @@ use super::{SecurityError, hex, random_bytes, same_secret};
 use crate::base::fs;
 
 const PREFIX: &str = "K10";
-/// With this user's secret servers and agents join.
+/// The user of the token that both servers and agents can join with.
 pub const SERVER: &str = "server";
-/// With this user's only agents.
+/// The user of the token that only agents can join with.
 pub const AGENT: &str = "node";
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     /// SHA-256 of the server CA's PEM file in hex. Empty if the token contains only a secret.
     pub authority_hash: String,
-    /// Empty for bootstrap tokens, whose secret says which one it is.
+    /// Empty for bootstrap tokens, whose secret contains their ID.
     user: String,
     secret: String,
 }
@@ -45,14 +45,14 @@ impl JoinToken {
         Self { authority_hash: hash(authority_pem), user: user.to_owned(), secret: secret.to_owned() }
     }
 
-    /// The token of a server whose authority is `authority_pem`: with the secret it was given, else
-    /// the one in `file`, else a new one. The file is kept up to date.
+    /// The server token for the CA `authority_pem`. Uses the given secret, else the one in `file`, else a new one.
+    /// Updates the file.
     pub fn ensure(file: &Path, given: Option<&str>, authority_pem: &str) -> Result<Self, SecurityError> {
         let found = Self::keep_if_any(file, given, SERVER, authority_pem)?;
         found.map_or_else(|| Self::new(SERVER, &hex(&random_bytes::<16>()), authority_pem).kept(file), Ok)
     }
 
-    /// The token of `user`: with the secret that was given, else the one in `file`, which is kept up to date.
+    /// The token of `user`, with the given secret or else the one in `file`. Updates the file.
     pub fn keep_if_any(
         file: &Path,
         given: Option<&str>,
@@ -64,7 +64,7 @@ impl JoinToken {
         known.map(|token| token.kept(file)).transpose()
     }
 
-    /// Writes it to `file`, unless it is there.
+    /// Writes the token to `file` if its content differs.
     pub fn kept(self, file: &Path) -> Result<Self, SecurityError> {
         let text = format!("{}\n", self.reveal());
         if fs::read_if_exists(file)?.as_deref() != Some(&text) {
@@ -73,7 +73,7 @@ impl JoinToken {
         Ok(self)
     }
 
-    /// The whole token, as machines that join are given it.
+    /// The full token, including the secret.
     pub fn reveal(&self) -> String {
         let Self { authority_hash, user, secret } = self;
         match user.as_str() {

@@ -59,7 +59,7 @@ mod tests {
         assert!(!sealed.windows(4).any(|window| window == b"keys"));
         assert_eq!(open("sesame", &sealed).unwrap().as_deref(), Some(&b"keys"[..]));
         assert_eq!(open("Sesame", &sealed).unwrap(), None);
-        assert_ne!(seal("sesame", b"keys").unwrap(), sealed, "the same text looks different each time");
+        assert_ne!(seal("sesame", b"keys").unwrap(), sealed, "encryption is randomized");
     }
 
     #[test]

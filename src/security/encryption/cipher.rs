@@ -123,7 +123,7 @@ mod tests {
         for form in [Form::Aes256Gcm, Form::ChaCha20Poly1305] {
             let key = Key::new("k1", form, [7; 32]);
             let sealed = key.seal(b"hunter2", b"here").unwrap();
-            assert_ne!(key.seal(b"hunter2", b"here").unwrap(), sealed, "twice the same looks different");
+            assert_ne!(key.seal(b"hunter2", b"here").unwrap(), sealed, "each encryption uses a new nonce");
             assert_eq!(key.open(&sealed, b"here").unwrap(), b"hunter2");
             let damaged = Err(SealError::Damaged { key: "k1".into() });
             assert_eq!(key.open(&sealed, b"elsewhere"), damaged);

@@ -240,7 +240,7 @@ mod tests {
         let plugin = config.unwrap().plugins().next().unwrap().clone();
         assert_eq!(plugin.socket, PathBuf::from(format!("@{name}")));
         let accepting = std::thread::spawn(move || listener.accept().map(drop));
-        assert!(Kms::new(plugin).unwrap().status().await.is_err(), "it hangs up");
+        assert!(Kms::new(plugin).unwrap().status().await.is_err(), "the plugin closes the connection");
         accepting.join().unwrap().unwrap();
     }
 }

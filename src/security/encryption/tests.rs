@@ -14,7 +14,7 @@ fn data_is_readable_after_key_changes_and_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("keys.json");
     let ring = Keyring::open(file.clone()).unwrap();
-    assert!(!ring.seal().covers("secrets") && !file.exists(), "nothing is encrypted unless somebody says so");
+    assert!(!ring.seal().covers("secrets") && !file.exists(), "encryption is off by default");
     ring.begin(1).unwrap();
     let mut sealed = Vec::new();
     let mut seal_one = |ring: &Arc<Keyring>| {
@@ -78,5 +78,5 @@ async fn an_unreachable_kms_plugin_is_refused() {
     let plugin = "{kms: {apiVersion: v2, name: vault, endpoint: 'unix:///nowhere/kms.sock', timeout: 200ms}}";
     let error = ring.configure(config(plugin), 1, false).await.unwrap_err().to_string();
     assert!(error.contains("\"vault\" at /nowhere/kms.sock does not respond"), "{error}");
-    assert!(ring.seal().covers("secrets"), "what counted before counts on");
+    assert!(ring.seal().covers("secrets"), "the previous configuration still applies");
 }
