@@ -239,7 +239,7 @@ mod tests {
             let names = there(&backup);
             let ticks: Vec<&String> = names.iter().filter(|name| name.starts_with("tick-n-")).collect();
             assert_eq!(ticks.len(), stay, "{names:?} of {bytes} each in {keep_bytes}");
-            assert_eq!(names[0], "by-hand-n-7.snapshot.gz", "those by hand stay");
+            assert_eq!(names[0], "by-hand-n-7.snapshot.gz", "manual snapshots are kept");
         }
     }
 

@@ -30,7 +30,7 @@ fn server_of(response: impl Fn(&str, u32) -> (u16, Vec<u8>) + Send + Sync + 'sta
                 if let Some(at) = seen.windows(4).position(|it| it == b"\r\n\r\n") {
                     break at + 4;
                 }
-                assert!(len > 0, "a whole request");
+                assert!(len > 0, "incomplete request");
             };
             let head = String::from_utf8_lossy(&seen[..head_end]).to_lowercase();
             let length = head.split("content-length: ").nth(1).and_then(|it| it.split("\r\n").next());
@@ -84,7 +84,7 @@ async fn uploads_are_verified() {
         let (_dir, path) = file();
         let error = S3::new(config, clock()).unwrap().put(&path, "a.snapshot").await.unwrap_err().to_string();
         assert!(error.contains(complaint) && error.contains("other data than was uploaded"), "{error}");
-        assert_eq!(requests.load(Ordering::SeqCst), 3, "put, get, and delete what cannot be trusted");
+        assert_eq!(requests.load(Ordering::SeqCst), 3, "put, get, and delete of the corrupt upload");
     }
 }
 
