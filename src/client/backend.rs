@@ -1,4 +1,4 @@
-//! The interface between a client and what answers it.
+//! The interface between a client and the API server.
 
 use std::pin::Pin;
 

@@ -154,16 +154,16 @@ mod tests {
         let mut correlator = Correlator::default();
         let now = Timestamp::from_secs(1000);
         let Correlation::New { id, .. } = correlator.correlate("kubelet", &event("a"), now) else {
-            panic!("recorded before?")
+            panic!("expected a new event")
         };
         correlator.written(id, "web.1", now);
         let Correlation::Again { event_name, count, .. } = correlator.correlate("kubelet", &event("a"), now) else {
-            panic!("new?")
+            panic!("expected a repeated event")
         };
         assert_eq!((event_name.as_str(), count), ("web.1", 2));
         assert!(
             matches!(correlator.correlate("scheduler", &event("a"), now), Correlation::New { .. }),
-            "somebody else's"
+            "different component"
         );
     }
 

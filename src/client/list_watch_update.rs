@@ -104,10 +104,10 @@ mod tests {
     fn a_list_replaces_the_cache_and_stale_events_are_dropped() {
         let mut state = State::default();
         told(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
-        assert!(told(&mut state, changed(Event::Added(pod("b", 5)))).is_empty(), "seen before");
+        assert!(told(&mut state, changed(Event::Added(pod("b", 5)))).is_empty(), "duplicate event");
         let changes = told(&mut state, listed(vec![pod("b", 8), pod("c", 9)], 9));
         assert_eq!(changes, [("a".into(), false), ("b".into(), true), ("c".into(), true)]);
-        assert!(told(&mut state, changed(Event::Deleted(pod("c", 7)))).is_empty(), "made again since");
+        assert!(told(&mut state, changed(Event::Deleted(pod("c", 7)))).is_empty(), "the object was recreated since");
         assert_eq!(told(&mut state, changed(Event::Deleted(pod("c", 12)))), [("c".into(), false)]);
         assert_eq!(state.revision(&POD.resource()), Some(Revision(12)));
     }
@@ -117,7 +117,7 @@ mod tests {
         let mut state = State::default();
         told(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
         assert_eq!(told(&mut state, ListWatchUpdate::Found(vec![pod("b", 5), pod("c", 7)])), [("c".into(), true)]);
-        assert_eq!(state.revision(&POD.resource()), Some(Revision(6)), "which is not all yet");
+        assert_eq!(state.revision(&POD.resource()), Some(Revision(6)), "the list is incomplete");
         let found = ["b", "c"].map(|name| POD.key("default", name)).into();
         let end = ListWatchUpdate::Listed { found, rest: vec![pod("d", 8)], revision: Revision(8) };
         assert_eq!(told(&mut state, end), [("a".into(), false), ("d".into(), true)]);

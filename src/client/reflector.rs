@@ -182,6 +182,6 @@ mod tests {
         let cache = Cache::start(&scope, client, ManualClock::starting_at(0), vec![WatchSelector::all(&POD)]);
         let third = cache.until(|snap| snap.object(&POD.key("default", "pod-4")).map(|pod| pod.revision()));
         let third = tokio::time::timeout(Duration::from_secs(60), third).await;
-        assert_eq!(third.expect("it goes on"), Revision(4));
+        assert_eq!(third.expect("the watch restarts"), Revision(4));
     }
 }

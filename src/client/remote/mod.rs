@@ -35,7 +35,7 @@ pub use unsent::StreamBody;
 
 /// Timeout of a call. Watches have none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(70);
-/// A server that is gone without a word is noticed before its nodes count as unreachable.
+/// Detects an unresponsive server before its nodes are considered unreachable.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Flow-control window of a stream.
@@ -116,7 +116,7 @@ impl RemoteBackend {
         self.begin(user, request.map(RequestBody::Whole)).await
     }
 
-    /// Sends a request whose body goes on while the answer comes in.
+    /// Sends a request with a streaming body, which may continue after the response starts.
     pub async fn stream(&self, user: &str, request: Request<StreamBody>) -> Result<Response<Incoming>, Undelivered> {
         self.begin(user, request.map(RequestBody::Stream)).await
     }
@@ -156,7 +156,7 @@ impl RemoteBackend {
         self.deliver(&call.user.name, request).await
     }
 
-    /// What the server answers to a call; the outer error is for those that got no answer.
+    /// Sends a call and returns the server's response. The outer error means that there was no response.
     pub async fn ask(&self, call: &Call) -> Result<Result<Answer, Status>, Undelivered> {
         match tokio::time::timeout(CALL_TIMEOUT, self.ask_at_leisure(call)).await {
             Ok(answer) => answer,
@@ -181,7 +181,7 @@ impl RemoteBackend {
         Ok(reply::read(call, head.status.as_u16() == 201, bytes).map(|reply| Answer { reply, warnings }))
     }
 
-    /// Begins to watch, as [`RemoteBackend::ask`] does a call.
+    /// Like [`RemoteBackend::ask`], for a watch.
     pub async fn follow(&self, call: &Call) -> Result<Result<WatchStream, Status>, Undelivered> {
         let wire = match Wire::of(call) {
             Ok(wire) => wire,

@@ -57,7 +57,7 @@ fn list_items_regain_their_kind_and_key() {
     let body = r#"{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":"9","continue":"t"},
         "items":[{"metadata":{"name":"a","namespace":"ns","resourceVersion":"7"}}]}"#;
     let call = call(Verb::List, "/v1/ns/pods", Options::default(), Body::None);
-    let Reply::List(list) = reply::read(&call, false, body.into()).unwrap() else { panic!("no list") };
+    let Reply::List(list) = reply::read(&call, false, body.into()).unwrap() else { panic!("expected a list") };
     assert_eq!((list.revision.0, list.continue_token.as_str()), (9, "t"));
     assert_eq!(list.items[0].key().as_str(), "pods/ns/a");
     assert_eq!(list.items[0].revision().0, 7);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
 
-/// A body that is sent while the answer comes in.
+/// A streaming request body.
 pub type StreamBody = Pin<Box<dyn Body<Data = Bytes, Error = io::Error> + Send>>;
 
 /// The body of a request.
@@ -72,8 +72,8 @@ mod tests {
             (client.unwrap(), server.unwrap());
         server.abrupt_shutdown(reason);
         let closed = std::future::poll_fn(|cx| server.poll_closed(cx));
-        let _ = tokio::join!(closed, connection); // however it ends
-        client.send_request(http::Request::new(()), true).expect_err("the connection is over")
+        let _ = tokio::join!(closed, connection); // the results do not matter
+        client.send_request(http::Request::new(()), true).expect_err("the connection is closed")
     }
 
     #[tokio::test]
