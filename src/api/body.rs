@@ -27,7 +27,7 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 /// Keeps `held` alive until the body ends.
 pub fn holding(body: Body, held: impl Send + Unpin + 'static) -> Body {
     if http_body::Body::size_hint(&body).exact().is_some_and(|bytes| bytes < GZIP_BYTES_MIN) {
-        return body; // as good as sent
+        return body; // treated as sent
     }
     Body::new(GuardedBody { body, _held: held })
 }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_join_to_the_whole_compressed_or_not() {
+    async fn chunked_bodies_are_complete_with_and_without_gzip() {
         let plain = spliced(Numbers(0), 288_894, false).collect().await.unwrap().to_bytes();
         let packed = spliced(Numbers(0), 288_894, true).collect().await.unwrap().to_bytes();
         let mut unpacked = Vec::new();

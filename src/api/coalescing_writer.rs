@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_in_one_poll_goes_in_one_write() {
+    async fn writes_within_one_poll_are_coalesced() {
         one_write(|| true).await;
         one_write(|| false).await;
     }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_does_not_read_holds_up_the_writer() {
+    async fn a_slow_reader_applies_backpressure() {
         let (gather, mut peer, _) = pair(1024);
         let mut io = gather.clone();
         let all: Vec<u8> = (0..400_000u32).map(|at| at as u8).collect();
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_connection_itself_holds_back_is_sent_when_there_is_room() {
+    async fn data_buffered_by_the_inner_writer_is_flushed() {
         for piece in [100, 30_000] {
             let (ours, mut theirs) = tokio::io::duplex(1024);
             let gather = CoalescingWriter::new(Holding(ours, Vec::new()));
@@ -325,13 +325,13 @@ mod tests {
             tokio::select! {
                 () = gather.drive(work, || false) => (),
                 read = theirs.read_exact(&mut read) => assert_eq!(read.unwrap(), 3 * piece),
-                () = tokio::time::sleep(std::time::Duration::from_secs(10)) => panic!("the end never came"),
+                () = tokio::time::sleep(std::time::Duration::from_secs(10)) => panic!("timed out reading"),
             }
         }
     }
 
     #[tokio::test]
-    async fn who_takes_the_connection_over_writes_at_once() {
+    async fn writes_are_not_delayed_after_an_upgrade() {
         let (gather, mut peer, _) = pair(1 << 20);
         gather.drive(async { gather.clone().write_all(b"101 ").await.unwrap() }, || false).await;
         let mut io = gather.clone();
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_left_is_an_error_and_not_a_wait() {
+    async fn writing_to_a_closed_peer_fails_instead_of_blocking() {
         let (gather, peer, _) = pair(1024);
         drop(peer);
         let mut io = gather.clone();
@@ -354,7 +354,7 @@ mod tests {
             io.write_all(&[0; 100]).await
         };
         let later = gather.drive(work, || false).await;
-        assert_eq!(later.unwrap_err().kind(), io::ErrorKind::BrokenPipe, "told to who writes next, though driven");
+        assert_eq!(later.unwrap_err().kind(), io::ErrorKind::BrokenPipe, "the next write returns the error");
         assert!(gather.clone().write_all(&[0; 100]).await.is_err());
     }
 }

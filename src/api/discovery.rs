@@ -1,8 +1,7 @@
 //! Discovery documents, built from the registry: what groups, versions and resources are served.
 //!
-//! Two forms of the same facts: one small document for each group and version (legacy), and all
-//! groups at once (`apidiscovery.k8s.io`), which clients prefer. Pure functions of one state of
-//! the registry; nothing is cached here.
+//! There are two formats: one document per group version (legacy), and one for all groups (`apidiscovery.k8s.io`),
+//! which clients prefer. Both are pure functions of a registry snapshot and are not cached here.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +19,7 @@ const HASHED_AS: &[(&str, &str)] = &[
     ("mutatingadmissionpolicybindings.admissionregistration.k8s.io", "v1beta1"),
 ];
 
-/// `/api`: the versions of the core group, and where clients find it.
+/// `/api`: the versions of the core group and the server address.
 pub fn core_versions(served: &Served, server_address: &str) -> Tree {
     let versions: Vec<&str> =
         served.group("").map_or(&[][..], |core| &core.versions).iter().map(AsRef::as_ref).collect();

@@ -89,7 +89,7 @@ mod tests {
     use crate::object::{Key, Object, Revision};
 
     #[test]
-    fn events_that_go_on_happening_stay() {
+    fn events_expire_by_their_latest_timestamp() {
         let event = |times: &str| {
             let text = format!(
                 r#"{{"metadata":{{"name":"e","namespace":"ns","creationTimestamp":"2026-01-01T00:00:00Z"}}{times}}}"#

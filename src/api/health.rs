@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_check_fails_its_pages_and_can_be_left_out() {
+    fn a_failing_check_fails_its_endpoints_unless_excluded() {
         let health = Health::default();
         health.add("etcd", &[Page::Health, Page::Ready], Box::new(|| Err("disk on fire".into())));
         assert_eq!(health.answer("/livez", false, &[]), Some(HealthResponse { code: 200, text: "ok".into() }));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_stops_is_alive_and_not_ready() {
+    fn a_stopping_server_is_live_but_not_ready() {
         let health = Health::default();
         health.stop();
         assert_eq!(health.answer("/livez", false, &[]).unwrap().code, 200);

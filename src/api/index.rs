@@ -34,7 +34,7 @@ mod tests {
     use crate::object::tree::{Tree, TreePath};
 
     #[tokio::test]
-    async fn the_index_lists_what_is_served_and_nothing_else() {
+    async fn the_index_lists_only_served_paths() {
         let world = world().await;
         world.api.started.expect(&world.api.health);
         let (code, index) = world.send("GET /", Tree::Null).await;

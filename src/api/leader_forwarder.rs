@@ -198,7 +198,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn what_the_store_did_not_say_is_confirmed() {
+    fn responses_without_a_new_revision_count_as_uncommitted() {
         let before = Revision(7);
         let is_committed = |outcome, is_dry_run| is_committed(&outcome, before, is_dry_run);
         let answered = |reply| Ok(object::Answer { reply, warnings: Vec::new() });
@@ -207,19 +207,19 @@ mod tests {
             answered(Reply::Object { object, created: false })
         };
         assert!(is_committed(at(8), false));
-        assert!(!is_committed(at(7), false), "nothing was to be changed, in a state that may be old");
+        assert!(!is_committed(at(7), false), "a no-op on possibly stale state");
         let shown = |version: &str| {
             let tree = json!({"metadata": {"resourceVersion": version}});
             answered(Reply::Tree { tree, created: false })
         };
         assert!(is_committed(shown("8"), false));
-        assert!(!is_committed(shown("7"), false), "it was on its way out");
+        assert!(!is_committed(shown("7"), false), "the object was already terminating");
         assert!(is_committed(answered(Reply::Tree { tree: json!({}), created: true }), false), "no stored object");
         assert!(!is_committed(answered(Reply::Tree { tree: json!({}), created: true }), true));
         let refused = |reason| Err(Status::new(reason, "no"));
         assert!(!is_committed(refused(Reason::Conflict), false));
         assert!(!is_committed(refused(Reason::NotFound), false));
-        assert!(is_committed(refused(Reason::Timeout), false), "may have happened: it is not made again");
-        assert!(is_committed(refused(Reason::ServiceUnavailable), false), "it goes elsewhere");
+        assert!(is_committed(refused(Reason::Timeout), false), "may have been applied, so it is not retried");
+        assert!(is_committed(refused(Reason::ServiceUnavailable), false), "it is forwarded");
     }
 }

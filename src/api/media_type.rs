@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clauses_are_sorted_by_weight_and_wildcards_come_late() {
+    fn clauses_are_sorted_by_weight_with_wildcards_last() {
         let sorted = |header: &'static str| -> Vec<String> {
             clauses(header).iter().map(|clause| format!("{}/{}", clause.kind, clause.subtype)).collect()
         };

@@ -155,7 +155,7 @@ fn not_acceptable(accepted: &[&str]) -> Status {
     Status::new(Reason::NotAcceptable, message)
 }
 
-/// The client wants the metadata of a list where there is one object, or the other way round.
+/// The error for requesting list metadata of a single object, or vice versa.
 pub fn no_such_shape(resource: &Resource, shape: Shape) -> Status {
     let is_list = shape == Shape::PartialObject;
     let (asked, found, suffix) =
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heaviest_clause_that_can_be_served_wins() {
+    fn the_supported_media_type_with_the_highest_weight_wins() {
         check("", Encoding::Json, Shape::Whole);
         check("application/json;q=0.5,application/yaml", Encoding::Yaml, Shape::Whole);
         check("text/plain, */*;q=0.1", Encoding::Json, Shape::Whole);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_no_other_shape() {
+    fn errors_are_never_converted_to_tables() {
         let table = "application/yaml;as=Table;v=v1;g=meta.k8s.io";
         assert_eq!(accept_for_errors(table, false), Format { pretty: true, ..Format::JSON });
         assert_eq!(accept_for_errors(&format!("{table},application/yaml"), false).encoding, Encoding::Yaml);
@@ -265,7 +265,7 @@ mod tests {
 
     /// Upstream's namespace controller prefers protobuf when it deletes any kind of resource.
     #[test]
-    fn custom_objects_have_protobuf_of_their_metadata_only() {
+    fn custom_resources_support_protobuf_only_for_metadata() {
         let mut foos = pods();
         foos.is_custom = true;
         let encoding = |header: &str| accept_for(&foos, "", Verb::Get, header, false).map(|format| format.encoding);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_checked_in_upstreams_words() {
+    fn option_errors_match_upstream() {
         check(Verb::List, "limit=5&limit=7", "Some(5)");
         check(Verb::List, "limit=x", "strconv.ParseInt: parsing \"x\": invalid syntax");
         check(

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_well_when_every_step_is_behind_it_and_says_which_is_not() {
+    fn health_checks_fail_until_all_hooks_complete() {
         let (health, started) = (Health::default(), PostStartHooks::default());
         started.expect(&health);
         use Step::*;

@@ -1,9 +1,9 @@
 //! Differential test: thousands of small changes to valid objects, compared with recorded kube-apiserver responses.
 //!
-//! The requests and answers come from the directory that `SKIFF_DIFFERENTIAL` names (`../shared/differential` by default);
-//! its README explains them. A sample of them is sent, which `SKIFF_SEED` chooses; `SKIFF_ANSWERS=all` sends all, and
-//! `SKIFF_ANSWERS=Pod*,Job` those of some kinds. Differences are reported in groups, by the field that was changed;
-//! `SKIFF_EXAMPLES` is the number of examples of each. Messages that may differ are listed in `known_words.txt`.
+//! Requests and responses come from the directory that `SKIFF_DIFFERENTIAL` names (`../shared/differential` by
+//! default); its README explains them. `SKIFF_SEED` selects the sample to send; `SKIFF_ANSWERS=all` sends all requests,
+//! and `SKIFF_ANSWERS=Pod*,Job` those of some kinds. Differences are grouped by the changed field; `SKIFF_EXAMPLES` is
+//! the number of examples per group. `known_words.txt` lists the messages that may differ.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -62,14 +62,14 @@ const NAMED: &[&str] = &[
     "PriorityLevelConfiguration",
 ];
 
-/// How far an answer is from the recorded one, worst first.
+/// How a response differs from the recorded one, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {
-    /// Another status code.
+    /// The status code differs.
     Status,
-    /// Refused for other fields or reasons.
+    /// The error's fields or reasons differ.
     Causes,
-    /// Stored with other content.
+    /// The stored object differs.
     Object,
     /// Only messages or warnings differ.
     Words,
@@ -86,7 +86,7 @@ fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The recorded cases, one a line; none without `xz`.
+/// The recorded cases, one per line. `None` without `xz`.
 fn cases(dir: &Path) -> Option<Vec<Value>> {
     let unpacked = Command::new("xz").arg("-dc").arg(dir.join("answers.jsonl.xz")).output().ok()?;
     let lines = String::from_utf8(unpacked.stdout).ok()?;
@@ -483,13 +483,13 @@ impl Report {
     }
 }
 
-/// Without the data or `xz` it fails: `tests/run.sh` leaves it out then and counts it as skipped.
+/// Fails without the data or `xz`. `tests/run.sh` skips it if the data is missing.
 #[tokio::test]
-async fn changed_objects_are_answered_as_upstream_answers_them() {
+async fn responses_to_changed_objects_match_upstream() {
     let dir = folder();
     let bases = std::fs::read_to_string(dir.join("bases.json"));
-    let bases = bases.unwrap_or_else(|_| panic!("no recorded answers in {}: set SKIFF_DIFFERENTIAL", dir.display()));
-    let cases = cases(&dir).expect("xz unpacks the recorded answers");
+    let bases = bases.unwrap_or_else(|_| panic!("no recorded responses in {}: set SKIFF_DIFFERENTIAL", dir.display()));
+    let cases = cases(&dir).expect("xz unpacks the recorded responses");
     let bases: Vec<Map<String, Value>> = serde_json::from_str(&bases).unwrap();
     let bases = bases.into_iter().map(|base| base["object"].clone()).collect();
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
@@ -513,9 +513,9 @@ async fn changed_objects_are_answered_as_upstream_answers_them() {
     let counts = levels.map(|level| format!("{} {level:?}", report.count(level)));
     let summary = format!("{asked} requests; different: {}", counts.join(", "));
     println!("{summary}");
-    assert!(asked > 0, "no recorded answer was chosen");
+    assert!(asked > 0, "no recorded case was selected");
     let examples = variable("SKIFF_EXAMPLES").parse().unwrap_or(2);
     let known = report.count(Level::Known);
     let is_same = report.0.keys().all(|(level, _)| *level == Level::Known) && known <= MOST_KNOWN;
-    assert!(is_same, "answers differ from upstream's\n{}{summary}", report.show(examples));
+    assert!(is_same, "responses differ from upstream's\n{}{summary}", report.show(examples));
 }

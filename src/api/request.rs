@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_say_verb_and_target() {
+    fn verb_and_target_are_parsed_from_the_url() {
         check("GET /api/v1/pods", "list /v1/pods //");
         check("GET /api/v1/pods?watch=true", "watch /v1/pods //");
         check("GET /api/v1/watch/namespaces/a/pods/p", "watch /v1/pods a/p/");

@@ -46,7 +46,7 @@ mod tests {
     use crate::object::Tree;
 
     #[tokio::test]
-    async fn whole_pages_are_counted_until_somebody_resets() {
+    async fn health_checks_are_counted_and_metrics_can_be_reset() {
         let world = world().await;
         for path in ["/livez", "/readyz", "/readyz?exclude=ping", "/readyz/ping"] {
             world.send(&format!("GET {path}"), Tree::Null).await;
@@ -71,7 +71,7 @@ mod tests {
             let lines = page.as_str().unwrap_or_default().lines().map(str::to_owned).collect::<Vec<_>>();
             lines.into_iter().filter(|line| line.starts_with("apiserver_request_total{verb=\"POST\"")).count()
         };
-        assert_eq!(counted().await, 1, "the world has made a namespace");
+        assert_eq!(counted().await, 1, "the fixture created a namespace");
         assert_eq!(world.send("DELETE /metrics", Tree::Null).await, (200, "metrics reset\n".into()));
         assert_eq!(counted().await, 0);
     }

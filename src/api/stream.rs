@@ -217,7 +217,7 @@ mod tests {
             assert_eq!(added.items("object.rows")[0].text("object.kind"), rows);
             let row = &bookmark.items("object.rows")[0]["object"];
             assert_eq!(row["metadata"]["annotations"], json!({"k8s.io/initial-events-end": "true"}), "{include}");
-            assert_eq!(bookmark["object"]["columnDefinitions"], Tree::Null, "clients know the columns");
+            assert_eq!(bookmark["object"]["columnDefinitions"], Tree::Null, "column definitions were already sent");
         }
     }
 }

@@ -144,13 +144,13 @@ mod tests {
             last();
             loop {
                 woken.notified().await;
-                assert!(times.fetch_add(1, Ordering::SeqCst) < 3, "on purpose");
+                assert!(times.fetch_add(1, Ordering::SeqCst) < 3, "intentional panic");
             }
         });
     }
 
     #[tokio::test]
-    async fn what_lasts_runs_in_the_connection_and_ends_with_it() {
+    async fn long_running_streams_run_and_end_with_their_connection() {
         let scope = Scope::root("test");
         let streams = Streams::new(scope.clone());
         let (woken, times) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
@@ -160,7 +160,7 @@ mod tests {
         answer.await.unwrap();
         woken.notify_one();
         tokio::task::yield_now().await;
-        assert_eq!(times.load(Ordering::SeqCst), 0, "nobody runs the connection");
+        assert_eq!(times.load(Ordering::SeqCst), 0, "the connection is not polled yet");
 
         let (end, ended) = oneshot::channel();
         let connection = tokio::spawn(async move { streams.run(ended).await });
@@ -173,12 +173,12 @@ mod tests {
         tokio::task::yield_now().await;
         end.send("over").unwrap();
         assert_eq!(connection.await.unwrap(), Ok("over"));
-        assert_eq!(Arc::strong_count(&times), 1, "the stream went with the connection");
+        assert_eq!(Arc::strong_count(&times), 1, "the stream was dropped with the connection");
         assert!(scope.stop(std::time::Duration::from_secs(1)).await);
     }
 
     #[tokio::test]
-    async fn what_a_stream_writes_costs_the_connection_no_second_turn() {
+    async fn a_stream_write_polls_the_connection_only_once() {
         let streams = Streams::new(Scope::root("test"));
         let (woken, writes) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
         let (turns, waker) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Waker::noop().clone())));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_panics_takes_no_other_with_it() {
+    async fn a_panicking_stream_does_not_affect_others() {
         let streams = Streams::new(Scope::root("test"));
         let (woken, times) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));
         let (other_woken, other) = (Arc::new(Notify::new()), Arc::new(AtomicUsize::new(0)));

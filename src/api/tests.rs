@@ -184,7 +184,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
     let (code, conflict) = world.send(&format!("PUT {MAPS}/c"), read).await;
     assert_eq!((code, conflict.text("reason")), (409, "Conflict"));
     let same = world.ok(&format!("PUT {MAPS}/c"), changed.clone()).await;
-    assert_eq!(same, changed, "a change of nothing is no write");
+    assert_eq!(same, changed, "a no-op update is not written");
 
     let gone = world.ok(&format!("DELETE {MAPS}/c"), Tree::Null).await;
     assert_eq!((gone.text("status"), gone.text("details.kind")), ("Success", "configmaps"));
@@ -192,7 +192,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_list_is_read_in_pages_of_one_revision() {
+async fn list_pages_share_one_revision() {
     let world = world().await;
     for name in ["a", "b", "c"] {
         world.ok(&format!("POST {MAPS}"), config_map(name)).await;
@@ -207,9 +207,9 @@ async fn a_list_is_read_in_pages_of_one_revision() {
     assert_eq!(second.text("metadata.resourceVersion"), first.text("metadata.resourceVersion"));
 }
 
-/// Informers of upstream's garbage collector and quotas read metadata alone, as protobuf.
+/// Upstream's garbage collector and quota controller use metadata-only informers with protobuf.
 #[tokio::test]
-async fn metadata_alone_is_written_as_protobuf() {
+async fn partial_object_metadata_is_served_as_protobuf() {
     let world = world().await;
     world.ok(&format!("POST {MAPS}"), config_map("c")).await;
     for (path, kind, name) in [
@@ -239,7 +239,7 @@ async fn metadata_alone_is_written_as_protobuf() {
 }
 
 #[tokio::test]
-async fn finalizers_hold_an_object_until_the_last_is_gone() {
+async fn finalizers_block_deletion_until_removed() {
     let world = world().await;
     let mut map = config_map("c");
     map["metadata"]["finalizers"] = json!(["a.b/c"]);
@@ -269,7 +269,7 @@ async fn services_get_addresses_and_pods_their_account() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_enters_and_leaves_its_selection() {
+async fn a_watch_reports_objects_entering_and_leaving_its_selector() {
     use futures_util::StreamExt;
     let world = world().await;
     let request = Request::get(format!("{MAPS}?watch=1&labelSelector=n")).body(Full::<Bytes>::default()).unwrap();
@@ -289,7 +289,7 @@ async fn a_watch_tells_what_enters_and_leaves_its_selection() {
 }
 
 #[tokio::test]
-async fn strangers_see_nothing_that_no_role_shows() {
+async fn anonymous_requests_are_forbidden_without_a_role() {
     let world = world().await;
     let stranger = Arc::new(Peer { certificates: Vec::new(), ..Peer::clone(&world.admin) });
     let ask = |path: &'static str| {
@@ -302,7 +302,7 @@ async fn strangers_see_nothing_that_no_role_shows() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_said_as_upstream_says_it() {
+async fn errors_for_unknown_paths_methods_and_kinds_match_upstream() {
     let world = world().await;
     let (code, body) = world.send("GET /apis/apps/v1/gadgets", Tree::Null).await;
     assert_eq!((code, body.text("message")), (404, "the server could not find the requested resource"));
@@ -325,7 +325,7 @@ async fn create(world: &World, path: &str, object: Tree) -> (Tree, Vec<String>) 
 }
 
 #[tokio::test]
-async fn definitions_may_use_all_of_gos_patterns_and_compare_networks() {
+async fn crds_accept_go_regexps_and_cidr_comparisons() {
     let world = world().await;
     let definition = |plural: &str, pattern: &str| {
         let text = json!({"type": "string", "maxLength": 48, "pattern": pattern});
@@ -367,7 +367,7 @@ async fn workloads_are_stored_as_they_were_sent() {
     let labels = |job: Tree| job.map("metadata.labels").map_or(0, |labels| labels.len());
     let jobs = "/apis/batch/v1/namespaces/default/jobs";
     assert_eq!(labels(create(&world, jobs, job("own", json!({"labels": {"a": "b"}}))).await.0), 1);
-    assert_eq!(labels(create(&world, jobs, job("none", json!({}))).await.0), 5, "those of its pods");
+    assert_eq!(labels(create(&world, jobs, job("none", json!({}))).await.0), 5, "defaulted from the pod template");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! One rule of a role: what it matches, and when it covers another.
+//! RBAC policy rules: matching requests, and coverage of other rules.
 
 use std::fmt;
 

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_selectors_are_explained_in_upstreams_words() {
+    fn selector_errors_match_upstream() {
         let said = |selector: &str| LabelQuery::parse(selector).unwrap_err().message;
         assert_eq!(said("a===b"), "unable to parse requirement: found '=', expected: identifier");
         assert_eq!(said("in ("), format!("unable to parse requirement: found '(', expected: {OPERATORS}"));

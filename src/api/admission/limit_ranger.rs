@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_fill_what_is_not_said_and_are_told() {
+    fn defaults_are_applied_and_annotated() {
         let mut pod = json!({"spec": {"containers": [{"name": "c"}]}});
         set_defaults(&range(), &mut pod);
         assert_eq!(pod.items("spec.containers")[0]["resources"]["limits"]["cpu"], "500m");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_the_limit_is_refused() {
+    fn limits_above_the_maximum_are_rejected() {
         let pod = json!({"spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "2"}}}]}});
         assert_eq!(check_pod(&range(), &pod), ["maximum cpu usage per Container is 1, but limit is 2"]);
     }

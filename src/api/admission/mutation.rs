@@ -88,7 +88,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn who_asks_for_it_runs_again_after_a_later_change() {
+    fn reinvocable_hooks_run_again_after_a_later_mutation() {
         let mut hooks = Reinvocation::default();
         hooks.begin(false, &json!({}));
         hooks.add_reinvocable(0);

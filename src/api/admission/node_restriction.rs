@@ -284,7 +284,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn nodes_label_themselves_but_not_as_the_cluster_does() {
+    fn nodes_cannot_set_reserved_labels() {
         let labels = |key: &str| json!({"metadata": {"labels": {(key.to_owned()): "x"}}});
         for key in ["own", "example.com/a", "kubernetes.io/hostname", "x.node.kubernetes.io/y"] {
             assert!(forbidden_labels(&Tree::Null, &labels(key)).is_empty(), "{key}");

@@ -36,7 +36,7 @@ async fn as_node(world: &World, line: &str, body: Tree) -> (u16, Tree) {
 }
 
 #[tokio::test]
-async fn a_node_reads_the_secrets_of_its_own_pods_alone() {
+async fn a_node_reads_only_the_secrets_of_its_pods() {
     let world = world().await;
     pod_on_a_node(&world).await;
     assert_eq!(as_node(&world, &format!("GET {NS}/secrets/own"), Tree::Null).await.0, 200);
@@ -70,14 +70,14 @@ async fn a_node_gets_tokens_that_are_bound_to_its_pods() {
 }
 
 #[tokio::test]
-async fn a_quota_is_charged_with_the_write_and_refuses_what_is_over_it() {
+async fn quota_is_charged_on_create_and_enforced() {
     let world = world().await;
     let mut quota = named("ResourceQuota", "q");
     quota.set("spec.hard", json!({"configmaps": "1"}));
     let mut quota = made(&world, &format!("{NS}/resourcequotas"), quota).await;
     let line = format!("POST {NS}/configmaps");
     let (code, told) = world.send(&line, named("ConfigMap", "a")).await;
-    assert_eq!(code, 201, "what is not counted yet is not limited: {told}");
+    assert_eq!(code, 201, "a quota without status is not enforced: {told}");
 
     quota.set("status", json!({"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}));
     assert_eq!(world.send(&format!("PUT {NS}/resourcequotas/q/status"), quota).await.0, 200);
@@ -91,7 +91,7 @@ async fn a_quota_is_charged_with_the_write_and_refuses_what_is_over_it() {
 }
 
 #[tokio::test]
-async fn policies_change_what_is_written() {
+async fn mutating_policies_modify_the_object() {
     let world = world().await;
     let group = "/apis/admissionregistration.k8s.io/v1";
     let policy = json!({
@@ -120,7 +120,7 @@ async fn policies_change_what_is_written() {
 }
 
 #[tokio::test]
-async fn a_claim_grows_when_it_is_bound_and_its_class_lets_it() {
+async fn claim_expansion_requires_a_bound_claim_and_an_expandable_class() {
     let world = world().await;
     let class = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fixed"}, "provisioner": "x",
@@ -167,7 +167,7 @@ async fn a_claim_grows_when_it_is_bound_and_its_class_lets_it() {
 }
 
 #[tokio::test]
-async fn a_pod_grows_no_larger_than_its_node() {
+async fn pod_resize_is_limited_by_node_allocatable() {
     let world = world().await;
     pod_on_a_node(&world).await;
     let mut node = world.send("GET /api/v1/nodes/n1", Tree::Null).await.1;
@@ -191,7 +191,7 @@ async fn a_pod_grows_no_larger_than_its_node() {
 }
 
 #[tokio::test]
-async fn plugins_are_measured_by_their_names() {
+async fn admission_metrics_are_labeled_by_plugin() {
     let world = world().await;
     made(&world, &format!("{NS}/configmaps"), named("ConfigMap", "a")).await;
     let page = world.api.metrics.render();
@@ -200,7 +200,7 @@ async fn plugins_are_measured_by_their_names() {
         let line = format!("{family}{{name=\"{name}\",type=\"{step}\",operation=\"CREATE\",rejected=\"false\"}} ");
         assert!(page.contains(&line), "{line}\n{page}");
     }
-    assert!(!page.contains("name=\"PersistentVolumeClaimResize\""), "it is only asked about updates");
+    assert!(!page.contains("name=\"PersistentVolumeClaimResize\""), "it only handles updates");
     let missing = "POST /api/v1/namespaces/none/configmaps";
     assert_eq!(world.send(missing, named("ConfigMap", "a")).await.0, 404);
     let line =
@@ -209,7 +209,7 @@ async fn plugins_are_measured_by_their_names() {
 }
 
 #[tokio::test]
-async fn a_write_is_asked_of_those_that_have_something_to_say_about_it() {
+async fn plugins_run_only_for_the_resources_they_handle() {
     let world = world().await;
     made(&world, &format!("{NS}/configmaps"), named("ConfigMap", "c")).await;
     let counts = async || {
@@ -223,11 +223,11 @@ async fn a_write_is_asked_of_those_that_have_something_to_say_about_it() {
         }
     };
     let before = counts().await;
-    assert_eq!(before("NamespaceLifecycle", "admit"), 2, "of a namespace and a config map");
+    assert_eq!(before("NamespaceLifecycle", "admit"), 2, "one namespace and one ConfigMap");
     for plugin in ["LimitRanger", "ServiceAccount", "Priority", "PodSecurity", "DefaultStorageClass"] {
-        assert_eq!(before(plugin, "admit"), 0, "{plugin} has nothing to say about either");
+        assert_eq!(before(plugin, "admit"), 0, "{plugin} handles neither");
     }
-    assert_eq!(before("PodSecurity", "validate"), 1, "of the namespace");
+    assert_eq!(before("PodSecurity", "validate"), 1, "once for the namespace");
 
     pod_on_a_node(&world).await;
     let after = counts().await;
@@ -241,7 +241,7 @@ async fn a_write_is_asked_of_those_that_have_something_to_say_about_it() {
         ("PodTopologyLabels", "admit"),
         ("TaintNodesByCondition", "admit"),
     ] {
-        assert_eq!(after(plugin, step), 1, "{plugin} {step}: of the pod, or the node");
+        assert_eq!(after(plugin, step), 1, "{plugin} {step}: once for the pod or the node");
     }
     assert_eq!(after("PodSecurity", "validate"), 2);
 }
@@ -270,7 +270,7 @@ async fn policy(world: &World, validation: &str, conditions: &[&str]) -> String 
 }
 
 #[tokio::test]
-async fn an_expression_that_costs_too_much_is_an_error_of_its_own() {
+async fn exceeding_the_cost_limit_fails_the_expression() {
     let list = format!("[{}]", (0..100).map(|n| n.to_string()).collect::<Vec<_>>().join(","));
     let costly = format!("{list}.all(a, {list}.all(b, {list}.all(c, a + b + c >= 0)))");
     assert_eq!(
@@ -280,7 +280,7 @@ async fn an_expression_that_costs_too_much_is_an_error_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_condition_that_does_not_hold_is_enough_whatever_the_others_fail_with() {
+async fn a_false_match_condition_overrides_errors_in_others() {
     let broken = ["object.a.b == 1", "object.c.d == 1"];
     assert_eq!(policy(&world().await, "false", &[broken[0], "object.kind == 'Pod'"]).await, "allowed");
     assert_eq!(
@@ -291,7 +291,7 @@ async fn a_condition_that_does_not_hold_is_enough_whatever_the_others_fail_with(
 }
 
 #[tokio::test]
-async fn only_marked_namespaces_have_claims_to_devices_that_others_use() {
+async fn device_admin_access_requires_a_labeled_namespace() {
     let world = world().await;
     let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "adminAccess": true}});
     let mut claim = named("ResourceClaim", "c");

@@ -234,7 +234,7 @@ mod tests {
     use crate::api::tests::world;
 
     #[tokio::test]
-    async fn a_start_is_over_when_groups_have_their_services_and_others_are_led_to() {
+    async fn startup_completes_once_api_services_are_registered_and_routed() {
         let world = world().await;
         world.api.started.expect(&world.api.health);
         let spec = json!({

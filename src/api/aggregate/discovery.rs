@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_others_come_behind_ours_by_their_priority() {
+    fn aggregated_groups_follow_local_groups_in_priority_order() {
         let table = table(&[("a", "v1", 10, 1), ("a", "v2", 10, 5), ("b", "v1", 20, 1)]);
         let list = with_groups(json!({"groups": [{"name": "apps"}]}), &table);
         let names: Vec<&str> = list.items("groups").iter().map(|group| group.text("name")).collect();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn legacy_documents_tell_of_subresources_too() {
+    fn legacy_discovery_is_converted_with_subresources() {
         let legacy = json!({"groupVersion": "wardle/v1", "resources": [
             {"name": "flunders", "singularName": "flunder", "namespaced": true, "kind": "Flunder", "verbs": ["get"]},
             {"name": "flunders/status", "namespaced": true, "kind": "Flunder", "verbs": ["patch"]},

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_names_its_user_with_groups_and_extra_fields() {
+    fn proxy_headers_carry_user_groups_and_extra_fields() {
         let mut headers = HeaderMap::new();
         let mut user = User { name: "jane".into(), groups: vec!["a".into(), "b".into()], ..User::default() };
         user.extra.insert("example.com/Key".into(), vec!["v".into()]);

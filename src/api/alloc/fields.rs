@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_keeps_what_was_allocated() {
+    fn an_update_keeps_allocated_addresses_and_node_ports() {
         let old = json!({"spec": {"type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"],
             "ports": [{"name": "a", "port": 1, "nodePort": 30001}, {"name": "b", "port": 2, "nodePort": 30002}]}});
         let mut new =

@@ -373,7 +373,7 @@ mod tests {
     use crate::base::rand::SystemRand;
 
     #[test]
-    fn addresses_come_from_the_upper_part_until_it_is_full() {
+    fn addresses_are_allocated_from_the_upper_band_first() {
         let cidr: IpNet = "10.0.0.0/27".parse().unwrap();
         let rand = SystemRand::seeded(1);
         let mut used = Allocations::default();
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_others_and_of_elsewhere_are_refused() {
+    fn allocated_and_out_of_range_addresses_are_rejected() {
         let cidrs = ["10.0.0.0/24".parse().unwrap()];
         let used = Allocations { addresses: ["10.0.0.9".parse().unwrap()].into(), ..Allocations::default() };
         let check = |ip: &str| check_address(ip.parse().unwrap(), &cidrs, &used);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_file_is_put_aside_and_old_ones_go() {
+    async fn full_files_are_rotated_and_old_backups_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let clock = ManualClock::starting_at(1_800_000_000 * 1_000_000_000);
         let keep = Keep { age_days: 30, files: 2, megabytes: 1 };
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_is_there_is_continued() {
+    async fn an_existing_file_is_appended_to() {
         let folder = tempfile::tempdir().unwrap();
         let clock = ManualClock::starting_at(0);
         let keep = Keep { age_days: 0, files: 0, megabytes: 0 };

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_decides_and_none_records_nothing() {
+    fn the_first_matching_rule_applies_and_the_default_is_none() {
         let rules = "
 omitStages: [RequestReceived]
 rules:
@@ -257,7 +257,7 @@ rules:
     }
 
     #[test]
-    fn a_subresource_is_named_or_covered_by_a_star() {
+    fn subresources_match_by_name_or_wildcard() {
         let log = ResourceRef { resource: "pods", subresource: "log", name: "p", ..ResourceRef::default() };
         let of = |resources: &str| {
             level(&format!("rules:\n- {{level: Request, resources: [{{group: '', {resources}}}]}}"), "get", log)
@@ -270,7 +270,7 @@ rules:
     }
 
     #[test]
-    fn paths_are_told_apart_from_resources() {
+    fn non_resource_rules_match_only_paths() {
         let rules = "rules:\n- {level: Metadata, nonResourceURLs: ['/healthz*', /version]}";
         let user = User::named("ann", &[]);
         let of = |path| policy(rules).decide(&AuthorizationAttributes::path(&user, "get", path)).level;
@@ -282,7 +282,7 @@ rules:
     }
 
     #[test]
-    fn a_bad_policy_is_refused_with_everything_that_is_wrong() {
+    fn an_invalid_policy_reports_all_errors() {
         let parse = |rules: &str| Policy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rules}"));
         assert_eq!(parse("rules: []").unwrap_err(), "loaded illegal policy with 0 rules");
         let wrong = parse("rules:\n- {level: Everything, nonResourceURLs: [healthz]}\n- {omitStages: [Never]}");

@@ -70,7 +70,7 @@ fn secret() -> Tree {
 }
 
 #[tokio::test]
-async fn metadata_says_who_did_what_and_nothing_of_what_is_in_it() {
+async fn metadata_level_omits_object_contents() {
     let (world, shelf, scope) = audited("- level: Metadata", None).await;
     world.send_with(&format!("POST {SECRETS}?fieldManager=me"), secret(), &[("audit-id", "id-1")]).await;
     let events = all(shelf, scope).await;
@@ -96,7 +96,7 @@ async fn metadata_says_who_did_what_and_nothing_of_what_is_in_it() {
 }
 
 #[tokio::test]
-async fn objects_are_there_if_wanted_and_without_managed_fields_if_not() {
+async fn objects_and_managed_fields_are_recorded_according_to_policy() {
     let rules = "
 - {level: RequestResponse, verbs: [create, get, list], omitManagedFields: true, omitStages: [RequestReceived]}
 - {level: Request, omitStages: [RequestReceived]}";
@@ -128,7 +128,7 @@ async fn objects_are_there_if_wanted_and_without_managed_fields_if_not() {
 }
 
 #[tokio::test]
-async fn a_watch_says_when_it_starts_and_when_it_is_over() {
+async fn a_watch_records_response_started_and_complete() {
     let (world, shelf, scope) = audited("- {level: Metadata, verbs: [watch]}", None).await;
     let request = http::Request::builder().uri("/api/v1/secrets?watch=1");
     let request = request.body(http_body_util::Full::<bytes::Bytes>::default()).unwrap();
@@ -150,7 +150,7 @@ async fn a_watch_says_when_it_starts_and_when_it_is_over() {
 }
 
 #[tokio::test]
-async fn strangers_and_those_who_act_as_others_are_told() {
+async fn unauthenticated_and_impersonated_requests_are_audited() {
     let rules = "- {level: Metadata, omitStages: [RequestReceived]}";
     let (world, shelf, scope) = audited(rules, None).await;
     let stranger = Arc::new(crate::api::context::Peer { certificates: Vec::new(), ..Clone::clone(&*world.admin()) });
@@ -173,7 +173,7 @@ async fn strangers_and_those_who_act_as_others_are_told() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_loses_its_objects() {
+async fn oversized_events_are_truncated() {
     let (world, shelf, scope) = audited("- {level: Request, verbs: [create]}", Some(2_000)).await;
     let mut large = secret();
     large["stringData"]["more"] = "x".repeat(4_000).into();
@@ -184,7 +184,7 @@ async fn what_is_too_large_loses_its_objects() {
 }
 
 #[tokio::test]
-async fn a_list_of_everything_is_not_recorded_whole() {
+async fn large_list_responses_are_truncated() {
     let (world, shelf, scope) = audited("- {level: RequestResponse, verbs: [list]}", None).await;
     let maps = "/api/v1/namespaces/default/configmaps";
     for name in 0..9 {
@@ -202,7 +202,7 @@ async fn a_list_of_everything_is_not_recorded_whole() {
 }
 
 #[tokio::test]
-async fn a_writer_that_hangs_holds_nobody_up() {
+async fn a_stuck_writer_does_not_block_requests() {
     let (world, _scope) = written_by(Stuck, "- level: Metadata", Options::AT_ONCE).await;
     for _ in 0..6_000 {
         let (code, _) = world.send("GET /version", Tree::Null).await;
@@ -226,7 +226,7 @@ impl Writer for Full {
 }
 
 #[tokio::test]
-async fn who_blocks_is_answered_when_all_of_it_is_written() {
+async fn blocking_mode_writes_events_before_responding() {
     let shelf = TestObjects::default();
     let (world, _scope) = written_by(shelf.clone(), "- level: Metadata", Options::BLOCKING).await;
     for seen in 1..4 {
@@ -238,7 +238,7 @@ async fn who_blocks_is_answered_when_all_of_it_is_written() {
 }
 
 #[tokio::test]
-async fn only_a_strict_log_refuses_what_it_cannot_record() {
+async fn only_blocking_strict_mode_fails_requests_on_write_errors() {
     let (world, _scope) = written_by(Full, "- level: Metadata", Options::BLOCKING).await;
     assert_eq!(world.send("GET /version", Tree::Null).await.0, 200);
     let strict = Options { mode: Mode::BlockingStrict, ..Options::BLOCKING };
@@ -247,5 +247,5 @@ async fn only_a_strict_log_refuses_what_it_cannot_record() {
     assert_eq!(code, 500);
     assert!(told.text("message").contains("failed to store audit event"), "{told}");
     let (world, _scope) = written_by(Full, "- {level: Metadata, omitStages: [RequestReceived]}", strict).await;
-    assert_eq!(world.send("GET /version", Tree::Null).await.0, 200, "it is done by then");
+    assert_eq!(world.send("GET /version", Tree::Null).await.0, 200, "the request is already processed");
 }

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_goes_at_once_and_the_rest_in_time() {
+    async fn throttling_starts_after_the_burst() {
         let mut throttle = Throttle::new(Rate { per_second: 10.0, burst: 3.0 });
         let since = Instant::now();
         for _ in 0..3 {

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_one_list() {
+    fn a_batch_is_encoded_as_an_event_list() {
         let events: Vec<Arc<[u8]>> = vec![br#"{"a":1}"#[..].into(), br#"{"a":2}"#[..].into()];
         let tree: serde_json::Value = serde_json::from_slice(&list(&events)).unwrap();
         assert_eq!((tree["kind"].as_str(), tree["items"][1]["a"].as_i64()), (Some("EventList"), Some(2)));

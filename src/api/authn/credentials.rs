@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_proves_who_asked_is_left() {
+    fn all_credential_headers_are_removed() {
         let mut headers = HeaderMap::new();
         let token = format!("{TOKEN_PROTOCOL}c2VjcmV0");
         for (name, value) in [

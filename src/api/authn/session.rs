@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_its_user_until_it_ends() {
+    fn a_session_authenticates_its_user_until_it_expires() {
         let key = key();
         let jane = User::named("jane", &["ops", "system:authenticated"]);
         let token = issue(&key, &jane, NOW).unwrap();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_service_accounts_are_no_sessions() {
+    fn service_account_tokens_are_not_accepted_as_sessions() {
         let key = key();
         let claims = tokens::Claims {
             aud: vec![AUDIENCE.into()],

@@ -123,7 +123,7 @@ const BOT: &str =
     "system:serviceaccount:ns:bot [system:serviceaccounts, system:serviceaccounts:ns, system:authenticated]";
 
 #[test]
-fn nothing_presented_is_anonymous_and_something_wrong_is_refused() {
+fn missing_credentials_are_anonymous_and_invalid_ones_are_rejected() {
     let world = world();
     assert_eq!(world.who(&[], None), "system:anonymous [system:unauthenticated]");
     assert_eq!(world.bearer("garbage"), REFUSED);
@@ -133,7 +133,7 @@ fn nothing_presented_is_anonymous_and_something_wrong_is_refused() {
 }
 
 #[test]
-fn a_certificate_names_its_user_and_groups_until_it_ends() {
+fn a_certificate_authenticates_user_and_groups_until_it_expires() {
     let world = world();
     let bob = || Subject::client("bob", "ops");
     assert_eq!(world.who(&[], Some((&world.clients, bob()))), "bob [ops, system:authenticated]");
@@ -142,7 +142,7 @@ fn a_certificate_names_its_user_and_groups_until_it_ends() {
 }
 
 #[test]
-fn a_remembered_certificate_ends_all_the_same() {
+fn a_cached_certificate_still_expires() {
     let world = world();
     let identity = world.clients.issue(&Subject::client("bob", ""), NOW).unwrap();
     let chain = tls::certificates(&identity.certificate).unwrap();
@@ -152,7 +152,7 @@ fn a_remembered_certificate_ends_all_the_same() {
 }
 
 #[test]
-fn only_a_front_proxy_may_speak_for_others() {
+fn only_the_front_proxy_may_set_user_headers() {
     let world = world();
     let lines = [("x-remote-user", "ann"), ("x-remote-group", "ops")];
     let proxy = || Subject::client("front-proxy", "");
@@ -160,11 +160,11 @@ fn only_a_front_proxy_may_speak_for_others() {
     assert_eq!(world.who(&lines, Some((&world.clients, proxy()))), "front-proxy [system:authenticated]");
     assert_eq!(world.who(&lines, None), "system:anonymous [system:unauthenticated]");
     let nobody = [("x-remote-user", ""), ("x-remote-group", "ops")];
-    assert_eq!(world.who(&nobody, Some((&world.proxies, proxy()))), REFUSED, "it speaks for nobody");
+    assert_eq!(world.who(&nobody, Some((&world.proxies, proxy()))), REFUSED, "the user name is empty");
 }
 
 #[test]
-fn a_token_lives_as_long_as_what_it_is_bound_to() {
+fn a_bound_token_is_invalidated_with_its_object() {
     let world = world().with_bot();
     let token = world.token(|_| ());
     assert_eq!(world.bearer(&token), BOT);
@@ -176,7 +176,7 @@ fn a_token_lives_as_long_as_what_it_is_bound_to() {
 }
 
 #[test]
-fn a_token_is_good_for_its_audience_and_its_time_only() {
+fn token_audience_and_expiry_are_checked() {
     let world = world().with_bot();
     assert_eq!(world.bearer(&world.token(|claims| claims.aud = vec!["vault".into()])), REFUSED);
     let vault = world.token(|claims| claims.aud = vec!["vault".into(), "other".into()]);
@@ -196,7 +196,7 @@ fn a_browser_may_send_its_token_as_a_websocket_protocol() {
         world.who(&[("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-protocol", protocols)], None)
     };
     assert_eq!(offering(&format!("{token}, v4.channel.k8s.io")), BOT);
-    assert_eq!(offering(&token), REFUSED, "there is no protocol to answer with");
+    assert_eq!(offering(&token), REFUSED, "no other protocol is offered");
     assert_eq!(offering(&format!("{token}, {token}, v4.channel.k8s.io")), REFUSED);
     assert_eq!(offering("v4.channel.k8s.io"), "system:anonymous [system:unauthenticated]");
     let outside = world.who(&[("sec-websocket-protocol", &format!("{token}, v4.channel.k8s.io"))], None);
@@ -204,7 +204,7 @@ fn a_browser_may_send_its_token_as_a_websocket_protocol() {
 }
 
 #[test]
-fn a_bootstrap_token_is_good_while_its_secret_says_so() {
+fn a_bootstrap_token_must_match_an_unexpired_secret() {
     let world = world();
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let put = |expiration: &str| {
@@ -228,14 +228,14 @@ fn a_bootstrap_token_is_good_while_its_secret_says_so() {
 }
 
 #[test]
-fn a_former_issuers_tokens_are_still_good() {
+fn tokens_of_a_previous_issuer_remain_valid() {
     let world = world().with_bot();
     assert_eq!(world.bearer(&world.token(|claims| claims.iss = "https://before".into())), BOT);
     assert_eq!(world.bearer(&world.token(|claims| claims.iss = "https://elsewhere".into())), REFUSED);
 }
 
 #[test]
-fn a_legacy_token_is_good_until_its_secret_is_marked_and_its_use_is_noted() {
+fn legacy_tokens_are_tracked_and_can_be_invalidated() {
     let world = world().with_bot();
     let token = world.key.sign(&Claims::legacy("ns", "bot", "u1", "bot-token")).unwrap();
     let encoded = base64::engine::general_purpose::STANDARD.encode(&token);
@@ -257,7 +257,7 @@ fn a_legacy_token_is_good_until_its_secret_is_marked_and_its_use_is_noted() {
 }
 
 #[test]
-fn a_bootstrap_token_is_for_this_api_alone() {
+fn a_bootstrap_token_is_valid_only_for_the_api_audience() {
     let world = world();
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let data = json!({
@@ -328,7 +328,7 @@ fn acting(rules: &str, lines: &[(&'static str, &str)]) -> String {
 }
 
 #[test]
-fn whoever_may_impersonate_becomes_the_other() {
+fn authorized_impersonation_replaces_the_user() {
     let ann = [("impersonate-user", "ann"), ("impersonate-group", "ops")];
     assert_eq!(acting("impersonate core users,groups", &[]), "bob [system:authenticated]");
     assert_eq!(acting("impersonate core users,groups", &ann), "ann [ops, system:authenticated]");
@@ -342,7 +342,7 @@ fn whoever_may_impersonate_becomes_the_other() {
 }
 
 #[test]
-fn a_refusal_names_the_first_mode_that_applied() {
+fn a_denial_reports_the_first_applicable_impersonation_mode() {
     assert_eq!(
         acting("get core pods", &[("impersonate-user", "ann")]),
         r#"pods is forbidden: User "bob" cannot impersonate-on:user-info:list resource "pods" in API group "" in the namespace "ns""#

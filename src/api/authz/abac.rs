@@ -149,23 +149,23 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_allows_what_it_names_and_no_more() {
+    fn a_policy_allows_only_matching_requests() {
         let (ann, bob) = (User::named("ann", &[]), User::named("bob", &["ops"]));
         assert!(allows(&ann, "list", "", "pods", "a"));
-        assert!(!allows(&ann, "create", "", "pods", "a"), "it is for reading");
+        assert!(!allows(&ann, "create", "", "pods", "a"), "the policy is read-only");
         assert!(!allows(&ann, "list", "", "pods", "b") && !allows(&ann, "list", "apps", "pods", "a"));
         assert!(allows(&bob, "delete", "apps", "deployments", "b") && !allows(&bob, "get", "", "pods", "a"));
     }
 
     #[test]
-    fn paths_end_in_stars_and_old_policies_leave_everything_open() {
+    fn path_wildcards_and_unversioned_policies_match() {
         let policies = Abac::parse(FILE, "f").unwrap();
         let known = User::named("bob", &[AUTHENTICATED]);
         assert!(policies.allows(&AuthorizationAttributes::path(&known, "get", "/healthz/ping")));
         assert!(!policies.allows(&AuthorizationAttributes::path(&known, "post", "/healthz")));
         assert!(
             !policies.allows(&AuthorizationAttributes::path(&User::named("bob", &[]), "get", "/healthz")),
-            "nobody knows who that is"
+            "the user is not authenticated"
         );
         let old = User::named("old", &[]);
         assert!(
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_line_is_told_with_its_number() {
+    fn parse_errors_include_the_line_number() {
         let told = Abac::parse("# fine\n{\"user\": 3}", "/p").unwrap_err();
         assert!(told.starts_with("error reading policy file /p, line 2: {\"user\": 3}: "), "{told}");
         assert!(Abac::parse(r#"{"apiVersion": "x/v1", "kind": "Policy"}"#, "/p").is_err());

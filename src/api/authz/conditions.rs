@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn all_must_hold_and_one_that_does_not_is_enough() {
+    fn all_conditions_must_match_and_false_overrides_errors() {
         const HAS: &str = "has(request.resourceAttributes)";
         const SYSTEM: &str = "request.resourceAttributes.namespace == 'kube-system'";
         const BROKEN: &str = "request.nonResourceAttributes.path == '/'";
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_of_a_request_can_be_asked_for() {
+    fn unset_request_fields_are_accessible() {
         assert_eq!(
             hold(&["request.resourceAttributes.subresource == '' && request.uid == '' && size(request.extra) == 0"]),
             Ok(true)
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_upstreams_words() {
+    fn validation_errors_match_upstream() {
         let told = |sources: &[&str]| read(sources).1.message();
         assert_eq!(told(&[" "]), "authorizers[0].matchConditions[0].expression: Required value");
         assert_eq!(told(&["true", "true"]), "authorizers[0].matchConditions[1].expression: Duplicate value: \"true\"");

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_has_to_say_everything() {
+    fn webhook_settings_are_validated() {
         check(
             "- {type: Webhook, name: w, webhook: {}}\n- {type: RBAC, name: rbac}",
             expect![[r#"

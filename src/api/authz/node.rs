@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_read_one_by_one_and_only_those_of_own_pods() {
+    fn a_node_gets_only_secrets_of_its_pods_and_cannot_list_them() {
         let secret = ResourceRef { resource: "secrets", namespace: "ns", name: "s", ..ResourceRef::default() };
         assert_eq!(ask("get", secret, true), NodeDecision::Allowed);
         let stranger = "no relationship found between node 'n1' and this object";
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_and_nodes_are_ones_own() {
+    fn a_node_is_limited_to_its_own_lease_and_cannot_list_nodes() {
         let lease = ResourceRef {
             group: "coordination.k8s.io",
             resource: "leases",

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_review_says_what_is_asked_and_nothing_that_is_empty() {
+    fn a_review_contains_the_attributes_and_omits_empty_fields() {
         let user = user();
         let at = ResourceRef {
             resource: "pods",
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_version_calls_groups_group() {
+    fn v1beta1_names_the_groups_field_group() {
         let user = user();
         let told = review(&AuthorizationAttributes::path(&user, "get", "/x"), Version::V1Beta1);
         assert_eq!((told["spec"].get("groups"), &told["spec"]["group"]), (None, &json!(["g"])));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_another_kind_is_none() {
+    fn a_response_of_another_kind_is_an_error() {
         let answer = json!({"kind": "SubjectAccessReview", "status": {"allowed": true, "reason": "r"}});
         assert_eq!(
             verdict(&answer).unwrap(),

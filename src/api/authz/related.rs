@@ -114,7 +114,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn every_way_to_name_a_secret_is_known() {
+    fn secret_references_are_found_throughout_the_pod_spec() {
         let spec = json!({
             "containers": [{"envFrom": [{"secretRef": {"name": "a"}}], "env": [{"valueFrom": {"secretKeyRef": {"name": "b"}}}]}],
             "volumes": [

@@ -94,7 +94,7 @@ mod tests {
     use crate::store::{Command, Payload};
 
     #[tokio::test]
-    async fn the_version_rises_with_roles_and_not_with_pods() {
+    async fn the_version_changes_with_roles_but_not_with_pods() {
         let store = Store::temporary().await;
         let policies = StoredPolicies::new(store.clone());
         let put = async |resource: &str| {

@@ -66,7 +66,7 @@ fn told(policy: &str, user: &User, verb: &str, path: &str) -> String {
 }
 
 #[test]
-fn a_binding_in_a_namespace_gives_its_role_there_only() {
+fn a_role_binding_applies_only_in_its_namespace() {
     let policy = "
         role ns/reader
           get,list  core  pods,pods/log
@@ -118,7 +118,7 @@ fn wildcards_names_and_paths_match_as_written() {
 }
 
 #[test]
-fn masters_pass_without_any_role_and_nobody_else() {
+fn only_system_masters_bypass_rbac() {
     let master = User::named("admin", &[MASTERS]);
     assert_eq!(told("", &master, "delete", "::nodes:n"), "");
     let anonymous = User::named("system:anonymous", &["system:unauthenticated"]);
@@ -129,7 +129,7 @@ fn masters_pass_without_any_role_and_nobody_else() {
 }
 
 #[test]
-fn a_binding_to_a_role_that_is_gone_is_named_in_the_refusal() {
+fn a_denial_reports_bindings_to_missing_roles() {
     let user = User::named("bob", &[]);
     assert_eq!(
         told("bind lost user bob", &user, "list", "::nodes"),
@@ -138,7 +138,7 @@ fn a_binding_to_a_role_that_is_gone_is_named_in_the_refusal() {
 }
 
 #[test]
-fn a_new_binding_counts_from_the_next_question_on() {
+fn a_new_binding_takes_effect_immediately() {
     let shelf = TestObjects::with("role view\n  list  core  pods");
     let authz = Authz::new(shelf.clone(), &Metrics::new(0));
     let user = User::named("bob", &[]);
@@ -160,7 +160,7 @@ fn write(policy: &str, resource: &str, new: Tree) -> Result<(), String> {
 }
 
 #[test]
-fn nobody_grants_what_they_do_not_hold() {
+fn roles_cannot_escalate_privileges() {
     let role = json!({"metadata": {"name": "x"}, "rules": [
         {"apiGroups": ["", "apps"], "resources": ["pods"], "verbs": ["get", "list"]},
     ]});
@@ -176,7 +176,7 @@ fn nobody_grants_what_they_do_not_hold() {
 }
 
 #[test]
-fn nobody_binds_what_they_do_not_hold() {
+fn bindings_cannot_escalate_privileges() {
     let binding = |kind: &str, name: &str| json!({"metadata": {"name": "b"}, "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name}});
     let view = "role view\n  list  core  pods\n";
     assert!(write(view, "rolebindings", binding("ClusterRole", "view")).unwrap_err().contains("not currently held"));
@@ -188,7 +188,7 @@ fn nobody_binds_what_they_do_not_hold() {
 }
 
 #[test]
-fn the_bootstrap_policy_is_what_a_stock_server_has() {
+fn the_bootstrap_policy_matches_upstream() {
     let objects: Vec<(Key, Tree)> = bootstrap::objects();
     let count = |resource: &str| objects.iter().filter(|(key, _)| key.resource() == resource).count();
     assert_eq!(

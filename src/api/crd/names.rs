@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_definition_gets_only_what_is_free() {
+    fn conflicting_names_are_not_accepted() {
         let first = json!({"status": {"acceptedNames": {"plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList"}}});
         let second = json!({"spec": {"names": {"plural": "gadgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList"}}});
         let accepted = accept(&second, &UsedNames::of([&first].into_iter()));

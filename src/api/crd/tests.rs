@@ -41,7 +41,7 @@ async fn patch(world: &World, path: &str, body: Tree) -> (u16, Vec<String>) {
 }
 
 #[tokio::test]
-async fn an_object_that_its_definition_outgrew_may_stay_and_is_warned_of() {
+async fn ratcheting_allows_unchanged_invalid_fields_with_a_warning() {
     let world = world().await;
     super::start(&world.api, &world.api.scope);
     assert_eq!(world.send(&format!("POST {DEFINITIONS}"), definition(10)).await.0, 201);

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn suggested_objects_are_the_administrators_once_taken_over() {
+    fn suggested_objects_are_not_reconciled_once_users_own_them() {
         assert_eq!(revised(&stored("system", 1, Some("true"), 30)), None);
         assert_eq!(revised(&stored("system", 2, Some("true"), 77)), Some((30, "true".into())));
         assert_eq!(revised(&stored("system", 2, Some("false"), 77)), None);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn mandatory_objects_are_never_the_administrators() {
+    fn mandatory_objects_are_always_reconciled() {
         assert_eq!(revised(&stored("catch-all", 3, Some("false"), 77)), Some((5, "true".into())));
     }
 }

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_any_objects_the_mandatory_ones_are_imagined() {
+    fn mandatory_objects_are_assumed_when_none_are_stored() {
         let config = Config::read([], []);
         let levels: Vec<&str> = config.levels.iter().map(|level| level.name.as_str()).collect();
         assert_eq!(levels, [CATCH_ALL, EXEMPT]);

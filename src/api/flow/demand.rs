@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn averages_are_over_time() {
+    fn averages_are_time_weighted() {
         let at = Duration::from_secs;
         let mut integrator = Integrator::starting_at(at(10));
         integrator.set(at(10), 4.0);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn demand_rises_at_once_and_falls_slowly() {
+    fn demand_rises_immediately_and_decays_slowly() {
         let seen = |average| IntegratorResults { time: Duration::from_secs(10), average, deviation: 0.0, max: average };
         let mut demand = Demand::default();
         demand.update(seen(100.0), 1);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_sent_away_for_longer_while_many_are() {
+    fn retry_after_adapts_to_the_rejection_rate() {
         let mut dropped = DroppedRequests::default();
         let second = |dropped: &mut DroppedRequests, now, count| (0..count).map(|_| dropped.count(now)).last();
         assert_eq!(second(&mut dropped, 100, 1), Some(1));

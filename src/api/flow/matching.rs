@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn stock_schemas_take_what_upstreams_take() {
+    fn default_flow_schemas_classify_requests_like_upstream() {
         check("admin,system:masters delete /nodes", "exempt exempt");
         check("somebody get /livez", "probes exempt");
         check("somebody get /readyz/etcd", "probes exempt");

@@ -60,7 +60,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 /// Slots in the match cache; a power of two.
 const MATCHES: usize = 4_096;
 
-/// What kind of load a request is.
+/// The workload class of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
     Read,

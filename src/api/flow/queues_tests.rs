@@ -67,7 +67,7 @@ fn served(policy: Policy, limit: u32, flows: &[Flow], time: u64) -> Vec<u64> {
 fn a_level_that_rejects_has_no_queue() {
     let mut set = QueueSet::<()>::new(ms(0), Policy::Reject, 1);
     let arrival = Arrival { hash: 1, width: Width::ONE };
-    let Start::Runs(ticket) = set.start(ms(0), arrival, || ()) else { panic!("there is room") };
+    let Start::Runs(ticket) = set.start(ms(0), arrival, || ()) else { panic!("expected a free seat") };
     assert_eq!(set.start(ms(1), arrival, || ()), Start::Refused);
     set.finish(ms(2), ticket);
     assert!(matches!(set.start(ms(3), arrival, || ()), Start::Runs(_)));
@@ -84,18 +84,18 @@ fn an_exempt_level_serves_everything() {
 }
 
 #[test]
-fn a_flow_that_floods_does_not_drown_others() {
+fn a_flooding_flow_does_not_starve_others() {
     let flows = [Flow::of(1, 500, ms(10)), Flow::of(2, 10, ms(10)), Flow::of(3, 10, ms(10))];
     let got = served(QUEUED, 20, &flows, 2_000);
     let total: u64 = got.iter().sum();
     assert!(total > 20 * 2_000 * 9 / 10, "seats stay in use: {got:?}");
-    // Each of three flows that want at least a third gets a third, or nearly: the flood has several
-    // queues of its own, the others have as many requests as their share.
+    // Each flow demands at least a third and gets about a third: the flooding flow uses several queues, while the
+    // others have only enough requests for their share.
     assert!(got[1] > total / 5 && got[2] > total / 5, "{got:?}");
 }
 
 #[test]
-fn shares_are_of_seats_not_of_requests() {
+fn fairness_is_measured_in_seats_not_requests() {
     let slow = Flow::of(1, 100, ms(40));
     let quick = Flow::of(2, 100, ms(4));
     let mut wide_one = Flow::of(3, 100, ms(10));
@@ -110,12 +110,12 @@ fn shares_are_of_seats_not_of_requests() {
 }
 
 #[test]
-fn a_full_queue_refuses_and_a_long_wait_can_be_given_up() {
+fn a_full_queue_rejects_and_waiting_requests_can_be_cancelled() {
     let one = Policy::Queue { queues: 1, hand: 1, length_max: 2 };
     let mut set = QueueSet::<u32>::new(ms(0), one, 1);
     let arrival = Arrival { hash: 0, width: Width::ONE };
-    let Start::Runs(ticket) = set.start(ms(0), arrival, || 0) else { panic!("there is room") };
-    let Start::Waits(first) = set.start(ms(0), arrival, || 1) else { panic!("there is a queue") };
+    let Start::Runs(ticket) = set.start(ms(0), arrival, || 0) else { panic!("expected a free seat") };
+    let Start::Waits(first) = set.start(ms(0), arrival, || 1) else { panic!("expected to be queued") };
     assert!(matches!(set.start(ms(0), arrival, || 2), Start::Waits(_)));
     assert_eq!(set.start(ms(0), arrival, || 3), Start::Refused);
     assert!(set.cancel(ms(5), first, true));
@@ -127,12 +127,14 @@ fn a_full_queue_refuses_and_a_long_wait_can_be_given_up() {
 }
 
 #[test]
-fn a_wide_request_is_not_overtaken_for_ever() {
+fn a_wide_request_is_not_starved() {
     let one = Policy::Queue { queues: 8, hand: 1, length_max: 50 };
     let mut set = QueueSet::<&str>::new(ms(0), one, 4);
     let mut tickets: Vec<Ticket> = Vec::new();
     for _ in 0..4 {
-        let Start::Runs(ticket) = set.start(ms(0), Arrival { hash: 0, width: wide(1) }, || "") else { panic!("room") };
+        let Start::Runs(ticket) = set.start(ms(0), Arrival { hash: 0, width: wide(1) }, || "") else {
+            panic!("expected a free seat")
+        };
         tickets.push(ticket);
     }
     assert!(matches!(set.start(ms(0), Arrival { hash: 1, width: wide(4) }, || "wide"), Start::Waits(_)));
@@ -147,19 +149,21 @@ fn a_wide_request_is_not_overtaken_for_ever() {
     }
     order.extend(set.take_dispatched().iter().map(|(who, _)| *who));
     assert_eq!(order, ["wide", "narrow"]);
-    // Wider than the level: alone, but it runs.
+    // A request wider than the level's limit runs alone.
     let mut small = QueueSet::<()>::new(ms(0), one, 2);
     assert!(matches!(small.start(ms(0), Arrival { hash: 0, width: wide(9) }, || ()), Start::Runs(_)));
 }
 
 #[test]
-fn seats_are_kept_while_watchers_are_told() {
+fn seats_are_held_while_watchers_are_notified() {
     let mut set = QueueSet::<()>::new(ms(0), QUEUED, 5);
     let width = Width { initial: 1, last: 5, lasting: ms(20) };
-    let Start::Runs(ticket) = set.start(ms(0), Arrival { hash: 0, width }, || ()) else { panic!("there is room") };
+    let Start::Runs(ticket) = set.start(ms(0), Arrival { hash: 0, width }, || ()) else {
+        panic!("expected a free seat")
+    };
     set.finish(ms(1), ticket);
     assert_eq!((set.totals().running, set.totals().seats), (0, 5));
-    assert_eq!(set.next_tick(), None, "nobody waits");
+    assert_eq!(set.next_tick(), None, "no request is waiting");
     assert!(matches!(set.start(ms(2), Arrival { hash: 0, width: Width::ONE }, || ()), Start::Waits(_)));
     assert_eq!(set.next_tick(), Some(ms(21)));
     set.tick(ms(20));
@@ -169,7 +173,7 @@ fn seats_are_kept_while_watchers_are_told() {
 }
 
 #[test]
-fn a_change_of_policy_loses_nobody() {
+fn a_policy_change_loses_no_queued_requests() {
     let mut set = QueueSet::<u32>::new(ms(0), QUEUED, 1);
     let mut tickets = BTreeMap::new();
     for who in 0..20 {

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_level_borrows_what_others_do_not_want() {
+    fn a_busy_level_borrows_unused_seats() {
         assert!(seats(&[("workload-low", 500.0)], "workload-low") > 340);
         assert_eq!(seats(&[("workload-low", 500.0)], "leader-election"), 25);
         // A lender reclaims its seats as soon as it needs them.
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn all_seats_are_given_out() {
+    fn all_seats_are_distributed() {
         for wanted in [&[][..], &[("workload-low", 1000.0)], &[("system", 60.0), ("global-default", 200.0)]] {
             let claims = claims(wanted);
             let (seats, _) = divide(&claims);

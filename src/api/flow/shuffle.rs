@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hand_has_different_cards_of_the_deck() {
+    fn a_hand_contains_distinct_valid_queues() {
         for seed in 0..2_000_u64 {
             let hash = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let hand = Hand::deal(hash, 64, 6);
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn every_queue_is_dealt_about_as_often() {
+    fn queues_are_dealt_uniformly() {
         let mut dealt = [0_u32; 16];
         for seed in 0..16_000_u64 {
             let hash = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);

@@ -81,7 +81,7 @@ async fn busy_world() -> World {
 }
 
 #[tokio::test]
-async fn stored_schemas_are_used_as_they_change() {
+async fn changes_to_stored_flow_schemas_take_effect() {
     let world = world().await;
     let flow = &world.api.flow;
     let busy = TestClient::named("busy");
@@ -91,12 +91,12 @@ async fn stored_schemas_are_used_as_they_change() {
     put(&world, "flowschemas", schema("lost", "nowhere", "other")).await;
     controller::use_stored(&world.api);
     assert_eq!(busy.class(flow), "busy narrow");
-    assert_eq!(busy.class(flow), "busy narrow", "from the table");
+    assert_eq!(busy.class(flow), "busy narrow", "cached result");
     assert_eq!(TestClient::named("other").class(flow), "catch-all catch-all");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_waits_for_its_turn_or_is_sent_away() {
+async fn requests_are_queued_rejected_or_timed_out() {
     let world = busy_world().await;
     let (flow, busy, minute) = (&world.api.flow, TestClient::named("busy"), Duration::from_secs(60));
     let first = busy.enter(flow, minute).await.unwrap();
@@ -116,7 +116,7 @@ async fn a_request_waits_for_its_turn_or_is_sent_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_the_queue_leaves_no_seat_behind() {
+async fn cancelled_requests_do_not_leak_seats() {
     let world = busy_world().await;
     let (flow, busy, minute) = (&world.api.flow, TestClient::named("busy"), Duration::from_secs(60));
     let first = busy.enter(flow, minute).await.unwrap();
@@ -131,7 +131,7 @@ async fn who_leaves_the_queue_leaves_no_seat_behind() {
 }
 
 #[tokio::test]
-async fn answers_say_where_the_request_belongs_and_schemas_whether_they_dangle() {
+async fn the_dangling_condition_tracks_the_priority_level() {
     let world = world().await;
     put(&world, "flowschemas", schema("lost", "nowhere", "other")).await;
     let scope = crate::base::service::Scope::root("test");
@@ -156,7 +156,7 @@ async fn answers_say_where_the_request_belongs_and_schemas_whether_they_dangle()
 }
 
 #[tokio::test]
-async fn long_requests_have_a_limit_of_their_own() {
+async fn long_running_requests_have_a_separate_limit() {
     let world = world().await;
     let flow = &world.api.flow;
     let held: Vec<Seat> = (0..LONG_RUNNING_MAX).map(|_| flow.last(None, false).unwrap()).collect();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_as_wide_as_what_it_sends() {
+    fn list_width_depends_on_response_size() {
         let stored = |count, bytes_each| Some(StorageStats { count, bytes_each });
         let all = ListRequest::default();
         assert_eq!(of_list(all, None, 0).seats(), 1);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_lasts_longer_the_more_watch() {
+    fn write_width_and_latency_grow_with_watchers() {
         assert_eq!(of_write(9, 0), Width::ONE);
         let narrow = of_write(25, 0);
         assert_eq!((narrow.last, narrow.lasting), (3, Duration::from_millis(5)));

@@ -100,7 +100,7 @@ fn by_name(review: &Tree, _: usize) -> (u16, Tree) {
 }
 
 #[tokio::test]
-async fn yes_no_and_no_opinion_are_told_apart() {
+async fn allow_deny_and_no_opinion_are_distinguished() {
     let server = TestWebhook::start(by_name).await;
     let webhook = server.access(false, "");
     assert_eq!(said(&webhook, "ann").await, "allowed a friend");
@@ -111,7 +111,7 @@ async fn yes_no_and_no_opinion_are_told_apart() {
 }
 
 #[tokio::test]
-async fn answers_are_believed_for_their_time_and_a_no_for_less() {
+async fn decisions_are_cached_with_separate_ttls() {
     let server = TestWebhook::start(by_name).await;
     let webhook = server.access(false, "");
     for user in ["ann", "eve", "ann", "eve"] {
@@ -131,7 +131,7 @@ async fn answers_are_believed_for_their_time_and_a_no_for_less() {
 }
 
 #[tokio::test]
-async fn a_webhook_that_fails_leaves_it_to_others_or_denies() {
+async fn webhook_errors_follow_the_failure_policy() {
     let server = TestWebhook::start(|_, _| (403, json!("go away"))).await;
     let open = said(&server.access(false, ""), "ann").await;
     assert!(open.starts_with("nothing Post \"https://localhost:") && open.ends_with("\"go away\""), "{open}");
@@ -143,7 +143,7 @@ async fn a_webhook_that_fails_leaves_it_to_others_or_denies() {
 }
 
 #[tokio::test]
-async fn what_fails_in_passing_is_asked_again() {
+async fn transient_errors_are_retried() {
     let server =
         TestWebhook::start(|review, turn| if turn == 0 { (500, json!("oops")) } else { by_name(review, turn) }).await;
     assert_eq!(said(&server.access(true, ""), "ann").await, "allowed a friend");
@@ -151,13 +151,13 @@ async fn what_fails_in_passing_is_asked_again() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_review_is_a_failure() {
+async fn a_response_of_the_wrong_kind_is_an_error() {
     let server = TestWebhook::start(|_, _| (200, json!({"kind": "Pod", "status": {"allowed": true}}))).await;
     assert_eq!(said(&server.access(true, ""), "ann").await, "denied the answer is no SubjectAccessReview but \"Pod\"");
 }
 
 #[tokio::test]
-async fn conditions_keep_requests_from_the_webhook() {
+async fn match_conditions_skip_the_webhook() {
     let server = TestWebhook::start(by_name).await;
     let webhook = server.access(true, "request.user != 'ann'");
     assert_eq!((said(&webhook, "ann").await.as_str(), server.asked()), ("nothing ", 0));
@@ -184,7 +184,7 @@ fn by_token(review: &Tree, _: usize) -> (u16, Tree) {
 }
 
 #[tokio::test]
-async fn a_token_is_somebodys_for_an_audience() {
+async fn token_reviews_check_audiences_and_are_cached() {
     let server = TestWebhook::start(by_token).await;
     let (webhook, api) = (server.tokens(120), ["api".to_owned()]);
     let user = |answer: Result<TokenReviewResult, String>| match answer.unwrap() {
@@ -212,7 +212,7 @@ async fn a_token_is_somebodys_for_an_audience() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_are_let_in_and_kept_out_by_webhooks() {
+async fn webhooks_authenticate_and_authorize_requests() {
     let (tokens, access) = (TestWebhook::start(by_token).await, TestWebhook::start(by_name).await);
     let world = world().await;
     assert!(world.api.authn.webhook.set(tokens.tokens(120)).is_ok());
@@ -252,7 +252,7 @@ async fn requests_are_let_in_and_kept_out_by_webhooks() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_said_so() {
+async fn an_unreachable_webhook_reports_a_dial_error() {
     let mut server = TestWebhook::start(by_name).await;
     server.kubeconfig.server = "https://localhost:1/review".into();
     let told = said(&server.access(true, ""), "ann").await;

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_reads_back_and_a_bad_one_is_refused() {
+    fn continue_tokens_round_trip() {
         let cursor = Cursor { revision: Some(Revision(7)), after: "default/web".into() };
         assert_eq!(Cursor::read(&cursor.to_string(), ""), Ok(cursor));
         let of_cluster = Cursor { revision: Some(Revision(7)), after: "web".into() };
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_token_is_told_as_upstream_tells_it() {
+    fn continue_token_errors_match_upstream() {
         let told = |token: &str| {
             let message = Cursor::read(token, "").unwrap_err().message;
             message.strip_prefix("invalid continue token: continue key is not valid: ").expect("a reason").to_owned()

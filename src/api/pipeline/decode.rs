@@ -321,7 +321,7 @@ fn unrecognized(expected: &Gvk, why: &str, raw: &[u8]) -> Status {
     Status::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {why} ({shown})"))
 }
 
-/// The beginning of a body that could not be read, as upstream shows it.
+/// A prefix of an undecodable body, in upstream's format.
 fn summary(bytes: &[u8]) -> String {
     const BYTES_MAX: usize = 30;
     let more = if bytes.len() > BYTES_MAX { " ..." } else { "" };

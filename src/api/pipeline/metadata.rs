@@ -176,7 +176,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn names_are_generated_and_cut() {
+    fn generated_names_are_truncated() {
         let mut tree = json!({"metadata": {"generateName": "x".repeat(70)}});
         assert!(wants_generated_name(&tree));
         generate_name(&mut tree, "abcde");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_cannot_rewrite_history() {
+    fn an_update_preserves_system_fields() {
         let old = json!({"metadata": {"uid": "u", "creationTimestamp": "then", "deletionTimestamp": "soon"}});
         let mut new = json!({"metadata": {"creationTimestamp": "now"}});
         keep_system_fields(&mut new, &old);

@@ -139,7 +139,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_volume_notes_when_its_phase_changes() {
+    fn a_phase_change_sets_the_last_transition_time() {
         let volume = |phase: &str, since: Tree| json!({"status": {"phase": phase, "lastPhaseTransitionTime": since}});
         let (old, now) = (volume("Pending", "then".into()), Timestamp::from_secs(0));
         let since = |mut new: Tree| {

@@ -10,7 +10,7 @@ fn map(metadata: Tree) -> Tree {
 }
 
 #[tokio::test]
-async fn a_body_that_nobody_can_read_is_shown_with_what_it_should_be() {
+async fn decoding_errors_name_the_expected_type() {
     let world = world().await;
     let protobuf = [("content-type", "application/vnd.kubernetes.protobuf")];
     let (code, status) = world.send_with(&format!("POST {MAPS}"), json!({}), &protobuf).await;
@@ -27,7 +27,7 @@ async fn a_body_that_nobody_can_read_is_shown_with_what_it_should_be() {
 }
 
 #[tokio::test]
-async fn a_replacement_of_what_is_gone_creates_it_where_that_is_allowed() {
+async fn create_on_update_works_only_where_allowed() {
     let world = world().await;
     let at = "/apis/coordination.k8s.io/v1/namespaces/default/leases/l";
     let metadata = json!({"name": "l", "resourceVersion": "7"});
@@ -40,7 +40,7 @@ async fn a_replacement_of_what_is_gone_creates_it_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn a_status_leaves_the_metadata_that_its_kind_protects() {
+async fn status_updates_preserve_protected_metadata() {
     let world = world().await;
     let at = "/apis/apps/v1/namespaces/default/deployments";
     let deployment = |labels: Tree, annotations: Tree| {

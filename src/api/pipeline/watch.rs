@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bookmarks_come_each_minute_for_who_wants_them_until_time_is_up() {
+    async fn requested_bookmarks_are_sent_every_minute_until_the_timeout() {
         let world = world().await;
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
         assert_eq!(world.send("POST /api/v1/namespaces/default/configmaps", object).await.0, 201);

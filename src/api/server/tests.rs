@@ -108,7 +108,7 @@ async fn ask(address: SocketAddr, is_http2: bool, path: String) -> usize {
 }
 
 #[tokio::test]
-async fn a_slow_reader_gets_every_answer_to_its_end() {
+async fn a_slow_reader_receives_complete_responses() {
     let (_, _, acceptor) = loopback::listen().await;
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_send_buffer_size(16 * 1024).unwrap(); // inherited by accepted connections

@@ -80,7 +80,7 @@ impl Connect {
 /// Maximum size of a kubelet response that this server reads itself.
 const KUBELET_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Headers that concern one connection only.
+/// Hop-by-hop headers.
 const HOP_BY_HOP: &[&str] =
     &["keep-alive", "proxy-authenticate", "proxy-authorization", "te", "trailer", "transfer-encoding"];
 

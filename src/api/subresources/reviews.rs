@@ -226,7 +226,7 @@ fn component_statuses(api: &Api, resolved: ResolvedRequest) -> Result<Answer, St
         Verb::Get if NAMES.contains(&resolved.name()) => Reply::Tree { tree: status(resolved.name()), created: false },
         Verb::Get => return Err(resolved.not_found()),
         _ => {
-            // Lists are put together from the bytes of objects, which begin with their kind and version.
+            // Lists are spliced from encoded objects, which must start with their kind and version.
             let object = |name: &&str| {
                 let bytes = encode::object(&status(name), resolved.version(), Format::JSON);
                 Object::new(resolved.key_of(name), Default::default(), bytes)
@@ -243,7 +243,7 @@ mod tests {
     use crate::object::tree::{Tree, TreePath};
 
     #[tokio::test]
-    async fn component_statuses_are_listed_as_they_are_read() {
+    async fn listed_component_statuses_match_individual_gets() {
         let world = world().await;
         let (code, list) = world.send("GET /api/v1/componentstatuses", Tree::Null).await;
         assert_eq!((code, list.text("kind")), (200, "ComponentStatusList"));

@@ -132,7 +132,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn requirements_become_a_selector_and_the_rest_is_told() {
+    fn requirements_become_selectors_and_unsupported_ones_are_reported() {
         let of = |requirements: Tree| read(&json!({"fieldSelector": {"requirements": requirements}}));
         let node = json!({"key": "spec.nodeName", "operator": "In", "values": ["n1"]});
         assert_eq!(
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_is_given_in_one_way() {
+    fn exactly_one_of_raw_selector_and_requirements_is_required() {
         let told = |attributes: Tree| {
             let mut errors = FieldErrors::default();
             validate(&attributes, &mut errors);

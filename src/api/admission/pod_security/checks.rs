@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_pods_pass_the_baseline_and_are_told_what_restricted_wants() {
+    fn a_minimal_pod_passes_baseline_and_violates_restricted() {
         let pod = json!({"spec": {"containers": [{"name": "c"}]}});
         assert_eq!(told(Level::Baseline, None, &pod), "");
         assert_eq!(
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn restricted_checks_stand_in_for_those_of_the_baseline() {
+    fn restricted_checks_override_baseline_checks() {
         let pod = json!({"spec": {"containers": [], "volumes": [{"name": "v", "hostPath": {"path": "/"}}]}});
         assert_eq!(told(Level::Baseline, None, &pod), "hostPath volumes (volume \"v\")");
         let restricted = "restricted volume types (volume \"v\" uses restricted volume type \"hostPath\")";
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_asks_for_a_user_namespace_is_held_to_the_same_checks() {
+    fn user_namespaces_do_not_relax_the_checks() {
         let security = json!({"runAsUser": 0, "runAsNonRoot": false, "procMount": "Unmasked"});
         let pod = json!({"spec": {"hostUsers": false, "containers": [{"name": "c", "securityContext": security}]}});
         let baseline = "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\")";
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn older_versions_ask_for_less() {
+    fn checks_depend_on_the_policy_version() {
         let pod = json!({"spec": {"containers": [], "securityContext": {
             "runAsUser": 0, "sysctls": [{"name": "net.ipv4.tcp_rmem"}],
         }}});

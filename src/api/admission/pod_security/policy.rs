@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_follow_what_is_enforced_unless_they_have_a_level_of_their_own() {
+    fn warn_level_defaults_to_the_enforce_level() {
         assert_eq!(policy(&[]), ("privileged:latest".into(), "privileged:latest".into(), 0));
         let enforced = [("enforce", "baseline"), ("enforce-version", "v1.30")];
         assert_eq!(policy(&enforced), ("baseline:v1.30".into(), "baseline:v1.30".into(), 0));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_and_versions_that_do_not_exist_are_told() {
+    fn unknown_levels_and_versions_are_reported() {
         assert_eq!(policy(&[("enforce", "x"), ("warn-version", "v2.0"), ("audit-version", "v1.01")]).2, 3);
     }
 }

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_that_is_named_is_checked() {
+    fn every_matched_kind_is_type_checked() {
         let registry = Registry::built_in();
         let validations =
             json!([{"expression": "variables.count > 1", "messageExpression": "object.spec.replicas + 'x'"}]);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_status_says_which_generation_was_checked() {
+    async fn status_reports_the_type_checked_generation() {
         let world = world().await;
         let scope = Tasks::root("test");
         start(&world.api, &scope);
@@ -256,6 +256,6 @@ mod tests {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("nobody checked the policy");
+        panic!("timed out waiting for type checking");
     }
 }

@@ -212,7 +212,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn services_and_urls_lead_somewhere() {
+    fn endpoints_are_parsed_from_services_and_urls() {
         let place =
             WebhookEndpoint::of(&json!({"service": {"namespace": "ns", "name": "hook", "path": "/check"}})).unwrap();
         assert_eq!((place.url.as_str(), place.host.as_str()), ("https://hook.ns.svc:443/check", "hook.ns.svc"));

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_says_which_hook_and_why() {
+    fn a_denial_includes_webhook_name_and_reason() {
         let denied = read(json!({"uid": "u", "allowed": false, "status": {"message": "no", "code": 403}}))
             .unwrap()
             .denied
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_are_no_answers_are_told() {
+    fn invalid_responses_are_errors() {
         assert_eq!(read(json!({"uid": "x", "allowed": true})), Err("expected response.uid=\"u\", got \"x\"".into()));
         assert!(
             read(json!({"uid": "u", "allowed": true, "patch": "W10="}))

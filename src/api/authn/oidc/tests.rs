@@ -104,7 +104,7 @@ fn told(issuers: &Issuers, token: &str, now: i64) -> String {
 }
 
 #[tokio::test]
-async fn a_token_says_who_its_user_is() {
+async fn a_token_authenticates_its_user_until_it_expires() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
     let issuers = issuing.believed(PLAIN).await;
@@ -119,7 +119,7 @@ async fn a_token_says_who_its_user_is() {
 }
 
 #[tokio::test]
-async fn what_is_not_signed_as_it_should_be_is_refused() {
+async fn invalid_signatures_and_claims_are_rejected() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
     let issuers = issuing.believed(PLAIN).await;
@@ -151,7 +151,7 @@ async fn what_is_not_signed_as_it_should_be_is_refused() {
 }
 
 #[tokio::test]
-async fn a_new_key_is_asked_for_when_a_token_names_it_and_not_too_often() {
+async fn an_unknown_key_id_triggers_a_rate_limited_key_refresh() {
     let old = Signer::new("old");
     let issuing = TestIssuer::start(&old).await;
     let issuers = issuing.believed(PLAIN).await;
@@ -204,7 +204,7 @@ async fn expressions_map_and_check_claims_and_users() {
 }
 
 #[test]
-fn a_bad_configuration_is_refused_with_everything_that_is_wrong() {
+fn an_invalid_configuration_reports_all_errors() {
     let parse = |text: &str| {
         let text = format!("apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\n{text}");
         Config::parse(&text, &["https://own".into()]).unwrap_err()
@@ -235,7 +235,7 @@ anonymous: {enabled: false, conditions: [{path: /livez}]}",
 }
 
 #[test]
-fn anonymous_requests_may_be_kept_to_some_paths() {
+fn anonymous_access_can_be_restricted_to_paths() {
     let text = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\nanonymous: {enabled: true, conditions: [{path: /livez}]}";
     let anonymous = Config::parse(text, &[]).unwrap().anonymous;
     assert!(anonymous.allows("/livez") && !anonymous.allows("/livez/etcd") && !anonymous.allows("/api"));

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_lacking_is_added_and_what_was_added_stays() {
+    fn reconciliation_adds_missing_rules_and_keeps_extra_ones() {
         let wanted = &parse("role r\n  get,list  core  pods")[0].1;
         assert_eq!(reconcile(wanted, None).as_ref(), Some(wanted));
         assert_eq!(reconcile(wanted, Some(wanted)), None);

@@ -46,14 +46,14 @@ mod tests {
     use crate::object::tree::{TreePath, json};
 
     #[test]
-    fn a_node_proxy_opens_streams_where_the_kubelet_does() {
+    fn node_proxy_recognizes_kubelet_streaming_paths() {
         let opens = |rest| opens_stream(Connect::NodeProxy, rest);
         assert!(opens("/exec/ns/pod/c") && opens("//run/ns/pod/c") && opens("/portForward/ns/pod"));
         assert!(!opens("/metrics/exec") && !opens("/pods") && !opens(""));
     }
 
     #[tokio::test]
-    async fn a_stream_into_a_pod_needs_create_even_with_get() {
+    async fn pod_streams_require_create_permission_even_for_get() {
         let world = world().await;
         let rbac = "/apis/rbac.authorization.k8s.io/v1";
         let subresources = ["pods/exec", "pods/attach", "pods/portforward", "pods/log", "nodes/proxy"];

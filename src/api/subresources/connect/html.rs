@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn absolute_links_lead_through_the_proxy() {
+    fn absolute_links_are_rewritten_to_the_proxy() {
         check("<a href=\"/x\">t</a>", "<a href=\"/p/proxy/x\">t</a>");
         check("<IMG alt='a > b' src=/i.png?a=1&amp;b=2>", "<IMG alt='a > b' src=/p/proxy/i.png?a=1&amp;b=2>");
         check("<a href='http://10.42.0.2:80/y#z'>", "<a href='/p/proxy/y#z'>");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_stays_as_it_is() {
+    fn other_content_is_unchanged() {
         for page in [
             "<a href=\"x/y\">",
             "<a href=\"http://elsewhere/x\">",

@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_of_several_containers_wants_one_named() {
+    fn a_multi_container_pod_requires_a_container_name() {
         let pod = json!({"spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
         assert_eq!(container_of(&pod, "p", "i"), Ok("i".into()));
         assert_eq!(

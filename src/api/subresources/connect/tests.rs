@@ -11,7 +11,7 @@ use crate::api::tests::{World, world_of};
 use crate::object::tree::{Tree, TreePath, json};
 use crate::store::Store;
 
-/// Answers whatever is asked, and keeps the addresses and heads of all requests.
+/// Responds with 200 to every request and records its address and headers.
 #[derive(Clone, Default)]
 struct Backend(Arc<Mutex<Vec<(String, String)>>>);
 
@@ -89,7 +89,7 @@ async fn serve(world: &World, address: &str, is_of_pod: bool) {
 }
 
 #[tokio::test]
-async fn who_asked_cannot_be_impersonated_by_what_is_proxied() {
+async fn credentials_are_not_forwarded_to_proxy_targets() {
     let (world, backend) = world().await;
     serve(&world, "10.42.0.7", true).await;
     let headers = [
@@ -119,15 +119,15 @@ async fn who_asked_cannot_be_impersonated_by_what_is_proxied() {
 }
 
 #[tokio::test]
-async fn proxies_lead_to_pods_and_nowhere_else() {
+async fn proxies_connect_only_to_pod_addresses() {
     let (world, backend) = world().await;
     let through_service = async |address, is_of_pod| {
         serve(&world, address, is_of_pod).await;
         world.send("GET /api/v1/namespaces/default/services/s/proxy/x", Tree::Null).await.0
     };
     assert_eq!(through_service("10.42.0.7", true).await, 200);
-    assert_eq!(through_service("10.42.0.7", false).await, 503, "nobody says that it is a pod's");
-    assert_eq!(through_service("10.42.0.8", true).await, 503, "it is not that pod's");
+    assert_eq!(through_service("10.42.0.7", false).await, 503, "the endpoint has no targetRef");
+    assert_eq!(through_service("10.42.0.8", true).await, 503, "the address is not the pod's");
     let spec = json!({"type": "ExternalName", "externalName": "db.example.com", "ports": [{"port": 80}]});
     let external = json!({"metadata": {"name": "e"}, "spec": spec});
     make(&world, "POST /api/v1/namespaces/default/services", external).await;
@@ -142,7 +142,7 @@ async fn proxies_lead_to_pods_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn a_pod_does_not_decide_which_sites_may_read_answers() {
+async fn cors_headers_from_pods_are_removed() {
     use http_body_util::Full;
     let (world, _) = world().await;
     let request = http::Request::get("/api/v1/namespaces/default/pods/p/proxy/x").body(Full::<bytes::Bytes>::default());
