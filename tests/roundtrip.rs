@@ -85,7 +85,7 @@ fn decoded(case: &Case, text: &[u8], schema: Schema<'_>) -> Result<Tree, String>
 }
 
 #[test]
-fn json_is_written_as_it_was_read() {
+fn reference_objects_round_trip_as_json() {
     check(|case, types| {
         let (text, schema) = (case.read("json"), case.schema(types));
         match decoded(case, &text, schema) {
@@ -96,7 +96,7 @@ fn json_is_written_as_it_was_read() {
 }
 
 #[test]
-fn yaml_is_written_as_it_was_read() {
+fn reference_objects_round_trip_as_yaml() {
     check(|case, types| {
         let (text, schema) = (case.read("yaml"), case.schema(types));
         let read = yaml::to_json(&text).map_err(|error| format!("{}: {error}", case.name));
@@ -108,7 +108,7 @@ fn yaml_is_written_as_it_was_read() {
 }
 
 #[test]
-fn protobuf_says_the_same_as_json_byte_for_byte() {
+fn reference_objects_round_trip_as_protobuf() {
     check(|case, types| {
         let (bytes, schema) = (case.read("pb"), case.schema(types));
         let wanted = match decoded(case, &case.read("json"), schema) {

@@ -58,11 +58,11 @@ requires() {
   shift
   [ -e "$path" ] || { say "$path is missing: skipping $*"; left_out+=("$@"); }
 }
-requires "${SKIFF_REFERENCE:-../shared/k8s-1.36}" reference_documents_are_served the_builtin_table_is_what_the_reference_says \
-  json_is_written_as_it_was_read yaml_is_written_as_it_was_read protobuf_says_the_same_as_json
-requires "${SKIFF_FIDELITY:-../shared/fidelity/cases}" creates_are_answered_as_upstream columns_say_of_themselves
-requires "${SKIFF_DIFFERENTIAL:-../shared/differential}" changed_objects_are_answered_as_upstream
-requires /dev/fuse cuts_of_power when_the_power_of_any
+requires "${SKIFF_REFERENCE:-../shared/k8s-1.36}" reference_documents_are_served the_builtin_table_matches \
+  reference_objects_round_trip
+requires "${SKIFF_FIDELITY:-../shared/fidelity/cases}" create_responses_match_upstream column_definitions_match_upstream
+requires "${SKIFF_DIFFERENTIAL:-../shared/differential}" responses_to_changed_objects
+requires /dev/fuse survive_power_cuts
 
 run_tests() {
   local name

@@ -17,7 +17,7 @@ fn seconds(seed: u64, seconds: u64, shown: bool) -> Report {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_nobody_is_told_anything_wrong() {
+fn the_store_stays_consistent_under_simulated_faults() {
     let (seeds, shown) = match number("SKIFF_SEED") {
         Some(seed) => (seed..seed + 1, true),
         None => (1..1 + number("SKIFF_SEEDS").unwrap_or(SEEDS), false),
@@ -25,14 +25,14 @@ fn nothing_acknowledged_is_lost_and_nobody_is_told_anything_wrong() {
     for seed in seeds {
         let report = seconds(seed, 30, shown);
         assert!(report.faults.is_empty(), "seed {seed}: {:#?}", report.faults);
-        assert!(report.operations > 20 && report.events > 20, "hardly anything happened: {report:?}");
+        assert!(report.operations > 20 && report.events > 20, "too few operations or events: {report:?}");
     }
 }
 
 #[test]
-fn a_seed_tells_the_same_story_twice() {
+fn the_simulation_is_deterministic() {
     for seed in 1..4 {
         let (one, other) = (seconds(seed, 20, false), seconds(seed, 20, false));
-        assert_eq!(one.trace, other.trace, "seed {seed}: `skiff-sim --twice` tells the first difference");
+        assert_eq!(one.trace, other.trace, "seed {seed}: `skiff-sim --twice` shows the first difference");
     }
 }

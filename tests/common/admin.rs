@@ -1,4 +1,4 @@
-//! The administrator's client of a real server, made from the kubeconfig that the server writes.
+//! An admin client for a server process, built from the kubeconfig that the server writes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use skiff::security::{Identity, tls};
 pub const ADMIN: &str = "system:admin";
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// A client of the server at `host` and `port`, with connections of its own; none while there is no kubeconfig.
+/// A client with its own connections to `host` and `port`. `None` until the kubeconfig exists.
 pub fn remote(kubeconfig: &Path, host: &str, port: u16) -> Option<RemoteBackend> {
     let text = std::fs::read_to_string(kubeconfig).ok()?;
     let config: serde_json::Value = serde_yaml::from_str(&text).ok()?;
@@ -25,7 +25,7 @@ pub fn remote(kubeconfig: &Path, host: &str, port: u16) -> Option<RemoteBackend>
     Some(RemoteBackend::new(Endpoint { host: host.to_owned(), port }, [(ADMIN.to_owned(), tls)]))
 }
 
-/// What the server says at `path`, if it says anything soon.
+/// The status code and body of `GET path`. `None` on error or timeout.
 pub async fn get(remote: Option<RemoteBackend>, path: &str) -> Option<(u16, Tree)> {
     let asking = async {
         let request = http::Request::builder().uri(path).body(Default::default()).ok()?;

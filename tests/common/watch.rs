@@ -1,10 +1,10 @@
-//! Watching config maps of a real server.
+//! ConfigMap watches on a server process.
 
 use skiff::object::{Call, Options, Target, User, Verb};
 
 use super::admin::ADMIN;
 
-/// Asks for all that happens to config maps of `namespace` after revision `from`, and for bookmarks.
+/// A request to watch the ConfigMaps of `namespace` after revision `from`, with bookmarks.
 pub fn config_maps(namespace: &str, from: u64) -> Call {
     Call {
         user: User::named(ADMIN, &[]),

@@ -1,7 +1,7 @@
-//! A process that opens a store and writes until it ends, and what it acknowledged.
+//! A child process that writes to a store until it is killed, and a checker for its acknowledged writes.
 //!
-//! The process is the test program itself, started again. On its standard output it reports what the store had when it
-//! was opened, and then each write after it was acknowledged. Its log is truncated all the time.
+//! The child is the test binary itself. It prints the store's content after opening it, and then each acknowledged
+//! write. Its log is truncated frequently.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -15,11 +15,11 @@ use skiff::store::{Action, Command, Expect, KeyRange, LogLimits, Options, Outcom
 const DIR: &str = "SKIFF_CRASH_DIR";
 const WRITERS: u64 = 8;
 
-/// What was acknowledged so far.
+/// The writes acknowledged so far.
 #[derive(Default)]
 pub struct Seen {
     values: BTreeMap<String, u64>,
-    /// What the present process found.
+    /// The values that the current process found on startup.
     opened: BTreeMap<String, u64>,
     pub revision: u64,
     pub acknowledged: u64,
@@ -33,7 +33,12 @@ impl Seen {
             ["begins"] => self.opened.clear(),
             ["has", key, _] => drop(self.opened.insert(key.to_owned(), number(2))),
             ["opened", _] => {
-                assert!(number(1) >= self.revision, "opened at revision {}, seen was {}", words[1], self.revision);
+                assert!(
+                    number(1) >= self.revision,
+                    "opened at revision {}, but {} was acknowledged",
+                    words[1],
+                    self.revision
+                );
                 self.revision = number(1);
                 for (key, value) in &self.values {
                     let found = self.opened.get(key).copied();
@@ -46,8 +51,8 @@ impl Seen {
                 self.acknowledged += 1;
             }
             ["renewed", _] => self.revision = self.revision.max(number(1)),
-            ["damaged", ..] => panic!("nothing was damaged: {line}"),
-            _ => (), // the test program's own words
+            ["damaged", ..] => panic!("unexpected corruption: {line}"),
+            _ => (), // output of the test harness
         }
     }
 }
@@ -59,7 +64,7 @@ pub fn start(child: &str, dir: &Path) -> Child {
     process.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().expect("a child")
 }
 
-/// Writes for ever to the directory that [`start`] named; does nothing without one.
+/// Writes forever to the directory given to [`start`]. Does nothing in any other process.
 pub fn write_if_asked() {
     let Ok(dir) = std::env::var(DIR) else { return };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -89,7 +94,7 @@ async fn write_for_ever(dir: &Path) {
     futures_util::future::join_all(writers).await;
 }
 
-/// Counts a key up, and a disposable one with it.
+/// Increments a key, and a volatile key on every fifth write.
 async fn write_one(store: &Store, writer: u64, had: &BTreeMap<Key, u64>) {
     let key = Key::of("pods", "crash", &format!("writer-{writer}"));
     let first = had.get(&key).map_or(0, |value| value + 1);
@@ -107,7 +112,7 @@ async fn write_one(store: &Store, writer: u64, had: &BTreeMap<Key, u64>) {
 fn put_command(key: &Key, value: u64) -> Command {
     let filler = "x".repeat(value as usize % 3_000);
     let json = format!(r#"{{"metadata":{{"resourceVersion":""}},"v":{value},"filler":"{filler}"}}"#);
-    let payload = Payload::find(json).expect("a hole");
+    let payload = Payload::find(json).expect("resourceVersion placeholder");
     Command::new(vec![Write { key: key.clone(), expect: Expect::Any, action: Action::Put(payload) }])
 }
 
@@ -120,5 +125,5 @@ async fn put(store: &Store, command: Command) -> u64 {
 
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{line}").and_then(|()| out.flush()).expect("somebody listens");
+    writeln!(out, "{line}").and_then(|()| out.flush()).expect("the parent reads stdout");
 }

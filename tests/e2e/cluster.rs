@@ -10,7 +10,7 @@ use super::image;
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 pub const IMAGE_TWO: &str = "skiff.test/busybox:2";
-/// How long anything may take before the walk calls it broken.
+/// Timeout for each wait.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
@@ -21,14 +21,14 @@ pub struct Cluster {
     namespace: String,
 }
 
-/// What everything that belongs to a data directory other than the default is named after.
+/// The suffix in the names of sockets, interfaces and cgroups of a non-default data directory.
 pub fn digest_of(data_dir: &Path) -> String {
     use sha2::Digest;
     let digest = sha2::Sha256::digest(data_dir.as_os_str().as_encoded_bytes());
     digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Asks the containerd of the skiff in `data_dir`.
+/// Runs `ctr` against the containerd that belongs to `data_dir`.
 pub fn ctr(data_dir: &Path, args: &[&str]) -> String {
     let socket = format!("/run/skiff-{}/containerd/containerd.sock", digest_of(data_dir));
     let output = Command::new("ctr").args(["-a", &socket, "-n", "k8s.io"]).args(args).output().unwrap();
@@ -38,7 +38,7 @@ pub fn ctr(data_dir: &Path, args: &[&str]) -> String {
 
 impl Cluster {
     pub fn start() -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "the walk runs containers: run it as root");
+        assert!(nix::unistd::geteuid().is_root(), "these tests run containers: run them as root");
         let default = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/release/skiff");
         let binary = std::env::var_os("SKIFF_BINARY").map_or(default, PathBuf::from);
         assert!(binary.exists(), "{} is not built: cargo build --release", binary.display());
@@ -54,7 +54,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the server process on the data directory that is there.
+    /// Starts the server with the existing data directory.
     pub fn launch(&mut self) {
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
         let server = Command::new(&self.binary)
@@ -72,7 +72,7 @@ impl Cluster {
         self.server = Some(server);
     }
 
-    /// `kill -9`, with no word of warning.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         let mut server = self.server.take().expect("a running server");
         server.kill().unwrap();
@@ -110,7 +110,7 @@ impl Cluster {
         self.ctr(&["images", "import", archive.to_str().unwrap()]);
     }
 
-    /// Makes a namespace for a step, and waits until pods can be made in it.
+    /// Creates a namespace for a step and makes it the current one.
     pub fn enter(&mut self, step: &str) -> String {
         let namespace = format!("walk-{}", step.replace('_', "-"));
         self.namespace = namespace.clone();
@@ -129,7 +129,7 @@ impl Cluster {
         command
     }
 
-    /// What became of kubectl, with `input` on its standard input.
+    /// Runs kubectl with `input` on its standard input.
     pub fn output(&self, line: &str, input: Option<&str>) -> Output {
         let args: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
         let mut child = self
@@ -140,13 +140,13 @@ impl Cluster {
             .spawn()
             .unwrap();
         if let Some(input) = input {
-            // kubectl takes what begins with a brace for JSON; YAML may.
+            // Without `---`, kubectl parses YAML that starts with a brace as JSON.
             child.stdin.take().unwrap().write_all(format!("---\n{input}").as_bytes()).unwrap();
         }
         child.wait_with_output().unwrap()
     }
 
-    /// What kubectl prints; a failure fails the step. Arguments are the words of `line`.
+    /// Runs kubectl with the words of `line` and returns its output. Panics if it fails.
     pub fn kubectl(&self, line: &str) -> String {
         self.kubectl_with(line, None)
     }
@@ -163,13 +163,13 @@ impl Cluster {
         out.trim_end().to_owned()
     }
 
-    /// What kubectl prints, if it succeeds.
+    /// kubectl's output, if it succeeds.
     pub fn try_kubectl(&self, line: &str) -> Option<String> {
         let output = self.output(line, None);
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
     }
 
-    /// What kubectl complains about; success fails the step.
+    /// kubectl's error output. Panics if it succeeds.
     pub fn kubectl_error(&self, line: &str, input: Option<&str>) -> String {
         let output = self.output(line, input);
         assert!(!output.status.success(), "kubectl {line} succeeded: {}", String::from_utf8_lossy(&output.stdout));
@@ -184,16 +184,16 @@ impl Cluster {
         String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
     }
 
-    /// Waits until `holds`, and fails the step when that takes too long.
+    /// Waits until `holds` returns true. Panics on timeout.
     pub fn wait(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         while !holds(self) {
-            assert!(Instant::now() < deadline, "waited too long for {what}");
+            assert!(Instant::now() < deadline, "timed out waiting for {what}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// What somebody who reads a failed run needs.
+    /// Prints pods, events and the end of the server's log.
     pub fn describe_failure(&self) {
         for line in ["get pods -o wide", "get events"] {
             let output = self.output(line, None);
@@ -208,7 +208,7 @@ impl Cluster {
         println!("--- the server's log\n{}", tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
     }
 
-    /// Stops the server, then, as `skiff-killall.sh` does, what it left running on purpose.
+    /// Stops the server, then cleans up its containers with `skiff-killall.sh`.
     pub fn stop(mut self) {
         if let Some(mut server) = self.server.take() {
             let pid = nix::unistd::Pid::from_raw(server.id() as i32);
@@ -226,6 +226,6 @@ impl Cluster {
             .output()
             .unwrap();
         let status = Command::new("sh").arg("-c").arg(String::from_utf8(killall.stdout).unwrap()).status().unwrap();
-        assert!(status.success(), "killall left something");
+        assert!(status.success(), "killall failed");
     }
 }

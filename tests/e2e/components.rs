@@ -1,8 +1,8 @@
-//! What skiff brings along: metrics, storage and DNS, as a user meets them.
+//! Built-in components: metrics, storage and DNS.
 
 use super::cluster::{Cluster, IMAGE};
 
-/// Pods that each keep a tenth of a core busy, and an autoscaler that wants them to use a quarter of that.
+/// Pods that each use a tenth of a core, and an autoscaler that targets a quarter of that.
 fn busy(replicas: u32) -> String {
     format!(
         r#"
@@ -46,7 +46,7 @@ pub fn top_and_autoscale(c: &mut Cluster) {
     assert!(table.contains("CPU") && table.contains("MEMORY") && table.contains("busy-"), "{table}");
     c.wait("a second pod", |c| c.kubectl("get deployment busy -o jsonpath={.spec.replicas}") == "2");
 
-    // Another server of the API takes over, and gives back.
+    // An APIService overrides the built-in metrics API until it is deleted.
     let service = r#"
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
@@ -104,7 +104,7 @@ pub fn claims(c: &mut Cluster) {
 
     c.kubectl("delete pod/data pvc/data");
     c.wait("the volume to go", |c| c.try_kubectl(&format!("get pv {volume}")).is_none());
-    assert!(!std::path::Path::new(&path).exists(), "its data is gone too");
+    assert!(!std::path::Path::new(&path).exists(), "the volume's data is deleted");
 
     c.apply("apply -f -", &claim("huge", "900Ti"));
     c.wait("the cause", |c| {

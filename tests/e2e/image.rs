@@ -1,4 +1,4 @@
-//! Test images, made here from the machine's static busybox: no registry is needed.
+//! Test images built from the host's static busybox, without a registry.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -14,7 +14,7 @@ const APPLETS: &[&str] = &[
     "tail", "grep", "tr",
 ];
 
-/// Writes an image archive that `ctr images import` takes, with `tags` for one and the same image.
+/// Writes an archive for `ctr images import` with one image that has all `tags`.
 pub fn write_busybox(path: &Path, tags: &[&str]) {
     let layer = layer();
     let layer_digest = hex(&layer);
@@ -48,7 +48,7 @@ fn layer() -> Vec<u8> {
         header.set_entry_type(tar::EntryType::Symlink);
         archive.append_link(&mut header, format!("bin/{applet}"), "busybox").unwrap();
     }
-    // busybox's own wget, linked statically, crashes where it finds no glibc to load name services from.
+    // Statically linked busybox wget crashes without glibc's NSS libraries.
     add(
         &mut archive,
         "bin/fetch",

@@ -1,4 +1,4 @@
-//! `install.sh` twice, and `skiff-uninstall.sh`: a service beside the walk's own server.
+//! Installs, upgrades and uninstalls a service next to the test cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::Command;
 use super::cluster::{Cluster, IMAGE, ctr, digest_of};
 use super::image;
 
-/// What an installation of its own needs to differ in.
+/// Settings that avoid conflicts with other installations.
 const SETTINGS: &[(&str, &str)] = &[
     ("SKIFF_INSTALL_NAME", "skiff-walk"),
     ("SKIFF_INSTALL_SKIP_PACKAGES", "true"),
@@ -46,7 +46,7 @@ impl Installation {
         String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
     }
 
-    /// Whatever on this machine still bears the installation's name.
+    /// Leftovers of the installation on this machine.
     fn traces(&self) -> Vec<String> {
         let digest = digest_of(&self.data_dir);
         let data_dir = self.data_dir.display().to_string();

@@ -1,8 +1,8 @@
-//! The walk of a new user: stock kubectl, real containers, one cluster from an empty data directory.
+//! End-to-end tests with stock kubectl and real containers, starting from an empty data directory.
 //!
-//! Steps run in order against one cluster; each leaves nothing behind in its namespace. A step that
-//! fails does not stop the others. `E2E_ONLY=name` runs the steps whose name contains it,
-//! `SKIFF_BINARY` names the program (the release build by default), `KUBECTL` the client.
+//! Steps run in order against one cluster, each in a temporary namespace. A failed step does not stop the others.
+//! `E2E_ONLY=name` runs the steps whose name contains it, `SKIFF_BINARY` sets the program (the release build by
+//! default), and `KUBECTL` the client.
 
 mod cluster;
 mod components;

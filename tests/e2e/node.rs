@@ -1,4 +1,4 @@
-//! What the machine does for its pods: addresses, ports, limits, and a restart that nobody notices.
+//! Node features: addresses, ports, resource limits, and restarts without disrupting pods.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -28,7 +28,7 @@ pub fn reset_connection(c: &mut Cluster) {
     assert!(ended.is_none(), "the port-forward ended: {ended:?}");
 }
 
-/// Pods keep their gateway while others come and go: its hardware address stays.
+/// The bridge's MAC address is stable while pods are added and removed.
 pub fn bridge_address(c: &mut Cluster) {
     let bridge = PathBuf::from("/sys/class/net").join(format!("skiff{}", digest_of(&c.data_dir())));
     let read = |file: &str| fs::read_to_string(bridge.join(file)).unwrap().trim().to_owned();
@@ -42,7 +42,7 @@ pub fn bridge_address(c: &mut Cluster) {
     assert_eq!(read("address"), before);
 }
 
-/// A port of the node leads to its pod, and takes nothing that is meant for others: not even the cluster's DNS.
+/// A host port reaches its pod and does not capture other traffic, such as cluster DNS.
 pub fn host_ports(c: &mut Cluster) {
     c.apply(
         "apply -f -",
@@ -70,7 +70,7 @@ spec:
     assert!(found.contains(&api), "{found}");
 }
 
-/// The kernel holds a pod to what its containers request and may use, init containers and overhead included.
+/// The pod's cgroup enforces requests and limits, including init containers and overhead.
 pub fn limits(c: &mut Cluster) {
     if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
         return println!("      left out: the walk on an emulated machine looks at version 2 of control groups");
@@ -126,9 +126,9 @@ pub fn kill_and_carry_on(c: &mut Cluster) {
     c.launch();
     c.wait("the server to come back", |c| c.try_kubectl("get configmap acknowledged").is_some());
     c.wait("the node to be Ready", |c| c.kubectl("get nodes").contains(" Ready"));
-    assert_eq!(containers(c), before, "the same containers carry on");
+    assert_eq!(containers(c), before, "the same containers are running");
     assert_eq!(of_pods(c, "status.containerStatuses[*].restartCount"), "0 0");
-    // Long enough for whoever would take the pods out of their Service.
+    // Give controllers time to mark the pods as not ready.
     std::thread::sleep(Duration::from_secs(8));
     assert_eq!(ready_since(c), since, "the pods were ready all the time");
     assert_eq!(c.kubectl("get events -A --field-selector=reason=NodeNotReady,involvedObject.kind=Pod -o name"), "");

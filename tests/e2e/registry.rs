@@ -8,11 +8,11 @@ use super::cluster::{Cluster, IMAGE};
 
 const OPEN: &str = "127.0.0.1:25000";
 const CLOSED: &str = "127.0.0.1:25001";
-/// bcrypt of the password below, as the registry wants it.
+/// The bcrypt hash of the password below, in htpasswd format.
 const HTPASSWD: &str = "walker:$2b$05$abcdefghijklmnopqrstuupWDwJQeCHYIBQy8WvkVB6ImhZ476YYy";
 const USER: &str = "walker:swordfish";
 
-/// Debian's registry, ended when dropped.
+/// A `docker-registry` process, killed on drop.
 struct Registry(Child);
 
 impl Registry {
@@ -78,7 +78,7 @@ pub fn pull(c: &mut Cluster) {
 
     c.apply("apply -f -", &pod("open", &open, ""));
     c.kubectl("wait --for=condition=Ready pod/open --timeout=60s");
-    assert!(c.kubectl("get events").contains("Successfully pulled image"), "the event tells of the pull");
+    assert!(c.kubectl("get events").contains("Successfully pulled image"), "an event reports the pull");
 
     c.apply("apply -f -", &pod("stranger", &closed, ""));
     let waiting = "get pod stranger -o jsonpath={.status.containerStatuses[0].state.waiting.reason}";

@@ -1,4 +1,4 @@
-//! What a new user does, in the order that a new user does it.
+//! The test steps, in the order in which a new user would try them.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -38,7 +38,7 @@ pub const STEPS: &[(&str, Step)] = &[
     ("every_kubectl", every_kubectl),
     ("delete", delete),
     ("kill_and_carry_on", node::kill_and_carry_on),
-    // Its image is the same as everybody else's: after it was pulled with credentials, all pods need them.
+    // Runs late: all steps share this image, and once it is pulled with credentials, all pods need them.
     ("pull", super::registry::pull),
     ("installer", super::installer::install_upgrade_uninstall),
 ];
@@ -57,7 +57,7 @@ fn shown_node(c: &mut Cluster) {
     assert!(c.kubectl("api-resources").contains("deployments"));
 }
 
-/// A web server that says which pod it is.
+/// A web server that responds with its pod name.
 pub fn web(replicas: u32) -> String {
     format!(
         r#"
@@ -144,7 +144,7 @@ fn logs_and_exec(c: &mut Cluster) {
     c.kubectl("wait --for=condition=Ready pod/talker --timeout=60s");
     c.wait("the log", |c| c.kubectl("logs talker").contains("tick 1"));
     let log = c.kubectl("logs talker");
-    // Output and errors come through a pipe each, in no order.
+    // stdout and stderr use separate pipes, so their order is undefined.
     assert!(log.contains("first\n") && log.contains("second\n") && log.contains("tick 0\n"), "{log}");
     assert_eq!(c.kubectl("logs talker --tail=1 --limit-bytes=5").len(), 4);
     assert!(c.kubectl("logs talker --timestamps --tail=1").contains('T'));
@@ -163,7 +163,7 @@ fn logs_and_exec(c: &mut Cluster) {
         c.command(&["exec", "-i", "talker", "--", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     cat.stdin.take().unwrap().write_all(b"through and back").unwrap();
     assert_eq!(cat.wait_with_output().unwrap().stdout, b"through and back");
-    // A terminal, as `exec -it` has, with `script` from util-linux as the terminal.
+    // `script` from util-linux provides the terminal for `exec -it`.
     let interactive = c.command(&["exec", "-it", "talker", "--", "sh", "-c", "test -t 0 && echo is-a-terminal"]);
     let words: Vec<String> = std::iter::once(interactive.get_program())
         .chain(interactive.get_args())
@@ -348,7 +348,7 @@ spec:
     c.wait("the changed file", |c| c.exec("reader", "cat /settings/key") == "second");
 }
 
-/// A disk of the machine: waited for, given to the pod's group, read-only where the claim says so, and kept.
+/// Local volumes: waiting for the path, `fsGroup`, read-only claims and data retention.
 fn local_volumes(c: &mut Cluster) {
     let disk = c.scratch("disk");
     let namespace = c.kubectl("get serviceaccount default -o jsonpath={.metadata.namespace}");
@@ -397,7 +397,7 @@ spec:
         ),
     );
     c.wait("the missing path to be told", |c| c.kubectl("get events").contains("does not exist"));
-    assert!(!disk.exists(), "the path was made on the root disk");
+    assert!(!disk.exists(), "the missing path must not be created");
     std::fs::create_dir(&disk).unwrap();
     std::fs::write(disk.join("old"), "kept").unwrap();
     c.kubectl("wait --for=condition=Ready pod/user --timeout=60s");

@@ -1,4 +1,4 @@
-//! The API as a client library sees it: `kube`, against the real program.
+//! API tests with the `kube` client library against a server process.
 
 use std::time::{Duration, Instant};
 
@@ -19,11 +19,11 @@ fn config_map(name: &str, value: &str) -> ConfigMap {
         .unwrap()
 }
 
-/// The reason of the Status that the server refused with.
+/// The code, reason and message of an error Status.
 fn refusal<T: std::fmt::Debug>(answer: Result<T, Error>) -> (u16, String, String) {
     match answer {
         Err(Error::Api(status)) => (status.code, status.reason, status.message),
-        other => panic!("the server should have refused: {other:?}"),
+        other => panic!("expected an API error: {other:?}"),
     }
 }
 
@@ -56,7 +56,7 @@ async fn objects_are_created_listed_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn two_who_apply_the_same_field_hear_of_each_other() {
+async fn managers_applying_the_same_field_conflict() {
     let server = Server::start().await;
     let maps: Api<ConfigMap> = Api::namespaced(server.admin().await, "default");
     let desired = |value: &str| {
@@ -74,7 +74,7 @@ async fn two_who_apply_the_same_field_hear_of_each_other() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_happens_after_a_list() {
+async fn a_watch_delivers_changes_after_a_list() {
     let server = Server::start().await;
     let maps: Api<ConfigMap> = Api::namespaced(server.admin().await, "default");
     let from = maps.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
@@ -82,13 +82,13 @@ async fn a_watch_tells_what_happens_after_a_list() {
     maps.create(&PostParams::default(), &config_map("other", "1")).await.unwrap();
     maps.create(&PostParams::default(), &config_map("w", "1")).await.unwrap();
     maps.patch("w", &PatchParams::default(), &Patch::Merge(json!({"data": {"key": "2"}}))).await.unwrap();
-    // One that leaves the selection is deleted, as far as this watch is concerned.
+    // An object that stops matching the selector is reported as deleted.
     maps.patch("w", &PatchParams::default(), &Patch::Merge(json!({"metadata": {"labels": {"app": "x"}}})))
         .await
         .unwrap();
     let mut told = Vec::new();
     while told.len() < 3 {
-        match events.try_next().await.unwrap().expect("the watch goes on") {
+        match events.try_next().await.unwrap().expect("the watch is open") {
             WatchEvent::Added(map) => told.push(("added", map.name_any())),
             WatchEvent::Modified(map) => told.push(("modified", map.name_any())),
             WatchEvent::Deleted(map) => told.push(("deleted", map.name_any())),
@@ -99,7 +99,7 @@ async fn a_watch_tells_what_happens_after_a_list() {
     assert_eq!(told, [("added", "w"), ("modified", "w"), ("deleted", "w")].map(|(what, name)| (what, name.to_owned())));
 }
 
-/// Defines boats: the resource, and how they are reached.
+/// Creates the Boat CRD. Returns the resource and a client for it.
 async fn define_boats(client: kube::Client) -> (ApiResource, Api<DynamicObject>) {
     let definition: CustomResourceDefinition = serde_json::from_value(json!({
         "metadata": {"name": "boats.it.example"},
@@ -128,7 +128,7 @@ async fn define_boats(client: kube::Client) -> (ApiResource, Api<DynamicObject>)
     }
     let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk("it.example", "v1", "Boat"), "boats");
     let boats: Api<DynamicObject> = Api::namespaced_with(client, "default", &resource);
-    // Served a moment after it is told to be established.
+    // The resource is served shortly after the CRD becomes Established.
     let deadline = Instant::now() + Duration::from_secs(10);
     while boats.list(&ListParams::default()).await.is_err() {
         assert!(Instant::now() < deadline, "boats are not served");
@@ -138,7 +138,7 @@ async fn define_boats(client: kube::Client) -> (ApiResource, Api<DynamicObject>)
 }
 
 #[tokio::test]
-async fn a_definition_makes_a_resource_with_defaults_and_rules() {
+async fn custom_resources_are_defaulted_pruned_and_validated() {
     let server = Server::start().await;
     let (resource, boats) = define_boats(server.admin().await).await;
     let boat = |name: &str, spec: serde_json::Value| DynamicObject::new(name, &resource).data(json!({"spec": spec}));
@@ -160,7 +160,7 @@ async fn sinks(boats: &Api<DynamicObject>, name: &str) {
 }
 
 #[tokio::test]
-async fn custom_objects_go_with_their_owners_and_their_definition() {
+async fn custom_resources_are_deleted_with_their_owners_and_their_crd() {
     let server = Server::start().await;
     let client = server.admin().await;
     let (resource, boats) = define_boats(client.clone()).await;
@@ -186,7 +186,7 @@ async fn custom_objects_go_with_their_owners_and_their_definition() {
     let (code, message) = loop {
         match boats.create(&post, &boat("late")).await {
             Err(Error::Api(status)) => break (status.code, status.message),
-            made => assert!(Instant::now() < deadline, "boats are still built: {made:?}"),
+            made => assert!(Instant::now() < deadline, "creates still succeed: {made:?}"),
         }
     };
     assert_eq!(code, 403, "{message}");
@@ -200,7 +200,7 @@ async fn custom_objects_go_with_their_owners_and_their_definition() {
 }
 
 #[tokio::test]
-async fn a_server_for_its_machine_alone_needs_no_address_but_loopback() {
+async fn a_server_can_advertise_a_loopback_address() {
     let server = Server::start_with(&["--advertise-address=127.0.0.1"]).await;
     let endpoints: Api<Endpoints> = Api::default_namespaced(server.admin().await);
     let kubernetes = endpoints.get("kubernetes").await.unwrap();
@@ -208,7 +208,7 @@ async fn a_server_for_its_machine_alone_needs_no_address_but_loopback() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let mut server = Server::start().await;
     let maps: Api<ConfigMap> = Api::namespaced(server.admin().await, "default");
     let mut last = 0;
@@ -222,11 +222,11 @@ async fn what_was_acknowledged_is_there_after_a_kill() {
     let listed = maps.list(&ListParams::default().labels("app")).await.unwrap();
     assert_eq!(listed.items.len(), 50);
     let now: u64 = listed.metadata.resource_version.unwrap().parse().unwrap();
-    assert!(now >= last, "revisions go back: {last}, then {now}");
+    assert!(now >= last, "revision decreased from {last} to {now}");
 }
 
 #[tokio::test]
-async fn aggregated_servers_are_told_the_headers_of_the_front_proxy() {
+async fn front_proxy_headers_are_published_for_aggregated_servers() {
     let server = Server::start().await;
     let maps = Api::<ConfigMap>::namespaced(server.admin().await, "kube-system");
     let data = maps.get("extension-apiserver-authentication").await.unwrap().data.unwrap();

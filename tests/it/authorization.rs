@@ -1,4 +1,4 @@
-//! A real server that asks a webhook of the test's what is allowed, as a file says, and follows the file.
+//! Webhook and ABAC authorization in a server process, and reloading of the configuration.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use crate::loopback::{Loopback, serve};
 use crate::server::Server;
 
-/// The server looks at its file every fifteen seconds.
+/// The server checks the file every fifteen seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Allows `ann`, denies `bob` and knows nothing of anybody else; remembers about whom it was asked.
+/// Allows `ann`, denies `bob` and has no opinion on others. Records the reviewed users.
 async fn webhook(folder: &Path) -> Arc<Mutex<BTreeSet<String>>> {
     let asked = Arc::new(Mutex::new(BTreeSet::new()));
     let seen = asked.clone();
@@ -43,7 +43,7 @@ async fn webhook(folder: &Path) -> Arc<Mutex<BTreeSet<String>>> {
     asked
 }
 
-/// The configuration: the webhook for requests of which `condition` holds, then roles.
+/// Writes the configuration: the webhook for requests that match `condition`, then Node and RBAC.
 fn configure(folder: &Path, condition: &str) -> String {
     let path = folder.join("authorization.yaml");
     let webhook = json!({
@@ -64,7 +64,7 @@ fn configure(folder: &Path, condition: &str) -> String {
     path.display().to_string()
 }
 
-/// How listing ConfigMaps ends for a user: nothing, or why not.
+/// Lists ConfigMaps as `user`. The error is the denial message.
 async fn lists(server: &Server, user: &str) -> Result<(), String> {
     let client = server.client(|config| config.auth_info.impersonate = Some(user.to_owned())).await;
     match Api::<ConfigMap>::namespaced(client, "default").list(&ListParams::default()).await {
@@ -75,7 +75,7 @@ async fn lists(server: &Server, user: &str) -> Result<(), String> {
 }
 
 #[tokio::test]
-async fn a_webhook_decides_as_the_file_says_and_the_file_is_followed() {
+async fn webhook_configuration_is_applied_and_reloaded() {
     let folder = tempfile::tempdir().unwrap();
     let asked = webhook(folder.path()).await;
     let config = configure(folder.path(), "request.user != 'carl'");
@@ -87,9 +87,9 @@ async fn a_webhook_decides_as_the_file_says_and_the_file_is_followed() {
     assert!(told.starts_with("configmaps is forbidden: User \"carl\" cannot list resource"), "{told}");
     let seen = asked.lock().unwrap().clone();
     assert!(seen.contains("ann") && seen.contains("bob"), "{seen:?}");
-    assert!(!seen.contains("carl"), "the condition keeps carl from the webhook");
+    assert!(!seen.contains("carl"), "the match condition excludes carl");
 
-    // What is broken is not followed, and what is sound is.
+    // An invalid file is ignored, and a valid one is loaded.
     std::fs::write(&config, "kind: Nonsense").unwrap();
     let reloaded = async |result: &str| {
         let request = http::Request::get("/metrics").body(Vec::new()).unwrap();
@@ -100,7 +100,7 @@ async fn a_webhook_decides_as_the_file_says_and_the_file_is_followed() {
     let waited = async |result: &str| {
         let deadline = Instant::now() + PATIENCE;
         while !reloaded(result).await {
-            assert!(Instant::now() < deadline, "no {result} in time");
+            assert!(Instant::now() < deadline, "timed out waiting for reload {result}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
@@ -108,12 +108,12 @@ async fn a_webhook_decides_as_the_file_says_and_the_file_is_followed() {
     lists(&server, "ann").await.unwrap();
     configure(folder.path(), "request.user == 'bob'");
     waited("success").await;
-    assert!(lists(&server, "ann").await.is_err(), "nobody asks the webhook about ann any more");
+    assert!(lists(&server, "ann").await.is_err(), "the match condition now excludes ann");
     assert!(lists(&server, "bob").await.unwrap_err().ends_with(": bob may not"));
 }
 
 #[tokio::test]
-async fn policies_in_a_file_allow_what_roles_do_not() {
+async fn abac_policies_grant_access_in_addition_to_rbac() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("policies.jsonl");
     let spec = json!({"user": "ann", "namespace": "default", "resource": "configmaps", "readonly": true});

@@ -1,4 +1,4 @@
-//! Snapshots by the clock, in a folder and in the bucket of a real S3 server.
+//! Scheduled and manual snapshots, stored locally and on an S3 server.
 //!
 //! The S3 server is PyPI's `moto`, which checks every signature as Amazon does; `tests/run.sh` installs it.
 //! `SKIFF_MOTO_PYTHON` names another Python that has it.
@@ -89,13 +89,13 @@ fn names(listing: &str) -> Vec<String> {
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
-        assert!(Instant::now() < deadline, "not so in time: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_come_by_the_clock_and_old_ones_go_here_and_in_the_bucket() {
+async fn scheduled_snapshots_are_taken_and_pruned_locally_and_in_s3() {
     let s3 = S3Server::start();
     let flags = s3.flags();
     let own = ["--snapshot-schedule-cron=@every 1s", "--snapshot-retention=2", "--snapshot-name=tick"];
@@ -107,7 +107,10 @@ async fn snapshots_come_by_the_clock_and_old_ones_go_here_and_in_the_bucket() {
     let first = listed().into_iter().filter(|name| name.starts_with("tick-")).max();
     until("a later one is there", || listed().into_iter().filter(|name| name.starts_with("tick-")).max() > first).await;
     until("no more than two are kept", || listed().iter().filter(|name| name.starts_with("tick-")).count() == 2).await;
-    assert!(listed().iter().any(|name| name.starts_with("by-hand-it-")), "retention is about scheduled ones");
+    assert!(
+        listed().iter().any(|name| name.starts_with("by-hand-it-")),
+        "retention applies only to scheduled snapshots"
+    );
     server.kill();
 
     let here = format!("--data-dir={}", server.data().display());
@@ -122,7 +125,7 @@ async fn snapshots_come_by_the_clock_and_old_ones_go_here_and_in_the_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_snapshot_goes_in_parts_and_comes_back_into_another_directory() {
+async fn a_large_snapshot_is_uploaded_in_parts_and_restored_elsewhere() {
     let s3 = S3Server::start();
     let flags = s3.flags();
     let own = ["--disable-snapshots", "--snapshot-compress=false"];
@@ -143,9 +146,9 @@ async fn a_large_snapshot_goes_in_parts_and_comes_back_into_another_directory() 
     let revision: u64 =
         said.lines().next().and_then(|line| line.rsplit(' ').next()).expect("a revision").parse().expect("a number");
     let known = maps.get("m19").await.expect("a map").metadata.resource_version.expect("a revision");
-    assert!(revision >= 1_000_000_000 + known.parse::<u64>().expect("a number"), "time does not go back");
+    assert!(revision >= 1_000_000_000 + known.parse::<u64>().expect("a number"), "a restore advances the revision");
 
-    // Another cluster's snapshot does not take a cluster's place by mistake.
+    // Restoring another cluster's snapshot requires `--other-cluster`.
     let mut other = Server::start_with(&["--disable-snapshots"]).await;
     other.kill();
     let here = format!("--data-dir={}", other.data().display());
@@ -153,16 +156,16 @@ async fn a_large_snapshot_goes_in_parts_and_comes_back_into_another_directory() 
     assert!(!restored && said.contains("another cluster") && said.contains("--other-cluster"), "{said}");
     other.launch().await;
     let maps: Api<ConfigMap> = Api::default_namespaced(other.admin().await);
-    assert!(maps.get_opt("m1").await.expect("an answer").is_none(), "it is as it was");
+    assert!(maps.get_opt("m1").await.expect("a response").is_none(), "the state is unchanged");
     other.kill();
     done(&["snapshot", "restore", &name, "--other-cluster", &here], &flags);
     other.launch().await;
     let maps: Api<ConfigMap> = Api::default_namespaced(other.admin().await);
-    assert!(maps.get_opt("m1").await.expect("an answer").is_some());
+    assert!(maps.get_opt("m1").await.expect("a response").is_some());
 }
 
 #[test]
-fn a_bucket_that_cannot_be_used_is_told_with_what_helps() {
+fn s3_errors_suggest_a_fix() {
     let s3 = S3Server::start();
     let (listed, said) = skiff(&["snapshot", "list"], &s3.flags_for(BUCKET, "wrong-and-never-shown"));
     assert!(!listed && said.contains("SignatureDoesNotMatch") && said.contains("--s3-secret-key"), "{said}");

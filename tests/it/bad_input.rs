@@ -1,4 +1,4 @@
-//! Requests that make no sense, and clients without rights: each gets a clear answer in Kubernetes' own words.
+//! Invalid and unauthorized requests get the same errors as in Kubernetes.
 
 use http::Request;
 use kube::Error;
@@ -9,7 +9,7 @@ use crate::server::Server;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 
-/// The code and the message that a request is answered with.
+/// Sends a request. Returns the status code and message.
 async fn answer(client: &kube::Client, method: &str, path: &str, kind: &str, body: Vec<u8>) -> (u16, String) {
     let request = Request::builder().method(method).uri(path).header("content-type", kind).body(body).unwrap();
     match client.request_text(request).await {
@@ -20,7 +20,7 @@ async fn answer(client: &kube::Client, method: &str, path: &str, kind: &str, bod
 }
 
 #[tokio::test]
-async fn requests_that_make_no_sense_are_refused_and_change_nothing() {
+async fn invalid_requests_are_rejected_and_change_nothing() {
     let server = Server::start().await;
     let client = server.admin().await;
     let named = |name: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}}).to_string();
@@ -96,7 +96,7 @@ async fn requests_that_make_no_sense_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn strangers_see_whether_the_server_is_well_and_nothing_else() {
+async fn unauthenticated_clients_can_check_health_but_not_read_objects() {
     let server = Server::start().await;
     let nobody = server.client(|config| config.auth_info = Default::default()).await;
     assert_eq!(answer(&nobody, "GET", "/livez", JSON, Vec::new()).await, (200, "ok".to_owned()));

@@ -1,4 +1,4 @@
-//! Secrets lie readable in no file of a real server, whatever happens to keys and process.
+//! Encryption at rest: no file contains plaintext Secrets, even after key rotations and crashes.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::server::Server;
 
-/// The files below `dir` in which any of the texts is.
+/// The files under `dir` that contain any of `texts`.
 pub fn found(dir: &Path, texts: &[String]) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
@@ -25,7 +25,7 @@ pub fn found(dir: &Path, texts: &[String]) -> Vec<PathBuf> {
     files
 }
 
-/// How the secret may stand in a file.
+/// The secret in plain text and in base64.
 pub fn texts_of(secret: &str) -> Vec<String> {
     vec![secret.to_owned(), BASE64.encode(secret)]
 }
@@ -39,7 +39,7 @@ pub async fn write(server: &Server, name: &str, secret: &str) {
     is_there(Api::<ConfigMap>::default_namespaced(client).create(&PostParams::default(), &object).await);
 }
 
-/// The client asks again by itself where nobody led for a moment; the first try may have succeeded.
+/// Accepts AlreadyExists: the client retries during leader changes, and the first attempt may have succeeded.
 fn is_there<T>(created: Result<T, kube::Error>) {
     match created {
         Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => (),
@@ -54,15 +54,15 @@ pub async fn read(server: &Server, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secrets_survive_every_change_of_keys_and_are_readable_in_no_file() {
+async fn secrets_survive_key_rotation_and_are_never_stored_in_plaintext() {
     let mut server = Server::start_with(&["--secrets-encryption"]).await;
     let secrets = texts_of("correct horse battery staple");
     write(&server, "a", "correct horse battery staple").await;
     server.administer(&["snapshot", "save"]);
     assert_eq!(found(&server.data(), &secrets), Vec::<PathBuf>::new());
-    assert!(!found(&server.data(), &["plain-for-everybody".into()]).is_empty(), "other objects are found");
+    assert!(!found(&server.data(), &["plain-for-everybody".into()]).is_empty(), "other resources are not encrypted");
 
-    // Killed while keys change and while everything is written anew.
+    // Kill the server during key rotation and re-encryption.
     for wait_ms in [0, 3, 30, 200] {
         server.administer(&["secrets-encrypt", "rotate"]);
         let asking = server.ask_aside(&["secrets-encrypt", "reencrypt"]);
@@ -77,7 +77,7 @@ async fn secrets_survive_every_change_of_keys_and_are_readable_in_no_file() {
     let status = server.administer(&["secrets-encrypt", "status"]);
     assert!(status.contains("it: Enabled") && status.matches("  key skiff:").count() == 5, "{status}");
 
-    // Without its keys a server does not start, says which file it needs, and has lost nothing.
+    // Without its keys, the server fails to start, names the missing file and loses no data.
     server.kill();
     let (keys, away) = (server.path("server/encryption-keys.json"), server.path("server/away"));
     std::fs::rename(&keys, &away).expect("keys");
@@ -87,7 +87,7 @@ async fn secrets_survive_every_change_of_keys_and_are_readable_in_no_file() {
     server.launch().await;
     assert_eq!(read(&server, "a").await, "correct horse battery staple");
 
-    // The snapshot from before all that opens with the keys, and without them says which is missing.
+    // The earlier snapshot opens with the keys. Without them, the error names the missing key.
     let folder = server.data().join("server/snapshots");
     let file = std::fs::read_dir(&folder).expect("snapshots").flatten().next().expect("one").path();
     let file = file.to_str().expect("text").to_owned();
@@ -106,7 +106,7 @@ async fn secrets_survive_every_change_of_keys_and_are_readable_in_no_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_readable_before_is_gone_after_encrypting_it_and_a_reader_notices_nothing() {
+async fn reencryption_removes_plaintext_without_affecting_clients() {
     let mut server = Server::start().await;
     let secrets = texts_of("in the open at first");
     write(&server, "a", "in the open at first").await;
@@ -118,7 +118,7 @@ async fn what_was_readable_before_is_gone_after_encrypting_it_and_a_reader_notic
     write(&server, "b", "never in the open").await;
     assert_eq!(found(&server.data(), &texts_of("never in the open")), Vec::<PathBuf>::new());
 
-    // New keys and everything written anew while others write.
+    // Rotate and re-encrypt during concurrent writes.
     let (rotating, writing) = (server.ask_aside(&["secrets-encrypt", "rotate"]), 30);
     for n in 0..writing {
         write(&server, &format!("w{n}"), "written meanwhile").await;
@@ -126,7 +126,7 @@ async fn what_was_readable_before_is_gone_after_encrypting_it_and_a_reader_notic
             server.administer(&["secrets-encrypt", "reencrypt"]);
         }
     }
-    assert!(rotating.join().expect("an end").0);
+    assert!(rotating.join().expect("the thread finishes").0);
     server.administer(&["secrets-encrypt", "reencrypt"]);
     assert_eq!(found(&server.data(), &texts_of("written meanwhile")), Vec::<PathBuf>::new());
     assert_eq!(found(&server.data(), &secrets), Vec::<PathBuf>::new());
@@ -141,11 +141,11 @@ async fn what_was_readable_before_is_gone_after_encrypting_it_and_a_reader_notic
 
     server.administer(&["secrets-encrypt", "disable"]);
     server.administer(&["secrets-encrypt", "reencrypt"]);
-    assert!(!found(&server.data(), &secrets).is_empty(), "disabled is disabled");
+    assert!(!found(&server.data(), &secrets).is_empty(), "Secrets are in plaintext again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_have_the_same_keys_and_each_hides_what_it_keeps() {
+async fn all_servers_share_keys_and_encrypt_their_data() {
     let first = Server::with("it", &["--secrets-encryption".to_owned()]).await;
     let secrets = texts_of("known to both of them");
     write(&first, "a", "known to both of them").await;
@@ -164,14 +164,14 @@ async fn servers_have_the_same_keys_and_each_hides_what_it_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_witness_hides_what_is_in_its_log() {
+async fn a_witness_encrypts_its_log() {
     let first = Server::with("it", &[]).await;
     let witness = first.witnessed_by("witness").await;
     let secret = texts_of("seen by a witness");
     write(&first, "a", "seen by a witness").await;
     let deadline = Instant::now() + Duration::from_secs(60);
     while found(&witness.data(), &secret).is_empty() {
-        assert!(Instant::now() < deadline, "a witness keeps the log");
+        assert!(Instant::now() < deadline, "timed out waiting for the witness to log the Secret");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     first.administer(&["secrets-encrypt", "enable"]);

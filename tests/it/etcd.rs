@@ -1,5 +1,4 @@
-//! The program with its state in a real etcd: two servers that need nothing of each other's disks, an
-//! etcd that goes away, and flags that lead nowhere.
+//! Servers with etcd as the datastore: failover, etcd outages and invalid flags.
 
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -27,11 +26,11 @@ async fn maps(server: &Server) -> Api<ConfigMap> {
     Api::namespaced(server.admin().await, "default")
 }
 
-/// How long it took until `is_so`.
+/// Waits until `is_so` returns true. Returns the elapsed time.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Duration {
     let started = Instant::now();
     while !is_so().await {
-        assert!(started.elapsed() < PATIENCE, "not so in time: {what}");
+        assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     started.elapsed()
@@ -45,7 +44,7 @@ async fn two_servers_share_an_etcd_and_one_takes_over_when_the_other_is_killed()
     let two = Server::with("two", &[endpoint(&etcd), token]).await;
     assert_eq!(one.read("server/tls/server-ca.crt"), two.read("server/tls/server-ca.crt"), "one cluster");
 
-    // Created at one, seen at the other; and the other way round.
+    // Objects created on either server are visible on the other.
     let (at_one, at_two) = (maps(&one).await, maps(&two).await);
     let from = at_two.list(&ListParams::default()).await.unwrap().metadata.resource_version.unwrap();
     let mut events = Box::pin(at_two.watch(&WatchParams::default(), &from).await.unwrap());
@@ -81,10 +80,10 @@ async fn two_servers_share_an_etcd_and_one_takes_over_when_the_other_is_killed()
 }
 
 #[tokio::test]
-async fn an_etcd_that_is_away_for_ten_seconds_stops_writes_and_nothing_else() {
+async fn an_etcd_outage_fails_writes_but_not_cached_reads() {
     let mut etcd = EtcdServer::start();
     let mut server = Server::with("one", &[endpoint(&etcd)]).await;
-    // One that does not try again by itself.
+    // A client without retries.
     let client = server.client(|config| config.default_retry = false).await;
     let maps: Api<ConfigMap> = Api::namespaced(client, "default");
     maps.create(&PostParams::default(), &config_map("a")).await.unwrap();
@@ -94,7 +93,7 @@ async fn an_etcd_that_is_away_for_ten_seconds_stops_writes_and_nothing_else() {
         Err(Error::Api(status)) => {
             assert!([503, 504].contains(&status.code), "{status:?}");
         }
-        other => panic!("nobody could write that: {other:?}"),
+        other => panic!("expected the write to fail: {other:?}"),
     }
     let from_memory = ListParams::default().match_any();
     assert!(maps.list(&from_memory).await.unwrap().iter().any(|map| map.name_any() == "a"));
@@ -112,7 +111,7 @@ fn skiff(args: &[&str]) -> (Output, String) {
 }
 
 #[tokio::test]
-async fn what_does_not_lead_to_this_clusters_state_is_refused_and_the_flag_is_named() {
+async fn invalid_datastore_settings_are_rejected_naming_the_flag() {
     let etcd = EtcdServer::start();
     let server = Server::with("one", &[endpoint(&etcd)]).await;
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,4 @@
-//! Servers that cannot be taken in: each is told why, and what to do. One that is only a witness. And
-//! three that are all somewhere else when they start again.
+//! Joining a cluster: error messages, witnesses, and restarts with new addresses.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::servers::{PORTS, Server, config_map, ports, until};
 use skiff::object::kind::CONFIG_MAP;
 
-/// What a server says that ends by itself.
+/// Starts a server that is expected to fail. Returns its log.
 fn refusal(root: &Path, number: u16, arguments: &[String]) -> String {
-    let port = ports() + 9; // none of them gets so far as to be asked anything
+    let port = ports() + 9; // these servers exit before they serve requests
     let mut command = Server::command_at(root, number, port);
     command.args(arguments);
     let mut server = Server::spawn_at(root, number, port, command);
@@ -17,7 +16,7 @@ fn refusal(root: &Path, number: u16, arguments: &[String]) -> String {
     let status = loop {
         match server.child.try_wait().expect("a server") {
             Some(status) => break status,
-            None if Instant::now() > deadline => panic!("it should have given up"),
+            None if Instant::now() > deadline => panic!("the server did not exit"),
             None => std::thread::sleep(Duration::from_millis(100)),
         }
     };
@@ -30,7 +29,7 @@ fn at_first() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cannot_join_is_told_why() {
+async fn join_failures_explain_the_cause() {
     PORTS.set(10);
     let root = tempfile::tempdir().expect("a directory");
     let first = Server::start(root.path(), 1);
@@ -51,7 +50,7 @@ async fn who_cannot_join_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_servers_and_a_witness_go_on_without_their_leader() {
+async fn two_servers_and_a_witness_survive_leader_failure() {
     PORTS.set(20);
     let root = tempfile::tempdir().expect("a directory");
     let mut first = Server::start(root.path(), 1);
@@ -79,14 +78,14 @@ async fn two_servers_and_a_witness_go_on_without_their_leader() {
     first.kill();
     let goes_on = async || client.create(&CONFIG_MAP, config_map("after")).await.is_ok();
     until("the others accept writes", goes_on).await;
-    assert!(client.find(&CONFIG_MAP, "default", "before").await.expect("an answer").is_some());
+    assert!(client.find(&CONFIG_MAP, "default", "before").await.expect("a response").is_some());
     let status = std::fs::read_to_string(format!("/proc/{}/status", witness.child.id())).expect("a process");
     let line = status.lines().find(|line| line.starts_with("VmRSS")).expect("its memory");
     println!("the witness: {line}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_find_each_other_after_all_have_moved() {
+async fn three_servers_reconnect_after_all_addresses_change() {
     PORTS.set(30);
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = Vec::new();

@@ -1,7 +1,7 @@
-//! A real server with its keys at a KMS v2 plugin, which this test is.
+//! A server process with a mock KMS v2 plugin.
 //!
-//! The plugin speaks gRPC by hand over HTTP/2 and has its own idea of the messages, so that it does not
-//! share mistakes with the server.
+//! The plugin implements gRPC directly on HTTP/2 and defines its own messages, so that it does not share bugs with the
+//! server.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use tokio::net::UnixListener;
 use crate::encryption::{found, read, texts_of, write};
 use crate::server::Server;
 
-/// Any of the messages: they share their field numbers where they have the same types.
+/// The response of the Status call.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Status {
     #[prost(string, tag = "1")]
@@ -59,10 +59,10 @@ struct Encrypted {
     annotations: HashMap<String, Vec<u8>>,
 }
 
-/// "Encrypts" by turning bits; insists on getting back what it gave.
+/// A plugin that "encrypts" by inverting bits. Decryption requires the original annotations.
 struct Plugin {
     key_id: Mutex<String>,
-    /// It takes questions and never answers.
+    /// Whether requests hang without a response.
     hangs: AtomicBool,
     task: tokio::task::JoinHandle<()>,
 }
@@ -108,7 +108,7 @@ impl Plugin {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", code.parse().expect("a value"));
         let body = Full::new(framed.freeze()).with_trailers(async move { Some(Ok(trailers)) }).boxed();
-        Response::builder().header("content-type", "application/grpc").body(body).expect("an answer")
+        Response::builder().header("content-type", "application/grpc").body(body).expect("a response")
     }
 
     fn call(&self, path: &str, body: Bytes) -> Option<Vec<u8>> {
@@ -140,7 +140,7 @@ impl Drop for Plugin {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plugin_holds_the_keys_and_its_next_key_is_taken_up() {
+async fn kms_encryption_handles_key_rotation_and_plugin_outages() {
     let dir = tempfile::tempdir().expect("a directory");
     let (socket, rules) = (dir.path().join("kms.sock"), dir.path().join("rules.yaml"));
     let text = format!(
@@ -156,7 +156,7 @@ async fn a_plugin_holds_the_keys_and_its_next_key_is_taken_up() {
     assert_eq!(found(&server.data(), &secrets), Vec::<PathBuf>::new());
     assert!(is_well(&server).await);
 
-    // A plugin that hangs is told of, and stops nothing that runs.
+    // A hanging plugin fails the health check but does not block writes.
     plugin.hangs.store(true, Ordering::SeqCst);
     std::fs::write(&rules, format!("{text}# look at it\n")).expect("a file");
     until_well(&server, false).await;
@@ -165,19 +165,19 @@ async fn a_plugin_holds_the_keys_and_its_next_key_is_taken_up() {
     plugin.hangs.store(false, Ordering::SeqCst);
     until_well(&server, true).await;
 
-    // The plugin has another key; the file is touched so that nobody has to wait for the next minute.
+    // Rotate the plugin's key. Changing the file avoids waiting a minute for the next poll.
     *plugin.key_id.lock().expect("a key") = "kek-2".into();
     std::fs::write(&rules, format!("{text}# once more\n")).expect("a file");
     let deadline = Instant::now() + Duration::from_secs(60);
     while server.administer(&["secrets-encrypt", "status"]).matches("  key kms:vault:").count() < 2 {
-        assert!(Instant::now() < deadline, "the new key is not taken up");
+        assert!(Instant::now() < deadline, "timed out waiting for the new key");
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     server.administer(&["secrets-encrypt", "reencrypt"]);
     let keys = std::fs::read_to_string(server.data().join("server/encryption-keys.json")).expect("keys");
     assert!(keys.contains("kek-1") && keys.contains("kek-2") && !keys.contains("\"plain\""), "only encrypted keys");
 
-    // Without its plugin the server does not start, and says what is missing; with it all is there.
+    // Without the plugin, the server fails to start and names it. With it, all data is readable.
     server.kill();
     plugin.hangs.store(true, Ordering::SeqCst);
     let said = server.fails();
@@ -201,7 +201,7 @@ async fn is_well(server: &Server) -> bool {
 async fn until_well(server: &Server, wanted: bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while is_well(server).await != wanted {
-        assert!(Instant::now() < deadline, "the plugin's health is not told");
+        assert!(Instant::now() < deadline, "timed out waiting for the KMS health check");
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the program's parts as its users meet them: real files, real processes, no privileges.
+//! Integration tests with real files and processes. They need no privileges.
 
 #[path = "../common/admin.rs"]
 mod admin;

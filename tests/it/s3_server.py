@@ -7,7 +7,7 @@ standard input.
 import os
 import sys
 
-# Users, keys and buckets are made before anybody has a key.
+# Users, keys and buckets are created before authentication is enforced.
 os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "4"
 
 import boto3

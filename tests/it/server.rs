@@ -1,4 +1,4 @@
-//! A server of its own for a test: the real program, without a node, on a free port.
+//! A server process for one test, without an agent, on a free port.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Ends with the test.
+/// A server process, killed on drop.
 pub struct Server {
     dir: tempfile::TempDir,
     port: u16,
@@ -23,13 +23,13 @@ impl Server {
         Self::start_with(&[]).await
     }
 
-    /// With more on its command line.
+    /// Starts a server with extra flags.
     pub async fn start_with(args: &[&str]) -> Self {
         let args: Vec<String> = ["--bind-address=127.0.0.1"].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
         Self::with("it", &args).await
     }
 
-    /// A server of this name, with more flags, that others can join.
+    /// Starts a named server with extra flags. Other servers can join it.
     pub async fn with(name: &str, args: &[String]) -> Self {
         let mut server = Self::stopped(name, args);
         server.launch().await;
@@ -38,17 +38,17 @@ impl Server {
 
     fn stopped(name: &str, args: &[String]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its number").port();
+        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("the local address").port();
         Self { dir, port, name: name.to_owned(), args: args.to_vec(), process: None }
     }
 
-    /// Another server of the cluster that this one is of.
+    /// Starts another server that joins this one.
     pub async fn joined_by(&self, name: &str) -> Self {
         let url = format!("--server=https://127.0.0.1:{}", self.port);
         Self::with(name, &[url, format!("--token={}", self.read("server/token").trim())]).await
     }
 
-    /// A witness of the cluster that this server is of, which is ready some time later.
+    /// Starts a witness and waits until it is a member. It may not be ready yet.
     pub async fn witnessed_by(&self, name: &str) -> Self {
         let url = format!("--server=https://127.0.0.1:{}", self.port);
         let token = format!("--token={}", self.read("server/token").trim());
@@ -57,7 +57,7 @@ impl Server {
             Some(witness.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"));
         let deadline = Instant::now() + PATIENCE;
         while !self.administer(&["member", "list"]).contains(name) {
-            assert!(Instant::now() < deadline, "the witness does not join");
+            assert!(Instant::now() < deadline, "timed out waiting for the witness to join");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         witness
@@ -67,7 +67,7 @@ impl Server {
         self.dir.path().join("data")
     }
 
-    /// What `skiff` with these arguments says, and whether it succeeded.
+    /// Runs `skiff`. Returns whether it succeeded, and its output.
     pub fn skiff(args: &[&str]) -> (bool, String) {
         let done = Command::new(env!("CARGO_BIN_EXE_skiff")).args(args).output().expect("the program starts");
         let said = [&done.stdout[..], &done.stderr[..]].concat();
@@ -80,7 +80,7 @@ impl Server {
         Self::skiff(&[args, &[&kubeconfig]].concat())
     }
 
-    /// As [`Server::ask`], while the test goes on.
+    /// Like [`Server::ask`], in a background thread.
     pub fn ask_aside(&self, args: &[&str]) -> std::thread::JoinHandle<(bool, String)> {
         let kubeconfig = format!("--kubeconfig={}", self.kubeconfig_path().display());
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).chain([kubeconfig]).collect();
@@ -94,7 +94,7 @@ impl Server {
         said
     }
 
-    /// Starts it in the hope that it ends at once; tells what it said.
+    /// Starts the server, expecting it to fail. Returns its error output.
     pub fn fails(&self) -> String {
         let done = self.command().output().expect("the program starts");
         assert!(!done.status.success());
@@ -114,7 +114,7 @@ impl Server {
         command
     }
 
-    /// Starts the program on the same data, and returns when it is ready.
+    /// Starts the server with the existing data and waits until it is ready.
     pub async fn launch(&mut self) {
         let log = std::fs::File::create(self.dir.path().join("log")).expect("a log");
         let process = self.command().stdout(log).stderr(Stdio::null()).spawn();
@@ -129,11 +129,11 @@ impl Server {
         }
     }
 
-    /// Gives the process no chance to end in order.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         let mut process = self.process.take().expect("a running server");
         process.kill().expect("a running server");
-        process.wait().expect("an ended server");
+        process.wait().expect("the server exits");
     }
 
     /// A client with the administrator's certificate.
@@ -141,7 +141,7 @@ impl Server {
         self.client(|_| ()).await
     }
 
-    /// A client of somebody else.
+    /// A client with a modified configuration.
     pub async fn client(&self, change: impl FnOnce(&mut kube::Config)) -> kube::Client {
         let file = Kubeconfig::read_from(self.kubeconfig_path()).expect("a kubeconfig");
         let options = KubeConfigOptions::default();
@@ -155,7 +155,7 @@ impl Server {
         self.admin().await.request_text(request).await.is_ok_and(|text| text == "ok")
     }
 
-    /// What lies in its data directory under `path`.
+    /// Reads a file in the data directory.
     pub fn read(&self, path: &str) -> String {
         std::fs::read_to_string(self.path(path)).expect("a file")
     }

@@ -1,8 +1,8 @@
-//! Three real servers on loopback: their leader is killed under a writer, again and again. Nothing
-//! acknowledged is lost, revisions never go back, and watches go on at another server.
+//! Repeatedly kills the leader of three servers under write load. Acknowledged writes must survive, revisions must
+//! increase, and watches must resume on any server.
 //!
-//! `SKIFF_SERVER_KILLS` says how often to kill, 3 times if it says nothing; `SKIFF_BINARY` what to run
-//! instead of this build, `SKIFF_SERVER_PORTS` where.
+//! `SKIFF_SERVER_KILLS` sets the number of kills (default 3), `SKIFF_BINARY` the program to run, and
+//! `SKIFF_SERVER_PORTS` the first port.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::watch;
 const READY_MAX: Duration = Duration::from_secs(120);
 
 thread_local! {
-    /// Tests that run at once take different ones; the servers are started by the test's own thread.
+    /// Port offset, different for each concurrent test. Servers are started on the test's thread.
     pub static PORTS: std::cell::Cell<u16> = const { std::cell::Cell::new(0) };
 }
 
@@ -40,7 +40,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// The first founds the cluster, the others join it.
+    /// Server 1 bootstraps the cluster; the others join it.
     pub fn start(root: &std::path::Path, number: u16) -> Self {
         let mut command = Self::command(root, number);
         if number > 1 {
@@ -51,7 +51,7 @@ impl Server {
         Self::spawn(root, number, command)
     }
 
-    /// What starts a server that nobody told of another.
+    /// The command for a server without join flags.
     pub fn command(root: &std::path::Path, number: u16) -> Command {
         Self::command_at(root, number, ports() + number)
     }
@@ -66,7 +66,7 @@ impl Server {
         command.args([format!("--https-listen-port={port}"), format!("--node-name=server-{number}")]);
         command.arg(format!("--data-dir={}", dir.join("data").display()));
         command.arg(format!("--write-kubeconfig={}", dir.join("kubeconfig").display()));
-        std::fs::write(dir.join("config.yaml"), "").expect("a configuration of its own");
+        std::fs::write(dir.join("config.yaml"), "").expect("an empty configuration file");
         command.arg(format!("--config={}", dir.join("config.yaml").display())).env_clear();
         command
     }
@@ -84,7 +84,7 @@ impl Server {
 
     pub fn kill(&mut self) {
         self.child.kill().expect("a running server");
-        self.child.wait().expect("an ended server");
+        self.child.wait().expect("the server exits");
     }
 
     fn remote(&self) -> Option<RemoteBackend> {
@@ -99,7 +99,7 @@ impl Server {
         admin::get(self.remote(), path).await
     }
 
-    /// The leader's name and how many vote, as this server knows it.
+    /// The leader's name and the number of voters, according to this server.
     pub async fn members(&self) -> Option<(String, usize)> {
         let (_, members) = self.get("/v1-skiff/members").await?;
         let members = members.as_array()?;
@@ -122,7 +122,7 @@ impl Drop for Server {
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + READY_MAX;
     while !is_so().await {
-        assert!(Instant::now() < deadline, "not so in time: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -134,10 +134,10 @@ pub fn config_map(name: &str) -> Tree {
     })
 }
 
-/// Name and revision of what was acknowledged, and when.
+/// Name, revision and time of each acknowledged write.
 type Acknowledged = Arc<Mutex<Vec<(String, u64, Instant)>>>;
 
-/// Creates one object after the other, at whichever server answers.
+/// Creates objects in a loop, rotating over the servers.
 async fn write(clients: Vec<Client>, writer: usize, acknowledged: Acknowledged) {
     for n in 0.. {
         let client = &clients[(writer + n) % clients.len()];
@@ -150,7 +150,7 @@ async fn write(clients: Vec<Client>, writer: usize, acknowledged: Acknowledged) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_of_three_servers_is_killed_under_writers() {
+async fn acknowledged_writes_survive_repeated_leader_kills() {
     let kills: u32 = std::env::var("SKIFF_SERVER_KILLS").ok().map_or(3, |text| text.parse().expect("a number"));
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = BTreeMap::new();
@@ -178,7 +178,7 @@ async fn the_leader_of_three_servers_is_killed_under_writers() {
             leading.is_some()
         })
         .await;
-        let number = leading.expect("a server of ours");
+        let number = leading.expect("the leader's number");
         servers.get_mut(&number).expect("the leader").kill();
         let killed = Instant::now();
         let later = || {
@@ -199,7 +199,7 @@ async fn the_leader_of_three_servers_is_killed_under_writers() {
     writers.iter().for_each(tokio::task::JoinHandle::abort);
     let acknowledged = acknowledged.lock().unwrap().clone();
     println!("{} writes acknowledged; first write after each kill: {outages:?}", acknowledged.len());
-    assert!(acknowledged.len() > 20, "hardly anything was written");
+    assert!(acknowledged.len() > 20, "too few writes succeeded");
 
     for (number, client) in (1..).zip(&clients) {
         let list = client.list(&CONFIG_MAP, "default", Options::default()).await.expect("a list");
@@ -208,10 +208,10 @@ async fn the_leader_of_three_servers_is_killed_under_writers() {
         for (name, revision, _) in &acknowledged {
             assert_eq!(there.get(name), Some(revision), "server {number} lost {name}");
         }
-        // From the first write on, over every change of leaders.
+        // Watch from the first write, across all leader changes.
         let call = watch::config_maps("default", first.0);
         let remote = servers[&number].remote().expect("a kubeconfig");
-        let mut events = remote.watch(call).await.expect("history reaches back");
+        let mut events = remote.watch(call).await.expect("the revision is not compacted");
         let mut last = first.0;
         for _ in 0..acknowledged.len() {
             let event = async {
@@ -223,7 +223,7 @@ async fn the_leader_of_three_servers_is_killed_under_writers() {
                 }
             };
             let event = tokio::time::timeout(Duration::from_secs(5), event).await.expect("an event");
-            let Some(Ok(Event::Added(object))) = event else { panic!("an object was created: {event:?}") };
+            let Some(Ok(Event::Added(object))) = event else { panic!("expected an Added event: {event:?}") };
             assert!(object.revision().0 > last, "events are in order");
             last = object.revision().0;
         }

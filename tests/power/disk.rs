@@ -1,7 +1,7 @@
-//! A disk in memory whose power can be cut: what was not synced is lost, or there in part.
+//! An in-memory disk that simulates power loss: unsynced data is lost completely or partly.
 //!
-//! Stricter than most file systems: an fsync of a file makes its content durable and not its name, names
-//! become durable with their folder only. What was synced is never harmed. Pure: knows nothing of FUSE.
+//! Stricter than most file systems: fsync on a file persists only its content, and its name needs an fsync of the
+//! directory. Synced data is never corrupted. Independent of FUSE.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +9,16 @@ use nix::errno::Errno;
 use skiff::base::rand::{Rand, RandRef, SystemRand};
 
 pub const ROOT: u64 = 1;
-/// What survives of a write survives in pieces of this size.
+/// Granularity of torn writes.
 const SECTOR: usize = 512;
 
 pub struct Disk {
     nodes: BTreeMap<u64, Node>,
     last: u64,
-    /// What was done to names since their folders were synced, in order.
+    /// Unsynced directory operations, in order.
     pending: Vec<Renaming>,
     rand: RandRef,
-    /// So many operations later the power fails.
+    /// Number of operations until the power fails.
     cut_after: Option<u64>,
     is_dead: bool,
     pub syncs: u64,
@@ -41,7 +41,7 @@ enum Change {
     Len(usize),
 }
 
-/// One change of names, which happens as a whole: a name goes, a name comes, or both.
+/// An atomic directory operation: removes an entry, adds one, or both.
 #[derive(Clone)]
 struct Renaming {
     gone: Option<(u64, String)>,
@@ -60,17 +60,17 @@ impl Disk {
         self.rand.next_u64() % sides.max(1)
     }
 
-    /// Lets the power fail in the middle of what is done next.
+    /// Schedules a power loss after this many operations.
     pub fn cut_after(&mut self, operations: u64) {
         self.cut_after = Some(operations);
     }
 
-    /// Lets the power fail now.
+    /// Cuts the power now.
     pub fn cut_now(&mut self) {
         self.lose_power();
     }
 
-    /// The power does not fail after all.
+    /// Cancels a scheduled power loss.
     pub fn spare(&mut self) {
         self.cut_after = None;
     }
@@ -79,7 +79,7 @@ impl Disk {
         self.is_dead
     }
 
-    /// The power comes back: what is durable is all there is.
+    /// Restores power. Only durable data remains.
     pub fn restart(&mut self) {
         self.lose_power();
         (self.is_dead, self.cut_after) = (false, None);
@@ -107,7 +107,7 @@ impl Disk {
         self.nodes.values_mut().for_each(|node| node.lose_power(&*rand));
     }
 
-    /// An operation that changes something begins.
+    /// Counts a modifying operation. Fails once the power is lost.
     fn operate(&mut self) -> Result<(), Errno> {
         match &mut self.cut_after {
             Some(0) => self.lose_power(),
@@ -237,7 +237,7 @@ impl Node {
         }
     }
 
-    /// What is in the file by now, which may have been cut off since.
+    /// Persists a range of the current content, which may have been truncated since the write.
     fn copy(&mut self, at: usize, len: usize) {
         let end = (at + len).min(self.content.len());
         if at < end {
@@ -277,7 +277,7 @@ impl Node {
         }
     }
 
-    /// Rubbish where nothing was yet: what is there already is not this write's to harm.
+    /// Fills an unwritten range with random bytes. Never overwrites durable data.
     fn spoil(&mut self, at: usize, end: usize, rand: &dyn Rand) {
         let mut rubbish = vec![0; end - at];
         rand.fill(&mut rubbish);
@@ -290,7 +290,7 @@ impl Node {
 }
 
 #[test]
-fn what_was_synced_survives_every_cut_and_the_rest_only_some() {
+fn only_synced_data_is_guaranteed_to_persist() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let mut disk = Disk::new(seed);
@@ -302,10 +302,10 @@ fn what_was_synced_survives_every_cut_and_the_rest_only_some() {
         disk.rename((ROOT, "a"), (ROOT, "b")).unwrap();
         disk.restart();
         let names: Vec<&String> = disk.node(ROOT).unwrap().names.keys().collect();
-        assert!(names == ["a"] || names == ["b"], "a rename is done as a whole: {names:?}");
+        assert!(names == ["a"] || names == ["b"], "a rename is atomic: {names:?}");
         let content = &disk.node(file).unwrap().content;
         assert!(content.starts_with(b"synced"));
         seen.insert((names[0].clone(), content.len(), content.ends_with(b"not")));
     }
-    assert!(seen.len() >= 6, "lost, there, and spoilt, each under both names: {seen:?}");
+    assert!(seen.len() >= 6, "expected lost, intact and corrupted writes under both names: {seen:?}");
 }

@@ -13,11 +13,11 @@ use fuser::{
 
 use crate::disk::Disk;
 
-/// Nothing is kept by the kernel longer than it must be.
+/// Disables the kernel's attribute and entry caches.
 const TTL: Duration = Duration::ZERO;
 const BLOCK: u64 = 4_096;
 
-/// Clones are the same disk.
+/// A shared handle to the disk.
 #[derive(Clone)]
 pub struct Mounted(pub Arc<Mutex<Disk>>);
 

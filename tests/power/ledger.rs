@@ -1,4 +1,4 @@
-//! What was acknowledged, and whether it is there.
+//! Records acknowledged writes and checks that they survive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,13 +13,13 @@ use skiff::object::{Key, Options, Reason, Tree};
 use super::READY_MAX;
 
 const PATIENCE: Duration = Duration::from_secs(8);
-/// After an answer that was none, before the next question.
+/// Delay after a failed request.
 const PAUSE: Duration = Duration::from_millis(20);
 const BARRIER: &str = "barrier";
-/// More objects than this are deleted again, so that each look at all of them stays a short one.
+/// Objects beyond this number are deleted, to keep checks fast.
 const OBJECTS_MAX: usize = 300;
 
-/// What became of one object: the number that was acknowledged last, and the last one tried.
+/// The last acknowledged and the last attempted value of an object.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     acknowledged: Option<u64>,
@@ -42,7 +42,7 @@ struct Book {
     checks: u64,
 }
 
-/// Clones are the same ledger.
+/// A shared handle to the recorded writes.
 #[derive(Clone, Default)]
 pub struct Ledger(Arc<Mutex<Book>>);
 
@@ -60,8 +60,8 @@ impl Ledger {
         self.lock().checks
     }
 
-    /// Everything acknowledged is there as it was written, or as it was tried to be written later; what was
-    /// deleted is not. Nobody may write meanwhile.
+    /// Checks that every object has its acknowledged value or a later attempted one, and that deleted objects are gone.
+    /// Must not run concurrently with writes.
     pub async fn check(&self, client: &Client) {
         let list = client.list(&CONFIG_MAP, "default", Options::default()).await.expect("a list");
         let number = |tree: Tree| tree["data"]["v"].as_str()?.parse::<u64>().ok();
@@ -72,7 +72,7 @@ impl Ledger {
         book.checks += 1;
         let unknown: BTreeSet<&String> =
             there.keys().filter(|name| *name != BARRIER && !book.known.contains_key(*name)).collect();
-        assert!(unknown.is_empty(), "these came back: {unknown:?}");
+        assert!(unknown.is_empty(), "deleted objects reappeared: {unknown:?}");
         book.known.retain(|name, known| {
             let found = there.get(name).copied();
             let is_right = match known.is_deleted {
@@ -81,7 +81,7 @@ impl Ledger {
                 Deleted::Perhaps | Deleted::No => found >= known.acknowledged && found <= known.tried,
             };
             assert!(is_right, "{name} is {found:?} after {known:?}");
-            *known = Known { acknowledged: found, tried: found, is_deleted: Deleted::No }; // what was seen stays
+            *known = Known { acknowledged: found, tried: found, is_deleted: Deleted::No }; // must persist
             found.is_some()
         });
     }
@@ -96,8 +96,7 @@ impl Ledger {
         })
     }
 
-    /// Creates an object, overwrites it some times, and goes on to the next; it asks one server after the
-    /// other until it is stopped.
+    /// Creates objects and updates each a few times, rotating over the servers, until stopped.
     pub async fn write(self, clients: Vec<Client>, writer: usize, round: u64, stop: Scope) {
         for n in 0.. {
             let name = format!("w{writer}-{round}-{n}");
@@ -123,22 +122,22 @@ impl Ledger {
         }
     }
 
-    /// Returns when nothing that was asked of any server before can still happen.
+    /// Waits until no earlier request to any server can still take effect.
     pub async fn barrier(&self, clients: &[Client]) {
         for client in clients {
             let deadline = tokio::time::Instant::now() + READY_MAX;
             let object = || config_map(BARRIER, 0, 0);
             while let Err(error) = client.update(&CONFIG_MAP, object()).await {
-                assert!(tokio::time::Instant::now() < deadline, "nothing can be written: {error}");
+                assert!(tokio::time::Instant::now() < deadline, "writes keep failing: {error}");
                 if error.reason == Reason::NotFound {
-                    let _ = client.create(&CONFIG_MAP, object()).await; // another try follows
+                    let _ = client.create(&CONFIG_MAP, object()).await; // the loop retries
                 }
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
 
-    /// Deletes the oldest of what earlier rounds left, while there is too much of it.
+    /// Deletes the oldest objects of earlier rounds that exceed `OBJECTS_MAX`.
     pub async fn tidy(self, client: Client, round: u64, stop: Scope) {
         let is_older =
             |name: &str| name.split('-').nth(1).and_then(|it| it.parse().ok()).is_some_and(|it: u64| it < round);

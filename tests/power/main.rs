@@ -1,8 +1,8 @@
-//! The real server on a disk whose power is cut, again and again, in the middle of whatever it does:
-//! nothing acknowledged is missing afterwards, and no human is needed. Needs root and `/dev/fuse`.
+//! Cuts the power of a server's disk at random points. Acknowledged writes must survive, and recovery must be
+//! automatic. Needs root and `/dev/fuse`.
 //!
-//! `SKIFF_POWER_CUTS` says how often, `SKIFF_POWER_SEED` with which choices, `SKIFF_POWER_PORT` where;
-//! `SKIFF_BINARY` what to run instead of this build.
+//! `SKIFF_POWER_CUTS` sets the number of power cuts, `SKIFF_POWER_SEED` the random seed, `SKIFF_POWER_PORT` the first
+//! port, and `SKIFF_BINARY` the program to run.
 
 #[path = "../common/admin.rs"]
 mod admin;
@@ -18,9 +18,9 @@ mod writer;
 
 use std::time::Duration;
 
-/// Of a debug build on a busy machine.
+/// Readiness timeout, sufficient for a debug build on a busy machine.
 const READY_MAX: Duration = Duration::from_secs(120);
-/// How often a long run tells how far it is.
+/// Number of rounds between progress reports.
 const TELL_EVERY: u64 = 10;
 
 fn number(name: &str, usual: u64) -> u64 {

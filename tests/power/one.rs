@@ -1,4 +1,4 @@
-//! One server: some cuts come while it starts, the others under writers.
+//! Power cuts on a single server, during startup and under write load.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::{READY_MAX, TELL_EVERY, check_requirements, number};
 const WRITERS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_missing_after_cuts_of_power() {
+async fn writes_on_one_server_survive_power_cuts() {
     check_requirements();
     let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
@@ -51,7 +51,7 @@ async fn nothing_acknowledged_is_missing_after_cuts_of_power() {
     assert_eq!(machine.begun().await, Began::Ready);
     ledger.check(&machine.client()).await;
     println!("after the last cut: none of {} writes lost, no human was needed", ledger.acknowledged());
-    assert!(ledger.acknowledged() > cuts, "hardly anything was written");
+    assert!(ledger.acknowledged() > cuts, "too few writes succeeded");
 }
 
 async fn cut_under_writers(machine: &mut Machine, ledger: &Ledger, round: u64) {
@@ -64,11 +64,11 @@ async fn cut_under_writers(machine: &mut Machine, ledger: &Ledger, round: u64) {
     while !machine.is_dead() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // What is acknowledged after the cut counts as well: nothing may be.
+    // Keep writing briefly, to catch writes that are wrongly acknowledged after the cut.
     tokio::time::sleep(Duration::from_millis(30)).await;
     stop.cancel();
     machine.stop();
     for writer in writing {
-        writer.await.expect("a writer that ends");
+        writer.await.expect("the writer finishes");
     }
 }

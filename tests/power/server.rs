@@ -1,4 +1,4 @@
-//! A machine: its disk, and the server that runs on it while there is power.
+//! A simulated machine: a disk and a server process.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,11 +17,11 @@ use super::fuse::Mounted;
 
 const ASK: Duration = Duration::from_millis(20);
 
-/// What comes after a start.
+/// The result of starting the server.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Began {
     Ready,
-    /// The power was gone before.
+    /// The power failed before the server was ready.
     Cut,
 }
 
@@ -29,7 +29,7 @@ pub struct Machine {
     dir: PathBuf,
     name: String,
     port: u16,
-    /// More flags, with which it joins others.
+    /// Flags for joining a cluster.
     pub joins: Vec<String>,
     pub disk: Mounted,
     running: Option<(BackgroundSession, Server)>,
@@ -39,7 +39,7 @@ struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.0.kill(); // it may have ended
+        let _ = self.0.kill(); // it may have exited
         let _ = self.0.wait();
     }
 }
@@ -47,8 +47,8 @@ impl Drop for Server {
 impl Machine {
     pub fn new(root: &Path, number: u16, first_port: u16, seed: u64) -> Self {
         let dir = root.join(number.to_string());
-        std::fs::create_dir_all(dir.join("disk")).expect("a place to mount at");
-        std::fs::write(dir.join("config.yaml"), "").expect("a configuration of its own");
+        std::fs::create_dir_all(dir.join("disk")).expect("a mount point");
+        std::fs::write(dir.join("config.yaml"), "").expect("an empty configuration file");
         let disk = Mounted(Arc::new(Mutex::new(Disk::new(seed))));
         let (name, port) = (format!("power-{number}"), first_port + number);
         Self { dir, name, port, joins: Vec::new(), disk, running: None }
@@ -79,19 +79,19 @@ impl Machine {
         self.running = Some((session, Server(command.spawn().expect("a server"))));
     }
 
-    /// Waits until it is ready, or without power. That it is neither after a while needs a human.
+    /// Waits until the server is ready or the power fails. Panics if the server exits or times out.
     pub async fn begun(&mut self) -> Began {
         let deadline = Instant::now() + READY_MAX;
         while !self.is_ready().await && !self.is_dead() {
             let needs_human = self.has_ended() && !self.is_dead();
-            assert!(!needs_human, "{} needs a human: {}", self.name, self.told());
-            assert!(Instant::now() < deadline, "{} does not get ready: {}", self.name, self.told());
+            assert!(!needs_human, "{} failed to recover: {}", self.name, self.told());
+            assert!(Instant::now() < deadline, "{} did not become ready: {}", self.name, self.told());
             tokio::time::sleep(ASK).await;
         }
         if self.is_dead() { Began::Cut } else { Began::Ready }
     }
 
-    /// Ends the process with its power; what is durable is all that is there at the next start.
+    /// Cuts the power and kills the server. Only durable data remains for the next start.
     pub fn stop(&mut self) {
         let Some((session, server)) = self.running.take() else { return };
         self.disk.lock().cut_now();
@@ -108,10 +108,10 @@ impl Machine {
         self.running.as_mut().is_none_or(|(_, server)| server.0.try_wait().expect("a child").is_some())
     }
 
-    /// The end of what it said. What is on its disk is copied to where `SKIFF_POWER_KEEP` says.
+    /// The end of the server's log. Also copies the disk to `SKIFF_POWER_KEEP`, if set.
     fn told(&self) -> String {
         if let Ok(keep) = std::env::var("SKIFF_POWER_KEEP") {
-            let _ = Command::new("cp").arg("-r").arg(&self.dir).arg(keep).status(); // it is more to look at, if it works
+            let _ = Command::new("cp").arg("-r").arg(&self.dir).arg(keep).status(); // best effort
         }
         let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
@@ -134,7 +134,7 @@ impl Machine {
         self.get("/readyz").await.is_some_and(|(code, _)| code == 200)
     }
 
-    /// How many vote, as this server knows it.
+    /// The number of voters, according to this server.
     pub async fn voters(&self) -> usize {
         let members = self.get("/v1-skiff/members").await;
         let members = members.as_ref().and_then(|(_, members)| members.as_array());
@@ -146,7 +146,7 @@ impl Drop for Machine {
     fn drop(&mut self) {
         if let Some((session, server)) = self.running.take() {
             drop(server);
-            let _ = session.umount_and_join(); // the test has ended, one way or the other
+            let _ = session.umount_and_join(); // the test is over, so errors do not matter
         }
     }
 }
@@ -155,8 +155,8 @@ pub fn unmount(session: BackgroundSession) {
     // The kernel closes files of a killed process a moment later, and a busy file system is not unmounted.
     std::thread::sleep(Duration::from_millis(100));
     match session.umount_and_join() {
-        // The kernel was quicker to end the connection than we were to ask for it.
+        // The kernel had already closed the connection.
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => (),
-        done => done.expect("nobody uses it any more"),
+        done => done.expect("unmount the disk"),
     }
 }

@@ -12,7 +12,7 @@ use super::writer::{self, Seen};
 use super::{READY_MAX, TELL_EVERY, check_requirements, number};
 
 #[test]
-fn a_store_that_truncates_its_log_all_the_time_survives_cuts_of_power() {
+fn frequent_checkpoints_survive_power_cuts() {
     check_requirements();
     let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
@@ -31,7 +31,7 @@ fn a_store_that_truncates_its_log_all_the_time_survives_cuts_of_power() {
             println!("{} cuts of seed {seed}: none of {} writes lost, {took:.0} s", round + 1, seen.acknowledged);
         }
     }
-    assert!(seen.acknowledged > cuts, "hardly anything was written");
+    assert!(seen.acknowledged > cuts, "too few writes succeeded");
 }
 
 fn run_until_cut(disk: &Mounted, root: &std::path::Path, seen: &mut Seen) {
@@ -43,15 +43,15 @@ fn run_until_cut(disk: &Mounted, root: &std::path::Path, seen: &mut Seen) {
         assert!(Instant::now() < deadline, "the store writes nothing");
         std::thread::sleep(Duration::from_millis(5));
         let ended = child.try_wait().expect("a child");
-        assert!(ended.is_none() || disk.lock().is_dead(), "the store needs a human: {ended:?}");
+        assert!(ended.is_none() || disk.lock().is_dead(), "the store failed to recover: {ended:?}");
     }
     std::thread::sleep(Duration::from_millis(30)); // nothing may be acknowledged from here on
-    let _ = child.kill(); // it may have ended
-    child.wait().expect("an ended child");
+    let _ = child.kill(); // it may have exited
+    child.wait().expect("the child exits");
     reading.join().expect("lines").iter().for_each(|line| seen.line(line));
 }
 
-/// Not a test: what the test starts.
+/// Entry point of the child process; not a test.
 #[test]
 fn child() {
     writer::write_if_asked();

@@ -1,5 +1,5 @@
-//! Three servers, each on a disk of its own: the power of one fails, of two, or of all at once, in the
-//! middle of what they do, and now and then again while they start.
+//! Power cuts on one, two or all of three servers with separate disks, under write load and sometimes again during
+//! startup.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use super::{READY_MAX, TELL_EVERY, check_requirements, number};
 
 const SERVERS: u16 = 3;
 const WRITERS: usize = 6;
-/// Servers that nobody leads have little to do: their power fails by then all the same.
+/// Deadline for the power cut: servers without a leader perform few disk operations.
 const CUT_BY: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_lose_nothing_when_the_power_of_any_of_them_fails() {
+async fn writes_on_three_servers_survive_power_cuts() {
     check_requirements();
     let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
@@ -54,12 +54,12 @@ async fn three_servers_lose_nothing_when_the_power_of_any_of_them_fails() {
         ledger.check(client).await;
     }
     println!("after the last cut: none of {} writes lost, no human was needed", ledger.acknowledged());
-    assert!(ledger.acknowledged() > cuts, "hardly anything was written");
+    assert!(ledger.acknowledged() > cuts, "too few writes succeeded");
 }
 
 #[derive(Default)]
 struct Done {
-    /// How often one, two and three servers were cut off at once.
+    /// Number of rounds in which one, two and three servers lost power.
     rounds: [u64; SERVERS as usize],
     at_start: u64,
 }
@@ -70,7 +70,7 @@ impl Done {
     }
 }
 
-/// The first founds the cluster, the others join it.
+/// The first server bootstraps the cluster; the others join it.
 async fn found(root: &std::path::Path, port: u16, seed: u64) -> Vec<Machine> {
     let mut machines: Vec<Machine> = Vec::new();
     for number in 0..SERVERS {
@@ -89,7 +89,7 @@ async fn found(root: &std::path::Path, port: u16, seed: u64) -> Vec<Machine> {
 async fn all_vote(machine: &Machine) {
     let deadline = Instant::now() + READY_MAX;
     while machine.voters().await != usize::from(SERVERS) {
-        assert!(Instant::now() < deadline, "not all vote");
+        assert!(Instant::now() < deadline, "timed out waiting for three voters");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -118,7 +118,7 @@ async fn round_of(machines: &mut [Machine], clients: &[Client], ledger: &Ledger,
     while !is_dead(machines) && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // The others go on, where they are enough.
+    // The remaining servers continue if they have a quorum.
     tokio::time::sleep(Duration::from_millis(200)).await;
     victims.iter().for_each(|victim| machines[*victim].stop());
     done.rounds[victims.len() - 1] += 1;
@@ -142,6 +142,6 @@ async fn round_of(machines: &mut [Machine], clients: &[Client], ledger: &Ledger,
     }
     stop.cancel();
     for writer in writing {
-        writer.await.expect("a writer that ends");
+        writer.await.expect("the writer finishes");
     }
 }

@@ -1,9 +1,9 @@
-//! Makes `src/resources/schemas/builtin.txt` and checks that it is what the reference data says.
+//! Generates `src/resources/schemas/builtin.txt` and checks it against the reference data.
 //!
-//! Field order, Go's treatment of empty values and protobuf numbers come from `facts.txt` (see
-//! `facts.py`); lists, patch strategies, requiredness and defaults from the OpenAPI documents of the
-//! reference data in `SKIFF_REFERENCE`; defaults that OpenAPI does not state from `defaults.txt`. Run
-//! with `SKIFF_REGENERATE=1` to write the table anew, and read the difference line by line.
+//! Field order, Go's treatment of empty values and protobuf numbers come from `facts.txt` (see `facts.py`); lists,
+//! patch strategies, requiredness and defaults from the OpenAPI documents of the reference data in `SKIFF_REFERENCE`;
+//! defaults that OpenAPI does not state from `defaults.txt`. Run with `SKIFF_REGENERATE=1` to regenerate the table,
+//! then review the diff.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,17 +13,17 @@ use serde_json::Value;
 
 const FACTS: &str = include_str!("facts.txt");
 const LEGACY: &str = include_str!("legacy.txt");
-/// Lists that upstream tells from absent ones although they are neither pointers nor always there.
+/// Lists for which upstream distinguishes empty from absent, although they are neither pointers nor always serialized.
 const EMPTY_MEANS_SOMETHING: &[(&str, &str)] = &[("api.autoscaling.v2.HPAScalingRules", "policies")];
 const DEFAULTS: &str = include_str!("defaults.txt");
 
 #[test]
-fn the_builtin_table_is_what_the_reference_says() {
+fn the_builtin_table_matches_the_reference_data() {
     check("src/resources/schemas/builtin.txt", &generate(FACTS, &OpenApi::read(&reference())));
 }
 
 #[test]
-fn the_table_of_old_types_is_what_the_facts_say() {
+fn the_legacy_table_is_up_to_date() {
     check("tests/schemagen/legacy-table.txt", &generate(LEGACY, &OpenApi::default()));
 }
 
@@ -43,7 +43,7 @@ fn check(path: &str, generated: &str) {
     assert_eq!(generated.len(), committed.len(), "{}", path.display());
 }
 
-/// What the OpenAPI documents say of every definition, without the prefix of its name.
+/// The OpenAPI definitions, by name without the `io.k8s.` prefix.
 #[derive(Default)]
 struct OpenApi {
     v2: BTreeMap<String, Value>,
@@ -139,7 +139,7 @@ fn field(out: &mut String, owner: &str, fact: &str, openapi: &OpenApi) {
     }
     match stated_default(owner, name) {
         Some(json) => write!(out, " default={json}").unwrap(),
-        // What an element that leaves its key out counts as.
+        // The key of a list element that omits it.
         None if default == "" && !is_pointer && !is_always => out.push_str(" default=\"\""),
         None if default.is_null() || is_zero(default) => (),
         None => write!(out, " default={default}").unwrap(),
@@ -148,7 +148,7 @@ fn field(out: &mut String, owner: &str, fact: &str, openapi: &OpenApi) {
 }
 
 #[test]
-fn every_stated_default_has_its_field() {
+fn every_listed_default_refers_to_an_existing_field() {
     for line in DEFAULTS.lines().filter(|line| !line.starts_with('#')) {
         let [owner, field, _json] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         let mut lines =
@@ -184,12 +184,12 @@ fn is_zero(default: &Value) -> bool {
     }
 }
 
-/// Splits the type of a map or list that has a name of its own.
+/// Splits a named map or list type into its name and underlying type.
 fn named(go_type: &str) -> Option<(&str, &str)> {
     go_type.split_once('=').filter(|(name, _)| !name.starts_with(['{', '[']))
 }
 
-/// The Go type with what OpenAPI adds to it.
+/// The Go type with OpenAPI's list and map annotations.
 fn shape(go_type: &str, property: &Value) -> String {
     if let Some((name, rest)) = named(go_type) {
         return format!("{name}={}", shape(rest, property));
