@@ -1,9 +1,8 @@
-//! What the store does on this machine's disk, beside a bare loop of the same bytes and fsyncs.
+//! Store benchmarks, with a plain write-and-fsync loop as the baseline.
 //!
-//! `cargo bench --bench store [-- DIR]` prints a table; nothing here fails because it is slow. The
-//! directory, by default under the current one, should be on the disk in question. Objects are random
-//! letters, which compress far less than real ones do, and each row of the table that tells of memory
-//! comes from a process of its own.
+//! `cargo bench --bench store [-- DIR]` prints a table; slow results do not fail it. DIR, by default the current
+//! directory, should be on the disk to measure. Objects are random letters, which compress far less than real objects.
+//! Each phase runs in its own process, so that memory figures are independent.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -40,19 +39,19 @@ fn main() {
         _ => {
             let parent = words.first().map_or_else(|| PathBuf::from("."), PathBuf::from);
             let dir = parent.join(format!("store-bench-{}", std::process::id()));
-            std::fs::create_dir_all(&dir).expect("a directory for the bench");
+            std::fs::create_dir_all(&dir).expect("create the benchmark directory");
             for phase in PHASES {
-                let this = std::env::current_exe().expect("this program");
-                let ended = std::process::Command::new(this).arg(phase).arg(&dir).status().expect("a phase");
+                let this = std::env::current_exe().expect("path of this program");
+                let ended = std::process::Command::new(this).arg(phase).arg(&dir).status().expect("run the phase");
                 assert!(ended.success(), "phase {phase} failed");
             }
-            std::fs::remove_dir_all(&dir).expect("the bench's own directory");
+            std::fs::remove_dir_all(&dir).expect("remove the benchmark directory");
         }
     }
 }
 
 fn run(phase: &str, dir: &Path) {
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Runtime::new().expect("start the runtime");
     match phase {
         "bare" => [1, 16, 32, 64].into_iter().for_each(|batch| bare_loop(dir, batch)),
         "creates" => [1, 16, 64].into_iter().for_each(|clients| runtime.block_on(creates(dir, clients))),
@@ -88,30 +87,31 @@ fn letters(seed: u64, len: usize) -> String {
 
 fn payload(seed: u64) -> Payload {
     let filler = letters(seed, OBJECT_BYTES - 60);
-    Payload::find(format!(r#"{{"metadata":{{"resourceVersion":""}},"filler":"{filler}"}}"#)).expect("a hole")
+    Payload::find(format!(r#"{{"metadata":{{"resourceVersion":""}},"filler":"{filler}"}}"#))
+        .expect("resourceVersion placeholder")
 }
 
-/// More than the log's compression can remember, made before the clock runs.
+/// Payloads generated before timing starts. Together they exceed the log's compression window.
 fn payloads() -> Arc<Vec<Payload>> {
     Arc::new((0..512).map(payload).collect())
 }
 
-/// What the disk allows: the same bytes, appended and fsynced, and nothing else.
+/// The baseline: appends and fsyncs the same number of bytes.
 fn bare_loop(dir: &Path, batch: usize) {
-    let mut file = OpenOptions::new().create(true).append(true).open(dir.join("bare")).expect("a file");
+    let mut file = OpenOptions::new().create(true).append(true).open(dir.join("bare")).expect("open the file");
     let bytes = letters(1, batch * OBJECT_BYTES);
     let (started, mut writes) = (Instant::now(), 0);
     while started.elapsed() < MEASURED / 2 {
-        file.write_all(bytes.as_bytes()).and_then(|()| file.sync_data()).expect("a write");
+        file.write_all(bytes.as_bytes()).and_then(|()| file.sync_data()).expect("write and fsync");
         writes += batch;
     }
-    std::fs::remove_file(dir.join("bare")).expect("the file");
+    std::fs::remove_file(dir.join("bare")).expect("remove the file");
     row(&format!("bare loop, {batch} objects an fsync"), writes as f64 / started.elapsed().as_secs_f64(), "objects/s");
 }
 
 async fn open(dir: &Path, name: &str) -> (Store, Scope) {
     let scope = Scope::root("bench");
-    (Store::open(Options::new(dir.join(name)), &scope).await.expect("a store"), scope)
+    (Store::open(Options::new(dir.join(name)), &scope).await.expect("open the store"), scope)
 }
 
 async fn creates(dir: &Path, clients: usize) {
@@ -124,7 +124,7 @@ async fn creates(dir: &Path, clients: usize) {
     scope.stop(Duration::from_secs(60)).await;
 }
 
-/// The same over a real etcd on the same disk, if etcd is installed. Its CPU is not counted.
+/// Like `creates`, with etcd on the same disk, if it is installed. etcd's CPU time is not counted.
 fn creates_in_etcd(runtime: &tokio::runtime::Runtime, dir: &Path) {
     let port = |offset: u16| 21790 + offset;
     let (client, peer) = (format!("http://127.0.0.1:{}", port(0)), format!("http://127.0.0.1:{}", port(1)));
@@ -143,18 +143,18 @@ fn creates_in_etcd(runtime: &tokio::runtime::Runtime, dir: &Path) {
             let endpoint = Endpoint { is_tls: false, host: "127.0.0.1".into(), port: port(0) };
             let prefix = format!("/bench/{clients}");
             let etcd = Etcd::new(&EtcdOptions { endpoints: vec![endpoint], tls: None, prefix });
-            etcd.ready(Duration::from_secs(30)).await.expect("etcd");
+            etcd.ready(Duration::from_secs(30)).await.expect("etcd becomes ready");
             let (clock, history) = (SystemClock::shared(), RingLimits::default());
             let external = External { etcd, id: 1, dir: "/none".into(), instance: "bench".into(), clock, history };
             let scope = Scope::root("bench");
-            let store = Store::external(external, &scope).await.expect("a store");
+            let store = Store::external(external, &scope).await.expect("open the store");
             let mut role = store.role();
-            role.wait_for(|role| matches!(role, Role::Leader { .. })).await.expect("an open store");
+            role.wait_for(|role| matches!(role, Role::Leader { .. })).await.expect("become leader");
             create(&store, "etcd", clients).await;
             scope.stop(Duration::from_secs(60)).await;
         });
     }
-    server.kill().and_then(|()| server.wait()).expect("etcd ends");
+    server.kill().and_then(|()| server.wait()).expect("stop etcd");
 }
 
 /// Creates objects for a while, `clients` at a time.
@@ -170,10 +170,7 @@ async fn create(store: &Store, what: &str, clients: usize) {
                     break;
                 }
                 let key = Key::of("pods", "bench", &format!("pod-{client}-{n}"));
-                store
-                    .propose(Command::create(key, payloads[(n * 64 + client) % 512].clone()))
-                    .await
-                    .expect("an outcome");
+                store.propose(Command::create(key, payloads[(n * 64 + client) % 512].clone())).await.expect("commit");
                 created.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -187,13 +184,13 @@ async fn create(store: &Store, what: &str, clients: usize) {
 async fn renewals(dir: &Path) {
     let (store, scope) = open(dir, "renewals").await;
     let key = Key::of("leases.coordination.k8s.io", "kube-node-lease", "node");
-    let first = store.propose(Command::create(key.clone(), payload(0))).await.expect("an outcome");
+    let first = store.propose(Command::create(key.clone(), payload(0))).await.expect("commit");
     drop(first);
     let (started, mut count) = (Instant::now(), 0u32);
     while started.elapsed() < MEASURED / 4 {
         let revision = store.state().get(&key).expect("the lease").revision();
         let renewal = Command::update(key.clone(), revision, payload(u64::from(count))).volatile();
-        store.propose(renewal).await.expect("an outcome");
+        store.propose(renewal).await.expect("commit");
         count += 1;
     }
     row("volatile renewals, 1 client", f64::from(count) / started.elapsed().as_secs_f64(), "renewals/s");
@@ -201,14 +198,14 @@ async fn renewals(dir: &Path) {
     scope.stop(Duration::from_secs(60)).await;
 }
 
-/// From an answered write to the last of many watchers of the same resource having its event.
+/// Latency from acknowledging a write to delivering its event to the last watcher.
 async fn fan_out(dir: &Path, watchers: usize) {
     let (store, scope) = open(dir, "watch").await;
     let pods = GroupResource::new("", "pods");
     let seen = Arc::new(AtomicU64::new(0));
     let tasks = Scope::root("watchers");
     for _ in 0..watchers {
-        let mut watch = store.watch(KeyRange::resource(&pods), Revision::ZERO).expect("a watch");
+        let mut watch = store.watch(KeyRange::resource(&pods), Revision::ZERO).expect("start the watch");
         let seen = seen.clone();
         tasks.spawn("watcher", async move {
             while watch.next().await.is_ok() {
@@ -219,7 +216,7 @@ async fn fan_out(dir: &Path, watchers: usize) {
     let mut delays = Vec::new();
     for n in 0..200u64 {
         let key = Key::of("pods", "bench", &format!("pod-{n}"));
-        store.propose(Command::create(key, payload(n))).await.expect("an outcome");
+        store.propose(Command::create(key, payload(n))).await.expect("commit");
         let answered = Instant::now();
         while seen.load(Ordering::Relaxed) < (n + 1) * watchers as u64 {
             tokio::task::yield_now().await;
@@ -236,7 +233,7 @@ async fn fan_out(dir: &Path, watchers: usize) {
     tasks.stop(Duration::from_secs(60)).await;
 }
 
-/// What a store that is asked nothing does all the same.
+/// Disk writes, CPU time and wakeups of an idle store.
 async fn idle(dir: &Path) {
     let (store, scope) = open(dir, "idle").await;
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -261,7 +258,7 @@ async fn write_all(dir: &Path, what: &str) {
             for n in (client..MANY_OBJECTS).step_by(256) {
                 let key = Key::of("pods", "bench", &format!("pod-{n}"));
                 let write = Write { key, expect: Expect::Any, action: Action::Put(payloads[n % 512].clone()) };
-                store.propose(Command::new(vec![write])).await.expect("an outcome");
+                store.propose(Command::new(vec![write])).await.expect("commit");
             }
         });
     }
@@ -281,7 +278,7 @@ async fn write_all(dir: &Path, what: &str) {
     }
 }
 
-/// An object as clusters have them: what is written of it is not what a generator of random letters says.
+/// A realistic pod, which compresses much better than random letters.
 fn pod(seed: u64) -> Payload {
     let (uid, app) = (letters(seed, 36), letters(seed % 40, 10));
     let field = |name: &str| {
@@ -308,11 +305,10 @@ fn pod(seed: u64) -> Payload {
         ip = seed % 250,
         conditions = conditions.join(","),
     );
-    Payload::find(text).expect("a hole")
+    Payload::find(text).expect("resourceVersion placeholder")
 }
 
-/// Creates and then updates at random, as long as it takes for several checkpoints: what is written to
-/// the disk for each byte of the objects, and what is taken there at most.
+/// Write amplification and peak disk usage for creates and random updates, over several checkpoints.
 async fn wear(dir: &Path, what: &str, payloads: &Arc<Vec<Payload>>) {
     const KEYS: usize = 30_000;
     const WRITES: usize = 200_000;
@@ -329,7 +325,7 @@ async fn wear(dir: &Path, what: &str, payloads: &Arc<Vec<Payload>>) {
                 objects.fetch_add(payload.bytes.len() as u64, Ordering::Relaxed);
                 let key = Key::of("pods", "bench", &format!("pod-{at}"));
                 let write = Write { key, expect: Expect::Any, action: Action::Put(payload) };
-                store.propose(Command::new(vec![write])).await.expect("an outcome");
+                store.propose(Command::new(vec![write])).await.expect("commit");
             }
         });
     }
@@ -360,7 +356,7 @@ async fn one_key(dir: &Path) {
             for _ in (client..WRITES).step_by(256) {
                 let key = Key::of("pods", "bench", "one");
                 let write = Write { key, expect: Expect::Any, action: Action::Put(payload.clone()) };
-                store.propose(Command::new(vec![write])).await.expect("an outcome");
+                store.propose(Command::new(vec![write])).await.expect("commit");
             }
         });
     }
@@ -373,7 +369,7 @@ async fn one_key(dir: &Path) {
     row("  on the disk at the end", disk_mib(&place), "MiB");
 }
 
-/// The most space taken in `place` until `tasks` are done.
+/// Peak disk usage of `place` in MiB until `tasks` finish.
 async fn watch_space(place: &Path, tasks: &Scope) -> f64 {
     let mut most = 0.0f64;
     let mut done = std::pin::pin!(tasks.stop(Duration::from_secs(3_600)));
@@ -400,7 +396,7 @@ fn written_kib() -> f64 {
     line.and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0) / 1024.0
 }
 
-/// How often each thread stopped to wait so far.
+/// Voluntary context switches of each thread.
 fn switches() -> BTreeMap<String, f64> {
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let count = |path: PathBuf| {

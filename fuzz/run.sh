@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# run.sh [SECONDS] [TARGET…] - fuzzes each target for so long (60 s), one at a time, as a stable toolchain can.
-# What is found lies in fuzz/artifacts/TARGET; the corpus grows in fuzz/corpus and is not kept.
+# run.sh [SECONDS] [TARGET…] - fuzzes each target for SECONDS (default 60), one at a time, on a stable toolchain.
+# Findings go to fuzz/artifacts/TARGET. The corpus in fuzz/corpus is not committed.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export RUSTC_BOOTSTRAP=1

@@ -1,4 +1,4 @@
-//! Server-side apply: several managers, one after the other, also with foreign `managedFields`.
+//! Server-side apply by a sequence of field managers, including client-supplied `managedFields`.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -18,7 +18,7 @@ impl Versions for Builtin {
     }
 }
 
-// The input is objects, one a line; the first byte of each says who writes it, and how.
+// One object per line; its first byte selects the field manager and the operation.
 fuzz_target!(|input: &[u8]| {
     let kind = Gvk::of("v1", "Pod");
     let schema = builtin().kind("v1", "Pod").expect("a built-in kind");

@@ -1,4 +1,4 @@
-//! CEL: compiling, working out types, and running what compiles with upstream's limits.
+//! CEL compilation, type checking and evaluation with upstream's cost limits.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

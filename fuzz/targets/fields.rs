@@ -1,4 +1,4 @@
-//! Field paths: of managed fields (`f:`, `k:`, `v:`), of JSON pointers in patches and of bytes.
+//! Field paths: managed field sets (`f:`, `k:`, `v:`) and path lookups in trees and raw JSON.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,7 +15,7 @@ fuzz_target!(|input: &[u8]| {
     let Ok(decoded) = decode_untyped(json) else { return };
     let mut tree = decoded.tree;
     if let Some(set) = Set::from_fields(&tree) {
-        let again = Set::from_fields(&set.to_fields()).expect("what was written can be read");
+        let again = Set::from_fields(&set.to_fields()).expect("round trip");
         assert_eq!(again.to_fields(), set.to_fields());
         let (both, nothing) = (set.clone().union(again.clone()), set.clone().difference(&again));
         assert_eq!((both.to_fields(), nothing.is_empty()), (set.to_fields(), true));

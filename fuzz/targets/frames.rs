@@ -1,4 +1,4 @@
-//! SPDY frames of a runtime, and messages of a WebSocket client, through the translation between them.
+//! Translation between a container runtime's SPDY frames and a client's WebSocket messages.
 #![no_main]
 
 use bytes::BytesMut;
@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 fuzz_target!(|input: &[u8]| {
     let mut buffer = BytesMut::from(input);
     while let Ok(Some(_)) = spdy::read(&mut buffer) {}
-    assert!(buffer.capacity() <= (1 << 24) + 64, "a length in a frame reserves memory");
+    assert!(buffer.capacity() <= (1 << 24) + 64, "a frame length caused an oversized allocation");
 
     let Some((how, bytes)) = input.split_first() else { return };
     let at = bytes.len() * usize::from(how >> 4) / 15;

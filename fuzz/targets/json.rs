@@ -1,4 +1,4 @@
-//! JSON decoding: with every shape of schema, without one, and back again.
+//! JSON decoding and encoding, with and without a schema.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -20,7 +20,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((first, text)) = input.split_first() else { return };
     if let Ok(decoded) = decode_untyped(text) {
         let written = json::to_json(&decoded.tree, None);
-        let again = decode_untyped(&written).expect("what was written can be read");
+        let again = decode_untyped(&written).expect("round trip");
         assert_eq!(json::to_json(&again.tree, None), written);
         json::indent(&written);
     }
@@ -29,6 +29,6 @@ fuzz_target!(|input: &[u8]| {
     if let Ok(decoded) = decode(text, schema) {
         let written = json::encode(&decoded.tree, Some(schema));
         assert!(written.revision_at <= written.bytes.len());
-        decode(&written.bytes, schema).expect("what was written can be read");
+        decode(&written.bytes, schema).expect("round trip");
     }
 });

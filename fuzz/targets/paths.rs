@@ -1,4 +1,4 @@
-//! Request lines, what a request accepts, JSONPath of columns, and links in proxied pages.
+//! Request lines, Accept headers and the JSONPath of printer columns.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -34,10 +34,10 @@ fuzz_target!(|input: &[u8]| {
     let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2], &length(bytes.len())[..], bytes].concat();
     let meta = [field(1, version.as_bytes()), field(2, kind.as_bytes())].concat();
     let bytes = [&MAGIC[..], &field(1, &meta), &field(2, raw)].concat();
-    let envelope = Envelope::open(&bytes).expect("an envelope of our own");
+    let envelope = Envelope::open(&bytes).expect("valid envelope");
     if let Ok(tree) = envelope.decode(schema) {
         let written = encode(&tree, schema);
-        let again = Envelope::open(&written).and_then(|it| it.decode(schema)).expect("what was written can be read");
+        let again = Envelope::open(&written).and_then(|it| it.decode(schema)).expect("round trip");
         assert_eq!(encode(&again, schema), written);
     }
 });

@@ -11,7 +11,7 @@ fuzz_target!(|text: &str| {
         quantity.millis();
         quantity.approximate();
         let written = Quantity::normalize(text).expect("parses");
-        assert_eq!(Quantity::normalize(&written).expect("what was written can be read"), written, "{text}");
+        assert_eq!(Quantity::normalize(&written).expect("round trip"), written, "{text}");
     }
     if let Some(time) = Timestamp::parse(text) {
         time.rfc1123();

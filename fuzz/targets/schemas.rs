@@ -1,4 +1,4 @@
-//! Schemas of custom resources: read, turned into types, and used on an object.
+//! Custom resource schemas: parsing, conversion to types, and pruning and validating an object.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -6,7 +6,7 @@ use skiff::object::FieldErrors;
 use skiff::object::schema::custom::{Props, check_lists, settle, types_of, validate};
 use skiff::object::schema::decode_untyped;
 
-// A schema and an object, one a line.
+// The first line is the schema, the rest is the object.
 fuzz_target!(|input: &[u8]| {
     let cut = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
     let (schema, object) = input.split_at(cut);
