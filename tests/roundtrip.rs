@@ -74,13 +74,13 @@ fn check(each: impl Fn(&Case, &Types) -> Option<String>) {
 /// Decodes JSON, strictly, as the API does.
 fn decoded(case: &Case, text: &[u8], schema: Schema<'_>) -> Result<Tree, String> {
     let decoded = decode(text, schema).map_err(|error| format!("{}: {error}", case.name))?;
-    match decoded.complaints.as_slice() {
+    match decoded.strict_errors.as_slice() {
         [] => {
             let mut tree = decoded.tree;
             fill(&mut tree, schema);
             Ok(tree)
         }
-        complaints => Err(format!("{}: {complaints:?}", case.name)),
+        strict_errors => Err(format!("{}: {strict_errors:?}", case.name)),
     }
 }
 

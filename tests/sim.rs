@@ -13,7 +13,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn seconds(seed: u64, seconds: u64, shown: bool) -> Report {
-    run(Run { seed, lasts: Duration::from_secs(seconds), shown, kept: false })
+    run(Run { seed, duration: Duration::from_secs(seconds), shown, kept: false })
 }
 
 #[test]

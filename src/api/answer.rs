@@ -18,7 +18,7 @@ pub type Answer = Response<Body>;
 
 /// A response extension that marks long-running, mostly idle responses.
 #[derive(Clone, Copy)]
-pub struct Lasts;
+pub struct LongRunningResponse;
 
 /// Maximum request body size.
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;

@@ -220,8 +220,8 @@ mod tests {
     }
 
     async fn one_write(has_others: fn() -> bool) {
-        let (gather, mut peer, writes) = pair(1 << 20);
-        let mut io = gather.clone();
+        let (writer, mut peer, writes) = pair(1 << 20);
+        let mut io = writer.clone();
         let (go_on, wait) = tokio::sync::oneshot::channel::<()>();
         let work = async move {
             for part in ["a", "bc", "def"] {
@@ -240,13 +240,13 @@ mod tests {
             peer.read_exact(&mut read).await.unwrap();
             assert_eq!(&read, b"later");
         };
-        tokio::join!(gather.drive(work, has_others), check);
+        tokio::join!(writer.drive(work, has_others), check);
     }
 
     #[tokio::test]
     async fn a_slow_reader_applies_backpressure() {
-        let (gather, mut peer, _) = pair(1024);
-        let mut io = gather.clone();
+        let (writer, mut peer, _) = pair(1024);
+        let mut io = writer.clone();
         let all: Vec<u8> = (0..400_000u32).map(|at| at as u8).collect();
         let sent = all.clone();
         let work = async move {
@@ -258,12 +258,12 @@ mod tests {
         };
         let check = async {
             tokio::task::yield_now().await;
-            assert!(gather.lock().gathered.len() <= GATHERED_MAX);
+            assert!(writer.lock().gathered.len() <= GATHERED_MAX);
             let mut read = Vec::new();
             peer.read_to_end(&mut read).await.unwrap();
             assert!(read == all, "every byte arrives once and in order");
         };
-        tokio::join!(gather.drive(work, || true), check);
+        tokio::join!(writer.drive(work, || true), check);
     }
 
     /// Accepts all writes and buffers them until there is room, as TLS does.
@@ -312,8 +312,8 @@ mod tests {
     async fn data_buffered_by_the_inner_writer_is_flushed() {
         for piece in [100, 30_000] {
             let (ours, mut theirs) = tokio::io::duplex(1024);
-            let gather = CoalescingWriter::new(Holding(ours, Vec::new()));
-            let mut io = gather.clone();
+            let writer = CoalescingWriter::new(Holding(ours, Vec::new()));
+            let mut io = writer.clone();
             let work = async move {
                 for _ in 0..3 {
                     io.write_all(&vec![7; piece]).await.unwrap();
@@ -323,7 +323,7 @@ mod tests {
             };
             let mut read = vec![0; 3 * piece];
             tokio::select! {
-                () = gather.drive(work, || false) => (),
+                () = writer.drive(work, || false) => (),
                 read = theirs.read_exact(&mut read) => assert_eq!(read.unwrap(), 3 * piece),
                 () = tokio::time::sleep(std::time::Duration::from_secs(10)) => panic!("timed out reading"),
             }
@@ -332,9 +332,9 @@ mod tests {
 
     #[tokio::test]
     async fn writes_are_not_delayed_after_an_upgrade() {
-        let (gather, mut peer, _) = pair(1 << 20);
-        gather.drive(async { gather.clone().write_all(b"101 ").await.unwrap() }, || false).await;
-        let mut io = gather.clone();
+        let (writer, mut peer, _) = pair(1 << 20);
+        writer.drive(async { writer.clone().write_all(b"101 ").await.unwrap() }, || false).await;
+        let mut io = writer.clone();
         io.write_all(b"frame").await.unwrap();
         io.flush().await.unwrap();
         let mut read = [0; 9];
@@ -344,17 +344,17 @@ mod tests {
 
     #[tokio::test]
     async fn writing_to_a_closed_peer_fails_instead_of_blocking() {
-        let (gather, peer, _) = pair(1024);
+        let (writer, peer, _) = pair(1024);
         drop(peer);
-        let mut io = gather.clone();
+        let mut io = writer.clone();
         let work = async {
             io.write_all(&[0; 100]).await.unwrap();
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
             io.write_all(&[0; 100]).await
         };
-        let later = gather.drive(work, || false).await;
+        let later = writer.drive(work, || false).await;
         assert_eq!(later.unwrap_err().kind(), io::ErrorKind::BrokenPipe, "the next write returns the error");
-        assert!(gather.clone().write_all(&[0; 100]).await.is_err());
+        assert!(writer.clone().write_all(&[0; 100]).await.is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Per-request state.
 //!
-//! The router's layers fill in [`Progress`]. Handlers receive a [`RequestContext`].
+//! The router's layers fill in [`RequestState`]. Handlers receive a [`RequestContext`].
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -29,7 +29,7 @@ pub struct Peer {
 }
 
 /// Request state, stored in the request's extensions. Each field is set once, by its layer.
-pub struct Progress {
+pub struct RequestState {
     pub line: RequestLine,
     pub peer: Arc<Peer>,
     /// Arrival time, relative to process start.
@@ -38,7 +38,7 @@ pub struct Progress {
     seat: Mutex<Option<Seat>>,
 }
 
-impl Progress {
+impl RequestState {
     pub fn new(request: &Request, peer: Arc<Peer>, received: Duration) -> Arc<Self> {
         let uri = request.uri();
         let line = RequestLine::read(request.method().as_str(), uri.path(), uri.query().unwrap_or_default());
@@ -61,7 +61,7 @@ impl Progress {
 
 /// A request without its body.
 pub struct RequestContext {
-    progress: Arc<Progress>,
+    progress: Arc<RequestState>,
     pub uri: Uri,
     pub method: Method,
     pub headers: HeaderMap,
@@ -76,7 +76,7 @@ impl<S: Sync> FromRequestParts<S> for RequestContext {
     type Rejection = Status;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Status> {
-        let progress: Option<Arc<Progress>> = parts.extensions.remove();
+        let progress: Option<Arc<RequestState>> = parts.extensions.remove();
         let progress = progress.ok_or_else(|| Status::internal("the request did not pass the server's layers"))?;
         let seat = progress.seat.lock().unwrap_or_else(PoisonError::into_inner).take();
         Ok(Self {
@@ -92,9 +92,9 @@ impl<S: Sync> FromRequestParts<S> for RequestContext {
 }
 
 impl Deref for RequestContext {
-    type Target = Progress;
+    type Target = RequestState;
 
-    fn deref(&self) -> &Progress {
+    fn deref(&self) -> &RequestState {
         &self.progress
     }
 }

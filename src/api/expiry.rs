@@ -78,9 +78,9 @@ fn removal(event: &ObjectRef) -> Write {
 fn is_over(event: &ObjectRef, life: Duration, now: Timestamp) -> bool {
     let times: Times = serde_json::from_slice(event.bytes()).unwrap_or_default();
     let series = times.series.and_then(|series| series.last_observed_time);
-    let told = [times.last_timestamp, times.event_time, series, times.metadata.creation_timestamp];
+    let timestamps = [times.last_timestamp, times.event_time, series, times.metadata.creation_timestamp];
     let written = times.metadata.managed_fields.into_iter().map(|managed| managed.time);
-    told.into_iter().chain(written).flatten().max().is_some_and(|last| last + life < now)
+    timestamps.into_iter().chain(written).flatten().max().is_some_and(|last| last + life < now)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Parses and validates query options (`metav1.ListOptions`, `CreateOptions`, …), with upstream's messages.
 
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::tree::{Tree, json};
 use crate::object::{Gvk, Options, PatchKind, Status, Verb};
 
@@ -159,7 +159,7 @@ fn check_list(options: &Options, watch: bool, errors: &mut FieldErrors) {
 /// As [`FieldErrors::not_supported`], with the values in the order that upstream gives them here.
 pub fn not_supported(errors: &mut FieldErrors, field: &str, value: Tree, supported: &[&str]) {
     let names: Vec<String> = supported.iter().map(|name| format!("{name:?}")).collect();
-    errors.push(Complaint::NotSupported, field, format!("supported values: {}", names.join(", ")), Some(value));
+    errors.push(ErrorType::NotSupported, field, format!("supported values: {}", names.join(", ")), Some(value));
 }
 
 #[cfg(test)]

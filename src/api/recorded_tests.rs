@@ -268,7 +268,8 @@ fn causes(body: &Value) -> (&str, Vec<(&str, &str)>) {
 
 fn first_difference(wanted: &Value, got: &Value, path: &str) -> Option<String> {
     let short = |value: &Value| value.to_string().chars().take(150).collect::<String>();
-    let told = |wanted: &Value, got: &Value| Some(format!("{path}: expected {}, got {}", short(wanted), short(got)));
+    let describe =
+        |wanted: &Value, got: &Value| Some(format!("{path}: expected {}, got {}", short(wanted), short(got)));
     match (wanted, got) {
         (Value::Object(a), Value::Object(b)) => {
             a.keys().chain(b.keys()).find_map(|key| match (a.get(key), b.get(key)) {
@@ -280,7 +281,7 @@ fn first_difference(wanted: &Value, got: &Value, path: &str) -> Option<String> {
             a.iter().zip(b).enumerate().find_map(|(at, (a, b))| first_difference(a, b, &format!("{path}[{at}]")))
         }
         _ if wanted == got => None,
-        _ => told(wanted, got),
+        _ => describe(wanted, got),
     }
 }
 

@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::{Service, ServiceExt};
 
-use super::answer::{Answer, Lasts};
+use super::answer::{Answer, LongRunningResponse};
 use super::authz::is_node;
 use super::body;
 use super::coalescing_writer::CoalescingWriter;
@@ -213,7 +213,7 @@ async fn serve_connection(
         let (answering, one_more) = (app.clone().oneshot(request), one_more.clone());
         async move {
             let mut answer = answering.await?;
-            if answer.extensions_mut().remove::<Lasts>().is_some() {
+            if answer.extensions_mut().remove::<LongRunningResponse>().is_some() {
                 streams::last();
                 return Ok(answer);
             }
@@ -233,8 +233,8 @@ async fn serve_connection(
     if kind == ClientKind::Node {
         builder.http2().max_concurrent_streams(NODE_STREAMS_MAX).initial_connection_window_size(NODE_WINDOW_BYTES);
     }
-    let gather = CoalescingWriter::new(stream);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(gather.clone()), service);
+    let writer = CoalescingWriter::new(stream);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(writer.clone()), service);
     let served = async {
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
@@ -245,7 +245,7 @@ async fn serve_connection(
             }
         }
     };
-    if let Err(error) = gather.drive(streams.run(served), has_others).await {
+    if let Err(error) = writer.drive(streams.run(served), has_others).await {
         tracing::debug!(%address, %error, "connection ended");
     }
 }

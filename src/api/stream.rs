@@ -12,7 +12,7 @@ use crate::object::tree::{Tree, json};
 use crate::object::{Call, Encoding, Event, ObjectRef, Revision, Status, Verb};
 use crate::resources::Resource;
 
-use super::answer::{Answer, Lasts, write};
+use super::answer::{Answer, LongRunningResponse, write};
 use super::body::{Body, BoxError};
 use super::context::RequestContext;
 use super::flow::Seat;
@@ -79,7 +79,7 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
     };
     let mut answer = write(EncodedResponse { code: 200, content_type, gzip: false, body: Body::from_stream(chunks) });
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
-    answer.extensions_mut().insert(Lasts);
+    answer.extensions_mut().insert(LongRunningResponse);
     Ok(answer)
 }
 

@@ -19,7 +19,7 @@ use crate::base::service::Scope;
 
 tokio::task_local! {
     /// Whether the stream being polled is long-running.
-    static LASTS: Cell<bool>;
+    static IS_LONG_RUNNING: Cell<bool>;
 }
 
 /// The streams of one connection. Clones share them.
@@ -49,7 +49,7 @@ const ROUNDS_MAX: usize = 3;
 
 /// Marks the request being polled as long-running. Has no effect on HTTP/1, which has one request at a time.
 pub fn last() {
-    let _ = LASTS.try_with(|lasts| lasts.set(true));
+    let _ = IS_LONG_RUNNING.try_with(|is_long_running| is_long_running.set(true));
 }
 
 impl Streams {
@@ -82,9 +82,9 @@ impl Streams {
     /// Polls a stream, and moves it to the connection's task once it is long-running.
     fn poll(&self, stream: &mut Option<BoxFuture<'static, ()>>, context: &mut Context<'_>) -> Poll<()> {
         let Some(running) = stream else { return Poll::Ready(()) };
-        let (polled, lasts) =
-            LASTS.sync_scope(Cell::new(false), || (running.poll_unpin(context), LASTS.with(Cell::get)));
-        if polled.is_pending() && lasts {
+        let (polled, is_long_running) = IS_LONG_RUNNING
+            .sync_scope(Cell::new(false), || (running.poll_unpin(context), IS_LONG_RUNNING.with(Cell::get)));
+        if polled.is_pending() && is_long_running {
             self.lasting.put(stream.take());
             return Poll::Ready(());
         }

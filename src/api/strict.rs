@@ -25,6 +25,6 @@ pub fn only(tree: &Tree, at: &str, known: &[&str], unknown: &mut Vec<String>) {
 }
 
 /// The error about unknown fields, if there are any.
-pub fn complaint(unknown: &[String]) -> Option<String> {
+pub fn unknown_fields_error(unknown: &[String]) -> Option<String> {
     (!unknown.is_empty()).then(|| format!("strict decoding error: {}", unknown.join(", ")))
 }

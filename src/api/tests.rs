@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Sends a request without a client certificate.
-    pub async fn send_as_nobody(&self, line: &str, body: Tree, headers: &[(&str, &str)]) -> (u16, Tree) {
+    pub async fn send_without_certificate(&self, line: &str, body: Tree, headers: &[(&str, &str)]) -> (u16, Tree) {
         self.send_from(&Arc::new(Peer { certificates: Vec::new(), ..Peer::clone(&self.admin) }), line, body, headers)
             .await
     }
@@ -228,13 +228,13 @@ async fn partial_object_metadata_is_served_as_protobuf() {
         assert_eq!(found, "c", "{read}");
         assert!(read.get("data").is_none());
     }
-    for (path, kind, told) in [
+    for (path, kind, expected) in [
         (format!("{MAPS}/c"), "PartialObjectMetadataList", "the requested object is not a list (*core.ConfigMap)"),
         (MAPS.to_owned(), "PartialObjectMetadata", "the requested object is a list (*core.ConfigMapList)"),
     ] {
         let accept = format!("application/json;as={kind};g=meta.k8s.io;v=v1");
         let (code, body) = world.send_with(&format!("GET {path}"), Tree::Null, &[("accept", &accept)]).await;
-        assert_eq!((code, body.text("message")), (406, &*format!("you requested {kind}, but {told}")));
+        assert_eq!((code, body.text("message")), (406, &*format!("you requested {kind}, but {expected}")));
     }
 }
 

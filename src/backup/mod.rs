@@ -247,7 +247,10 @@ mod tests {
     fn low_disk_space_is_reported() {
         assert!(warnings(10, 10, Some(10)).is_empty());
         assert!(warnings(10, 10, None).is_empty());
-        let told = warnings(11, 10, Some(10));
-        assert!(told[0].contains("--snapshot-retention-size") && told[1].contains("10 bytes free"), "{told:?}");
+        let messages = warnings(11, 10, Some(10));
+        assert!(
+            messages[0].contains("--snapshot-retention-size") && messages[1].contains("10 bytes free"),
+            "{messages:?}"
+        );
     }
 }

@@ -93,19 +93,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_closed_gate_pauses_its_task_and_a_dropped_one_cancels_it() {
-        struct Told(Arc<AtomicU32>);
-        impl Drop for Told {
+        struct DropCounter(Arc<AtomicU32>);
+        impl Drop for DropCounter {
             fn drop(&mut self) {
                 self.0.fetch_add(1000, Ordering::SeqCst);
             }
         }
         let (gate, count) = (Gate::default(), Arc::new(AtomicU32::new(0)));
         let scope = Scope::behind("test", gate.clone());
-        let told = Told(count.clone());
+        let guard = DropCounter(count.clone());
         scope.child("child").spawn("counts", async move {
             loop {
                 tokio::time::sleep(Duration::from_millis(10)).await;
-                told.0.fetch_add(1, Ordering::SeqCst);
+                guard.0.fetch_add(1, Ordering::SeqCst);
             }
         });
         tokio::time::sleep(Duration::from_millis(105)).await;

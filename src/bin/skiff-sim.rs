@@ -69,8 +69,8 @@ fn main() -> ExitCode {
                         return;
                     }
                     let seed = flags.seed + n;
-                    let lasts = Duration::from_secs_f64(flags.hours * 3_600.0);
-                    let wanted = Run { seed, lasts, shown: flags.show, kept: flags.twice };
+                    let duration = Duration::from_secs_f64(flags.hours * 3_600.0);
+                    let wanted = Run { seed, duration, shown: flags.show, kept: flags.twice };
                     match std::panic::catch_unwind(|| run(wanted)) {
                         Ok(report) => {
                             operations.fetch_add(report.operations as u64, Ordering::Relaxed);

@@ -186,13 +186,13 @@ impl Cache {
     }
 
     /// Applies an update of a reflector, unless it was replaced or stopped.
-    pub(super) fn take_in(&self, follow: &WatchSelector, news: ListWatchUpdate) {
+    pub(super) fn take_in(&self, follow: &WatchSelector, update: ListWatchUpdate) {
         let mut shared = self.lock();
         if !shared.followers.get(&follow.kind.resource()).is_some_and(|(current, _)| current == follow) {
             return;
         }
         let (state, now) = (&mut shared.state, self.now());
-        let changes = news.apply(state, &follow.kind, now);
+        let changes = update.apply(state, &follow.kind, now);
         self.publish(&mut shared, &changes);
     }
 

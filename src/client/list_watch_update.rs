@@ -87,8 +87,8 @@ mod tests {
     }
 
     /// Names of the changed objects, and whether they still exist.
-    fn told(state: &mut State, news: ListWatchUpdate) -> Vec<(String, bool)> {
-        let changes = news.apply(state, &POD, Timestamp::UNIX_EPOCH);
+    fn apply_update(state: &mut State, update: ListWatchUpdate) -> Vec<(String, bool)> {
+        let changes = update.apply(state, &POD, Timestamp::UNIX_EPOCH);
         changes.iter().map(|(key, change)| (key.name().to_owned(), change.after.is_some())).collect()
     }
 
@@ -103,23 +103,29 @@ mod tests {
     #[test]
     fn a_list_replaces_the_cache_and_stale_events_are_dropped() {
         let mut state = State::default();
-        told(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
-        assert!(told(&mut state, changed(Event::Added(pod("b", 5)))).is_empty(), "duplicate event");
-        let changes = told(&mut state, listed(vec![pod("b", 8), pod("c", 9)], 9));
+        apply_update(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
+        assert!(apply_update(&mut state, changed(Event::Added(pod("b", 5)))).is_empty(), "duplicate event");
+        let changes = apply_update(&mut state, listed(vec![pod("b", 8), pod("c", 9)], 9));
         assert_eq!(changes, [("a".into(), false), ("b".into(), true), ("c".into(), true)]);
-        assert!(told(&mut state, changed(Event::Deleted(pod("c", 7)))).is_empty(), "the object was recreated since");
-        assert_eq!(told(&mut state, changed(Event::Deleted(pod("c", 12)))), [("c".into(), false)]);
+        assert!(
+            apply_update(&mut state, changed(Event::Deleted(pod("c", 7)))).is_empty(),
+            "the object was recreated since"
+        );
+        assert_eq!(apply_update(&mut state, changed(Event::Deleted(pod("c", 12)))), [("c".into(), false)]);
         assert_eq!(state.revision(&POD.resource()), Some(Revision(12)));
     }
 
     #[test]
     fn an_interrupted_list_keeps_its_objects() {
         let mut state = State::default();
-        told(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
-        assert_eq!(told(&mut state, ListWatchUpdate::Found(vec![pod("b", 5), pod("c", 7)])), [("c".into(), true)]);
+        apply_update(&mut state, listed(vec![pod("a", 3), pod("b", 5)], 6));
+        assert_eq!(
+            apply_update(&mut state, ListWatchUpdate::Found(vec![pod("b", 5), pod("c", 7)])),
+            [("c".into(), true)]
+        );
         assert_eq!(state.revision(&POD.resource()), Some(Revision(6)), "the list is incomplete");
         let found = ["b", "c"].map(|name| POD.key("default", name)).into();
         let end = ListWatchUpdate::Listed { found, rest: vec![pod("d", 8)], revision: Revision(8) };
-        assert_eq!(told(&mut state, end), [("a".into(), false), ("d".into(), true)]);
+        assert_eq!(apply_update(&mut state, end), [("a".into(), false), ("d".into(), true)]);
     }
 }

@@ -78,7 +78,7 @@ pub fn follow_with(
     cluster_cidrs: &[IpNet],
     on_loss: impl Fn() + Send + 'static,
 ) -> watch::Receiver<Vec<IpAddr>> {
-    let (told, ips) = watch::channel(for_cluster(node, cluster_cidrs));
+    let (sender, ips) = watch::channel(for_cluster(node, cluster_cidrs));
     if node.has_fixed_ips {
         return ips;
     }
@@ -89,12 +89,12 @@ pub fn follow_with(
             // Keep the addresses while the network is down: they are usually the same afterwards.
             let Some(ips) = detect(iface.as_deref()) else { continue };
             let ips = of_families(&ips, false, &cluster_cidrs);
-            if told.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
+            if sender.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
                 on_loss();
             }
-            let is_new = told.send_if_modified(|known| std::mem::replace(known, ips) != *known);
+            let is_new = sender.send_if_modified(|known| std::mem::replace(known, ips) != *known);
             if is_new {
-                tracing::info!(addresses = ?*told.borrow(), "the node's IP addresses changed");
+                tracing::info!(addresses = ?*sender.borrow(), "the node's IP addresses changed");
             }
         }
     };

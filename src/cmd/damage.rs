@@ -34,20 +34,20 @@ impl DamageReporter {
     }
 
     async fn run(self) {
-        let (mut damages, mut told) = (self.store.damages(), 0);
+        let (mut damages, mut reported) = (self.store.damages(), 0);
         loop {
             let found = damages.borrow_and_update().clone();
-            for damage in found.iter().skip(told) {
-                self.tell(damage).await;
+            for damage in found.iter().skip(reported) {
+                self.record_event(damage).await;
             }
-            told = found.len();
+            reported = found.len();
             if damages.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    async fn tell(&self, damage: &Damage) {
+    async fn record_event(&self, damage: &Damage) {
         let event = event(damage, &self.node, Timestamp::from_nanos(self.clock.wall_nanos()));
         for _ in 0..RETRIES_MAX {
             match self.client.create(&EVENT, event.clone()).await {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn events_describe_the_recovery() {
-        let damage = Damage { part: Part::Log, path: "/db/log/1".into(), remedy: Remedy::Mended { offset: 7 } };
+        let damage = Damage { part: Part::Log, path: "/db/log/1".into(), remedy: Remedy::Repaired { offset: 7 } };
         let event = event(&damage, "edge-1", Timestamp::from_nanos(0));
         assert_eq!(event["message"], "the store's log /db/log/1 was corrupted: corrected a flipped bit at offset 7");
         assert_eq!(event["involvedObject"]["name"], "edge-1");

@@ -29,7 +29,7 @@ use crate::tunnel::{CONNECT, HAS_NODE, KUBELET, NODE_NAME, Sessions, TARGET, bod
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to answer before other servers are asked too.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// How long another server may take to say whether it reaches a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -98,7 +98,7 @@ impl ClusterDialer {
             return self.through_peer(node, target).await;
         }
         let mut own = pin!(self.through_session(node, target));
-        match timeout(PATIENCE, own.as_mut()).await {
+        match timeout(FALLBACK_DELAY, own.as_mut()).await {
             Ok(Some(connected)) => return Some(connected),
             Ok(None) => return self.through_peer(node, target).await,
             Err(_) => (),
@@ -127,8 +127,9 @@ impl ClusterDialer {
             StatusCode::OK => Some(Ok(Box::new(connection(bytes_of(answer.into_body()), near)))),
             StatusCode::NOT_FOUND | StatusCode::FORBIDDEN => None,
             code => {
-                let told = read(answer.into_body()).await.map(|bytes| Status::from_wire(code.as_u16(), &bytes).message);
-                Some(Err(io::Error::other(told.unwrap_or_else(|status| status.message))))
+                let error_message =
+                    read(answer.into_body()).await.map(|bytes| Status::from_wire(code.as_u16(), &bytes).message);
+                Some(Err(io::Error::other(error_message.unwrap_or_else(|status| status.message))))
             }
         }
     }

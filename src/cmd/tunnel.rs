@@ -15,9 +15,9 @@ use http::HeaderMap;
 
 use super::dialer::ClusterDialer;
 use crate::api::Api;
-use crate::api::answer::{Answer, Lasts, read_body_up_to, text};
+use crate::api::answer::{Answer, LongRunningResponse, read_body_up_to, text};
 use crate::api::authz::is_node;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::base::metrics::Samples;
 use crate::base::service::Scope;
 use crate::object::{Reason, Status, User};
@@ -35,7 +35,7 @@ pub struct TunnelServer {
 }
 
 type Server = State<Arc<TunnelServer>>;
-type Asker = axum::Extension<Arc<Progress>>;
+type RequestExtension = axum::Extension<Arc<RequestState>>;
 
 impl TunnelServer {
     pub fn routes(self: Arc<Self>) -> Router {
@@ -54,18 +54,18 @@ impl TunnelServer {
         page
     }
 
-    fn user(&self, progress: &Progress) -> Result<Arc<User>, Status> {
+    fn user(&self, progress: &RequestState) -> Result<Arc<User>, Status> {
         self.api.authn.authenticate(&HeaderMap::new(), &progress.peer.certificates, &progress.line.path)
     }
 
     /// The node that asks.
-    pub fn node(&self, progress: &Progress) -> Result<String, Status> {
+    pub fn node(&self, progress: &RequestState) -> Result<String, Status> {
         let user = self.user(progress)?;
         let name = user.name.strip_prefix("system:node:").filter(|_| is_node(&user));
         name.map(str::to_owned).ok_or_else(|| forbidden("only nodes of this cluster may ask this"))
     }
 
-    fn check_server(&self, progress: &Progress) -> Result<(), Status> {
+    fn check_server(&self, progress: &RequestState) -> Result<(), Status> {
         match self.user(progress)?.name == SERVER_USER {
             true => Ok(()),
             false => Err(forbidden("only servers of this cluster may ask this")),
@@ -83,7 +83,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, Status> {
 }
 
 /// Answers with a line for each connection that is wanted, until the connection or this server ends.
-async fn session(State(server): Server, axum::Extension(progress): Asker) -> Result<Answer, Status> {
+async fn session(State(server): Server, axum::Extension(progress): RequestExtension) -> Result<Answer, Status> {
     let node = server.node(&progress)?;
     tracing::info!(node, address = %progress.peer.address, "an agent opened a tunnel");
     let session = server.dialer.sessions.begin(&node);
@@ -94,14 +94,14 @@ async fn session(State(server): Server, axum::Extension(progress): Asker) -> Res
         Some((Ok::<_, Infallible>(Bytes::from(line)), session))
     });
     let mut answer = Answer::new(Body::from_stream(requests.take_until(stopping(&server.api.scope))));
-    answer.extensions_mut().insert(Lasts);
+    answer.extensions_mut().insert(LongRunningResponse);
     Ok(answer)
 }
 
 /// Takes over a connection that was wanted.
 async fn stream(
     State(server): Server,
-    axum::Extension(progress): Asker,
+    axum::Extension(progress): RequestExtension,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Answer, Status> {
@@ -120,7 +120,11 @@ async fn stream(
     }
 }
 
-async fn has_node(State(server): Server, axum::Extension(progress): Asker, body: Body) -> Result<Answer, Status> {
+async fn has_node(
+    State(server): Server,
+    axum::Extension(progress): RequestExtension,
+    body: Body,
+) -> Result<Answer, Status> {
     server.check_server(&progress)?;
     let name = read_body_up_to(body, NAME_BYTES_MAX).await?;
     match std::str::from_utf8(&name).is_ok_and(|name| server.dialer.reaches(name)) {
@@ -131,7 +135,7 @@ async fn has_node(State(server): Server, axum::Extension(progress): Asker, body:
 
 async fn connect(
     State(server): Server,
-    axum::Extension(progress): Asker,
+    axum::Extension(progress): RequestExtension,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Answer, Status> {

@@ -114,7 +114,7 @@ fn collect(snap: &Snapshot, kind: &Kind, object: &ObjectRef, plan: &mut Plan) {
         () => Propagation::Background,
     };
     let options = DeleteOptions { propagation: Some(propagation), ..DeleteOptions::of_uid(uid) };
-    plan.steps.push(Step::Delete { kind: kind.clone(), key: object.key().clone(), options, told: None });
+    plan.steps.push(Step::Delete { kind: kind.clone(), key: object.key().clone(), options, step_events: None });
 }
 
 fn look_up(snap: &Snapshot, object: &ObjectRef, reference: &OwnerReference) -> Owner {

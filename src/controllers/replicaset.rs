@@ -112,7 +112,7 @@ fn close_gap<V: Replicated>(snap: &Snapshot, set: &ObjectView<V>, pods: &[Object
         let mut pod = from_template(set, &set.template().tree());
         pod.set("metadata.generateName", name_prefix(set.name()));
         for _ in 0..(wanted - pods.len()).min(BURST_MAX) {
-            plan.create_and_tell(&POD, pod.clone(), StepEvents::pod_created(set));
+            plan.create_with_events(&POD, pod.clone(), StepEvents::pod_created(set));
         }
     } else if pods.len() > wanted {
         let extra = (pods.len() - wanted).min(BURST_MAX);

@@ -58,7 +58,7 @@ impl Context {
     }
 
     /// Records an event about a pod or one of its containers.
-    pub fn tell(
+    pub fn record_event(
         &self,
         pod: &super::spec::Pod,
         container: Option<&str>,

@@ -9,7 +9,7 @@ use super::tree::Tree;
 
 /// The error type, which determines the cause reason and the message prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Complaint {
+pub enum ErrorType {
     NotFound,
     Required,
     Duplicate,
@@ -22,7 +22,7 @@ pub enum Complaint {
     TypeInvalid,
 }
 
-impl Complaint {
+impl ErrorType {
     pub fn reason(self) -> &'static str {
         match self {
             Self::NotFound => "FieldValueNotFound",
@@ -55,7 +55,7 @@ impl Complaint {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    pub complaint: Complaint,
+    pub error_type: ErrorType,
     pub field: String,
     /// Everything after `field: `.
     pub body: String,
@@ -75,20 +75,20 @@ impl FieldErrors {
     }
 
     pub fn required(&mut self, field: impl Into<String>, detail: impl fmt::Display) {
-        self.push(Complaint::Required, field, detail, None);
+        self.push(ErrorType::Required, field, detail, None);
     }
 
     pub fn forbidden(&mut self, field: impl Into<String>, detail: impl fmt::Display) {
-        self.push(Complaint::Forbidden, field, detail, None);
+        self.push(ErrorType::Forbidden, field, detail, None);
     }
 
     pub fn invalid(&mut self, field: impl Into<String>, value: impl Into<Tree>, detail: impl fmt::Display) {
-        self.push(Complaint::Invalid, field, detail, Some(value.into()));
+        self.push(ErrorType::Invalid, field, detail, Some(value.into()));
     }
 
     /// Ratchets errors: turns them into warnings, because the old object had them too.
-    pub fn tolerate(&mut self, complaints: Self) {
-        self.tolerated.extend(complaints.list.into_iter().map(|error| format!("{}: {}", error.field, error.body)));
+    pub fn tolerate(&mut self, ratcheted: Self) {
+        self.tolerated.extend(ratcheted.list.into_iter().map(|error| format!("{}: {}", error.field, error.body)));
     }
 
     /// Takes the warnings, which are sent whether or not there are errors.
@@ -100,60 +100,60 @@ impl FieldErrors {
     pub fn invalid_shown(&mut self, field: impl Into<String>, shown: &str, detail: impl fmt::Display) {
         let detail = detail.to_string();
         let tail = if detail.is_empty() { detail } else { format!(": {detail}") };
-        let body = format!("{}: {shown}{tail}", Complaint::Invalid.words());
-        self.list.push(FieldError { complaint: Complaint::Invalid, field: field.into(), body });
+        let body = format!("{}: {shown}{tail}", ErrorType::Invalid.words());
+        self.list.push(FieldError { error_type: ErrorType::Invalid, field: field.into(), body });
     }
 
     pub fn type_invalid(&mut self, field: impl Into<String>, value: impl Into<Tree>, detail: impl fmt::Display) {
-        self.push(Complaint::TypeInvalid, field, detail, Some(value.into()));
+        self.push(ErrorType::TypeInvalid, field, detail, Some(value.into()));
     }
 
     pub fn duplicate(&mut self, field: impl Into<String>, value: impl Into<Tree>) {
-        self.push(Complaint::Duplicate, field, "", Some(value.into()));
+        self.push(ErrorType::Duplicate, field, "", Some(value.into()));
     }
 
     /// As [`FieldErrors::duplicate`], for a value that upstream shows in another form.
     pub fn duplicate_shown(&mut self, field: impl Into<String>, shown: &str, detail: &str) {
         let tail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
-        let body = format!("{}: {shown}{tail}", Complaint::Duplicate.words());
-        self.list.push(FieldError { complaint: Complaint::Duplicate, field: field.into(), body });
+        let body = format!("{}: {shown}{tail}", ErrorType::Duplicate.words());
+        self.list.push(FieldError { error_type: ErrorType::Duplicate, field: field.into(), body });
     }
 
     pub fn not_found(&mut self, field: impl Into<String>, value: impl Into<Tree>) {
-        self.push(Complaint::NotFound, field, "", Some(value.into()));
+        self.push(ErrorType::NotFound, field, "", Some(value.into()));
     }
 
     /// `supported` is shown in the order given.
     pub fn not_supported(&mut self, field: impl Into<String>, value: impl Into<Tree>, supported: &[&str]) {
         let names: Vec<String> = supported.iter().map(|name| format!("{name:?}")).collect();
         let detail = if names.is_empty() { String::new() } else { format!("supported values: {}", names.join(", ")) };
-        self.push(Complaint::NotSupported, field, detail, Some(value.into()));
+        self.push(ErrorType::NotSupported, field, detail, Some(value.into()));
     }
 
     /// As [`FieldErrors::not_supported`], for a value that upstream shows in another form.
     pub fn not_supported_shown(&mut self, field: impl Into<String>, shown: &str, supported: &[&str]) {
         let names: Vec<String> = supported.iter().map(|name| format!("{name:?}")).collect();
-        let body = format!("{}: {shown}: supported values: {}", Complaint::NotSupported.words(), names.join(", "));
-        self.list.push(FieldError { complaint: Complaint::NotSupported, field: field.into(), body });
+        let body = format!("{}: {shown}: supported values: {}", ErrorType::NotSupported.words(), names.join(", "));
+        self.list.push(FieldError { error_type: ErrorType::NotSupported, field: field.into(), body });
     }
 
     /// An Invalid error that omits the value.
     pub fn invalid_without_value(&mut self, field: impl Into<String>, detail: impl fmt::Display) {
-        self.push(Complaint::Invalid, field, detail, None);
+        self.push(ErrorType::Invalid, field, detail, None);
     }
 
     pub fn too_long(&mut self, field: impl Into<String>, max_bytes: usize) {
-        self.push(Complaint::TooLong, field, format!("may not be more than {max_bytes} bytes"), None);
+        self.push(ErrorType::TooLong, field, format!("may not be more than {max_bytes} bytes"), None);
     }
 
     pub fn too_many(&mut self, field: impl Into<String>, actual: usize, max: usize) {
         let detail = format!("must have at most {max} item{}", if max == 1 { "" } else { "s" });
-        self.push(Complaint::TooMany, field, detail, Some(actual.into()));
+        self.push(ErrorType::TooMany, field, detail, Some(actual.into()));
     }
 
     pub fn push(
         &mut self,
-        complaint: Complaint,
+        error_type: ErrorType,
         field: impl Into<String>,
         detail: impl fmt::Display,
         value: Option<Tree>,
@@ -161,8 +161,8 @@ impl FieldErrors {
         let shown = value.map(|value| format!(": {}", show(&value))).unwrap_or_default();
         let detail = detail.to_string();
         let tail = if detail.is_empty() { detail } else { format!(": {detail}") };
-        let body = format!("{}{shown}{tail}", complaint.words());
-        self.list.push(FieldError { complaint, field: field.into(), body });
+        let body = format!("{}{shown}{tail}", error_type.words());
+        self.list.push(FieldError { error_type, field: field.into(), body });
     }
 
     /// Joins all errors into one message, without duplicates.
@@ -182,15 +182,15 @@ impl FieldErrors {
 
     /// The 422 response for an object of `kind` named `name`.
     pub fn into_status(self, kind: &Gvk, name: &str) -> Status {
-        let told = self.message();
+        let error_message = self.message();
         let group_kind =
             if kind.group.is_empty() { kind.kind.to_string() } else { format!("{}.{}", kind.kind, kind.group) };
         let causes = self.list.into_iter().map(|error| Cause {
-            reason: error.complaint.reason().into(),
+            reason: error.error_type.reason().into(),
             message: error.body,
             field: error.field,
         });
-        Status::new(Reason::Invalid, format!("{group_kind} {} is invalid: {told}", Quoted(name))).with_details(
+        Status::new(Reason::Invalid, format!("{group_kind} {} is invalid: {error_message}", Quoted(name))).with_details(
             Details {
                 name: name.into(),
                 group: kind.group.to_string(),

@@ -27,7 +27,7 @@ const DATE_AND_TIME: [Step; 11] = [
 
 /// The error from parsing `text` with second precision (a fraction is allowed) or with exactly six decimals. `None` if
 /// it is valid.
-pub fn complaint(text: &str, with_micros: bool) -> Option<String> {
+pub fn error_message(text: &str, with_micros: bool) -> Option<String> {
     let layout = if with_micros { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
     let shown = quote(text);
     let at = |element: &str, rest: &str| {
@@ -135,11 +135,11 @@ fn days(year: u32, month: u32) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::complaint;
+    use super::error_message;
 
     #[test]
     fn errors_name_the_first_mismatching_element() {
-        let seconds = |text| complaint(text, false).unwrap_or_default();
+        let seconds = |text| error_message(text, false).unwrap_or_default();
         let layout = r#"as "2006-01-02T15:04:05Z07:00""#;
         assert_eq!(seconds("2020-01-02T03:04:05.5+02:00"), "");
         assert_eq!(
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn micro_times_have_exactly_six_decimals() {
-        assert_eq!(complaint("2020-01-01T00:00:20.500000Z", true), None);
-        let why = complaint("2020-01-01T00:00:20.5Z", true).unwrap();
+        assert_eq!(error_message("2020-01-01T00:00:20.500000Z", true), None);
+        let why = error_message("2020-01-01T00:00:20.5Z", true).unwrap();
         assert!(why.ends_with(r#"cannot parse ".5Z" as ".000000""#), "{why}");
     }
 }

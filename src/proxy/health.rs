@@ -52,15 +52,15 @@ impl Servers {
         });
         for (port, health) in &model.health {
             match self.running.get(port) {
-                Some((_, told)) => {
-                    told.send_if_modified(|known| std::mem::replace(known, health.clone()) != *health);
+                Some((_, sender)) => {
+                    sender.send_if_modified(|known| std::mem::replace(known, health.clone()) != *health);
                 }
                 None => {
-                    let (told, seen) = watch::channel(health.clone());
+                    let (sender, seen) = watch::channel(health.clone());
                     let (scope, port) = (self.scope.child("health port"), *port);
                     let answer = move |_: &str| answer(&seen.borrow());
                     scope.spawn("health port", serve(scope.clone(), port, Arc::new(answer)));
-                    self.running.insert(port, (scope, told));
+                    self.running.insert(port, (scope, sender));
                 }
             }
         }

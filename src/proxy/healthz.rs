@@ -24,22 +24,22 @@ const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// The sync state of the kernel's rules.
 #[derive(Clone, Copy, Debug)]
-pub struct Progress {
+pub struct SyncStatus {
     /// The time of the oldest unapplied change.
     pub pending_since: Option<Timestamp>,
     pub updated: Timestamp,
 }
 
 /// Serves until the scope stops. Returns the sender for progress updates.
-pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) -> watch::Sender<Progress> {
+pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) -> watch::Sender<SyncStatus> {
     let now = cache.snapshot().now();
-    let (progress, seen) = watch::channel(Progress { pending_since: None, updated: now });
+    let (progress, seen) = watch::channel(SyncStatus { pending_since: None, updated: now });
     let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *seen.borrow());
     scope.spawn("proxy health", health::serve(scope.clone(), PORT, Arc::new(answer)));
     progress
 }
 
-fn answer(path: &str, snap: &Snapshot, node: &str, progress: Progress) -> Response<Full<Bytes>> {
+fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Response<Full<Bytes>> {
     let now = snap.now();
     let is_current = progress.pending_since.is_none_or(|since| now.secs_since(since) < DELAY_SECS_MAX);
     let mut is_healthy = is_current;
@@ -78,7 +78,7 @@ mod tests {
             json!({"metadata": {"name": "n1"}, "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}});
         let node = Object::new(Key::of("nodes", "", "n1"), Revision(1), body.to_string().into());
         let pending_since = pending_secs.map(|secs| Timestamp::from_secs(1_000 - secs));
-        let progress = Progress { pending_since, updated: Timestamp::from_secs(900) };
+        let progress = SyncStatus { pending_since, updated: Timestamp::from_secs(900) };
         answer(path, &Snapshot::of([node], now), "n1", progress).status().as_u16()
     }
 

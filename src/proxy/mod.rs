@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::healthz::Progress;
+use self::healthz::SyncStatus;
 use self::model::{Model, Node};
 use self::ruleset::Ruleset;
 use crate::base::error::ErrorChain;
@@ -83,7 +83,7 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
             if let Some(changed_at) = changed_at.take() {
                 PROGRAMMING_SECONDS.with(&[]).observe(changed_at.elapsed());
             }
-            progress.send_replace(Progress { pending_since: None, updated: cache.snapshot().now() });
+            progress.send_replace(SyncStatus { pending_since: None, updated: cache.snapshot().now() });
         }
         let earliest = Instant::now() + GATHER;
         let patience = if is_applied { next_check.saturating_duration_since(Instant::now()) } else { RETRY };

@@ -2,7 +2,7 @@
 
 use super::internal_types;
 use super::path::Path;
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::names::{is_dns1123_subdomain, regex};
 use crate::object::tree::{Tree, TreePath};
 
@@ -183,7 +183,7 @@ impl<'t> Field<'t> {
     /// Validates that the value did not change.
     pub fn immutable(&self, errors: &mut FieldErrors, old: &Tree) {
         if self.value != old {
-            errors.push(Complaint::Invalid, &*self.path, "field is immutable", Some(self.value.clone()));
+            errors.push(ErrorType::Invalid, &*self.path, "field is immutable", Some(self.value.clone()));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::tree::{Tree, TreePath, json};
 
 use super::check::Field;
@@ -282,6 +282,6 @@ pub fn check_field_manager(manager: &Field, errors: &mut FieldErrors) {
     }
     for (at, c) in manager.str().char_indices().filter(|(_, c)| c.is_control()) {
         let detail = format!("invalid character U+{:04X} (at position {at})", c as u32);
-        errors.push(Complaint::Invalid, &*manager.path, detail, Some(json!(manager.str())));
+        errors.push(ErrorType::Invalid, &*manager.path, detail, Some(json!(manager.str())));
     }
 }

@@ -230,7 +230,7 @@ fn check_claims(claims: &Field, known: &BTreeSet<&str>, errors: &mut FieldErrors
             let list: Vec<&str> = known.iter().copied().collect();
             let tail = if list.is_empty() { " which is empty".into() } else { format!(": {}", list.join(", ")) };
             errors.push(
-                crate::object::field::Complaint::NotFound,
+                crate::object::field::ErrorType::NotFound,
                 &*claim.path,
                 format!("must be one of the names in pod.spec.resourceClaims{tail}"),
                 Some(name.into()),

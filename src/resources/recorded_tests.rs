@@ -99,7 +99,7 @@ fn create(resource: &Resource, version: &str, namespace: Option<&str>, body: &Tr
         meta::check_object(resource, &tree, None, errors);
     });
     if !errors.is_empty() {
-        let status = errors.into_status(&resource.complaint_gvk(version), tree.text("metadata.name"));
+        let status = errors.into_status(&resource.error_gvk(version), tree.text("metadata.name"));
         return Outcome::Invalid(status.to_json());
     }
     let warnings = with_lazy_paths(|| resource.rules.warnings(&tree, None));

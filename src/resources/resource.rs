@@ -132,7 +132,7 @@ impl Resource {
     }
 
     /// The kind in error messages: `events.k8s.io` events are reported as those of the core group.
-    pub fn complaint_gvk(&self, version: &str) -> Gvk {
+    pub fn error_gvk(&self, version: &str) -> Gvk {
         Gvk { group: self.stored_as.group().to_owned().into(), ..self.gvk(version) }
     }
 

@@ -55,7 +55,7 @@ pub fn schedule(cluster: &Cluster, pod: &PodRef, start: usize, tie: u64) -> Deci
         seen += 1;
         match fits(&attempt, info) {
             Ok(()) => fitting.push(info),
-            Err(unfit) => refused.push((info.name.clone(), unfit)),
+            Err(failure) => refused.push((info.name.clone(), failure)),
         }
         if fitting.len() >= wanted {
             break;
@@ -107,7 +107,7 @@ fn choose<'n>(attempt: &CycleState, fitting: &[&'n NodeInfo], tie: u64) -> Optio
 impl Diagnosis {
     /// The plugins that rejected at least one node.
     pub fn plugins(&self) -> Vec<&'static str> {
-        let mut names: Vec<_> = self.nodes.iter().map(|(_, unfit)| unfit.plugin).collect();
+        let mut names: Vec<_> = self.nodes.iter().map(|(_, failure)| failure.plugin).collect();
         if self.general.is_some() {
             names.push("VolumeBinding");
         }
@@ -123,7 +123,7 @@ impl Diagnosis {
         }
         let why = match &self.general {
             Some(general) => general.clone(),
-            None => histogram(self.nodes.iter().flat_map(|(_, unfit)| &unfit.reasons)),
+            None => histogram(self.nodes.iter().flat_map(|(_, failure)| &failure.reasons)),
         };
         let preemption = preemption.map(|why| format!(" no new claims to deallocate, preemption: {why}"));
         format!("0/{} nodes are available: {why}.{}", self.total, preemption.unwrap_or_default())

@@ -69,9 +69,9 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
     let mut state = State { cluster: Cluster::new(context.cache.snapshot()), queue: Queue::default(), start: 0 };
     let mut under_way: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
     loop {
-        let news = changes.take();
-        if !news.is_empty() {
-            state.handle_changes(&context, news).await;
+        let updates = changes.take();
+        if !updates.is_empty() {
+            state.handle_changes(&context, updates).await;
         }
         for _ in 0..BATCH_PODS_MAX {
             if under_way.len() >= BINDINGS_MAX {
@@ -85,7 +85,7 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
         let pause = if may_try { Some(Duration::ZERO) } else { timer };
         tokio::select! {
             Some(done) = under_way.next() => state.finish(&context, done),
-            news = changes.next() => state.handle_changes(&context, news).await,
+            updates = changes.next() => state.handle_changes(&context, updates).await,
             () = tokio::time::sleep(pause.unwrap_or(Duration::MAX)), if pause.is_some() => (),
         }
     }
@@ -99,10 +99,10 @@ struct State {
 }
 
 impl State {
-    async fn handle_changes(&mut self, context: &Context, news: Vec<(Key, Change)>) {
+    async fn handle_changes(&mut self, context: &Context, updates: Vec<(Key, Change)>) {
         self.cluster.snap = context.cache.snapshot();
         let now = context.cache.elapsed();
-        for (key, change) in news {
+        for (key, change) in updates {
             tokio::task::consume_budget().await;
             match key.resource() {
                 "nodes" => self.handle_node(&key, &change, now),
@@ -227,7 +227,7 @@ impl Context {
             Ok(_) => {
                 metrics::POD_SECONDS.with(&[]).observe(now - first_attempt);
                 let message = format!("Successfully assigned {namespace}/{name} to {node}");
-                self.tell(ObjectEvent::normal(reference(&pod), "Scheduled", message), "Binding");
+                self.record_event(ObjectEvent::normal(reference(&pod), "Scheduled", message), "Binding");
                 Done::Bound(pod)
             }
             Err(status) => {
@@ -256,7 +256,7 @@ impl Context {
     async fn refuse(&self, pod: PodRef, diagnosis: Diagnosis, preemption: Result<Preemption, String>) -> Done {
         let why = preemption.as_ref().err().map(String::as_str);
         let message = diagnosis.message(why);
-        self.tell(ObjectEvent::warning(reference(&pod), "FailedScheduling", message.as_str()), "Scheduling");
+        self.record_event(ObjectEvent::warning(reference(&pod), "FailedScheduling", message.as_str()), "Scheduling");
         let node = preemption.as_ref().ok().map(|found| found.node.as_str());
         if let Err(status) = self.set_unschedulable(&pod, &message, node).await {
             tracing::debug!(pod = %pod.pod.key(), %status, "cannot update the status of an unschedulable pod");
@@ -322,11 +322,11 @@ impl Context {
             related: Some(reference(pod)),
             ..ObjectEvent::normal(reference(victim), "Preempted", message)
         };
-        self.tell(note, "Preempting");
+        self.record_event(note, "Preempting");
         Ok(())
     }
 
-    fn tell(&self, note: ObjectEvent, action: &'static str) {
+    fn record_event(&self, note: ObjectEvent, action: &'static str) {
         self.recorder.record(ObjectEvent { action: Some(action), ..note });
     }
 }

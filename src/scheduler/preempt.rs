@@ -49,15 +49,15 @@ fn find_in(attempt: &CycleState, diagnosis: &Diagnosis) -> Result<Preemption, St
     let mut reasons: Vec<Cow<'static, str>> = Vec::new();
     let mut prices: Vec<(String, Candidate)> = Vec::new();
     let not_helpful = Cow::Borrowed("Preemption is not helpful for scheduling");
-    for (name, unfit) in &diagnosis.nodes {
-        if !unfit.resolvable {
+    for (name, failure) in &diagnosis.nodes {
+        if !failure.resolvable {
             reasons.push(not_helpful.clone());
             continue;
         }
         let Some(info) = attempt.cluster.node(name).filter(|_| prices.len() < CANDIDATES_MAX) else { continue };
         match price(attempt, info) {
             Ok(price) => prices.push((name.clone(), price)),
-            Err(unfit) => reasons.extend(unfit.reasons),
+            Err(failure) => reasons.extend(failure.reasons),
         }
     }
     let cheapest = prices.into_iter().min_by(|(_, a), (_, b)| a.cost().cmp(&b.cost()));
@@ -70,7 +70,7 @@ fn find_in(attempt: &CycleState, diagnosis: &Diagnosis) -> Result<Preemption, St
 /// Whether victims on the pod's nominated node are still terminating.
 fn waits_for_victims(attempt: &CycleState, diagnosis: &Diagnosis) -> bool {
     let nominated = &attempt.pod.pod.status.nominated_node_name;
-    let hopeless = diagnosis.nodes.iter().any(|(name, unfit)| name == nominated && !unfit.resolvable);
+    let hopeless = diagnosis.nodes.iter().any(|(name, failure)| name == nominated && !failure.resolvable);
     let Some(info) = attempt.cluster.node(nominated).filter(|_| !hopeless) else { return false };
     let priority = attempt.pod.pod.priority();
     info.pods.values().any(|other| other.pod.is_deleting() && other.pod.priority() < priority)

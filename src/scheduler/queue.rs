@@ -22,7 +22,7 @@ pub struct Queue {
     active: BTreeSet<(Reverse<i32>, u64, Key)>,
     backing_off: BTreeSet<(Duration, Key)>,
     /// Unschedulable pods, oldest first.
-    parked: BTreeSet<(Duration, Key)>,
+    unschedulable: BTreeSet<(Duration, Key)>,
     added_count: u64,
 }
 
@@ -59,10 +59,10 @@ impl Queue {
         match self.entries.get_mut(&key) {
             Some(entry) if entry.pod.uid() == pod.uid() => {
                 entry.pod = pod;
-                let parked = matches!(entry.place, QueueState::Unschedulable { .. } | QueueState::Gated);
+                let unschedulable = matches!(entry.place, QueueState::Unschedulable { .. } | QueueState::Gated);
                 match gated {
                     true => self.put(&key, QueueState::Gated),
-                    false if parked && retry => self.activate(&key, now),
+                    false if unschedulable && retry => self.activate(&key, now),
                     false => (),
                 }
             }
@@ -90,7 +90,7 @@ impl Queue {
             }
             self.put(&key, QueueState::Active);
         }
-        while let Some((since, key)) = self.parked.first().cloned() {
+        while let Some((since, key)) = self.unschedulable.first().cloned() {
             if since + UNSCHEDULABLE_MAX > now {
                 break;
             }
@@ -126,7 +126,7 @@ impl Queue {
     pub fn on_event(&mut self, event: ClusterEvent, now: Duration) {
         let helps = |name: &str| FILTERS.iter().any(|filter| filter.name == name && filter.helped_by.contains(&event));
         let woken: Vec<Key> = self
-            .parked
+            .unschedulable
             .iter()
             .filter(|(_, key)| match self.entries.get(key).map(|entry| &entry.place) {
                 Some(QueueState::Unschedulable { refused_by, .. }) => {
@@ -142,8 +142,8 @@ impl Queue {
     /// When the next pod becomes due without an event.
     pub fn next_timer(&self) -> Option<Duration> {
         let backing_off = self.backing_off.first().map(|(until, _)| *until);
-        let parked = self.parked.first().map(|(since, _)| *since + UNSCHEDULABLE_MAX);
-        backing_off.into_iter().chain(parked).min()
+        let unschedulable = self.unschedulable.first().map(|(since, _)| *since + UNSCHEDULABLE_MAX);
+        backing_off.into_iter().chain(unschedulable).min()
     }
 
     pub fn first_attempt(&self, key: &Key) -> Option<Duration> {
@@ -166,13 +166,13 @@ impl Queue {
         match &entry.place {
             QueueState::Active => drop(self.active.remove(&turn)),
             QueueState::BackingOff(until) => drop(self.backing_off.remove(&(*until, key.clone()))),
-            QueueState::Unschedulable { since, .. } => drop(self.parked.remove(&(*since, key.clone()))),
+            QueueState::Unschedulable { since, .. } => drop(self.unschedulable.remove(&(*since, key.clone()))),
             QueueState::Out | QueueState::Gated => (),
         }
         match &place {
             QueueState::Active => drop(self.active.insert(turn)),
             QueueState::BackingOff(until) => drop(self.backing_off.insert((*until, key.clone()))),
-            QueueState::Unschedulable { since, .. } => drop(self.parked.insert((*since, key.clone()))),
+            QueueState::Unschedulable { since, .. } => drop(self.unschedulable.insert((*since, key.clone()))),
             QueueState::Out | QueueState::Gated => (),
         }
         entry.place = place;

@@ -13,27 +13,27 @@ use crate::controllers::testing::snapshot;
 fn check(situation: &str, expect: Expect) {
     let snap = snapshot(situation);
     let mut cluster = Cluster::of(&snap);
-    let mut told = String::new();
+    let mut output = String::new();
     for pod in snap.list::<crate::object::view::Pod>("").into_iter().filter(|pod| !pod.is_scheduled()) {
         let info = PodInfo::new(pod);
         match schedule(&cluster, &info, 0, 0) {
             Decision::Place { node, .. } => {
-                told.push_str(&format!("{} → {node}\n", info.pod.name()));
+                output.push_str(&format!("{} → {node}\n", info.pod.name()));
                 cluster.assume(info, &node);
             }
             Decision::Refused(diagnosis) => {
                 let found = preempt::find(&cluster, &info, &diagnosis);
                 let message = diagnosis.message(found.as_ref().err().map(String::as_str));
-                told.push_str(&format!("{}: {message}\n", info.pod.name()));
+                output.push_str(&format!("{}: {message}\n", info.pod.name()));
                 if let Ok(found) = found {
                     let mut victims: Vec<_> = found.victims.iter().map(|victim| victim.pod.name()).collect();
                     victims.sort_unstable();
-                    told.push_str(&format!("  drives {} off {}\n", victims.join(", "), found.node));
+                    output.push_str(&format!("  drives {} off {}\n", victims.join(", "), found.node));
                 }
             }
         }
     }
-    expect.assert_eq(&told);
+    expect.assert_eq(&output);
 }
 
 const ROOM: &str = r#"status.allocatable={"cpu":"2","memory":"4Gi","pods":"10"}"#;

@@ -115,7 +115,7 @@ mod tests {
         authority: Arc<Authority>,
     }
 
-    fn rig() -> TestCertificates {
+    fn fixture() -> TestCertificates {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let authority = Arc::new(Authority::open(&at("ca.crt"), &at("ca.key"), "test-ca", NOW).unwrap());
@@ -136,31 +136,32 @@ mod tests {
 
     #[test]
     fn renewal_is_due_after_two_thirds_of_the_lifetime() {
-        let rig = rig();
-        let certificate = rig.open(NOW);
+        let fixture = fixture();
+        let certificate = fixture.open(NOW);
         let mut renewed = Vec::new();
         for day in 0..=730 {
-            let before = rig.files();
+            let before = fixture.files();
             let now = NOW + day * DAY;
             if certificate.renew_if_due(now).unwrap() {
                 renewed.push(day);
             }
-            assert_eq!(rig.files() != before, renewed.last() == Some(&day), "it is written when it is renewed");
+            assert_eq!(fixture.files() != before, renewed.last() == Some(&day), "it is written when it is renewed");
             assert!(certificate.current().ends_secs() - now > 121 * DAY, "less than a third is left on day {day}");
         }
         assert_eq!(renewed, [244, 488]);
         for name in ["web.crt", "web.key"] {
-            let mode = std::fs::metadata(rig.folder.path().join(name)).unwrap().permissions().mode();
+            let mode = std::fs::metadata(fixture.folder.path().join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
-        assert_eq!(std::fs::read_dir(rig.folder.path()).unwrap().count(), 4, "no temporary files are left");
+        assert_eq!(std::fs::read_dir(fixture.folder.path()).unwrap().count(), 4, "no temporary files are left");
     }
 
     #[test]
     fn clock_jumps_cause_one_renewal() {
-        let rig = rig();
+        let fixture = fixture();
         let subject = Subject::client("ann", "");
-        let certificate = ManagedCertificate::open(&rig.authority, rig.folder.path(), "ann", subject, NOW).unwrap();
+        let certificate =
+            ManagedCertificate::open(&fixture.authority, fixture.folder.path(), "ann", subject, NOW).unwrap();
         let looks = [(-40 * 365, false), (0, false), (3 * 365, true), (0, false), (-365, false), (3 * 365, false)];
         for (days, is_renewed) in looks {
             assert_eq!(certificate.renew_if_due(NOW + days * DAY).unwrap(), is_renewed, "at {days} days");
@@ -172,8 +173,8 @@ mod tests {
     /// late.
     #[test]
     fn certificates_from_the_future_are_reissued() {
-        let rig = rig();
-        let certificate = rig.open(NOW + 3 * 365 * DAY);
+        let fixture = fixture();
+        let certificate = fixture.open(NOW + 3 * 365 * DAY);
         assert!(certificate.renew_if_due(NOW).unwrap());
         assert!(!certificate.renew_if_due(NOW + 200 * DAY).unwrap());
     }
@@ -182,15 +183,15 @@ mod tests {
     /// renewal.
     #[test]
     fn certificates_of_an_expiring_ca_are_not_renewed_repeatedly() {
-        let rig = rig();
-        let certificate = rig.open(NOW + 6 * 365 * DAY);
+        let fixture = fixture();
+        let certificate = fixture.open(NOW + 6 * 365 * DAY);
         assert!(!certificate.renew_if_due(NOW + 6 * 365 * DAY + 200 * DAY).unwrap());
     }
 
     #[test]
     fn failed_writes_keep_the_old_certificate() {
-        let rig = rig();
-        let certificate = rig.open(NOW);
+        let fixture = fixture();
+        let certificate = fixture.open(NOW);
         let old = certificate.current().identity().certificate;
         std::fs::remove_file(certificate.path()).unwrap();
         std::fs::create_dir(certificate.path()).unwrap(); // can neither be read nor replaced, even by root

@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::check::history::{Answer, Call, Change, Name, Seen, Want};
-use super::dice::Dice;
-use super::net::{Home, SimNet};
+use super::dice::SimRng;
+use super::net::{ServerHandle, SimNet};
 use super::record::{Record, key, payload};
 use crate::base::service::Scope;
 use crate::object::Revision;
 use crate::store::{Action, Command, Expect, KeyRange, Outcome, ProposeError, State, Store, Write};
 
 /// Client timeout.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before trying another server when one is not the leader.
 const HOPS_MAX: u32 = 3;
 
@@ -27,7 +27,7 @@ pub struct Client<I> {
     pub net: SimNet,
     /// The servers that the client knows.
     pub ids: I,
-    pub dice: Dice,
+    pub rng: SimRng,
     pub record: Record,
     /// Maximum pause between operations in milliseconds.
     pub pause_ms: u64,
@@ -39,25 +39,25 @@ pub struct Client<I> {
 }
 
 /// Runs `work` inside the server's process; `None` if the response does not arrive.
-pub async fn ask<T, F>(home: &Home, work: impl FnOnce(Store) -> F + Send + 'static) -> Option<T>
+pub async fn ask<T, F>(home: &ServerHandle, work: impl FnOnce(Store) -> F + Send + 'static) -> Option<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + Send,
 {
-    let (tell, told) = oneshot::channel();
+    let (sender, response) = oneshot::channel();
     let store = home.store.clone();
     home.scope.spawn("request", async move {
-        let _ = tell.send(work(store).await); // the client may have timed out
+        let _ = sender.send(work(store).await); // the client may have timed out
     });
-    tokio::time::timeout(PATIENCE, told).await.ok()?.ok()
+    tokio::time::timeout(REQUEST_TIMEOUT, response).await.ok()?.ok()
 }
 
 impl<I: Fn() -> Vec<u64>> Client<I> {
     /// Runs until `stop` is stopping.
     pub async fn run(mut self, stop: Scope) {
         while !stop.is_stopping() {
-            tokio::time::sleep(Duration::from_millis(self.dice.within(1..self.pause_ms))).await;
-            match self.dice.below(100) {
+            tokio::time::sleep(Duration::from_millis(self.rng.within(1..self.pause_ms))).await;
+            match self.rng.below(100) {
                 0..60 => self.write().await,
                 60..80 => self.get().await,
                 80..90 => self.list().await,
@@ -66,14 +66,14 @@ impl<I: Fn() -> Vec<u64>> Client<I> {
         }
     }
 
-    fn home(&self) -> Option<Home> {
-        let known = self.leader.filter(|_| !self.dice.percent(30)).and_then(|id| self.net.home(id));
-        known.or_else(|| self.dice.pick(&(self.ids)()).and_then(|id| self.net.home(*id)))
+    fn home(&self) -> Option<ServerHandle> {
+        let known = self.leader.filter(|_| !self.rng.percent(30)).and_then(|id| self.net.home(id));
+        known.or_else(|| self.rng.pick(&(self.ids)()).and_then(|id| self.net.home(*id)))
     }
 
     fn name(&self) -> Name {
-        let n = self.dice.below(NAMES);
-        match self.dice.below(9) {
+        let n = self.rng.below(NAMES);
+        match self.rng.below(9) {
             0 => format!("{VOLATILE}n/l{}", n % 2),
             1..5 => format!("pods/a/k{n}"),
             _ => format!("pods/b/k{n}"),
@@ -84,7 +84,7 @@ impl<I: Fn() -> Vec<u64>> Client<I> {
     fn change(&self, key: Name) -> Change {
         let known = self.known.get(&key).copied().flatten();
         let value = self.record.now() + 1; // every value is unique
-        let (want, value) = match (self.dice.below(10), known) {
+        let (want, value) = match (self.rng.below(10), known) {
             (0..5, Some(seen)) => (Want::Revision(seen.revision), Some(value)),
             (5..7, Some(seen)) => (Want::Revision(seen.revision), None),
             (7, _) => (Want::Anything, None),
@@ -100,7 +100,7 @@ impl<I: Fn() -> Vec<u64>> Client<I> {
     async fn write(&mut self) {
         let first = self.name();
         let mut changes = vec![self.change(first)];
-        if self.dice.percent(15) {
+        if self.rng.percent(15) {
             let second = self.name();
             if second != changes[0].key {
                 changes.push(self.change(second));
@@ -108,7 +108,7 @@ impl<I: Fn() -> Vec<u64>> Client<I> {
         }
         let renews =
             self.renews && changes.len() == 1 && changes[0].key.starts_with(VOLATILE) && changes[0].value.is_some();
-        let more = if self.dice.percent(3) { 10_000 } else { self.dice.below(150) as usize };
+        let more = if self.rng.percent(3) { 10_000 } else { self.rng.below(150) as usize };
         let command = command(&changes, more);
         let command = if renews { command.volatile() } else { command };
         let call = Call::Write(changes.clone());
@@ -185,7 +185,7 @@ impl<I: Fn() -> Vec<u64>> Client<I> {
 
     async fn list_past(&mut self) {
         let (newest, invoked) = (self.record.newest(), self.record.now());
-        let at = newest.saturating_sub(self.dice.below(40));
+        let at = newest.saturating_sub(self.rng.below(40));
         let Some(home) = self.home() else { return };
         let Some(Ok(state)) = ask(&home, move |store| async move { store.state_at(Revision(at)) }).await else {
             return;

@@ -6,9 +6,9 @@ use crate::base::rand::{Rand, RandRef, SystemRand};
 
 /// Clones draw from the same sequence.
 #[derive(Clone)]
-pub struct Dice(RandRef);
+pub struct SimRng(RandRef);
 
-impl Dice {
+impl SimRng {
     pub fn of(seed: u64) -> Self {
         Self(SystemRand::seeded(seed))
     }
@@ -50,8 +50,8 @@ pub struct Named {
 }
 
 impl Named {
-    pub fn shared(first: u64, dice: &Dice) -> RandRef {
-        std::sync::Arc::new(Self { first: std::sync::Mutex::new(Some(first)), rest: dice.rand() })
+    pub fn shared(first: u64, rng: &SimRng) -> RandRef {
+        std::sync::Arc::new(Self { first: std::sync::Mutex::new(Some(first)), rest: rng.rand() })
     }
 }
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::dice::Dice;
+use super::dice::SimRng;
 use super::trace::Trace;
 use crate::store::files::{Disk, DiskFile, DiskRef, SystemDisk};
 
@@ -24,18 +24,18 @@ const SECTOR: u64 = 512;
 
 thread_local! {
     static SPENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    static JITTER: RefCell<Option<Dice>> = const { RefCell::new(None) };
+    static JITTER: RefCell<Option<SimRng>> = const { RefCell::new(None) };
 }
 
 /// Makes this thread's blocking work take simulated time: the disks' latency and a random delay.
-pub fn simulate_time(dice: Dice) {
-    JITTER.set(Some(dice));
+pub fn simulate_time(rng: SimRng) {
+    JITTER.set(Some(rng));
     SPENT.set(Duration::ZERO);
     crate::base::service::Scope::simulate_blocking(pace);
 }
 
 fn pace() -> Duration {
-    let jitter = JITTER.with_borrow(|dice| dice.as_ref().map_or(0, |dice| dice.below(2_000)));
+    let jitter = JITTER.with_borrow(|rng| rng.as_ref().map_or(0, |rng| rng.below(2_000)));
     SPENT.take() + Duration::from_micros(jitter)
 }
 
@@ -66,7 +66,7 @@ struct Inner {
     /// Changes of names since their directories were synced, in order.
     pending: Vec<NameOp>,
     faults: Faults,
-    dice: Dice,
+    rng: SimRng,
     trace: Trace,
     boot: u64,
     /// The power fails after this number of operations.
@@ -176,20 +176,20 @@ impl Data {
     }
 
     /// Applies a power cut.
-    fn cut(&mut self, dice: &Dice) {
+    fn cut(&mut self, rng: &SimRng) {
         let dirty = std::mem::take(&mut self.dirty);
-        let kept = match dice.below(10) {
+        let kept = match rng.below(10) {
             0..4 => 0,
             4..6 => dirty.len(),
-            _ => dice.below(dirty.len() as u64 + 1) as usize,
+            _ => rng.below(dirty.len() as u64 + 1) as usize,
         };
-        let scattered = dice.percent(15);
+        let scattered = rng.percent(15);
         for (n, change) in dirty.iter().enumerate() {
             match *change {
                 Change::Len(len) if n < kept => self.durable.resize(len),
                 Change::Write { at, len } if n < kept && !scattered => self.durable.copy(&self.seen, at, len),
                 Change::Write { at, len } if n == kept || (scattered && n <= kept) => {
-                    self.tear(at, len, scattered, dice);
+                    self.tear(at, len, scattered, rng);
                 }
                 Change::Len(_) | Change::Write { .. } => (),
             }
@@ -198,13 +198,13 @@ impl Data {
     }
 
     /// Keeps some sectors of a write: the first ones, or random ones.
-    fn tear(&mut self, at: u64, len: u64, scattered: bool, dice: &Dice) {
+    fn tear(&mut self, at: u64, len: u64, scattered: bool, rng: &SimRng) {
         let end = at + len;
-        let stop = at + dice.below(len + 1);
+        let stop = at + rng.below(len + 1);
         let mut next = at;
         while next < end {
             let until = ((next / SECTOR + 1) * SECTOR).min(end);
-            if if scattered { dice.percent(50) } else { until <= stop } {
+            if if scattered { rng.percent(50) } else { until <= stop } {
                 self.durable.copy(&self.seen, next, until - next);
             }
             next = until;
@@ -218,14 +218,14 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SimDisk {
     /// An empty disk for files below `root`.
-    pub fn new(root: PathBuf, dice: Dice, trace: Trace) -> Self {
+    pub fn new(root: PathBuf, rng: SimRng, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             root,
             names: BTreeMap::new(),
             durable: BTreeMap::new(),
             pending: Vec::new(),
             faults: Faults::default(),
-            dice,
+            rng,
             trace,
             boot: 0,
             cut_after: None,
@@ -249,19 +249,19 @@ impl SimDisk {
     pub fn cut(&self) {
         let mut inner = lock(&self.0);
         inner.boot += 1;
-        let dice = inner.dice.clone();
-        let kept = dice.below(inner.pending.len() as u64 + 1) as usize;
+        let rng = inner.rng.clone();
+        let kept = rng.below(inner.pending.len() as u64 + 1) as usize;
         for done in std::mem::take(&mut inner.pending).into_iter().take(kept) {
             done.apply(&mut inner.durable);
         }
-        let library_dice = dice.fork();
+        let library_rng = rng.fork();
         for (path, file) in inner.names.iter().filter(|(_, file)| lock(file).is_real) {
             let _ = lock(file).read_real(path); // a file that the library removed keeps its durable content
         }
         for file in inner.durable.values() {
             let mut data = lock(file);
             let is_real = data.is_real;
-            data.cut(if is_real { &library_dice } else { &dice });
+            data.cut(if is_real { &library_rng } else { &rng });
         }
         let left = inner.durable.clone();
         let before = std::mem::replace(&mut inner.names, left);
@@ -296,7 +296,7 @@ impl SimDisk {
     pub fn corrupt(&self, part: &str) -> Option<PathBuf> {
         let inner = lock(&self.0);
         let paths: Vec<&PathBuf> = inner.damageable(part).map(|(path, _)| path).collect();
-        let path = (*inner.dice.pick(&paths)?).clone();
+        let path = (*inner.rng.pick(&paths)?).clone();
         let mut data = lock(&inner.names[&path]);
         if data.is_real {
             data.overwrite(&path);
@@ -306,7 +306,7 @@ impl SimDisk {
         if len == 0 {
             return None;
         }
-        data.flip(inner.dice.below(len) as usize, inner.dice.below(8));
+        data.flip(inner.rng.below(len) as usize, inner.rng.below(8));
         drop(data);
         Some(path)
     }
@@ -510,7 +510,7 @@ impl Disk for Booted {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.lock()?;
-        let micros = inner.dice.within(100..2_000);
+        let micros = inner.rng.within(100..2_000);
         inner.operate(micros)?;
         if inner.faults.fails_to_sync {
             return Err(io::Error::other("the flash is worn out"));
@@ -539,7 +539,7 @@ impl Disk for Booted {
 
     fn sync_tree(&self, dir: &Path) -> io::Result<()> {
         let mut inner = self.lock()?;
-        let micros = inner.dice.within(200..3_000);
+        let micros = inner.rng.within(200..3_000);
         inner.operate(micros)?;
         if inner.faults.full {
             return Err(io::ErrorKind::StorageFull.into());
@@ -607,7 +607,7 @@ impl DiskFile for Opened {
         let mut inner = self.lock()?;
         inner.operate(20)?;
         let full = inner.faults.full;
-        let fits = if full { inner.dice.below(bytes.len() as u64 + 1) as usize } else { bytes.len() };
+        let fits = if full { inner.rng.below(bytes.len() as u64 + 1) as usize } else { bytes.len() };
         let mut data = lock(&self.file);
         let is_old = offset + bytes.len() as u64 <= data.seen.len; // preallocated space
         let fits = if is_old { bytes.len() } else { fits };
@@ -619,7 +619,7 @@ impl DiskFile for Opened {
 
     fn sync(&self) -> io::Result<()> {
         let mut inner = self.lock()?;
-        let micros = inner.dice.within(200..3_000);
+        let micros = inner.rng.within(200..3_000);
         inner.operate(micros)?;
         if inner.faults.fails_to_sync {
             lock(&self.file).dirty.clear(); // the kernel reports the failure only once
@@ -666,7 +666,7 @@ mod tests {
         let (mut rest_gone, mut rest_there) = (false, false);
         for seed in 0..60 {
             let folder = tempfile::tempdir().unwrap();
-            let disk = SimDisk::new(folder.path().to_owned(), Dice::of(seed), Trace::new(false));
+            let disk = SimDisk::new(folder.path().to_owned(), SimRng::of(seed), Trace::new(false));
             let booted = disk.boot();
             let path = folder.path().join("a");
             let file = booted.create(&path).unwrap();
@@ -693,7 +693,7 @@ mod tests {
     async fn an_unsynced_directory_entry_may_be_lost() {
         let gone = (0..40).filter(|seed| {
             let folder = tempfile::tempdir().unwrap();
-            let disk = SimDisk::new(folder.path().to_owned(), Dice::of(*seed), Trace::new(false));
+            let disk = SimDisk::new(folder.path().to_owned(), SimRng::of(*seed), Trace::new(false));
             let path = folder.path().join("a");
             disk.boot().create(&path).unwrap().sync().unwrap();
             disk.cut();

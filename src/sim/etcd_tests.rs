@@ -2,11 +2,11 @@
 //!
 //! Each test is named after the number of the issue that describes the bug.
 
-use super::rig::{Rig, shown};
+use super::rig::{TestCluster, shown};
 
-use super::check::history::{Change, Item, Session, Told, Want};
+use super::check::history::{Change, Item, ObservedEvent, Session, Want};
 use super::check::replicas::Replicas;
-use super::dice::Dice;
+use super::dice::SimRng;
 use super::record::key;
 use super::server::Server;
 use super::{check, client};
@@ -26,23 +26,23 @@ fn sum(state: &State) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn etcd_13766_state_and_applied_index_are_saved_atomically() {
     for cut in 0..CUTS {
-        let mut rig = Rig::of(1, cut).await;
+        let mut cluster = TestCluster::of(1, cut).await;
         let mut replicas = Replicas::default();
-        let mut known = rig.run("create x").await.unwrap().unwrap();
-        rig.servers[0].disk.cut_soon(cut * 2);
+        let mut known = cluster.run("create x").await.unwrap().unwrap();
+        cluster.servers[0].disk.cut_soon(cut * 2);
         for n in 0..40 {
-            match rig.run(&format!("swap x@{known}")).await {
+            match cluster.run(&format!("swap x@{known}")).await {
                 Ok(revision) => known = revision.expect("no concurrent writer"),
                 Err(_) => break,
             }
-            let state = rig.store(0).state();
+            let state = cluster.store(0).state();
             replicas.seen(n, state.position().index, state.revision().0, sum(&state)).unwrap();
         }
-        rig.power_cut(0).await;
-        let state = rig.store(0).state();
+        cluster.power_cut(0).await;
+        let state = cluster.store(0).state();
         let held = state.get(&key("pods/a/x")).expect("it was created").revision().0;
         assert!(held == known || held == known + 1, "cut {cut}: {known} was acknowledged, found {held}");
-        rig.run(&format!("swap x@{held}")).await.unwrap().expect("the recovered revision can be updated");
+        cluster.run(&format!("swap x@{held}")).await.unwrap().expect("the recovered revision can be updated");
     }
 }
 
@@ -50,12 +50,12 @@ async fn etcd_13766_state_and_applied_index_are_saved_atomically() {
 #[tokio::test(start_paused = true)]
 async fn etcd_14370_a_single_server_acknowledges_only_durable_writes() {
     for seed in 0..CUTS {
-        let mut rig = Rig::of(1, seed).await;
+        let mut cluster = TestCluster::of(1, seed).await;
         for n in 0..=seed % 7 {
-            rig.run(&format!("create x{n}")).await.unwrap().unwrap();
+            cluster.run(&format!("create x{n}")).await.unwrap().unwrap();
         }
-        rig.power_cut(0).await; // immediately after the response
-        assert_eq!(rig.store(0).state().len() as u64, seed % 7 + 1);
+        cluster.power_cut(0).await; // immediately after the response
+        assert_eq!(cluster.store(0).state().len() as u64, seed % 7 + 1);
     }
 }
 
@@ -63,17 +63,17 @@ async fn etcd_14370_a_single_server_acknowledges_only_durable_writes() {
 #[tokio::test(start_paused = true)]
 async fn etcd_14685_power_loss_during_compaction_leaves_no_member_ahead() {
     for cut in 0..CUTS / 6 {
-        let mut rig = Rig::of(3, cut).await;
+        let mut cluster = TestCluster::of(3, cut).await;
         for n in 0..30 {
             if n == 10 {
-                rig.servers[2].disk.cut_soon(cut * 7);
+                cluster.servers[2].disk.cut_soon(cut * 7);
             }
             if n == 25 {
-                rig.power_cut(2).await;
+                cluster.power_cut(2).await;
             }
-            while rig.run(&format!("put x{}", n % 3)).await.is_err() {}
+            while cluster.run(&format!("put x{}", n % 3)).await.is_err() {}
         }
-        let states = rig.agreed().await;
+        let states = cluster.agreed().await;
         assert!(states.iter().all(|state| state.revision() == states[0].revision()));
         assert!(states.iter().all(|state| shown(state) == shown(&states[0])));
     }
@@ -84,29 +84,29 @@ async fn etcd_14685_power_loss_during_compaction_leaves_no_member_ahead() {
 #[tokio::test(start_paused = true)]
 async fn etcd_17780_revisions_of_deletions_are_not_reused() {
     for cut in 0..CUTS {
-        let mut rig = Rig::of(1, cut).await;
+        let mut cluster = TestCluster::of(1, cut).await;
         let mut last = 0;
         for n in 0..10 {
-            last = rig.run(&format!("create x{n}")).await.unwrap().unwrap();
+            last = cluster.run(&format!("create x{n}")).await.unwrap().unwrap();
         }
-        rig.servers[0].disk.cut_soon(cut);
+        cluster.servers[0].disk.cut_soon(cut);
         for n in 0..10 {
-            match rig.run(&format!("delete x{n}")).await {
+            match cluster.run(&format!("delete x{n}")).await {
                 Ok(revision) => last = revision.unwrap(),
                 Err(_) => break,
             }
         }
-        rig.power_cut(0).await;
-        rig.power_cut(0).await;
-        assert!(rig.store(0).state().revision().0 >= last);
-        let next = rig.run("put y").await.unwrap().unwrap();
+        cluster.power_cut(0).await;
+        cluster.power_cut(0).await;
+        assert!(cluster.store(0).state().revision().0 >= last);
+        let next = cluster.run("put y").await.unwrap().unwrap();
         assert!(next > last, "cut {cut}: {next} after {last}");
     }
 }
 
 /// A watch from any revision either fails as compacted or delivers everything after it.
-async fn every_watch_is_complete(rig: &Rig, told: &[Told]) {
-    let store = rig.store(0);
+async fn every_watch_is_complete(cluster: &TestCluster, observed: &[ObservedEvent]) {
+    let store = cluster.store(0);
     let newest = store.state().revision().0;
     let mut accepted = 0;
     for from in 0..=newest {
@@ -121,11 +121,11 @@ async fn every_watch_is_complete(rig: &Rig, told: &[Told]) {
         accepted += 1;
         let mut items = Vec::new();
         while let Some(event) = watch.try_next().unwrap() {
-            items.push((0, Item::Event(rig.record.told(&event))));
+            items.push((0, Item::Event(cluster.record.observed(&event))));
         }
         items.push((0, Item::Bookmark(watch.progress().expect("no pending events").0)));
         let session = Session { watcher: 0, server: 0, prefix: "".into(), from, resumes: false, items };
-        let changes = check::history::Changes::gather(told, &[]).unwrap();
+        let changes = check::history::Changes::gather(observed, &[]).unwrap();
         check::watches::check(&[session], &changes, |_| false).unwrap();
     }
     assert!(accepted > 0);
@@ -134,20 +134,25 @@ async fn every_watch_is_complete(rig: &Rig, told: &[Told]) {
 /// Until 3.5.15: a watch from the compacted revision missed a deletion at that revision.
 #[tokio::test(start_paused = true)]
 async fn etcd_18089_a_watch_from_the_compacted_revision_misses_no_deletion() {
-    let mut rig = Rig::of(1, 1).await;
-    let mut told = Vec::new();
+    let mut cluster = TestCluster::of(1, 1).await;
+    let mut observed = Vec::new();
     for n in 1..20 {
         let name = format!("x{}", n / 2);
         let deletes = n % 2 == 1 && n > 1;
         if deletes {
-            let revision = rig.run(&format!("delete {name}")).await.unwrap().unwrap();
-            told.push(Told { revision, key: format!("pods/a/{name}").into(), value: None, before: revision - 1 });
+            let revision = cluster.run(&format!("delete {name}")).await.unwrap().unwrap();
+            observed.push(ObservedEvent {
+                revision,
+                key: format!("pods/a/{name}").into(),
+                value: None,
+                before: revision - 1,
+            });
         } else {
-            let revision = rig.run(&format!("create {name}")).await.unwrap().unwrap();
-            let value = Some(rig.last_value);
-            told.push(Told { revision, key: format!("pods/a/{name}").into(), value, before: 0 });
+            let revision = cluster.run(&format!("create {name}")).await.unwrap().unwrap();
+            let value = Some(cluster.last_value);
+            observed.push(ObservedEvent { revision, key: format!("pods/a/{name}").into(), value, before: 0 });
         }
-        every_watch_is_complete(&rig, &told).await;
+        every_watch_is_complete(&cluster, &observed).await;
     }
 }
 
@@ -155,17 +160,17 @@ async fn etcd_18089_a_watch_from_the_compacted_revision_misses_no_deletion() {
 #[tokio::test(start_paused = true)]
 async fn etcd_19179_a_watch_after_an_interrupted_compaction_misses_no_deletion() {
     for cut in 0..CUTS / 2 {
-        let mut rig = Rig::of(1, cut).await;
-        rig.run("create x").await.unwrap().unwrap();
-        rig.servers[0].disk.cut_soon(cut * 3);
+        let mut cluster = TestCluster::of(1, cut).await;
+        cluster.run("create x").await.unwrap().unwrap();
+        cluster.servers[0].disk.cut_soon(cut * 3);
         for n in 0..12 {
             let line = if n % 2 == 0 { "delete x" } else { "create x" };
-            if rig.run(line).await.is_err() {
+            if cluster.run(line).await.is_err() {
                 break;
             }
         }
-        rig.power_cut(0).await;
-        let store = rig.store(0);
+        cluster.power_cut(0).await;
+        let store = cluster.store(0);
         let state = store.state();
         let oldest = match store.watch(KeyRange::all(), Revision::ZERO) {
             Err(WatchError::Compacted { oldest }) => oldest,
@@ -174,9 +179,9 @@ async fn etcd_19179_a_watch_after_an_interrupted_compaction_misses_no_deletion()
         let mut watch = store.watch(KeyRange::all(), oldest).unwrap();
         let mut held = store.state_at(oldest).unwrap().get(&key("pods/a/x")).map(|object| object.revision().0);
         while let Some(event) = watch.try_next().unwrap() {
-            let told = rig.record.told(&event);
-            assert_eq!(told.before, held.unwrap_or(0), "cut {cut}: an event is missing before {told:?}");
-            held = told.value.map(|_| told.revision);
+            let observed = cluster.record.observed(&event);
+            assert_eq!(observed.before, held.unwrap_or(0), "cut {cut}: an event is missing before {observed:?}");
+            held = observed.value.map(|_| observed.revision);
         }
         assert_eq!(held, state.get(&key("pods/a/x")).map(|object| object.revision().0));
     }
@@ -185,10 +190,10 @@ async fn etcd_19179_a_watch_after_an_interrupted_compaction_misses_no_deletion()
 /// 3.5 and 3.6: a progress notification could overtake earlier events.
 #[tokio::test(start_paused = true)]
 async fn etcd_15220_progress_notifications_do_not_overtake_events() {
-    let mut rig = Rig::of(1, 1).await;
-    let mut watch = rig.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
+    let mut cluster = TestCluster::of(1, 1).await;
+    let mut watch = cluster.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
     for n in 0..4 {
-        rig.run(&format!("put x{n}")).await.unwrap();
+        cluster.run(&format!("put x{n}")).await.unwrap();
         assert_eq!(watch.progress(), None, "an event is pending");
         let event = watch.next().await.unwrap();
         assert_eq!(watch.progress(), Some(event.revision()));
@@ -199,20 +204,20 @@ async fn etcd_15220_progress_notifications_do_not_overtake_events() {
 /// 3.4 to 3.6: a watch from a revision that the member had not reached received older events.
 #[tokio::test(start_paused = true)]
 async fn etcd_20221_a_watch_from_a_future_revision_is_rejected() {
-    let mut rig = Rig::of(1, 1).await;
-    let last = rig.run("put x").await.unwrap().unwrap();
-    let refused = rig.store(0).watch(KeyRange::all(), Revision(last + 1)).err().unwrap();
+    let mut cluster = TestCluster::of(1, 1).await;
+    let last = cluster.run("put x").await.unwrap().unwrap();
+    let refused = cluster.store(0).watch(KeyRange::all(), Revision(last + 1)).err().unwrap();
     assert_eq!(refused, WatchError::Future { asked: Revision(last + 1), current: Revision(last) });
-    assert!(matches!(rig.store(0).state_at(Revision(last + 1)), Err(WatchError::Future { .. })));
+    assert!(matches!(cluster.store(0).state_at(Revision(last + 1)), Err(WatchError::Future { .. })));
 }
 
 /// 3.3 to 3.5: authorization was checked with a member's own data when applying, so members diverged. Here only the
 /// state and the term decide about an entry.
 #[tokio::test(start_paused = true)]
 async fn etcd_13937_servers_refuse_the_same_commands() {
-    let mut rig = Rig::of(3, 5).await;
+    let mut cluster = TestCluster::of(3, 5).await;
     for n in 0..30u64 {
-        let leader = rig.leader().await;
+        let leader = cluster.leader().await;
         let term = leader.role().borrow().term();
         let change = Change { key: format!("pods/a/x{}", n % 4).into(), want: Want::Anything, value: Some(1_000 + n) };
         let command = client::command(&[change], 0).in_term(term - n % 2);
@@ -220,9 +225,9 @@ async fn etcd_13937_servers_refuse_the_same_commands() {
         if n % 10 == 9 {
             leader.resign().await;
         }
-        while rig.run(&format!("put y{}", n % 3)).await.is_err() {}
+        while cluster.run(&format!("put y{}", n % 3)).await.is_err() {}
     }
-    let states = rig.agreed().await;
+    let states = cluster.agreed().await;
     let places: Vec<_> = states.iter().map(|state| (state.revision(), shown(state))).collect();
     assert!(places.iter().all(|place| *place == places[0]));
 }
@@ -232,24 +237,24 @@ async fn etcd_13937_servers_refuse_the_same_commands() {
 #[tokio::test(start_paused = true)]
 async fn etcd_10508_a_member_joining_after_a_crash_receives_the_full_state() {
     for cut in 0..CUTS / 3 {
-        let mut rig = Rig::of(1, cut).await;
-        rig.servers[0].disk.cut_soon(cut);
+        let mut cluster = TestCluster::of(1, cut).await;
+        cluster.servers[0].disk.cut_soon(cut);
         for n in 0..10 {
-            if rig.run(&format!("put x{n}")).await.is_err() {
+            if cluster.run(&format!("put x{n}")).await.is_err() {
                 break;
             }
         }
-        rig.power_cut(0).await;
-        let root = rig.folder.path().to_owned();
+        cluster.power_cut(0).await;
+        let root = cluster.folder.path().to_owned();
         let limits = (LogLimits::default(), RingLimits::default());
-        let mut second = Server::new(1, &root, false, limits, Dice::of(cut + 1), &rig.record);
-        second.start(&rig.net, &rig.record).await.unwrap();
+        let mut second = Server::new(1, &root, false, limits, SimRng::of(cut + 1), &cluster.record);
+        second.start(&cluster.net, &cluster.record).await.unwrap();
         let id = second.id;
-        rig.servers.push(second);
-        rig.leader().await.change_members(Move::Add(id)).await.unwrap();
-        let mut members = rig.store(1).members();
+        cluster.servers.push(second);
+        cluster.leader().await.change_members(Move::Add(id)).await.unwrap();
+        let mut members = cluster.store(1).members();
         members.wait_for(|members| members.voters.contains(&id)).await.unwrap();
-        let states = rig.agreed().await;
+        let states = cluster.agreed().await;
         assert_eq!(shown(&states[0]), shown(&states[1]));
         assert_eq!(states[0].revision(), states[1].revision());
     }
@@ -259,10 +264,10 @@ async fn etcd_10508_a_member_joining_after_a_crash_receives_the_full_state() {
 /// of etcd).
 #[tokio::test(start_paused = true)]
 async fn a_slow_watcher_is_closed_instead_of_skipping_events() {
-    let mut rig = Rig::of(1, 1).await;
-    let mut watch = rig.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
+    let mut cluster = TestCluster::of(1, 1).await;
+    let mut watch = cluster.store(0).watch(KeyRange::all(), Revision::ZERO).unwrap();
     for n in 0..20 {
-        rig.run(&format!("put x{n}")).await.unwrap();
+        cluster.run(&format!("put x{n}")).await.unwrap();
     }
     assert_eq!(watch.try_next().err(), Some(WatchEnd::TooSlow));
     assert_eq!(watch.progress(), None);

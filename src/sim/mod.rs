@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use check::history::Fault;
-use dice::Dice;
+use dice::SimRng;
 use record::{Record, Written};
 use trace::Trace;
 use world::World;
@@ -40,7 +40,7 @@ use world::World;
 pub struct Run {
     pub seed: u64,
     /// Simulated time with faults; starting and settling take a little longer.
-    pub lasts: Duration,
+    pub duration: Duration,
     /// Print all events to standard output.
     pub shown: bool,
     /// Keep all events, to compare two runs.
@@ -103,17 +103,17 @@ fn folder(seed: u64) -> PathBuf {
 }
 
 async fn simulate(run: Run, root: &std::path::Path) -> Report {
-    let dice = Dice::of(run.seed);
+    let rng = SimRng::of(run.seed);
     let trace = Trace::new(run.shown);
     if run.kept {
         trace.keep();
     }
-    disk::simulate_time(dice.fork());
+    disk::simulate_time(rng.fork());
     let record = Record::new(trace.clone());
-    let mut world = World::found(root, dice, record.clone()).await;
+    let mut world = World::found(root, rng, record.clone()).await;
     let (renews, is_single) = (world.renews, world.is_single());
     world.start_clients();
-    world.inject_faults(run.lasts).await;
+    world.inject_faults(run.duration).await;
     if !record.is_faulty() {
         world.settle().await;
     }

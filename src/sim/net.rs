@@ -9,32 +9,32 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::dice::Dice;
+use super::dice::SimRng;
 use super::trace::Trace;
 use crate::base::service::Scope;
 use crate::store::{Network, NetworkError, PeerRequest, Store};
 
 /// Timeout of a request without response.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Clones are the same network.
 #[derive(Clone)]
 pub struct SimNet(Arc<Mutex<Inner>>);
 
 struct Inner {
-    homes: BTreeMap<u64, Home>,
+    homes: BTreeMap<u64, ServerHandle>,
     /// Blocked links, from the first server to the second.
     blocked: BTreeSet<(usize, usize)>,
     conditions: LinkConditions,
-    dice: Dice,
+    rng: SimRng,
     trace: Trace,
     /// Runs duplicated messages.
-    sky: Scope,
+    duplicate_scope: Scope,
 }
 
 /// A process that handles requests.
 #[derive(Clone)]
-pub struct Home {
+pub struct ServerHandle {
     pub place: usize,
     pub store: Store,
     pub scope: Scope,
@@ -59,9 +59,16 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SimNet {
-    pub fn new(dice: Dice, trace: Trace, sky: Scope) -> Self {
+    pub fn new(rng: SimRng, trace: Trace, duplicate_scope: Scope) -> Self {
         let (homes, blocked) = (BTreeMap::new(), BTreeSet::new());
-        Self(Arc::new(Mutex::new(Inner { homes, blocked, conditions: LinkConditions::default(), dice, trace, sky })))
+        Self(Arc::new(Mutex::new(Inner {
+            homes,
+            blocked,
+            conditions: LinkConditions::default(),
+            rng,
+            trace,
+            duplicate_scope,
+        })))
     }
 
     /// The network as seen by the server at `place`.
@@ -69,7 +76,7 @@ impl SimNet {
         Arc::new(Port { place, net: self.clone() })
     }
 
-    pub fn settle(&self, id: u64, home: Home) {
+    pub fn settle(&self, id: u64, home: ServerHandle) {
         lock(&self.0).homes.insert(id, home);
     }
 
@@ -78,7 +85,7 @@ impl SimNet {
         lock(&self.0).homes.retain(|_, home| home.place != place);
     }
 
-    pub fn home(&self, id: u64) -> Option<Home> {
+    pub fn home(&self, id: u64) -> Option<ServerHandle> {
         lock(&self.0).homes.get(&id).cloned()
     }
 
@@ -96,18 +103,18 @@ impl SimNet {
 
     fn delay(&self) -> Duration {
         let inner = lock(&self.0);
-        Duration::from_micros(inner.dice.within(inner.conditions.delay_micros.clone()))
+        Duration::from_micros(inner.rng.within(inner.conditions.delay_micros.clone()))
     }
 
     /// Whether the first server can currently reach the second.
     fn passes(&self, from: usize, to: usize) -> bool {
         let inner = lock(&self.0);
-        !inner.dice.percent(inner.conditions.lost_percent) && !inner.blocked.contains(&(from, to))
+        !inner.rng.percent(inner.conditions.lost_percent) && !inner.blocked.contains(&(from, to))
     }
 
     fn twice(&self) -> bool {
         let inner = lock(&self.0);
-        inner.dice.percent(inner.conditions.twice_percent)
+        inner.rng.percent(inner.conditions.twice_percent)
     }
 
     /// Sends a request to the process at `id` and waits for its response.
@@ -124,9 +131,9 @@ impl SimNet {
         let (answer, answered) = oneshot::channel();
         let (store, body) = (home.store, body.clone());
         home.scope.spawn("answer", async move {
-            let told = store.answer(ask, &body);
+            let response = store.answer(ask, &body);
             let refused = |error: crate::store::BadQuestion| NetworkError::Refused { id: to, why: error.to_string() };
-            let _ = answer.send(told.map_err(refused)); // the caller may have timed out
+            let _ = answer.send(response.map_err(refused)); // the caller may have timed out
         });
         answered.await.ok()
     }
@@ -145,12 +152,12 @@ impl Port {
     async fn ask(place: usize, net: SimNet, to: u64, ask: PeerRequest, body: Bytes) -> Result<Bytes, NetworkError> {
         let lost = |why: &str| NetworkError::Unreachable { id: to, why: why.to_owned() };
         let late = || async {
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(REQUEST_TIMEOUT).await;
             Err(lost("no answer"))
         };
         if net.twice() {
-            let (again, body, sky) = (net.clone(), body.clone(), lock(&net.0).sky.clone());
-            sky.spawn("copy", async move {
+            let (again, body, duplicate_scope) = (net.clone(), body.clone(), lock(&net.0).duplicate_scope.clone());
+            duplicate_scope.spawn("copy", async move {
                 tokio::time::sleep(again.delay() * 3).await;
                 if again.place_of(to).is_some_and(|there| again.passes(place, there)) {
                     again.deliver(place, to, ask, &body).await;
@@ -162,7 +169,7 @@ impl Port {
         if !net.passes(place, there) {
             return late().await;
         }
-        let Ok(answer) = tokio::time::timeout(PATIENCE, net.deliver(place, to, ask, &body)).await else {
+        let Ok(answer) = tokio::time::timeout(REQUEST_TIMEOUT, net.deliver(place, to, ask, &body)).await else {
             return Err(lost("no answer"));
         };
         let Some(answer) = answer else { return Err(lost("connection reset")) };

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::check::history::{Answer, Call, Fault, Item, Name, Op, Seen, Session, Told};
+use super::check::history::{Answer, Call, Fault, Item, Name, ObservedEvent, Op, Seen, Session};
 use super::check::replicas::Replicas;
 use super::trace::Trace;
 use crate::object::{Key, Object};
@@ -84,7 +84,7 @@ impl Record {
     pub fn item(&self, session: usize, item: Item) {
         let now = self.now();
         let of = match &item {
-            Item::Event(told) => told.revision,
+            Item::Event(observed) => observed.revision,
             Item::Bookmark(at) => *at,
         };
         self.trace.numbers([4, session as u64, of]);
@@ -144,14 +144,14 @@ impl Record {
         }
     }
 
-    pub fn told(&self, event: &Event) -> Told {
+    pub fn observed(&self, event: &Event) -> ObservedEvent {
         let (value, before) = match event.kind() {
             EventKind::Put { object, previous } => {
                 (Some(self.seen(object).value), previous.map_or(0, |previous| previous.revision().0))
             }
             EventKind::Delete { previous, .. } => (None, previous.revision().0),
         };
-        Told { revision: event.revision().0, key: event.key().as_str().into(), value, before }
+        ObservedEvent { revision: event.revision().0, key: event.key().as_str().into(), value, before }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::rig::Rig;
+use super::rig::TestCluster;
 use crate::api::leader_forwarder::is_not_leader;
 use crate::api::tests::world_on;
 use crate::object::tree::{Tree, json};
@@ -45,9 +45,9 @@ async fn commit(store: &Store, command: Command) {
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_deposed_leader_returns_no_stale_responses() {
-    let rig = Rig::of(3, 7).await;
-    let old = rig.leader().await;
-    let place = (0..3).find(|place| rig.store(*place).id() == old.id()).unwrap();
+    let cluster = TestCluster::of(3, 7).await;
+    let old = cluster.leader().await;
+    let place = (0..3).find(|place| cluster.store(*place).id() == old.id()).unwrap();
     let world = world_on(old.clone()).await;
     let mut going = object("going");
     going["metadata"]["finalizers"] = json!(["example.com/wait"]);
@@ -55,8 +55,8 @@ async fn a_paused_deposed_leader_returns_no_stale_responses() {
         world.api.handle(call).await.unwrap();
     }
 
-    rig.servers[place].pause();
-    let others: Vec<Store> = (0..3).filter(|other| *other != place).map(|other| rig.store(other)).collect();
+    cluster.servers[place].pause();
+    let others: Vec<Store> = (0..3).filter(|other| *other != place).map(|other| cluster.store(other)).collect();
     let new = loop {
         match others.iter().find(|store| store.leads()) {
             Some(new) => break new.clone(),
@@ -74,7 +74,7 @@ async fn a_paused_deposed_leader_returns_no_stale_responses() {
         commit(&new, Command::create(key(name), payload)).await;
     }
 
-    rig.servers[place].resume();
+    cluster.servers[place].resume();
     assert!(old.leads(), "it has not seen the new term yet");
     let mut dry = create("free");
     dry.options.dry_run = true;

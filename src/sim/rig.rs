@@ -4,7 +4,7 @@ use tempfile::TempDir;
 
 use super::check::history::{Change, Want};
 use super::client;
-use super::dice::Dice;
+use super::dice::SimRng;
 use super::disk;
 use super::net::SimNet;
 use super::record::Record;
@@ -14,7 +14,7 @@ use crate::base::service::Scope;
 use crate::store::{Change as Move, KeyRange, LogLimits, Outcome, ProposeError, RingLimits, State, Store};
 
 /// Servers that truncate their log constantly.
-pub struct Rig {
+pub struct TestCluster {
     pub folder: TempDir,
     pub servers: Vec<Server>,
     pub net: SimNet,
@@ -22,29 +22,29 @@ pub struct Rig {
     pub last_value: u64,
 }
 
-impl Rig {
+impl TestCluster {
     pub async fn of(count: usize, seed: u64) -> Self {
-        let dice = Dice::of(seed);
-        disk::simulate_time(dice.fork());
+        let rng = SimRng::of(seed);
+        disk::simulate_time(rng.fork());
         let record = Record::new(Trace::new(false));
-        let net = SimNet::new(dice.fork(), record.trace.clone(), Scope::root("sky"));
+        let net = SimNet::new(rng.fork(), record.trace.clone(), Scope::root("sky"));
         let folder = tempfile::tempdir().unwrap();
-        let mut rig = Self { servers: Vec::new(), net, record, last_value: 0, folder };
+        let mut cluster = Self { servers: Vec::new(), net, record, last_value: 0, folder };
         for place in 0..count {
-            rig.add(place, &dice).await;
+            cluster.add(place, &rng).await;
         }
-        rig
+        cluster
     }
 
     /// Adds a server with its own randomness.
     pub async fn join(&mut self, place: usize, seed: u64) {
-        self.add(place, &Dice::of(seed ^ 0xadd)).await;
+        self.add(place, &SimRng::of(seed ^ 0xadd)).await;
     }
 
-    async fn add(&mut self, place: usize, dice: &Dice) {
+    async fn add(&mut self, place: usize, rng: &SimRng) {
         let limits = (LogLimits { bytes: 0, entries: 6 }, RingLimits { events: 5, ..RingLimits::default() });
         let root = self.folder.path().to_owned();
-        let mut server = Server::new(place, &root, place == 0, limits, dice.fork(), &self.record);
+        let mut server = Server::new(place, &root, place == 0, limits, rng.fork(), &self.record);
         server.start(&self.net, &self.record).await.unwrap();
         let id = server.id;
         self.servers.push(server);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::SimClock;
-use super::dice::{Dice, Named};
+use super::dice::{Named, SimRng};
 use super::disk::SimDisk;
-use super::net::{Home, SimNet};
+use super::net::{ServerHandle, SimNet};
 use super::record::Record;
 use super::watcher;
 use crate::base::gate::Gate;
@@ -26,7 +26,7 @@ pub struct Server {
     pub disk: SimDisk,
     pub clock: Arc<SimClock>,
     pub dir: PathBuf,
-    dice: Dice,
+    rng: SimRng,
     founds: bool,
     limits: (LogLimits, RingLimits),
     process: Option<Process>,
@@ -58,12 +58,12 @@ impl Server {
         root: &std::path::Path,
         founds: bool,
         limits: (LogLimits, RingLimits),
-        dice: Dice,
+        rng: SimRng,
         record: &Record,
     ) -> Self {
         let dir = root.join(format!("{place}")).join("store");
-        let disk = SimDisk::new(root.to_owned(), dice.fork(), record.trace.clone());
-        let id = dice.number() | 1;
+        let disk = SimDisk::new(root.to_owned(), rng.fork(), record.trace.clone());
+        let id = rng.number() | 1;
         let clock = SimClock::shared();
         Self {
             place,
@@ -71,7 +71,7 @@ impl Server {
             disk,
             clock,
             dir,
-            dice,
+            rng,
             founds,
             limits,
             process: None,
@@ -92,7 +92,7 @@ impl Server {
     pub async fn start(&mut self, net: &SimNet, record: &Record) -> Result<(), StartError> {
         let options = Options {
             clock: self.clock.clone(),
-            rand: Named::shared(self.id, &self.dice),
+            rand: Named::shared(self.id, &self.rng),
             disk: self.disk.boot(),
             network: net.port(self.place),
             joins: !self.founds,
@@ -119,7 +119,7 @@ impl Server {
         self.id = store.id();
         record.trace.note(|| format!("server {} is up at {}", self.place, store.state().revision()));
         let tap = watcher::Tap::new(self.place, &store, record);
-        net.settle(self.id, Home { place: self.place, store: store.clone(), scope: scope.clone() });
+        net.settle(self.id, ServerHandle { place: self.place, store: store.clone(), scope: scope.clone() });
         self.process = Some(Process { gate, scope, store, tap });
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Server {
             self.disk.corrupt_all(&format!("/{}/store/{part}", self.place));
         }
         (self.is_corrupted, self.knows_others) = (true, true);
-        self.id = self.dice.number() | 1; // its new member ID, if it needs one
+        self.id = self.rng.number() | 1; // its new member ID, if it needs one
         self.start(net, record).await?;
         Ok(Some(id).filter(|id| *id != self.id))
     }

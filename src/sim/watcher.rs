@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::check::history::Item;
-use super::dice::Dice;
-use super::net::{Home, SimNet};
+use super::dice::SimRng;
+use super::net::{ServerHandle, SimNet};
 use super::record::Record;
 use crate::base::service::Scope;
 use crate::object::{GroupResource, Revision};
@@ -43,7 +43,7 @@ impl Tap {
 async fn tap(mut watch: Watch, mut session: usize, store: Store, place: usize, record: Record) {
     loop {
         match watch.next().await {
-            Ok(event) => record.item(session, Item::Event(record.told(&event))),
+            Ok(event) => record.item(session, Item::Event(record.observed(&event))),
             Err(_) => {
                 // A snapshot was installed, or the store was closed.
                 let from = store.state().revision();
@@ -59,8 +59,8 @@ async fn tap(mut watch: Watch, mut session: usize, store: Store, place: usize, r
 }
 
 /// Watches some keys at changing servers, resuming from the last revision.
-pub async fn wander(watcher: usize, net: SimNet, ids: impl Fn() -> Vec<u64>, dice: Dice, record: Record) {
-    let (prefix, range) = match dice.below(4) {
+pub async fn wander(watcher: usize, net: SimNet, ids: impl Fn() -> Vec<u64>, rng: SimRng, record: Record) {
+    let (prefix, range) = match rng.below(4) {
         0 => ("", KeyRange::all()),
         1 => ("pods/", KeyRange::resource(&GroupResource::new("", "pods"))),
         2 => ("pods/a/", KeyRange::namespace(&GroupResource::new("", "pods"), "a")),
@@ -68,18 +68,18 @@ pub async fn wander(watcher: usize, net: SimNet, ids: impl Fn() -> Vec<u64>, dic
     };
     let mut from: Option<u64> = None;
     loop {
-        tokio::time::sleep(Duration::from_millis(dice.within(10..2_000))).await;
-        let Some(home) = dice.pick(&ids()).and_then(|id| net.home(*id)) else { continue };
-        let stay = Duration::from_millis(dice.within(100..30_000));
-        let (mut tell, told) = oneshot::channel();
-        let visit = Visit { watcher, prefix, range: range.clone(), from, dice: dice.fork(), record: record.clone() };
-        let Home { store, scope, place } = home;
+        tokio::time::sleep(Duration::from_millis(rng.within(10..2_000))).await;
+        let Some(home) = rng.pick(&ids()).and_then(|id| net.home(*id)) else { continue };
+        let stay = Duration::from_millis(rng.within(100..30_000));
+        let (mut sender, observed) = oneshot::channel();
+        let visit = Visit { watcher, prefix, range: range.clone(), from, rng: rng.fork(), record: record.clone() };
+        let ServerHandle { store, scope, place } = home;
         scope.spawn("watch", async move {
-            let next = visit.run(place, store, stay, &mut tell).await;
-            let _ = tell.send(next); // the watcher may be gone
+            let next = visit.run(place, store, stay, &mut sender).await;
+            let _ = sender.send(next); // the watcher may be gone
         });
         let limit = stay + Duration::from_secs(10);
-        match tokio::time::timeout(limit, told).await {
+        match tokio::time::timeout(limit, observed).await {
             Ok(Ok(next)) => from = next,
             // The server is gone: the watcher resumes elsewhere.
             _ => from = from.max(record.last_bookmark(watcher)),
@@ -88,7 +88,7 @@ pub async fn wander(watcher: usize, net: SimNet, ids: impl Fn() -> Vec<u64>, dic
 }
 
 /// A watcher waits here for the revision from which to resume.
-type Tell = oneshot::Sender<Option<u64>>;
+type ResumeSender = oneshot::Sender<Option<u64>>;
 
 /// A watch at one server.
 struct Visit {
@@ -96,14 +96,14 @@ struct Visit {
     prefix: &'static str,
     range: KeyRange,
     from: Option<u64>,
-    dice: Dice,
+    rng: SimRng,
     record: Record,
 }
 
 impl Visit {
     /// The revision from which to resume; `None` to start over.
-    async fn run(self, place: usize, store: Store, stay: Duration, tell: &mut Tell) -> Option<u64> {
-        if tell.is_closed() {
+    async fn run(self, place: usize, store: Store, stay: Duration, sender: &mut ResumeSender) -> Option<u64> {
+        if sender.is_closed() {
             return None; // the server was paused, and the watcher has moved on
         }
         let from = self.from.unwrap_or_else(|| store.state().revision().0);
@@ -115,11 +115,11 @@ impl Visit {
         let session = self.record.session(self.watcher, place, self.prefix, from, self.from.is_some());
         let end = tokio::time::Instant::now() + stay;
         while tokio::time::Instant::now() < end {
-            let patience = Duration::from_millis(self.dice.within(1..3_000));
+            let patience = Duration::from_millis(self.rng.within(1..3_000));
             let next = tokio::time::timeout(patience, watch.next()).await;
             let ended = match next {
-                Ok(Ok(event)) if !tell.is_closed() => {
-                    self.record.item(session, Item::Event(self.record.told(&event)));
+                Ok(Ok(event)) if !sender.is_closed() => {
+                    self.record.item(session, Item::Event(self.record.observed(&event)));
                     false
                 }
                 Ok(Err(_)) => true,
@@ -128,16 +128,16 @@ impl Visit {
             if ended {
                 break;
             }
-            if tell.is_closed() {
+            if sender.is_closed() {
                 return None; // nobody receives further events
             }
-            if self.dice.percent(40)
+            if self.rng.percent(40)
                 && let Some(at) = watch.progress()
             {
                 self.record.item(session, Item::Bookmark(at.0));
             }
-            if self.dice.percent(2) {
-                tokio::time::sleep(Duration::from_millis(self.dice.within(1..5_000))).await; // a slow reader
+            if self.rng.percent(2) {
+                tokio::time::sleep(Duration::from_millis(self.rng.within(1..5_000))).await; // a slow reader
             }
         }
         Some(self.record.session_end(session))

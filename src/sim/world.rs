@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::check::history::{Answer, Call, Change, Want};
 use super::client::{self, Client};
-use super::dice::Dice;
+use super::dice::SimRng;
 use super::disk::Faults;
 use super::net::{LinkConditions, SimNet};
 use super::record::Record;
@@ -24,7 +24,7 @@ const CLIENTS: usize = 4;
 const WATCHERS: usize = 3;
 
 pub struct World {
-    pub dice: Dice,
+    pub rng: SimRng,
     pub net: SimNet,
     pub servers: Vec<Server>,
     pub record: Record,
@@ -48,13 +48,13 @@ fn known_to(store: &Store) -> (BTreeSet<u64>, BTreeSet<u64>) {
 
 impl World {
     /// Creates a cluster of random size in `root`.
-    pub async fn found(root: &Path, dice: Dice, record: Record) -> Self {
+    pub async fn found(root: &Path, rng: SimRng, record: Record) -> Self {
         let limits = (
-            LogLimits { bytes: dice.below(16_384), entries: dice.within(20..200) as usize },
-            RingLimits { events: dice.within(10..200) as usize, ..RingLimits::default() },
+            LogLimits { bytes: rng.below(16_384), entries: rng.within(20..200) as usize },
+            RingLimits { events: rng.within(10..200) as usize, ..RingLimits::default() },
         );
         let users = Scope::root("users");
-        let net = SimNet::new(dice.fork(), record.trace.clone(), Scope::root("sky"));
+        let net = SimNet::new(rng.fork(), record.trace.clone(), Scope::root("sky"));
         let mut world = Self {
             net,
             servers: Vec::new(),
@@ -66,10 +66,10 @@ impl World {
             renews: false,
             injected_faults: BTreeMap::new(),
             paused: BTreeSet::new(),
-            dice,
+            rng,
         };
-        let size = [1, 1, 1, 3, 3, 3, 3, 3, 5, 2][world.dice.below(10) as usize];
-        world.renews = size == 1 || world.dice.percent(50);
+        let size = [1, 1, 1, 3, 3, 3, 3, 3, 5, 2][world.rng.below(10) as usize];
+        world.renews = size == 1 || world.rng.percent(50);
         world.add(true).await;
         for _ in 1..size {
             let place = world.add(false).await;
@@ -85,7 +85,7 @@ impl World {
 
     async fn add(&mut self, founds: bool) -> usize {
         let place = self.servers.len();
-        let mut server = Server::new(place, &self.root, founds, self.limits, self.dice.fork(), &self.record);
+        let mut server = Server::new(place, &self.root, founds, self.limits, self.rng.fork(), &self.record);
         if let Err(error) = server.start(&self.net, &self.record).await {
             self.record.fault(format!("server {place} cannot begin: {error:?}"));
         }
@@ -149,7 +149,7 @@ impl World {
                 number,
                 net: self.net.clone(),
                 ids: ids.clone(),
-                dice: self.dice.fork(),
+                rng: self.rng.fork(),
                 record: self.record.clone(),
                 pause_ms: [50, 800, 3_000, 6_000][number % 4],
                 known: BTreeMap::new(),
@@ -160,12 +160,12 @@ impl World {
             self.users.spawn("client", async move { client.run(stop).await });
         }
         for number in 0..WATCHERS {
-            let (net, ids, dice, record) = (self.net.clone(), ids.clone(), self.dice.fork(), self.record.clone());
+            let (net, ids, rng, record) = (self.net.clone(), ids.clone(), self.rng.fork(), self.record.clone());
             let stop = self.users.clone();
             self.users.spawn("watcher", async move {
                 tokio::select! {
                     biased;
-                    () = watcher::wander(number, net, ids, dice, record) => (),
+                    () = watcher::wander(number, net, ids, rng, record) => (),
                     () = stop.stopping() => (),
                 }
             });
@@ -177,11 +177,11 @@ impl World {
         let end = Instant::now() + long;
         while Instant::now() < end && !self.record.is_faulty() {
             self.inject_fault().await;
-            let hold = self.dice.within(50..12_000);
+            let hold = self.rng.within(50..12_000);
             self.wait(Duration::from_millis(hold)).await;
-            if self.dice.percent(70) {
+            if self.rng.percent(70) {
                 self.heal(false).await;
-                let quiet = self.dice.within(10..8_000);
+                let quiet = self.rng.within(10..8_000);
                 self.wait(Duration::from_millis(quiet)).await;
             }
         }
@@ -209,14 +209,14 @@ impl World {
     }
 
     fn random_server(&self) -> usize {
-        self.dice.below(self.servers.len() as u64) as usize
+        self.rng.below(self.servers.len() as u64) as usize
     }
 
     async fn inject_fault(&mut self) {
         let one = self.random_server();
         let leader = self.leader().and_then(|leader| self.servers.iter().position(|it| it.id == leader.id()));
-        let one = leader.filter(|_| self.dice.percent(40)).unwrap_or(one);
-        let what = match self.dice.below(21) {
+        let one = leader.filter(|_| self.rng.percent(40)).unwrap_or(one);
+        let what = match self.rng.below(21) {
             0..3 => self.cut_power(one).await,
             3 => self.cut_power_everywhere().await,
             4 => {
@@ -224,7 +224,7 @@ impl World {
                 "kill"
             }
             5 => {
-                let politely = self.dice.percent(60);
+                let politely = self.rng.percent(60);
                 self.resume(one);
                 self.servers[one].stop(politely, &self.net, &self.record).await;
                 "stop"
@@ -237,22 +237,22 @@ impl World {
             8..11 => self.partition(one),
             11 | 12 => {
                 self.net.set_conditions(LinkConditions {
-                    delay_micros: 100..self.dice.within(2..600) * 1_000,
-                    lost_percent: self.dice.below(30),
-                    twice_percent: self.dice.below(20),
+                    delay_micros: 100..self.rng.within(2..600) * 1_000,
+                    lost_percent: self.rng.below(30),
+                    twice_percent: self.rng.below(20),
                 });
                 "bad links"
             }
             13 => self.set_faults(one, "full disk", Faults { full: true, ..Faults::default() }),
             14 => {
-                let slow = self.dice.within(5..400);
+                let slow = self.rng.within(5..400);
                 self.set_faults(one, "slow disk", Faults { slow, ..Faults::default() })
             }
             15 => self.set_faults(one, "failed fsync", Faults { fails_to_sync: true, ..Faults::default() }),
             16 => self.corrupt(one).await,
             19 => self.set_faults(one, "failed reads", Faults { fails_to_read: true, ..Faults::default() }),
             17 => {
-                let by_ms = self.dice.below(200_000_000) as i64 - 100_000_000;
+                let by_ms = self.rng.below(200_000_000) as i64 - 100_000_000;
                 self.servers[one].clock.jump(by_ms);
                 "clock jump"
             }
@@ -275,9 +275,9 @@ impl World {
     }
 
     async fn cut_power(&mut self, one: usize) -> &'static str {
-        if self.dice.percent(60) {
-            self.servers[one].disk.cut_soon(self.dice.below(60));
-            self.wait(Duration::from_millis(self.dice.below(3_000))).await;
+        if self.rng.percent(60) {
+            self.servers[one].disk.cut_soon(self.rng.below(60));
+            self.wait(Duration::from_millis(self.rng.below(3_000))).await;
         }
         self.resume(one);
         self.servers[one].crash(true, &self.net, &self.record).await;
@@ -300,7 +300,7 @@ impl World {
     fn partition(&mut self, one: usize) -> &'static str {
         let count = self.servers.len();
         let others: Vec<usize> = (0..count).filter(|other| *other != one).collect();
-        match self.dice.below(5) {
+        match self.rng.below(5) {
             0 => {
                 for other in others {
                     self.net.block(one, other);
@@ -309,7 +309,7 @@ impl World {
                 "isolation"
             }
             1 => {
-                let side: BTreeSet<usize> = (0..count).filter(|_| self.dice.percent(50)).collect();
+                let side: BTreeSet<usize> = (0..count).filter(|_| self.rng.percent(50)).collect();
                 for a in 0..count {
                     for b in (0..count).filter(|b| side.contains(&a) != side.contains(b)) {
                         self.net.block(a, b);
@@ -326,9 +326,9 @@ impl World {
                 "deafness"
             }
             _ => {
-                if let Some(other) = self.dice.pick(&others) {
+                if let Some(other) = self.rng.pick(&others) {
                     self.net.block(one, *other);
-                    if self.dice.percent(50) {
+                    if self.rng.percent(50) {
                         self.net.block(*other, one);
                     }
                 }
@@ -344,7 +344,7 @@ impl World {
         }
         self.resume(one);
         self.servers[one].crash(false, &self.net, &self.record).await;
-        let part = format!("/{one}/store/{}", if self.dice.percent(50) { "snapshots/" } else { "checkpoint" });
+        let part = format!("/{one}/store/{}", if self.rng.percent(50) { "snapshots/" } else { "checkpoint" });
         if let Some(path) = self.servers[one].disk.corrupt(&part) {
             self.record
                 .trace
@@ -400,9 +400,9 @@ impl World {
             return "replace";
         }
         let id = self.servers[one].id;
-        if self.dice.percent(50) && self.others_decide() {
+        if self.rng.percent(50) && self.others_decide() {
             self.servers[one].crash(true, &self.net, &self.record).await;
-            tokio::time::sleep(Duration::from_millis(self.dice.below(6_000))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.below(6_000))).await;
         }
         self.servers[one].is_removed = self.take_out(id).await;
         if !self.servers[one].is_removed {
@@ -413,7 +413,7 @@ impl World {
         if !self.join(place).await {
             self.fault(format!("server {place} cannot join a cluster without faults"));
         }
-        if self.dice.percent(50) {
+        if self.rng.percent(50) {
             self.servers[one].crash(true, &self.net, &self.record).await; // or keeps running as a removed member
         }
         "replace"
@@ -449,18 +449,18 @@ impl World {
 
     /// Heals all faults, or some.
     pub async fn heal(&mut self, all: bool) {
-        let some = |dice: &Dice| all || dice.percent(75);
-        if some(&self.dice) {
+        let some = |rng: &SimRng| all || rng.percent(75);
+        if some(&self.rng) {
             self.net.unblock_all();
         }
-        if some(&self.dice) {
+        if some(&self.rng) {
             self.net.set_conditions(LinkConditions::default());
         }
         for place in 0..self.servers.len() {
-            if some(&self.dice) {
+            if some(&self.rng) {
                 self.resume(place);
             }
-            if some(&self.dice) {
+            if some(&self.rng) {
                 self.servers[place].disk.set(Faults::default());
                 let failed = self.servers[place]
                     .store()
@@ -471,7 +471,7 @@ impl World {
                 }
             }
             let is_gone = self.servers[place].is_removed;
-            if some(&self.dice) && !self.servers[place].is_running() && (!is_gone || self.dice.percent(10)) {
+            if some(&self.rng) && !self.servers[place].is_running() && (!is_gone || self.rng.percent(10)) {
                 self.start(place).await;
             }
         }

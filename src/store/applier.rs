@@ -114,13 +114,13 @@ impl Applier {
     fn return_to_log(&mut self, ops: &[Op]) {
         self.volatile_bytes = 0;
         for (key, logged) in std::mem::take(&mut self.volatile) {
-            let told = ops.iter().any(|op| match op {
+            let is_restored = ops.iter().any(|op| match op {
                 Op::Restore(named, revision, _) => {
                     *named == key && self.state.get(&key).is_some_and(|object| object.revision() == *revision)
                 }
                 _ => false,
             });
-            if !told {
+            if !is_restored {
                 self.state.put(logged);
             }
         }

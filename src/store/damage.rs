@@ -22,7 +22,7 @@ pub enum Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// A flipped bit was located by its checksum and corrected.
-    Mended { offset: u64 },
+    Repaired { offset: u64 },
     /// The file was renamed and another copy is used.
     Replaced { aside: PathBuf },
     /// The files were renamed and this server rejoined its cluster to get the state from the others.
@@ -45,7 +45,7 @@ impl std::fmt::Display for Damage {
         };
         write!(f, "the store's {part} {} was corrupted: ", self.path.display())?;
         match &self.remedy {
-            Remedy::Mended { offset } => write!(f, "corrected a flipped bit at offset {offset}"),
+            Remedy::Repaired { offset } => write!(f, "corrected a flipped bit at offset {offset}"),
             Remedy::Replaced { aside } => write!(f, "using another copy; the corrupted one is in {}", aside.display()),
             Remedy::Rejoined { aside } => {
                 write!(f, "recovering from other servers; the corrupted files are in {}", aside.display())

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::files::disk_usage;
-use super::metrics::{Doubling, Metrics};
+use super::metrics::{ExponentialHistogram, Metrics};
 use super::{Health, Members, Role};
 use crate::base::metrics::Samples;
 
@@ -124,7 +124,7 @@ fn add_by(page: &mut String, name: &str, kind: &str, help: &str, label: &str, va
     values.iter().for_each(|(value, number)| samples.add(&[(label, value)], number));
 }
 
-fn histogram(page: &mut String, name: &str, help: &str, unit: f64, of: &Doubling, sum: f64) {
+fn histogram(page: &mut String, name: &str, help: &str, unit: f64, of: &ExponentialHistogram, sum: f64) {
     let name = format!("skiff_store_{name}");
     let (mut buckets, mut count) = (Vec::new(), 0);
     for (bound, seen) in of.cumulative() {

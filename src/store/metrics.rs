@@ -33,12 +33,12 @@ impl Count {
 
 /// A histogram with buckets of doubling size from 1 on.
 #[derive(Debug, Default)]
-pub struct Doubling {
+pub struct ExponentialHistogram {
     counts: [Count; Self::BUCKETS + 1],
     pub sum: Count,
 }
 
-impl Doubling {
+impl ExponentialHistogram {
     pub const BUCKETS: usize = 14;
 
     fn add(&self, value: u64) {
@@ -65,10 +65,10 @@ pub struct Metrics {
     /// Commands applied in memory only.
     pub volatile: Count,
     /// Commands per log entry.
-    pub batches: Doubling,
+    pub batches: ExponentialHistogram,
     /// Log writes, each with one fsync, and their duration in milliseconds.
     pub log_writes: Count,
-    pub log_write_millis: Doubling,
+    pub log_write_millis: ExponentialHistogram,
     pub log_write_nanos: Count,
     pub log_write_nanos_max: Count,
     /// Log writes that exceeded the threshold for slow writes.
@@ -129,10 +129,10 @@ mod tests {
 
     #[test]
     fn what_is_counted_falls_into_the_bucket_that_holds_it() {
-        let sizes = Doubling::default();
+        let sizes = ExponentialHistogram::default();
         [0, 1, 2, 3, 4, 5, 1 << 20].into_iter().for_each(|size| sizes.add(size));
         let shown: Vec<_> = sizes.cumulative().collect();
         assert_eq!(shown[..4], [(Some(1), 2), (Some(2), 3), (Some(4), 5), (Some(8), 6)]);
-        assert_eq!((shown.len(), shown[Doubling::BUCKETS]), (15, (None, 7)));
+        assert_eq!((shown.len(), shown[ExponentialHistogram::BUCKETS]), (15, (None, 7)));
     }
 }

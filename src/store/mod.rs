@@ -55,7 +55,7 @@ pub use datadir::DataDirError;
 pub use etcd::{Endpoint, Etcd, EtcdEntry, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError};
 pub use event::{Event, EventKind, EventRef};
 pub use log_compactor::LogLimits;
-pub use metrics::{Count, Doubling, Metrics};
+pub use metrics::{Count, ExponentialHistogram, Metrics};
 pub use network::{Network, NetworkError, NetworkRef, PeerRequest};
 pub use raft::{Change, ChangeError, LogError, MemberStatus, Members, OpenError, RewriteError, Status};
 pub use range::KeyRange;
@@ -116,7 +116,7 @@ impl Options {
             disk: SystemDisk::shared(),
             history: RingLimits::default(),
             log: LogLimits::default(),
-            network: Arc::new(network::Nobody),
+            network: Arc::new(network::NoPeers),
             seal: NoSeal::shared(),
             joins: false,
             rejoins: false,

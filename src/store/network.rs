@@ -41,9 +41,9 @@ pub enum NetworkError {
 }
 
 /// The network of a single server: no other server exists.
-pub(super) struct Nobody;
+pub(super) struct NoPeers;
 
-impl Network for Nobody {
+impl Network for NoPeers {
     fn ask(&self, to: u64, _ask: PeerRequest, _body: Bytes) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
         Box::pin(std::future::ready(Err(NetworkError::NoAddress { id: to })))
     }

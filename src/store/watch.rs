@@ -8,7 +8,7 @@ use super::event::EventRef;
 use super::ring::Next;
 use super::state::State;
 use super::waiters::Seat;
-use super::watch_cache::{Past, Queue, WatchCache};
+use super::watch_cache::{Backlog, Queue, WatchCache};
 use crate::object::Revision;
 
 /// Maximum number of events taken from the shared queue at once.
@@ -57,7 +57,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(watch_cache: Arc<WatchCache>, queue: Arc<Queue>, past: Past, from: Revision) -> Self {
+    pub(super) fn new(watch_cache: Arc<WatchCache>, queue: Arc<Queue>, past: Backlog, from: Revision) -> Self {
         let (taken, of_from) = (VecDeque::new(), usize::MAX);
         let mut watch =
             Self { watch_cache, queue, place: None, taken, start: from, from, of_from, seat: Seat::default() };
@@ -135,7 +135,7 @@ impl Watch {
     }
 
     /// Takes events that precede the queue, and continues with the queue after the last one.
-    fn take_past(&mut self, past: Past) -> Result<(), WatchEnd> {
+    fn take_past(&mut self, past: Backlog) -> Result<(), WatchEnd> {
         match past.next {
             Next::Fresh(events) => self.take_fresh(events, past.end),
             Next::Packed(pack) => {

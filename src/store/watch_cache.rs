@@ -37,7 +37,7 @@ struct Inner {
 }
 
 /// Events that precede those of a queue.
-pub(super) struct Past {
+pub(super) struct Backlog {
     pub next: Next,
     /// The queue's end at that moment, where the watcher continues after these events.
     pub end: u64,
@@ -186,15 +186,15 @@ impl WatchCache {
             events.watchers += 1;
             events.end()
         };
-        let past = Past { next, end };
+        let past = Backlog { next, end };
         Ok(Watch::new(self.clone(), queue, past, from))
     }
 
     /// The events after `from` in all ranges, for a watcher that does not read from `queue` yet or fell behind.
-    pub fn past(&self, queue: &Queue, from: Revision) -> Result<Past, WatchError> {
+    pub fn past(&self, queue: &Queue, from: Revision) -> Result<Backlog, WatchError> {
         let inner = self.lock();
         let next = inner.ring.next(from)?;
-        Ok(Past { next, end: queue.lock().end() })
+        Ok(Backlog { next, end: queue.lock().end() })
     }
 
     /// Must be called for each watch that ends.

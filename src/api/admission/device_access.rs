@@ -66,11 +66,11 @@ fn check_binding(on: &Attributes<'_>, verb: &str, new: &Tree, old: &Tree, errors
         return;
     }
     if let Some(why) = on.ask_resource(on.user, verb, &target(on, "binding", "", "")) {
-        let told = format!(
+        let message = format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
              verb=\"{verb}\" permission: {why}"
         );
-        errors.forbidden("status.allocation", told);
+        errors.forbidden("status.allocation", message);
     }
 }
 
@@ -85,10 +85,10 @@ fn check_devices(on: &Attributes<'_>, verb: &str, new: &Tree, old: &Tree, errors
         let refusals: Vec<String> = verbs.iter().map_while(|verb| on.ask_resource(on.user, verb, &place)).collect();
         if refusals.len() == verbs.len() {
             let (verbs, why) = (verbs.join(" "), &refusals[0]);
-            let told = format!(
+            let message = format!(
                 "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{verbs}]\" permission: {why}"
             );
-            errors.forbidden("status.devices", told);
+            errors.forbidden("status.devices", message);
         }
     }
 }

@@ -31,9 +31,9 @@ impl Plugin for LimitRanger {
         let is_claim = matches!(on.operation, Operation::Create | Operation::Update) && on.is("persistentvolumeclaims");
         let Some(object) = object.filter(|_| is_pod || is_claim) else { return Ok(()) };
         for range in on.list("limitranges", on.namespace) {
-            let complaints = if is_pod { check_pod(&range.tree(), object) } else { check_claim(&range.tree(), object) };
-            if let Some(told) = aggregate(complaints) {
-                return Err(on.forbidden(object, told));
+            let violations = if is_pod { check_pod(&range.tree(), object) } else { check_claim(&range.tree(), object) };
+            if let Some(details) = aggregate(violations) {
+                return Err(on.forbidden(object, details));
             }
         }
         Ok(())
@@ -41,11 +41,11 @@ impl Plugin for LimitRanger {
 }
 
 /// Joins errors into one message, without duplicates.
-fn aggregate(complaints: Vec<String>) -> Option<String> {
+fn aggregate(violations: Vec<String>) -> Option<String> {
     let mut distinct: Vec<String> = Vec::new();
-    for complaint in complaints {
-        if !distinct.contains(&complaint) {
-            distinct.push(complaint);
+    for message in violations {
+        if !distinct.contains(&message) {
+            distinct.push(message);
         }
     }
     match distinct.as_slice() {
@@ -61,7 +61,7 @@ fn set_defaults(range: &Tree, pod: &mut Tree) {
         requests.extend(&texts(limit, "defaultRequest"));
         limits.extend(&texts(limit, "default"));
     }
-    let mut told: Vec<String> = Vec::new();
+    let mut details: Vec<String> = Vec::new();
     for (list, what) in [("spec.containers", "container"), ("spec.initContainers", "init container")] {
         let containers = pod.at_mut(list).and_then(Tree::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default();
         for container in containers {
@@ -71,17 +71,17 @@ fn set_defaults(range: &Tree, pod: &mut Tree) {
             let set_requests = add_missing(container, "requests", &requests);
             for (set, kind) in [(set_requests, "request"), (set_limits, "limit")] {
                 if !set.is_empty() {
-                    told.push(format!("{} {kind} for {what} {name}", set.join(", ")));
+                    details.push(format!("{} {kind} for {what} {name}", set.join(", ")));
                 }
             }
         }
     }
-    if !told.is_empty() {
+    if !details.is_empty() {
         if !pod.has("metadata.annotations") {
             pod.set("metadata.annotations", json!({}));
         }
         if let Some(annotations) = pod.at_mut("metadata.annotations").and_then(Tree::as_object_mut) {
-            annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", told.join("; ")).into());
+            annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", details.join("; ")).into());
         }
     }
 }
@@ -115,7 +115,7 @@ fn amounts(tree: &Tree, path: &str) -> Amounts {
 }
 
 fn check_pod(range: &Tree, pod: &Tree) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for limit in range.items("spec.limits") {
         match limit.text("type") {
             "Container" => {
@@ -123,49 +123,49 @@ fn check_pod(range: &Tree, pod: &Tree) -> Vec<String> {
                 for container in containers {
                     let (requests, limits) =
                         (amounts(container, "resources.requests"), amounts(container, "resources.limits"));
-                    check(limit, &requests, &limits, &mut complaints);
+                    check(limit, &requests, &limits, &mut violations);
                 }
             }
-            "Pod" => check(limit, &total(pod, "requests"), &total(pod, "limits"), &mut complaints),
+            "Pod" => check(limit, &total(pod, "requests"), &total(pod, "limits"), &mut violations),
             _ => (),
         }
     }
-    complaints
+    violations
 }
 
 fn check_claim(range: &Tree, claim: &Tree) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     let requests = amounts(claim, "spec.resources.requests");
     for limit in range.items("spec.limits").iter().filter(|limit| limit.text("type") == "PersistentVolumeClaim") {
         let kind = limit.text("type");
         for (name, least) in amounts(limit, "min") {
-            at_least(kind, &name, least, requests.get(&name), None, &mut complaints);
+            at_least(kind, &name, least, requests.get(&name), None, &mut violations);
         }
         for (name, most) in amounts(limit, "max") {
             match requests.get(&name) {
-                None => complaints.push(format!("maximum {name} usage per {kind} is {most}.  No request is specified")),
+                None => violations.push(format!("maximum {name} usage per {kind} is {most}.  No request is specified")),
                 Some(request) if *request > most => {
-                    complaints.push(format!("maximum {name} usage per {kind} is {most}, but request is {request}"));
+                    violations.push(format!("maximum {name} usage per {kind} is {most}, but request is {request}"));
                 }
                 Some(_) => (),
             }
         }
     }
-    complaints
+    violations
 }
 
-fn check(limit: &Tree, requests: &Amounts, limits: &Amounts, complaints: &mut Vec<String>) {
+fn check(limit: &Tree, requests: &Amounts, limits: &Amounts, violations: &mut Vec<String>) {
     let kind = limit.text("type");
     for (name, least) in amounts(limit, "min") {
-        at_least(kind, &name, least, requests.get(&name), limits.get(&name), complaints);
+        at_least(kind, &name, least, requests.get(&name), limits.get(&name), violations);
     }
     for (name, most) in amounts(limit, "max") {
         let (request, limit) = (requests.get(&name), limits.get(&name));
         let usage = format!("maximum {name} usage per {kind} is {most}");
         match (limit, request) {
-            (None, _) => complaints.push(format!("{usage}.  No limit is specified")),
-            (Some(limit), _) if *limit > most => complaints.push(format!("{usage}, but limit is {limit}")),
-            (_, Some(request)) if *request > most => complaints.push(format!("{usage}, but request is {request}")),
+            (None, _) => violations.push(format!("{usage}.  No limit is specified")),
+            (Some(limit), _) if *limit > most => violations.push(format!("{usage}, but limit is {limit}")),
+            (_, Some(request)) if *request > most => violations.push(format!("{usage}, but request is {request}")),
             _ => (),
         }
     }
@@ -173,12 +173,12 @@ fn check(limit: &Tree, requests: &Amounts, limits: &Amounts, complaints: &mut Ve
         let usage = format!("{name} max limit to request ratio per {kind} is {most}, but");
         let nonzero = |amount: Option<&Quantity>| amount.filter(|amount| !amount.is_zero()).copied();
         match (nonzero(requests.get(&name)), nonzero(limits.get(&name))) {
-            (None, _) => complaints.push(format!("{usage} no request is specified or request is 0")),
-            (_, None) => complaints.push(format!("{usage} no limit is specified or limit is 0")),
+            (None, _) => violations.push(format!("{usage} no request is specified or request is 0")),
+            (_, None) => violations.push(format!("{usage} no limit is specified or limit is 0")),
             (Some(request), Some(limit)) => {
                 let ratio = limit.approximate() / request.approximate();
                 if ratio > most.approximate() {
-                    complaints.push(format!("{usage} provided ratio is {ratio:.6}"));
+                    violations.push(format!("{usage} provided ratio is {ratio:.6}"));
                 }
             }
         }
@@ -191,13 +191,13 @@ fn at_least(
     least: Quantity,
     request: Option<&Quantity>,
     limit: Option<&Quantity>,
-    complaints: &mut Vec<String>,
+    violations: &mut Vec<String>,
 ) {
     let usage = format!("minimum {name} usage per {kind} is {least}");
     match (request, limit) {
-        (None, _) => complaints.push(format!("{usage}.  No request is specified")),
-        (Some(request), _) if *request < least => complaints.push(format!("{usage}, but request is {request}")),
-        (_, Some(limit)) if *limit < least => complaints.push(format!("{usage}, but limit is {limit}")),
+        (None, _) => violations.push(format!("{usage}.  No request is specified")),
+        (Some(request), _) if *request < least => violations.push(format!("{usage}, but request is {request}")),
+        (_, Some(limit)) if *limit < least => violations.push(format!("{usage}, but limit is {limit}")),
         _ => (),
     }
 }
@@ -255,8 +255,8 @@ mod tests {
         let mut pod = json!({"spec": {"containers": [{"name": "c"}]}});
         set_defaults(&range(), &mut pod);
         assert_eq!(pod.items("spec.containers")[0]["resources"]["limits"]["cpu"], "500m");
-        let told = pod["metadata"]["annotations"][ANNOTATION].as_str().unwrap();
-        assert_eq!(told, "LimitRanger plugin set: cpu request for container c; cpu limit for container c");
+        let details = pod["metadata"]["annotations"][ANNOTATION].as_str().unwrap();
+        assert_eq!(details, "LimitRanger plugin set: cpu request for container c; cpu limit for container c");
         assert!(check_pod(&range(), &pod).is_empty());
     }
 

@@ -141,8 +141,8 @@ fn charge(on: &Attributes<'_>, quota: &mut Tree, resource: &str, new: &Tree) -> 
             shown.collect::<Vec<_>>().join(",")
         };
         let (asked, used, hard) = (show(&asked), show(&used), show(&hard));
-        let told = format!("exceeded quota: {name}, requested: {asked}, used: {used}, limited: {hard}");
-        return Err(on.forbidden(new, told));
+        let message = format!("exceeded quota: {name}, requested: {asked}, used: {used}, limited: {hard}");
+        return Err(on.forbidden(new, message));
     }
     let shown: Map = total.into_iter().map(|(name, amount)| (name, amount.to_string())).collect();
     quota.set("status.used", shown);

@@ -68,11 +68,11 @@ fn class_of(on: &Attributes<'_>, pod: &Tree) -> Result<Option<Tree>, Status> {
         return Ok(None);
     };
     // Upstream looks the class up with an API client, which rejects such names.
-    let complaints = path_segment(name, false);
+    let errors = path_segment(name, false);
     if name.is_empty() {
         return Err(Status::new(Reason::Unknown, "resource name may not be empty"));
-    } else if !complaints.is_empty() {
-        let why = format!("invalid resource name {name:?}: [{}]", complaints.join(" "));
+    } else if !errors.is_empty() {
+        let why = format!("invalid resource name {name:?}: [{}]", errors.join(" "));
         return Err(Status::new(Reason::Unknown, why));
     }
     match on.get(CLASSES, "", name) {

@@ -40,9 +40,12 @@ async fn a_node_reads_only_the_secrets_of_its_pods() {
     let world = world().await;
     pod_on_a_node(&world).await;
     assert_eq!(as_node(&world, &format!("GET {NS}/secrets/own"), Tree::Null).await.0, 200);
-    let (code, told) = as_node(&world, &format!("GET {NS}/secrets/other"), Tree::Null).await;
+    let (code, response) = as_node(&world, &format!("GET {NS}/secrets/other"), Tree::Null).await;
     assert_eq!(code, 403);
-    assert!(told.text("message").ends_with("no relationship found between node 'n1' and this object"), "{told}");
+    assert!(
+        response.text("message").ends_with("no relationship found between node 'n1' and this object"),
+        "{response}"
+    );
     assert_eq!(as_node(&world, &format!("GET {NS}/secrets"), Tree::Null).await.0, 403);
     assert_eq!(as_node(&world, &format!("GET {NS}/pods/gone"), Tree::Null).await.0, 404);
 }
@@ -57,16 +60,16 @@ async fn a_node_gets_tokens_that_are_bound_to_its_pods() {
     let (code, answer) = as_node(&world, &line, request(json!({ "boundObjectRef": bound }))).await;
     assert_eq!(code, 201, "{answer}");
     let other = request(json!({ "boundObjectRef": bound, "audiences": ["vault"] }));
-    let (code, told) = as_node(&world, &line, other).await;
+    let (code, response) = as_node(&world, &line, other).await;
     assert_eq!(code, 403);
-    assert!(told.text("message").contains("audience \"vault\" not found in pod spec volume"), "{told}");
+    assert!(response.text("message").contains("audience \"vault\" not found in pod spec volume"), "{response}");
     let mut stranger = request(json!({}));
     stranger.set("metadata.uid", "other");
-    let (code, told) = world.send(&line, stranger).await;
-    assert_eq!((code, told.text("reason")), (409, "Conflict"));
-    let (code, told) = as_node(&world, &line, request(json!({}))).await;
-    assert_eq!((code, told.text("reason")), (403, "Forbidden"));
-    assert!(told.text("message").ends_with("node requested token not bound to a pod"), "{told}");
+    let (code, response) = world.send(&line, stranger).await;
+    assert_eq!((code, response.text("reason")), (409, "Conflict"));
+    let (code, response) = as_node(&world, &line, request(json!({}))).await;
+    assert_eq!((code, response.text("reason")), (403, "Forbidden"));
+    assert!(response.text("message").ends_with("node requested token not bound to a pod"), "{response}");
 }
 
 #[tokio::test]
@@ -76,8 +79,8 @@ async fn quota_is_charged_on_create_and_enforced() {
     quota.set("spec.hard", json!({"configmaps": "1"}));
     let mut quota = made(&world, &format!("{NS}/resourcequotas"), quota).await;
     let line = format!("POST {NS}/configmaps");
-    let (code, told) = world.send(&line, named("ConfigMap", "a")).await;
-    assert_eq!(code, 201, "a quota without status is not enforced: {told}");
+    let (code, response) = world.send(&line, named("ConfigMap", "a")).await;
+    assert_eq!(code, 201, "a quota without status is not enforced: {response}");
 
     quota.set("status", json!({"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}));
     assert_eq!(world.send(&format!("PUT {NS}/resourcequotas/q/status"), quota).await.0, 200);
@@ -85,9 +88,9 @@ async fn quota_is_charged_on_create_and_enforced() {
     assert_eq!(world.send(&line, named("ConfigMap", "b")).await.0, 201);
     let used = world.send(&format!("GET {NS}/resourcequotas/q"), Tree::Null).await.1;
     assert_eq!(used["status"]["used"]["configmaps"], "2");
-    let (code, told) = world.send(&line, named("ConfigMap", "c")).await;
+    let (code, response) = world.send(&line, named("ConfigMap", "c")).await;
     let wanted = "configmaps \"c\" is forbidden: exceeded quota: q, requested: configmaps=1, used: configmaps=2, limited: configmaps=2";
-    assert_eq!((code, told.text("message")), (403, wanted));
+    assert_eq!((code, response.text("message")), (403, wanted));
 }
 
 #[tokio::test]
@@ -150,16 +153,16 @@ async fn claim_expansion_requires_a_bound_claim_and_an_expandable_class() {
             claim = world.send(&line, claim).await.1;
         }
         claim.set("spec.resources.requests.storage", "2Gi");
-        let (code, told) = world.send(&format!("PUT {NS}/persistentvolumeclaims/{name}"), claim).await;
-        (code, told.text("message").to_owned())
+        let (code, response) = world.send(&format!("PUT {NS}/persistentvolumeclaims/{name}"), claim).await;
+        (code, response.text("message").to_owned())
     };
-    let (code, told) = grow("fixed", false).await;
-    assert!(code >= 400 && told.contains("bound claims"), "{told}");
-    let (code, told) = grow("fixed", true).await;
+    let (code, response) = grow("fixed", false).await;
+    assert!(code >= 400 && response.contains("bound claims"), "{response}");
+    let (code, response) = grow("fixed", true).await;
     let wanted = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \
                   support resize";
     assert_eq!(
-        (code, told.as_str()),
+        (code, response.as_str()),
         (403, format!("persistentvolumeclaims \"fixed\" is forbidden: {wanted}").as_str())
     );
     grow("growing", false).await;
@@ -184,10 +187,10 @@ async fn pod_resize_is_limited_by_node_allocatable() {
         world.send(&format!("PUT {NS}/pods/q/resize"), pod).await
     };
     assert_eq!(resize("2").await.0, 200);
-    let (code, told) = resize("3").await;
+    let (code, response) = resize("3").await;
     let why = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: 2000";
-    assert_eq!((code, told.text("message")), (403, format!("pods \"q\" is forbidden: {why}").as_str()));
-    assert_eq!(told["details"]["causes"], json!([{"reason": "NodeCapacity"}]));
+    assert_eq!((code, response.text("message")), (403, format!("pods \"q\" is forbidden: {why}").as_str()));
+    assert_eq!(response["details"]["causes"], json!([{"reason": "NodeCapacity"}]));
 }
 
 #[tokio::test]
@@ -261,11 +264,11 @@ async fn policy(world: &World, validation: &str, conditions: &[&str]) -> String 
     let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
     let path = format!("{group}/validatingadmissionpolicybindings");
     made(world, &path, object("ValidatingAdmissionPolicyBinding", spec)).await;
-    let (code, told) = world.send(&format!("POST {NS}/configmaps"), self::named("ConfigMap", "a")).await;
+    let (code, response) = world.send(&format!("POST {NS}/configmaps"), self::named("ConfigMap", "a")).await;
     let denied = "configmaps \"a\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'p' denied request: ";
     match code {
         201 => "allowed".into(),
-        _ => told.text("message").strip_prefix(denied).unwrap_or_else(|| panic!("{told}")).to_owned(),
+        _ => response.text("message").strip_prefix(denied).unwrap_or_else(|| panic!("{response}")).to_owned(),
     }
 }
 
@@ -298,11 +301,11 @@ async fn device_admin_access_requires_a_labeled_namespace() {
     claim.set("apiVersion", "resource.k8s.io/v1");
     claim.set("spec.devices.requests", json!([request]));
     let line = "POST /apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
-    let (code, told) = world.send(line, claim.clone()).await;
+    let (code, response) = world.send(line, claim.clone()).await;
     let why = "spec.devices.requests[0].adminAccess: Forbidden: admin access to devices requires the \
                `resource.kubernetes.io/admin-access: true` label on the containing namespace";
     assert_eq!(
-        (code, told.text("message")),
+        (code, response.text("message")),
         (422, format!("ResourceClaim.resource.k8s.io \"c\" is invalid: {why}").as_str())
     );
     let mut namespace = named("Namespace", "default");

@@ -18,7 +18,7 @@ const DAY_SECS: i64 = 24 * 3_600;
 
 /// Retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
+pub struct LogRetention {
     /// Maximum age; 0 means unlimited.
     pub age_days: u32,
     /// Maximum number of files; 0 means unlimited.
@@ -31,7 +31,7 @@ pub struct LogFile(Arc<Mutex<Rotating>>);
 
 struct Rotating {
     path: PathBuf,
-    keep: Keep,
+    keep: LogRetention,
     clock: ClockRef,
     /// `None` means standard output.
     file: Option<File>,
@@ -40,7 +40,7 @@ struct Rotating {
 
 impl LogFile {
     /// Opens or creates the file. `-` means standard output.
-    pub fn open(path: &Path, keep: Keep, clock: ClockRef) -> io::Result<Self> {
+    pub fn open(path: &Path, keep: LogRetention, clock: ClockRef) -> io::Result<Self> {
         let mut log = Rotating { path: path.to_owned(), keep, clock, file: None, bytes: 0 };
         if path != Path::new("-") {
             log.reopen()?;
@@ -185,7 +185,7 @@ mod tests {
     async fn full_files_are_rotated_and_old_backups_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let clock = ManualClock::starting_at(1_800_000_000 * 1_000_000_000);
-        let keep = Keep { age_days: 30, files: 2, megabytes: 1 };
+        let keep = LogRetention { age_days: 30, files: 2, megabytes: 1 };
         let path = folder.path().join("audit.log");
         let mut log = LogFile::open(&path, keep, clock.clone()).unwrap();
         let line: Arc<[u8]> = vec![b'x'; 600 * 1024].into();
@@ -207,7 +207,7 @@ mod tests {
     async fn an_existing_file_is_appended_to() {
         let folder = tempfile::tempdir().unwrap();
         let clock = ManualClock::starting_at(0);
-        let keep = Keep { age_days: 0, files: 0, megabytes: 0 };
+        let keep = LogRetention { age_days: 0, files: 0, megabytes: 0 };
         let path = folder.path().join("audit.log");
         for text in ["one", "two"] {
             let mut log = LogFile::open(&path, keep, clock.clone()).unwrap();

@@ -77,8 +77,8 @@ impl Audit {
     }
 
     /// Evaluates the policy once the user and the request attributes are known.
-    pub fn begin(&self, record: &Record, ask: &AuthorizationAttributes<'_>, version: &str, lasts: bool) {
-        record.begin(self.policy.decide(ask), ask, version, lasts);
+    pub fn begin(&self, record: &Record, ask: &AuthorizationAttributes<'_>, version: &str, is_long_running: bool) {
+        record.begin(self.policy.decide(ask), ask, version, is_long_running);
     }
 }
 
@@ -97,11 +97,11 @@ pub fn current() -> Option<Arc<Record>> {
     CURRENT.try_with(Clone::clone).ok().flatten()
 }
 
-/// Calls `tell` if the request is audited at `level` or higher.
-fn with(level: Level, tell: impl FnOnce(&Record)) {
+/// Calls `update` if the request is audited at `level` or higher.
+fn with(level: Level, update: impl FnOnce(&Record)) {
     let _ = CURRENT.try_with(|record| {
         if let Some(record) = record.as_deref().filter(|record| record.level() >= Some(level)) {
-            tell(record);
+            update(record);
         }
     });
 }

@@ -27,7 +27,7 @@ pub struct Record {
 struct Inner {
     facts: EventData,
     /// Whether the request is long-running and emits ResponseStarted.
-    lasts: bool,
+    is_long_running: bool,
     /// No further events are emitted.
     is_over: bool,
     /// Events that must be written before the request continues.
@@ -41,9 +41,15 @@ impl Record {
     }
 
     /// Sets the user, the request attributes and the policy's result.
-    pub fn begin(&self, wanted: RequestAuditConfig, ask: &AuthorizationAttributes<'_>, version: &str, lasts: bool) {
+    pub fn begin(
+        &self,
+        wanted: RequestAuditConfig,
+        ask: &AuthorizationAttributes<'_>,
+        version: &str,
+        is_long_running: bool,
+    ) {
         let mut inner = self.lock();
-        inner.lasts = lasts;
+        inner.is_long_running = is_long_running;
         let facts = &mut inner.facts;
         facts.verb = ask.verb.to_owned();
         facts.user = UserInfo::from(ask.user);
@@ -161,7 +167,7 @@ impl Record {
     pub fn answered(&self, code: u16) {
         let mut inner = self.lock();
         inner.facts.response.get_or_insert_default().code = code;
-        if inner.lasts {
+        if inner.is_long_running {
             self.say(&mut inner, Stage::ResponseStarted);
         }
     }

@@ -41,9 +41,9 @@ impl Writer for Stuck {
 
 async fn audited(rules: &str, event_bytes_max: Option<usize>) -> (World, TestObjects, Scope) {
     let truncate = event_bytes_max.map(|event_bytes| Truncate { event_bytes, batch_bytes: 10 * 1024 * 1024 });
-    let shelf = TestObjects::default();
-    let (world, scope) = written_by(shelf.clone(), rules, Options { truncate, ..Options::AT_ONCE }).await;
-    (world, shelf, scope)
+    let audit_log = TestObjects::default();
+    let (world, scope) = written_by(audit_log.clone(), rules, Options { truncate, ..Options::AT_ONCE }).await;
+    (world, audit_log, scope)
 }
 
 async fn written_by(writer: impl Writer, rules: &str, options: Options) -> (World, Scope) {
@@ -58,9 +58,9 @@ async fn written_by(writer: impl Writer, rules: &str, options: Options) -> (Worl
 }
 
 /// Stops the audit log and returns all events.
-async fn all(shelf: TestObjects, scope: Scope) -> Vec<Tree> {
+async fn all(audit_log: TestObjects, scope: Scope) -> Vec<Tree> {
     assert!(scope.stop(Duration::from_secs(5)).await);
-    std::mem::take(&mut *shelf.0.lock().unwrap())
+    std::mem::take(&mut *audit_log.0.lock().unwrap())
 }
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -71,9 +71,9 @@ fn secret() -> Tree {
 
 #[tokio::test]
 async fn metadata_level_omits_object_contents() {
-    let (world, shelf, scope) = audited("- level: Metadata", None).await;
+    let (world, audit_log, scope) = audited("- level: Metadata", None).await;
     world.send_with(&format!("POST {SECRETS}?fieldManager=me"), secret(), &[("audit-id", "id-1")]).await;
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     let stages: Vec<&str> = events.iter().map(|event| event.text("stage")).collect();
     assert_eq!(stages, ["RequestReceived", "ResponseComplete"]);
     assert_eq!(
@@ -100,7 +100,7 @@ async fn objects_and_managed_fields_are_recorded_according_to_policy() {
     let rules = "
 - {level: RequestResponse, verbs: [create, get, list], omitManagedFields: true, omitStages: [RequestReceived]}
 - {level: Request, omitStages: [RequestReceived]}";
-    let (world, shelf, scope) = audited(rules, None).await;
+    let (world, audit_log, scope) = audited(rules, None).await;
     world.send(&format!("POST {SECRETS}"), secret()).await;
     world.send_with(&format!("GET {SECRETS}/s"), Tree::Null, &[("accept", "application/yaml")]).await;
     let patch = json!({"metadata": {"labels": {"a": "b"}}});
@@ -111,7 +111,7 @@ async fn objects_and_managed_fields_are_recorded_according_to_policy() {
         .send(&format!("DELETE {SECRETS}/s"), json!({"kind": "DeleteOptions", "propagationPolicy": "Background"}))
         .await;
     world.send(&format!("GET {SECRETS}/s"), Tree::Null).await;
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     let [created, read, patched, listed, deleted, missed] = events.as_slice() else { panic!("{events:#?}") };
     assert_eq!(created.text("requestObject.stringData.password"), "hunter2");
     assert_eq!(created.text("responseObject.data.password"), "aHVudGVyMg==");
@@ -129,13 +129,13 @@ async fn objects_and_managed_fields_are_recorded_according_to_policy() {
 
 #[tokio::test]
 async fn a_watch_records_response_started_and_complete() {
-    let (world, shelf, scope) = audited("- {level: Metadata, verbs: [watch]}", None).await;
+    let (world, audit_log, scope) = audited("- {level: Metadata, verbs: [watch]}", None).await;
     let request = http::Request::builder().uri("/api/v1/secrets?watch=1");
     let request = request.body(http_body_util::Full::<bytes::Bytes>::default()).unwrap();
     let answer = world.api.answer(request, &world.admin()).await;
     world.clock.advance(Duration::from_secs(9));
     drop(answer);
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     let stages: Vec<(&str, &str)> =
         events.iter().map(|event| (event.text("stage"), event.text("stageTimestamp"))).collect();
     assert_eq!(
@@ -152,7 +152,7 @@ async fn a_watch_records_response_started_and_complete() {
 #[tokio::test]
 async fn unauthenticated_and_impersonated_requests_are_audited() {
     let rules = "- {level: Metadata, omitStages: [RequestReceived]}";
-    let (world, shelf, scope) = audited(rules, None).await;
+    let (world, audit_log, scope) = audited(rules, None).await;
     let stranger = Arc::new(crate::api::context::Peer { certificates: Vec::new(), ..Clone::clone(&*world.admin()) });
     for (name, value) in [("authorization", "Bearer garbage"), ("x-none", "")] {
         let request = http::Request::builder().uri("/api/v1/secrets").header(name, value);
@@ -160,7 +160,7 @@ async fn unauthenticated_and_impersonated_requests_are_audited() {
         world.api.answer(request, &stranger).await;
     }
     world.send_with(&format!("GET {SECRETS}"), Tree::Null, &[("impersonate-user", "ann")]).await;
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     let [garbage, anonymous, acting] = events.as_slice() else { panic!("{events:#?}") };
     assert_eq!((garbage.text("stage"), garbage.at("user")), ("ResponseStarted", Some(&json!({}))));
     assert_eq!(garbage.int("responseStatus.code"), Some(401));
@@ -174,18 +174,18 @@ async fn unauthenticated_and_impersonated_requests_are_audited() {
 
 #[tokio::test]
 async fn oversized_events_are_truncated() {
-    let (world, shelf, scope) = audited("- {level: Request, verbs: [create]}", Some(2_000)).await;
+    let (world, audit_log, scope) = audited("- {level: Request, verbs: [create]}", Some(2_000)).await;
     let mut large = secret();
     large["stringData"]["more"] = "x".repeat(4_000).into();
     world.send(&format!("POST {SECRETS}"), large).await;
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     assert_eq!(events[1]["annotations"]["audit.k8s.io/truncated"], "true");
     assert!(!events[1].has("requestObject"));
 }
 
 #[tokio::test]
 async fn large_list_responses_are_truncated() {
-    let (world, shelf, scope) = audited("- {level: RequestResponse, verbs: [list]}", None).await;
+    let (world, audit_log, scope) = audited("- {level: RequestResponse, verbs: [list]}", None).await;
     let maps = "/api/v1/namespaces/default/configmaps";
     for name in 0..9 {
         let data = json!({"a": "x".repeat(1_000_000)});
@@ -195,7 +195,7 @@ async fn large_list_responses_are_truncated() {
     }
     world.send(&format!("GET {maps}?limit=1"), Tree::Null).await;
     world.send(&format!("GET {maps}"), Tree::Null).await;
-    let events = all(shelf, scope).await;
+    let events = all(audit_log, scope).await;
     assert!(events[1].has("responseObject"));
     assert!(!events[3].has("responseObject"));
     assert_eq!(events[3]["annotations"]["audit.k8s.io/truncated"], "true");
@@ -227,11 +227,11 @@ impl Writer for Full {
 
 #[tokio::test]
 async fn blocking_mode_writes_events_before_responding() {
-    let shelf = TestObjects::default();
-    let (world, _scope) = written_by(shelf.clone(), "- level: Metadata", Options::BLOCKING).await;
+    let audit_log = TestObjects::default();
+    let (world, _scope) = written_by(audit_log.clone(), "- level: Metadata", Options::BLOCKING).await;
     for seen in 1..4 {
         assert_eq!(world.send("GET /version", Tree::Null).await.0, 200);
-        let events = shelf.0.lock().unwrap();
+        let events = audit_log.0.lock().unwrap();
         let stages: Vec<&str> = events.iter().rev().take(2).map(|event| event.text("stage")).collect();
         assert_eq!((events.len(), stages), (2 * seen, vec!["ResponseComplete", "RequestReceived"]));
     }
@@ -243,9 +243,9 @@ async fn only_blocking_strict_mode_fails_requests_on_write_errors() {
     assert_eq!(world.send("GET /version", Tree::Null).await.0, 200);
     let strict = Options { mode: Mode::BlockingStrict, ..Options::BLOCKING };
     let (world, _scope) = written_by(Full, "- level: Metadata", strict).await;
-    let (code, told) = world.send("GET /version", Tree::Null).await;
+    let (code, response) = world.send("GET /version", Tree::Null).await;
     assert_eq!(code, 500);
-    assert!(told.text("message").contains("failed to store audit event"), "{told}");
+    assert!(response.text("message").contains("failed to store audit event"), "{response}");
     let (world, _scope) = written_by(Full, "- {level: Metadata, omitStages: [RequestReceived]}", strict).await;
     assert_eq!(world.send("GET /version", Tree::Null).await.0, 200, "the request is already processed");
 }

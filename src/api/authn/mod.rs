@@ -176,8 +176,10 @@ impl Authn {
         let own = self.audiences();
         match webhook.ask(token, if audiences.is_empty() { own } else { audiences }, own).await {
             Ok(TokenReviewResult::User(user, audiences)) => Ok(TokenUser { user: authenticated(user), audiences }),
-            Ok(TokenReviewResult::Nobody(told)) if told.is_empty() => Err(why),
-            Ok(TokenReviewResult::Nobody(told)) => Err(Refused::because(format!("{why}; the webhook: {told}"))),
+            Ok(TokenReviewResult::Unauthenticated(message)) if message.is_empty() => Err(why),
+            Ok(TokenReviewResult::Unauthenticated(message)) => {
+                Err(Refused::because(format!("{why}; the webhook: {message}")))
+            }
             Err(failed) => {
                 tracing::warn!(why = failed, "cannot call the authentication webhook");
                 Err(Refused::because(format!("{why}; the webhook failed: {failed}")))

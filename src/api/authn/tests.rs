@@ -44,7 +44,7 @@ struct World {
     clients: Authority,
     proxies: Authority,
     key: Arc<TokenKey>,
-    shelf: Arc<TestObjects>,
+    test_objects: Arc<TestObjects>,
     clock: Arc<ManualClock>,
     authn: Authn,
 }
@@ -55,7 +55,7 @@ fn world() -> World {
     let authority = |name: &str| Authority::open(&at(name), &at(&format!("{name}.key")), name, NOW).unwrap();
     let (clients, proxies) = (authority("clients"), authority("proxies"));
     let key = Arc::new(TokenKey::open(&at("service.key")).unwrap());
-    let shelf = Arc::new(TestObjects::default());
+    let test_objects = Arc::new(TestObjects::default());
     let clock = ManualClock::starting_at(i128::from(NOW) * 1_000_000_000);
     let trust = Trust {
         client_ca: clients.anchors(),
@@ -64,8 +64,8 @@ fn world() -> World {
         issuers: vec![tokens::issuer("cluster.local"), "https://before".into()],
         audiences: vec![tokens::issuer("cluster.local")],
     };
-    let authn = Authn::new(trust, shelf.clone(), clock.clone()).unwrap();
-    World { _folder: folder, clients, proxies, key, shelf, clock, authn }
+    let authn = Authn::new(trust, test_objects.clone(), clock.clone()).unwrap();
+    World { _folder: folder, clients, proxies, key, test_objects, clock, authn }
 }
 
 fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {
@@ -112,8 +112,8 @@ impl World {
     }
 
     fn with_bot(self) -> Self {
-        self.shelf.put("serviceaccounts", "ns", "bot", json!({"metadata": {"uid": "u1"}}));
-        self.shelf.put("pods", "ns", "web", json!({"metadata": {"uid": "u2"}}));
+        self.test_objects.put("serviceaccounts", "ns", "bot", json!({"metadata": {"uid": "u1"}}));
+        self.test_objects.put("pods", "ns", "web", json!({"metadata": {"uid": "u2"}}));
         self
     }
 }
@@ -168,10 +168,10 @@ fn a_bound_token_is_invalidated_with_its_object() {
     let world = world().with_bot();
     let token = world.token(|_| ());
     assert_eq!(world.bearer(&token), BOT);
-    world.shelf.put("pods", "ns", "web", json!({"metadata": {"uid": "another"}}));
+    world.test_objects.put("pods", "ns", "web", json!({"metadata": {"uid": "another"}}));
     assert_eq!(world.bearer(&token), REFUSED);
-    world.shelf.put("pods", "ns", "web", json!({"metadata": {"uid": "u2"}}));
-    world.shelf.remove("serviceaccounts", "ns", "bot");
+    world.test_objects.put("pods", "ns", "web", json!({"metadata": {"uid": "u2"}}));
+    world.test_objects.remove("serviceaccounts", "ns", "bot");
     assert_eq!(world.bearer(&token), REFUSED);
 }
 
@@ -214,7 +214,7 @@ fn a_bootstrap_token_must_match_an_unexpired_secret() {
             "auth-extra-groups": encode("system:bootstrappers:agents,system:masters"),
         });
         let tree = json!({"type": "bootstrap.kubernetes.io/token", "data": data});
-        world.shelf.put("secrets", "kube-system", "bootstrap-token-abcdef", tree);
+        world.test_objects.put("secrets", "kube-system", "bootstrap-token-abcdef", tree);
     };
     put("2999-01-01T00:00:00Z");
     assert_eq!(
@@ -241,7 +241,7 @@ fn legacy_tokens_are_tracked_and_can_be_invalidated() {
     let encoded = base64::engine::general_purpose::STANDARD.encode(&token);
     let put = |labels: Tree| {
         let tree = json!({"metadata": {"labels": labels}, "data": {"token": encoded}});
-        world.shelf.put("secrets", "ns", "bot-token", tree);
+        world.test_objects.put("secrets", "ns", "bot-token", tree);
     };
     let noted = || world.authn.used.take().len();
     put(json!({}));
@@ -252,7 +252,7 @@ fn legacy_tokens_are_tracked_and_can_be_invalidated() {
     assert_eq!((world.bearer(&token).as_str(), noted()), (BOT, 1));
     put(json!({(legacy::INVALID_SINCE): "2027-01-15"}));
     assert_eq!((world.bearer(&token).as_str(), noted()), (REFUSED, 0));
-    world.shelf.put("secrets", "ns", "bot-token", json!({"data": {"token": "b3RoZXI="}}));
+    world.test_objects.put("secrets", "ns", "bot-token", json!({"data": {"token": "b3RoZXI="}}));
     assert_eq!(world.bearer(&token), REFUSED);
 }
 
@@ -265,7 +265,7 @@ fn a_bootstrap_token_is_valid_only_for_the_api_audience() {
         "usage-bootstrap-authentication": encode("true"),
     });
     let tree = json!({"type": "bootstrap.kubernetes.io/token", "data": data});
-    world.shelf.put("secrets", "kube-system", "bootstrap-token-abcdef", tree);
+    world.test_objects.put("secrets", "kube-system", "bootstrap-token-abcdef", tree);
     let audiences = |asked: &[&str]| {
         let asked: Vec<String> = asked.iter().map(ToString::to_string).collect();
         world.authn.token_user("abcdef.0123456789abcdef", &asked).map(|found| found.audiences).ok()

@@ -176,8 +176,8 @@ mod tests {
 
     #[test]
     fn parse_errors_include_the_line_number() {
-        let told = Abac::parse("# fine\n{\"user\": 3}", "/p").unwrap_err();
-        assert!(told.starts_with("error reading policy file /p, line 2: {\"user\": 3}: "), "{told}");
+        let message = Abac::parse("# fine\n{\"user\": 3}", "/p").unwrap_err();
+        assert!(message.starts_with("error reading policy file /p, line 2: {\"user\": 3}: "), "{message}");
         assert!(Abac::parse(r#"{"apiVersion": "x/v1", "kind": "Policy"}"#, "/p").is_err());
     }
 }

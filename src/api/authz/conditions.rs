@@ -15,8 +15,8 @@ pub struct Conditions(Vec<(String, Program)>);
 
 impl Conditions {
     /// Reads `matchConditions` below the field `at`.
-    pub fn read(said: &Tree, at: &str, errors: &mut FieldErrors) -> Self {
-        let entries = said.items("matchConditions");
+    pub fn read(section: &Tree, at: &str, errors: &mut FieldErrors) -> Self {
+        let entries = section.items("matchConditions");
         if entries.len() > CONDITIONS_MAX {
             errors.too_many(format!("{at}.matchConditions"), entries.len(), CONDITIONS_MAX);
             return Self::default();
@@ -87,9 +87,9 @@ mod tests {
     use crate::object::tree::json;
 
     fn read(sources: &[&str]) -> (Conditions, FieldErrors) {
-        let said: Vec<Tree> = sources.iter().map(|source| json!({"expression": source})).collect();
+        let section: Vec<Tree> = sources.iter().map(|source| json!({"expression": source})).collect();
         let mut errors = FieldErrors::default();
-        let read = Conditions::read(&json!({"matchConditions": said}), "authorizers[0]", &mut errors);
+        let read = Conditions::read(&json!({"matchConditions": section}), "authorizers[0]", &mut errors);
         (read, errors)
     }
 
@@ -129,13 +129,20 @@ mod tests {
 
     #[test]
     fn validation_errors_match_upstream() {
-        let told = |sources: &[&str]| read(sources).1.message();
-        assert_eq!(told(&[" "]), "authorizers[0].matchConditions[0].expression: Required value");
-        assert_eq!(told(&["true", "true"]), "authorizers[0].matchConditions[1].expression: Duplicate value: \"true\"");
-        assert!(told(&["'x'"]).ends_with("must evaluate to bool but got string"), "{}", told(&["'x'"]));
-        let unknown = told(&["request.nobody == 'x'"]);
+        let error_message = |sources: &[&str]| read(sources).1.message();
+        assert_eq!(error_message(&[" "]), "authorizers[0].matchConditions[0].expression: Required value");
+        assert_eq!(
+            error_message(&["true", "true"]),
+            "authorizers[0].matchConditions[1].expression: Duplicate value: \"true\""
+        );
+        assert!(
+            error_message(&["'x'"]).ends_with("must evaluate to bool but got string"),
+            "{}",
+            error_message(&["'x'"])
+        );
+        let unknown = error_message(&["request.nobody == 'x'"]);
         assert!(unknown.contains("compilation failed: ERROR: <input>:1:8: undefined field 'nobody'"), "{unknown}");
         let many = vec!["true"; 65];
-        assert_eq!(told(&many), "authorizers[0].matchConditions: Too many: 65: must have at most 64 items");
+        assert_eq!(error_message(&many), "authorizers[0].matchConditions: Too many: 65: must have at most 64 items");
     }
 }

@@ -76,7 +76,7 @@ impl Config {
             .enumerate()
             .filter_map(|(n, entry)| reader.entry(entry, &format!("authorizers[{n}]")))
             .collect();
-        if let Some(why) = strict::complaint(&reader.unknown) {
+        if let Some(why) = strict::unknown_fields_error(&reader.unknown) {
             return Err(format!("{LOADING}: {why}"));
         }
         if !reader.errors.is_empty() {
@@ -138,9 +138,9 @@ impl<'a> Reader<'a> {
             return None;
         }
         self.name(name, &format!("{at}.name"));
-        let said = entry.get("webhook").filter(|said| !said.is_null());
-        let webhook = match (kind, said) {
-            (WEBHOOK, Some(said)) => Some(self.webhook(said, at)?),
+        let section = entry.get("webhook").filter(|section| !section.is_null());
+        let webhook = match (kind, section) {
+            (WEBHOOK, Some(section)) => Some(self.webhook(section, at)?),
             (WEBHOOK, None) => {
                 self.errors.required(format!("{at}.webhook"), "required when type=Webhook");
                 return None;
@@ -167,7 +167,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Upstream's error paths put a webhook's fields directly under the authorizer.
-    fn webhook(&mut self, said: &Tree, at: &str) -> Option<WebhookConfig> {
+    fn webhook(&mut self, section: &Tree, at: &str) -> Option<WebhookConfig> {
         const FIELDS: &[&str] = &[
             "authorizedTTL",
             "cacheAuthorizedRequests",
@@ -180,33 +180,33 @@ impl<'a> Reader<'a> {
             "connectionInfo",
             "matchConditions",
         ];
-        only(said, &format!("{at}.webhook"), FIELDS, &mut self.unknown);
-        let timeout = self.span(said, at, "timeout", None);
+        only(section, &format!("{at}.webhook"), FIELDS, &mut self.unknown);
+        let timeout = self.span(section, at, "timeout", None);
         if let Some(span) = timeout.filter(|span| *span > TIMEOUT_MAX) {
-            let shown = said.text("timeout");
+            let shown = section.text("timeout");
             let shown = if shown.is_empty() { format!("{span:?}") } else { shown.to_owned() };
             self.errors.invalid(format!("{at}.timeout"), shown, "must be > 0s and <= 30s");
         }
-        let authorized = self.span(said, at, "authorizedTTL", Some(AUTHORIZED_TTL));
-        let unauthorized = self.span(said, at, "unauthorizedTTL", Some(UNAUTHORIZED_TTL));
-        let version = self.one_of(said, at, "subjectAccessReviewVersion", Version::NAMES);
-        let of_conditions = said.text("matchConditionSubjectAccessReviewVersion");
+        let authorized = self.span(section, at, "authorizedTTL", Some(AUTHORIZED_TTL));
+        let unauthorized = self.span(section, at, "unauthorizedTTL", Some(UNAUTHORIZED_TTL));
+        let version = self.one_of(section, at, "subjectAccessReviewVersion", Version::NAMES);
+        let of_conditions = section.text("matchConditionSubjectAccessReviewVersion");
         let at_version = format!("{at}.matchConditionSubjectAccessReviewVersion");
         match of_conditions {
-            "" if !said.items("matchConditions").is_empty() => {
+            "" if !section.items("matchConditions").is_empty() => {
                 self.errors.required(at_version, "required if match conditions are specified");
             }
             "" | "v1" => (),
             other => self.errors.not_supported(at_version, other, &["v1"]),
         }
-        let policy = self.one_of(said, at, "failurePolicy", &["NoOpinion", "Deny"]);
-        let kubeconfig = self.connection(said, at);
-        said.items("matchConditions").iter().enumerate().for_each(|(n, one)| {
+        let policy = self.one_of(section, at, "failurePolicy", &["NoOpinion", "Deny"]);
+        let kubeconfig = self.connection(section, at);
+        section.items("matchConditions").iter().enumerate().for_each(|(n, one)| {
             only(one, &format!("{at}.webhook.matchConditions[{n}]"), &["expression"], &mut self.unknown)
         });
-        let conditions = Conditions::read(said, at, &mut self.errors);
+        let conditions = Conditions::read(section, at, &mut self.errors);
         let cached = |flag: &str, span: Option<Duration>| {
-            if said.flag(flag).unwrap_or(true) { span } else { Some(Duration::ZERO) }
+            if section.flag(flag).unwrap_or(true) { span } else { Some(Duration::ZERO) }
         };
         Some(WebhookConfig {
             kubeconfig: kubeconfig?,
@@ -220,9 +220,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a positive duration.
-    fn span(&mut self, said: &Tree, at: &str, field: &str, default: Option<Duration>) -> Option<Duration> {
+    fn span(&mut self, section: &Tree, at: &str, field: &str, default: Option<Duration>) -> Option<Duration> {
         let at = format!("{at}.{field}");
-        let text = said.text(field);
+        let text = section.text(field);
         let nanos = match text {
             "" => 0,
             text => match go_duration(text) {
@@ -251,8 +251,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn one_of(&mut self, said: &Tree, at: &str, field: &str, known: &[&str]) -> Option<String> {
-        let (at, value) = (format!("{at}.{field}"), said.text(field));
+    fn one_of(&mut self, section: &Tree, at: &str, field: &str, known: &[&str]) -> Option<String> {
+        let (at, value) = (format!("{at}.{field}"), section.text(field));
         if value.is_empty() {
             self.errors.required(at, "");
         } else if !known.contains(&value) {
@@ -263,9 +263,9 @@ impl<'a> Reader<'a> {
         None
     }
 
-    fn connection(&mut self, said: &Tree, at: &str) -> Option<String> {
+    fn connection(&mut self, section: &Tree, at: &str) -> Option<String> {
         let empty = Tree::Null;
-        let info = said.get("connectionInfo").unwrap_or(&empty);
+        let info = section.get("connectionInfo").unwrap_or(&empty);
         only(info, &format!("{at}.webhook.connectionInfo"), &["type", "kubeConfigFile"], &mut self.unknown);
         let (kind, file) = (info.text("type"), info.text("kubeConfigFile"));
         let (at_type, at_file) = (format!("{at}.connectionInfo.type"), format!("{at}.connectionInfo.kubeConfigFile"));
@@ -307,10 +307,10 @@ mod tests {
     }
 
     /// Expects one error per line.
-    fn check(entries: &str, told: Expect) {
+    fn check(entries: &str, expected_message: Expect) {
         let why = parse(entries).unwrap_err();
         let list = why.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&why);
-        told.assert_eq(&list.replace(", authorizers", ",\nauthorizers"));
+        expected_message.assert_eq(&list.replace(", authorizers", ",\nauthorizers"));
     }
 
     const WEBHOOK: &str = "

@@ -257,8 +257,8 @@ impl Authz {
             return AuthorizerDecision::Allowed(Reason::Rule(granted.clone()));
         }
         let errors = index.bindings_of(ask.user, ask.namespace()).filter_map(Granted::broken);
-        let told = aggregate(errors.collect());
-        let reason = if told.is_empty() { told } else { format!("RBAC: {told}") };
+        let message = aggregate(errors.collect());
+        let reason = if message.is_empty() { message } else { format!("RBAC: {message}") };
         AuthorizerDecision::None { reason, error: None }
     }
 
@@ -333,17 +333,17 @@ pub fn is_node(user: &User) -> bool {
 
 /// The 403 response to `ask`, with upstream's message.
 pub fn forbidden(ask: &AuthorizationAttributes<'_>, reason: &str) -> Status {
-    let told = denial(ask);
-    let told = if reason.is_empty() { told } else { format!("{told}: {reason}") };
+    let message = denial(ask);
+    let message = if reason.is_empty() { message } else { format!("{message}: {reason}") };
     match ask.what {
-        AccessTarget::Resource(at) => Status::forbidden(&GroupResource::new(at.group, at.resource), at.name, told),
-        AccessTarget::Path(_) => Status::forbidden(&GroupResource::new("", ""), "", told),
+        AccessTarget::Resource(at) => Status::forbidden(&GroupResource::new(at.group, at.resource), at.name, message),
+        AccessTarget::Path(_) => Status::forbidden(&GroupResource::new("", ""), "", message),
     }
 }
 
 fn denial(ask: &AuthorizationAttributes<'_>) -> String {
     let (user, verb) = (&ask.user.name, ask.verb);
-    let told = match ask.what {
+    let message = match ask.what {
         AccessTarget::Path(path) => format!("User {user:?} cannot {verb} path {path:?}"),
         AccessTarget::Resource(at) => {
             let slash = if at.subresource.is_empty() { "" } else { "/" };
@@ -356,7 +356,7 @@ fn denial(ask: &AuthorizationAttributes<'_>) -> String {
         }
     };
     // Escape request data so that a browser does not render it as HTML.
-    told.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 /// Joins errors in upstream's aggregate format.

@@ -134,9 +134,9 @@ mod tests {
             labels: "x in (1,2),!y",
             ..ResourceRef::default()
         };
-        let told = review(&AuthorizationAttributes::resource(&user, "list", at), Version::V1);
+        let sent = review(&AuthorizationAttributes::resource(&user, "list", at), Version::V1);
         assert_eq!(
-            told["spec"],
+            sent["spec"],
             json!({
                 "user": "jane", "groups": ["g"], "uid": "1", "extra": {"scopes": ["a"]},
                 "resourceAttributes": {
@@ -157,10 +157,10 @@ mod tests {
     #[test]
     fn v1beta1_names_the_groups_field_group() {
         let user = user();
-        let told = review(&AuthorizationAttributes::path(&user, "get", "/x"), Version::V1Beta1);
-        assert_eq!((told["spec"].get("groups"), &told["spec"]["group"]), (None, &json!(["g"])));
-        assert_eq!(told["spec"]["nonResourceAttributes"], json!({"path": "/x", "verb": "get"}));
-        assert_eq!(told["apiVersion"], json!("authorization.k8s.io/v1beta1"));
+        let sent = review(&AuthorizationAttributes::path(&user, "get", "/x"), Version::V1Beta1);
+        assert_eq!((sent["spec"].get("groups"), &sent["spec"]["group"]), (None, &json!(["g"])));
+        assert_eq!(sent["spec"]["nonResourceAttributes"], json!({"path": "/x", "verb": "get"}));
+        assert_eq!(sent["apiVersion"], json!("authorization.k8s.io/v1beta1"));
     }
 
     #[test]

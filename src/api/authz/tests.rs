@@ -15,9 +15,9 @@ struct TestObjects {
 
 impl TestObjects {
     fn with(policy: &str) -> Arc<Self> {
-        let shelf = Self::default();
-        shelf.add(policy);
-        Arc::new(shelf)
+        let test_objects = Self::default();
+        test_objects.add(policy);
+        Arc::new(test_objects)
     }
 
     fn add(&self, policy: &str) {
@@ -57,7 +57,7 @@ fn ask<'a>(user: &'a User, verb: &'a str, path: &'a str) -> AuthorizationAttribu
     AuthorizationAttributes::resource(user, verb, at)
 }
 
-fn told(policy: &str, user: &User, verb: &str, path: &str) -> String {
+fn decision(policy: &str, user: &User, verb: &str, path: &str) -> String {
     let authz = Authz::new(TestObjects::with(policy), &Metrics::new(0));
     match authz.decide(&ask(user, verb, path)) {
         Decision::Allowed(reason) => reason.to_string(),
@@ -74,20 +74,20 @@ fn a_role_binding_applies_only_in_its_namespace() {
     ";
     let bob = User::named("bob", &["system:authenticated"]);
     assert_eq!(
-        told(policy, &bob, "list", "ns::pods"),
+        decision(policy, &bob, "list", "ns::pods"),
         r#"RBAC: allowed by RoleBinding "readers/ns" of Role "reader" to User "bob""#
     );
     let bot = User::service_account("ns", "bot");
     assert_eq!(
-        told(policy, &bot, "get", "ns::pods/log:a"),
+        decision(policy, &bot, "get", "ns::pods/log:a"),
         r#"RBAC: allowed by RoleBinding "readers/ns" of Role "reader" to ServiceAccount "bot/ns""#
     );
     assert_eq!(
-        told(policy, &bob, "list", "other::pods"),
+        decision(policy, &bob, "list", "other::pods"),
         r#"pods is forbidden: User "bob" cannot list resource "pods" in API group "" in the namespace "other""#
     );
     assert_eq!(
-        told(policy, &bob, "get", "ns:apps:deployments/scale:web"),
+        decision(policy, &bob, "get", "ns:apps:deployments/scale:web"),
         r#"deployments.apps "web" is forbidden: User "bob" cannot get resource "deployments/scale" in API group "apps" in the namespace "ns""#
     );
 }
@@ -113,17 +113,17 @@ fn wildcards_names_and_paths_match_as_written() {
         ("get", "/logs/a/b", true),
         ("get", "/logs", false),
     ] {
-        assert_eq!(told(policy, &user, verb, path).starts_with("RBAC"), allowed, "{verb} {path}");
+        assert_eq!(decision(policy, &user, verb, path).starts_with("RBAC"), allowed, "{verb} {path}");
     }
 }
 
 #[test]
 fn only_system_masters_bypass_rbac() {
     let master = User::named("admin", &[MASTERS]);
-    assert_eq!(told("", &master, "delete", "::nodes:n"), "");
+    assert_eq!(decision("", &master, "delete", "::nodes:n"), "");
     let anonymous = User::named("system:anonymous", &["system:unauthenticated"]);
     assert_eq!(
-        told("", &anonymous, "get", "/<x>"),
+        decision("", &anonymous, "get", "/<x>"),
         r#"forbidden: User "system:anonymous" cannot get path "/&lt;x&gt;""#
     );
 }
@@ -132,18 +132,18 @@ fn only_system_masters_bypass_rbac() {
 fn a_denial_reports_bindings_to_missing_roles() {
     let user = User::named("bob", &[]);
     assert_eq!(
-        told("bind lost user bob", &user, "list", "::nodes"),
+        decision("bind lost user bob", &user, "list", "::nodes"),
         r#"nodes is forbidden: User "bob" cannot list resource "nodes" in API group "" at the cluster scope: RBAC: clusterrole.rbac.authorization.k8s.io "lost" not found"#
     );
 }
 
 #[test]
 fn a_new_binding_takes_effect_immediately() {
-    let shelf = TestObjects::with("role view\n  list  core  pods");
-    let authz = Authz::new(shelf.clone(), &Metrics::new(0));
+    let test_objects = TestObjects::with("role view\n  list  core  pods");
+    let authz = Authz::new(test_objects.clone(), &Metrics::new(0));
     let user = User::named("bob", &[]);
     assert!(!authz.decide(&ask(&user, "list", "ns::pods")).is_allowed());
-    shelf.add("bind view user bob");
+    test_objects.add("bind view user bob");
     assert!(authz.decide(&ask(&user, "list", "ns::pods")).is_allowed());
 }
 

@@ -1,7 +1,7 @@
 //! Decodes custom objects: parses untyped JSON, then applies the CRD's schema.
 
 use crate::api::pipeline::Api;
-use crate::api::pipeline::decode::{Strictness, json_of, type_meta, unfit, warnings_of};
+use crate::api::pipeline::decode::{Strictness, cannot_be_handled, json_of, type_meta, warnings_of};
 use crate::api::pipeline::resolved_request::ResolvedRequest;
 use crate::object::schema::custom::settle;
 use crate::object::schema::decode_untyped;
@@ -32,7 +32,7 @@ impl Api {
         }
         let kind = if meta.kind.is_empty() { expected.kind.to_string() } else { meta.kind };
         let gvk = Gvk::of(&api_version, &kind);
-        let decoded = decode_untyped(&bytes).map_err(|error| unfit(&expected, &gvk, &error.to_string()))?;
+        let decoded = decode_untyped(&bytes).map_err(|error| cannot_be_handled(&expected, &gvk, &error.to_string()))?;
         let mut tree = decoded.tree;
         if !tree.is_object() {
             return Err(unrecognized("the object is not a map"));
@@ -40,7 +40,7 @@ impl Api {
         tree.set("apiVersion", api_version);
         tree.set("kind", kind);
         crate::api::audit::request(&tree);
-        self.settle_custom(resolved, rules, tree, decoded.complaints)
+        self.settle_custom(resolved, rules, tree, decoded.strict_errors)
     }
 
     /// Prunes and defaults a custom object in the request's version. Unknown fields are reported according to
@@ -50,7 +50,7 @@ impl Api {
         resolved: &mut ResolvedRequest,
         rules: &CustomRules,
         mut tree: Tree,
-        mut complaints: Vec<String>,
+        mut strict_errors: Vec<String>,
     ) -> Result<Tree, Status> {
         let expected = resolved.gvk();
         if tree.text("kind") != expected.kind {
@@ -60,15 +60,15 @@ impl Api {
         }
         let Some(version) = rules.version(&expected.api_version()) else { return Ok(tree) };
         let settled = settle(&mut tree, version.schema.props())
-            .map_err(|error| unfit(&expected, &expected, &error.to_string()))?;
-        complaints.extend(settled.complaints);
+            .map_err(|error| cannot_be_handled(&expected, &expected, &error.to_string()))?;
+        strict_errors.extend(settled.strict_errors);
         match Strictness::of(resolved) {
-            _ if complaints.is_empty() => (),
+            _ if strict_errors.is_empty() => (),
             Strictness::Ignore => (),
-            Strictness::Warn => resolved.warnings.extend(complaints.iter().flat_map(|told| warnings_of(told))),
+            Strictness::Warn => resolved.warnings.extend(strict_errors.iter().flat_map(|message| warnings_of(message))),
             Strictness::Strict => {
-                let told = format!("strict decoding error: {}", complaints.join(", "));
-                return Err(unfit(&expected, &expected, &told));
+                let message = format!("strict decoding error: {}", strict_errors.join(", "));
+                return Err(cannot_be_handled(&expected, &expected, &message));
             }
         }
         Ok(tree)

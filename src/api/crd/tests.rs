@@ -62,15 +62,15 @@ async fn ratcheting_allows_unchanged_invalid_fields_with_a_warning() {
     let stricter = json!({"spec": definition(5)["spec"]});
     assert_eq!(patch(&world, &format!("{DEFINITIONS}/widgets.example.com"), stricter).await.0, 200);
     let warning = vec![r#"299 - "spec.size: Invalid value: 10: too large""#.to_owned()];
-    let mut told = (0, vec![]);
+    let mut response = (0, vec![]);
     for other in 2..1_000 {
-        told = patch(&world, &at, json!({"spec": {"other": other}})).await;
-        if !told.1.is_empty() {
+        response = patch(&world, &at, json!({"spec": {"other": other}})).await;
+        if !response.1.is_empty() {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    assert_eq!(told, (200, warning.clone()));
+    assert_eq!(response, (200, warning.clone()));
     assert_eq!(patch(&world, &format!("{at}/status"), json!({"status": {"seen": 1}})).await, (200, warning));
     assert_eq!(patch(&world, &at, json!({"spec": {"size": 9}})).await, (422, vec![]));
     assert_eq!(patch(&world, &at, json!({"spec": {"size": 5}})).await, (200, vec![]));

@@ -46,11 +46,11 @@ impl AccessWebhook {
         if let Some(verdict) = known {
             return opinion_of(&verdict);
         }
-        let told = |outcome: &str, took: Duration| {
+        let on_attempt = |outcome: &str, took: Duration| {
             self.metrics.access_hook_requests.with(&[&self.name, outcome]).add(1);
             self.metrics.access_hook_seconds.with(&[&self.name, outcome]).observe(took);
         };
-        let answer = match self.hook.ask(&review, told).await {
+        let answer = match self.hook.ask(&review, on_attempt).await {
             Ok(answer) => question::verdict(&answer).map_err(|why| (why, "error")),
             Err(failed) => Err((failed.why, failed.outcome)),
         };

@@ -84,26 +84,26 @@ impl Hook {
         self.outgoing.send(request).await
     }
 
-    /// Sends `review`, retrying transient failures. `told` receives the outcome and duration of each attempt.
-    pub async fn ask(&self, review: &Tree, told: impl Fn(Outcome, Duration) + Send) -> Result<Tree, Failed> {
-        let attempts = self.attempts(review.to_string().into(), told);
+    /// Sends `review`, retrying transient failures. `on_attempt` receives the outcome and duration of each attempt.
+    pub async fn ask(&self, review: &Tree, on_attempt: impl Fn(Outcome, Duration) + Send) -> Result<Tree, Failed> {
+        let attempts = self.attempts(review.to_string().into(), on_attempt);
         let gave_up = || Failed { why: TransportError::TimedOut.to_string(), outcome: "timeout" };
         tokio::time::timeout(TOTAL_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(gave_up()))
     }
 
-    async fn attempts(&self, body: Bytes, told: impl Fn(Outcome, Duration) + Send) -> Result<Tree, Failed> {
+    async fn attempts(&self, body: Bytes, on_attempt: impl Fn(Outcome, Duration) + Send) -> Result<Tree, Failed> {
         let mut backoff = BACKOFF_FIRST;
         let mut attempt = 1;
         loop {
             let since = self.clock.elapsed();
             let (failed, is_passing) = match parse_response(self.post(body.clone()).await) {
                 Ok(answer) => {
-                    told("success", self.clock.elapsed().saturating_sub(since));
+                    on_attempt("success", self.clock.elapsed().saturating_sub(since));
                     return Ok(answer);
                 }
                 Err(failed) => failed,
             };
-            told(failed.outcome, self.clock.elapsed().saturating_sub(since));
+            on_attempt(failed.outcome, self.clock.elapsed().saturating_sub(since));
             if !is_passing || attempt == ATTEMPTS_MAX {
                 return Err(Failed { why: format!("Post \"{}\": {}", self.url, failed.why), ..failed });
             }

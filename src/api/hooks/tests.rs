@@ -191,7 +191,7 @@ async fn token_reviews_check_audiences_and_are_cached() {
         TokenReviewResult::User(user, audiences) => {
             format!("{} {:?} {:?} {audiences:?}", user.name, user.groups, user.extra)
         }
-        TokenReviewResult::Nobody(why) => format!("nobody {why}"),
+        TokenReviewResult::Unauthenticated(why) => format!("nobody {why}"),
     };
     let good = webhook.ask("good", &api, &api).await;
     assert_eq!(user(good), r#"ann ["g"] {"k": ["v"]} ["api"]"#);
@@ -223,7 +223,7 @@ async fn webhooks_authenticate_and_authorize_requests() {
     let as_token = |token| [("authorization", format!("Bearer {token}"))];
     let send = |line, body, token| {
         let (world, headers) = (&world, as_token(token));
-        async move { world.send_as_nobody(line, body, &[(headers[0].0, &headers[0].1)]).await }
+        async move { world.send_without_certificate(line, body, &[(headers[0].0, &headers[0].1)]).await }
     };
     assert_eq!(send("GET /api/v1/namespaces/default/configmaps", Tree::Null, "good").await.0, 200);
     assert_eq!(send("GET /api/v1/namespaces/default/configmaps", Tree::Null, "bad").await.0, 401);
@@ -232,18 +232,18 @@ async fn webhooks_authenticate_and_authorize_requests() {
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "r"},
         "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}],
     });
-    let (code, told) = send("POST /apis/rbac.authorization.k8s.io/v1/clusterroles", role, "good").await;
-    assert_eq!(code, 201, "{told}");
+    let (code, response) = send("POST /apis/rbac.authorization.k8s.io/v1/clusterroles", role, "good").await;
+    assert_eq!(code, 201, "{response}");
     let review = |user: &str| {
         let at = json!({"verb": "get", "resource": "pods"});
         json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {"user": user, "resourceAttributes": at}})
     };
     const REVIEWS: &str = "POST /apis/authorization.k8s.io/v1/subjectaccessreviews";
-    let (_, told) = world.send(REVIEWS, review("bob")).await;
-    assert_eq!(told["status"], json!({"allowed": false, "denied": true, "reason": "not him"}));
-    let (_, told) = world.send(REVIEWS, review("both")).await;
+    let (_, response) = world.send(REVIEWS, review("bob")).await;
+    assert_eq!(response["status"], json!({"allowed": false, "denied": true, "reason": "not him"}));
+    let (_, response) = world.send(REVIEWS, review("both")).await;
     assert_eq!(
-        told["status"]["evaluationError"],
+        response["status"]["evaluationError"],
         json!("webhook subject access review returned both allow and deny response")
     );
     let page = world.api.metrics.render();
@@ -255,7 +255,7 @@ async fn webhooks_authenticate_and_authorize_requests() {
 async fn an_unreachable_webhook_reports_a_dial_error() {
     let mut server = TestWebhook::start(by_name).await;
     server.kubeconfig.server = "https://localhost:1/review".into();
-    let told = said(&server.access(true, ""), "ann").await;
-    assert!(told.contains("dial tcp localhost:1: "), "{told}");
+    let response = said(&server.access(true, ""), "ann").await;
+    assert!(response.contains("dial tcp localhost:1: "), "{response}");
     assert_eq!(server.clock.elapsed(), Duration::ZERO);
 }

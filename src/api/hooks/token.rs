@@ -23,7 +23,7 @@ pub enum TokenReviewResult {
     /// Authenticated, for this subset of the requested audiences.
     User(Arc<User>, Vec<String>),
     /// Not authenticated, with the webhook's error message.
-    Nobody(String),
+    Unauthenticated(String),
 }
 
 pub struct TokenWebhook {
@@ -75,8 +75,10 @@ impl TokenWebhook {
             Err(failed) => Err(failed.why),
         };
         // A rejection with an error may be transient, so it is not cached.
-        let settled =
-            answer.as_ref().ok().filter(|answer| !matches!(answer, TokenReviewResult::Nobody(why) if !why.is_empty()));
+        let settled = answer
+            .as_ref()
+            .ok()
+            .filter(|answer| !matches!(answer, TokenReviewResult::Unauthenticated(why) if !why.is_empty()));
         self.metrics.token_fetch_results.with(&[if settled.is_some() { "ok" } else { "error" }]).add(1);
         if let Some(answer) = settled {
             let now = self.clock.elapsed();
@@ -110,10 +112,10 @@ fn read(review: &Tree, wanted: &[String], own: &[String]) -> Result<TokenReviewR
     let got = if got.is_empty() { own } else { &got };
     let good: Vec<String> = wanted.iter().filter(|one| got.contains(one)).cloned().collect();
     if !review.flag("status.authenticated").unwrap_or(false) {
-        return Ok(TokenReviewResult::Nobody(review.text("status.error").to_owned()));
+        return Ok(TokenReviewResult::Unauthenticated(review.text("status.error").to_owned()));
     }
     if good.is_empty() && !wanted.is_empty() {
-        return Ok(TokenReviewResult::Nobody(String::new()));
+        return Ok(TokenReviewResult::Unauthenticated(String::new()));
     }
     let mut extra = BTreeMap::new();
     for (key, values) in review.map("status.user.extra").into_iter().flatten() {

@@ -11,14 +11,14 @@ use http_body_util::BodyExt;
 use super::request_id::AUDIT_ID;
 use crate::api::answer::Answer;
 use crate::api::audit;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::pipeline::Api;
 use crate::api::route::is_long;
 
 /// Makes the request's record current for inner layers and handlers.
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
     next: Next,
 ) -> Answer {

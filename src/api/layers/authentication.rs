@@ -8,7 +8,7 @@ use http::HeaderMap;
 
 use crate::api::audit;
 use crate::api::authn::{self, impersonate};
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::leader_forwarder::HANDED_OVER;
 use crate::api::pipeline::Api;
 use crate::api::route::{ask, is_long};
@@ -17,7 +17,7 @@ use crate::object::{Status, User};
 /// Rejects unauthenticated requests and hides the credentials from inner layers.
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     mut request: Request,
 ) -> Result<Request, Status> {
     let headers = std::mem::take(request.headers_mut());
@@ -27,8 +27,8 @@ pub async fn layer(
     Ok(request)
 }
 
-async fn identify(api: &Api, progress: &Progress, headers: &HeaderMap) -> Result<Arc<User>, Status> {
-    let Progress { line, peer, received, .. } = progress;
+async fn identify(api: &Api, progress: &RequestState, headers: &HeaderMap) -> Result<Arc<User>, Status> {
+    let RequestState { line, peer, received, .. } = progress;
     let user = api.authn.recognize(headers, &peer.certificates, &line.path).await;
     if let Some((audit, record)) = api.audit.get().zip(audit::current()) {
         let nobody = Arc::default();

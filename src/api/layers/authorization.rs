@@ -5,14 +5,14 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Request, State};
 
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::pipeline::{Api, permit};
 use crate::api::route::ask;
 use crate::object::Status;
 
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
 ) -> Result<Request, Status> {
     let since = api.clock.elapsed();

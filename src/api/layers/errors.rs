@@ -16,7 +16,7 @@ use http::header::{ACCEPT, CONTENT_LENGTH, HeaderValue, USER_AGENT};
 
 use crate::api::answer::{Answer, failure, warn};
 use crate::api::audit;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::negotiate::{self, Format};
 use crate::object::Status;
 
@@ -33,7 +33,7 @@ impl IntoResponse for Status {
 }
 
 /// Encodes errors and converts panics to responses.
-pub async fn layer(Extension(progress): Extension<Arc<Progress>>, request: Request, next: Next) -> Answer {
+pub async fn layer(Extension(progress): Extension<Arc<RequestState>>, request: Request, next: Next) -> Answer {
     let [accept, agent] = [ACCEPT, USER_AGENT].map(|name| request.headers().get(name).cloned());
     let answered = AssertUnwindSafe(next.run(request)).catch_unwind().await;
     let Ok(mut answer) = answered else {

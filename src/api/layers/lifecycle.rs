@@ -9,14 +9,14 @@ use axum::response::IntoResponse;
 use http::header::USER_AGENT;
 
 use crate::api::answer::{Answer, stopping};
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::pipeline::Api;
 use crate::api::route::is_served_during_shutdown;
 use crate::object::{Reason, Status};
 
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
 ) -> Result<Request, Answer> {
     if api.is_closed.load(Ordering::Acquire) {

@@ -10,7 +10,7 @@ use http::StatusCode;
 use http_body::Body;
 
 use crate::api::answer::Answer;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::flow::Load;
 use crate::api::pipeline::Api;
 use crate::api::request::RequestLine;
@@ -18,7 +18,7 @@ use crate::api::route::load_of;
 
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
     next: Next,
 ) -> Answer {

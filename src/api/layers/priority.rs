@@ -11,7 +11,7 @@ use super::metrics::terminated;
 use super::timeout;
 use crate::api::answer::{Answer, text};
 use crate::api::authz::MASTERS;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::flow::{Class, Digest, Load, Refused, Seat};
 use crate::api::pipeline::Api;
 use crate::api::route::load_of;
@@ -22,7 +22,7 @@ const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prio
 /// Attaches the seat to the request. The handler releases it, or keeps it for work after the response.
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
     next: Next,
 ) -> Answer {
@@ -43,7 +43,7 @@ pub async fn layer(
 }
 
 /// Waits for a seat. Long-running requests need none, except watches during initialization.
-async fn seat(api: &Api, progress: &Progress, load: Load) -> (Option<Arc<Class>>, Result<Seat, Refused>) {
+async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Class>>, Result<Seat, Refused>) {
     let (line, user) = (&progress.line, progress.user());
     let is_admin = user.in_group(MASTERS);
     if load == Load::LongRunning && !line.is_watch() {
@@ -61,7 +61,7 @@ async fn seat(api: &Api, progress: &Progress, load: Load) -> (Option<Arc<Class>>
     (Some(class), seat)
 }
 
-fn too_many(api: &Api, progress: &Progress, load: Load, refused: &Refused) -> Answer {
+fn too_many(api: &Api, progress: &RequestState, load: Load, refused: &Refused) -> Answer {
     let kind = if load == Load::Write { "mutating" } else { "readOnly" };
     api.metrics.rejected.with(&[kind]).add(1);
     terminated(api, &progress.line, "429");

@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use http::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 
 use crate::api::answer::Answer;
-use crate::api::context::{Peer, Progress};
+use crate::api::context::{Peer, RequestState};
 use crate::api::pipeline::Api;
 use crate::base::rand;
 
@@ -27,7 +27,7 @@ pub async fn layer(
             HeaderValue::from_str(&rand::uuid(&*api.rand)).unwrap_or(HeaderValue::from_static("none"))
         });
     request.headers_mut().insert(AUDIT_ID, id.clone());
-    let progress = Progress::new(&request, peer, api.clock.elapsed());
+    let progress = RequestState::new(&request, peer, api.clock.elapsed());
     request.extensions_mut().insert(progress);
     let mut answer = next.run(request).await;
     answer.headers_mut().insert(AUDIT_ID, id);

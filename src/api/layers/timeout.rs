@@ -9,7 +9,7 @@ use axum::middleware::Next;
 
 use super::metrics::terminated;
 use crate::api::answer::Answer;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::flow::Load;
 use crate::api::pipeline::Api;
 use crate::api::request::RequestLine;
@@ -21,7 +21,7 @@ use crate::object::{Reason, Verb};
 /// Cancels a request at its timeout, which includes time spent queued.
 pub async fn layer(
     State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
     next: Next,
 ) -> Result<Answer, Status> {

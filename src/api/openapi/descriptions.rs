@@ -88,14 +88,14 @@ impl DescriptionCache {
         }
         let descriptions = Arc::new(Descriptions::unpack());
         kept.descriptions = Some(descriptions.clone());
-        let (shelf, stopping) = (self.0.clone(), scope.clone());
+        let (cache, stopping) = (self.0.clone(), scope.clone());
         scope.spawn("descriptions", async move {
             loop {
                 tokio::select! {
                     () = tokio::time::sleep(KEPT_FOR) => (),
                     () = stopping.stopping() => return,
                 }
-                let mut kept = lock(&shelf);
+                let mut kept = lock(&cache);
                 if !std::mem::take(&mut kept.was_asked) {
                     kept.descriptions = None;
                     return;
@@ -144,10 +144,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_texts_are_forgotten_when_nobody_asks() {
-        let (shelf, scope) = (DescriptionCache::default(), Scope::root("test"));
-        let weak = Arc::downgrade(&shelf.get(&scope));
+        let (cache, scope) = (DescriptionCache::default(), Scope::root("test"));
+        let weak = Arc::downgrade(&cache.get(&scope));
         tokio::time::sleep(Duration::from_secs(59)).await;
-        shelf.get(&scope);
+        cache.get(&scope);
         tokio::time::sleep(Duration::from_secs(59)).await;
         assert!(weak.upgrade().is_some());
         tokio::time::sleep(Duration::from_secs(120)).await;

@@ -114,8 +114,9 @@ impl Api {
             meta::check_object(&resolved.resource, tree, None, errors);
         });
         if !errors.is_empty() {
-            return Err(errors
-                .into_status(&resolved.resource.complaint_gvk(&resolved.version().name), tree.text("metadata.name")));
+            return Err(
+                errors.into_status(&resolved.resource.error_gvk(&resolved.version().name), tree.text("metadata.name"))
+            );
         }
         warnings.extend(with_lazy_paths(|| rules.warnings(tree, None)));
         self.admission.validate(&attributes, Some(tree), &mut warnings)?;

@@ -137,14 +137,14 @@ mod tests {
 
     #[test]
     fn continue_token_errors_match_upstream() {
-        let told = |token: &str| {
+        let error_message = |token: &str| {
             let message = Cursor::read(token, "").unwrap_err().message;
             message.strip_prefix("invalid continue token: continue key is not valid: ").expect("a reason").to_owned()
         };
-        let of = |json: &str| told(&URL_SAFE_NO_PAD.encode(json));
-        assert_eq!(told("ab!"), "illegal base64 data at input byte 2");
-        assert_eq!(told("abcde"), "illegal base64 data at input byte 4");
-        assert_eq!(told("abc"), "invalid character 'i' looking for beginning of value");
+        let of = |json: &str| error_message(&URL_SAFE_NO_PAD.encode(json));
+        assert_eq!(error_message("ab!"), "illegal base64 data at input byte 2");
+        assert_eq!(error_message("abcde"), "illegal base64 data at input byte 4");
+        assert_eq!(error_message("abc"), "invalid character 'i' looking for beginning of value");
         assert_eq!(of("{}"), "server does not recognize this encoded version ");
         assert_eq!(of(r#"{"v":"v2"}"#), "server does not recognize this encoded version v2");
         let version = r#""v":"meta.k8s.io/v1""#;

@@ -67,7 +67,7 @@ impl Api {
                     Envelope::open(&bytes).map_err(|error| unrecognized(&expected, &error.to_string(), &bytes))?;
                 let gvk = stated(&expected, envelope.api_version, envelope.kind);
                 self.check_kind(resolved, &expected, &gvk)?;
-                envelope.decode(schema).map_err(|error| unfit(&expected, &gvk, &error.to_string()))?
+                envelope.decode(schema).map_err(|error| cannot_be_handled(&expected, &gvk, &error.to_string()))?
             }
             Body::Patch(..) => return Err(Status::bad_request("expected an object, got a patch")),
             body => {
@@ -78,7 +78,7 @@ impl Api {
                         // A wrong kind is reported before other decoding errors.
                         let gvk = stated_kind(&expected, &text)?;
                         self.check_kind(resolved, &expected, &gvk)?;
-                        decoded.map_err(|error| unfit(&expected, &gvk, &error.to_string()))?
+                        decoded.map_err(|error| cannot_be_handled(&expected, &gvk, &error.to_string()))?
                     }
                 };
                 accept(resolved, &expected, text.with_repeated(decoded))?
@@ -119,7 +119,7 @@ impl Api {
                 gvk.api_version()
             )
         };
-        Err(unfit(expected, gvk, &why))
+        Err(cannot_be_handled(expected, gvk, &why))
     }
 
     /// Whether upstream's scheme has the kind, including lists and subresource-only kinds.
@@ -164,13 +164,15 @@ fn is_kind(tree: &Tree, expected: &Gvk) -> bool {
 
 /// Handles unknown and duplicate fields according to `fieldValidation`.
 fn accept(resolved: &mut ResolvedRequest, expected: &Gvk, decoded: Decoded) -> Result<Tree, Status> {
-    if !decoded.complaints.is_empty() {
+    if !decoded.strict_errors.is_empty() {
         match Strictness::of(resolved) {
             Strictness::Ignore => (),
-            Strictness::Warn => resolved.warnings.extend(decoded.complaints.iter().flat_map(|told| warnings_of(told))),
+            Strictness::Warn => resolved
+                .warnings
+                .extend(decoded.strict_errors.iter().flat_map(|error_message| warnings_of(error_message))),
             Strictness::Strict => {
-                let told = format!("strict decoding error: {}", decoded.complaints.join(", "));
-                return Err(unfit(expected, expected, &told));
+                let error_message = format!("strict decoding error: {}", decoded.strict_errors.join(", "));
+                return Err(cannot_be_handled(expected, expected, &error_message));
             }
         }
     }
@@ -178,12 +180,12 @@ fn accept(resolved: &mut ResolvedRequest, expected: &Gvk, decoded: Decoded) -> R
 }
 
 /// Converts an error to warnings, one per line of a YAML error.
-pub(crate) fn warnings_of(complaint: &str) -> Vec<String> {
+pub(crate) fn warnings_of(message: &str) -> Vec<String> {
     const YAML: &str = "yaml: unmarshal errors:\n";
-    let lines = complaint.strip_prefix("error converting YAML to JSON: ").unwrap_or(complaint).strip_prefix(YAML);
+    let lines = message.strip_prefix("error converting YAML to JSON: ").unwrap_or(message).strip_prefix(YAML);
     match lines {
         Some(lines) => lines.lines().map(|line| line.trim().to_owned()).collect(),
-        None => vec![complaint.to_owned()],
+        None => vec![message.to_owned()],
     }
 }
 
@@ -225,7 +227,7 @@ impl Text {
     }
 
     fn with_repeated(self, mut decoded: Decoded) -> Decoded {
-        decoded.complaints.splice(0..0, self.repeated);
+        decoded.strict_errors.splice(0..0, self.repeated);
         decoded
     }
 }
@@ -336,7 +338,7 @@ fn summary(bytes: &[u8]) -> String {
     }
 }
 
-pub(crate) fn unfit(expected: &Gvk, gvk: &Gvk, why: &str) -> Status {
+pub(crate) fn cannot_be_handled(expected: &Gvk, gvk: &Gvk, why: &str) -> Status {
     Status::bad_request(format!(
         "{} in version {:?} cannot be handled as a {}: {why}",
         gvk.kind, gvk.version, expected.kind

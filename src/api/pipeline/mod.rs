@@ -193,7 +193,7 @@ impl Api {
     /// Executes a call that is already authorized.
     pub(crate) async fn run(&self, call: Call) -> Result<Answer, Status> {
         let resolved = ResolvedRequest::find(&self.registry, call)?;
-        let told = resolved.warnings.clone();
+        let early_warnings = resolved.warnings.clone();
         let answer = if resolved.resource.is_custom {
             let view = CustomView::of(&resolved);
             match self.perform(resolved).await {
@@ -205,8 +205,8 @@ impl Api {
         };
         answer.map_err(|mut status| {
             // The deprecation warning is also sent with errors.
-            if !status.warnings.starts_with(&told) {
-                status.warnings.splice(0..0, told);
+            if !status.warnings.starts_with(&early_warnings) {
+                status.warnings.splice(0..0, early_warnings);
             }
             status
         })

@@ -41,7 +41,7 @@ impl Api {
         let patched = apply_patch(kind, live, bytes, schema)?;
         let rules = resolved.resource.rules.clone();
         if let Some(custom) = rules.custom() {
-            let tree = self.settle_custom(resolved, custom, patched.tree, patched.complaints)?;
+            let tree = self.settle_custom(resolved, custom, patched.tree, patched.strict_errors)?;
             return settle(resolved, tree);
         }
         let mut tree = self.decode_patched(resolved, kind, bytes, patched, schema)?;
@@ -63,14 +63,14 @@ impl Api {
             PatchKind::Strategic => patch::strategic::show_patch(patch),
             _ => patch::show_patched(kind, &patched.tree, patch, schema),
         };
-        let decoded = decode(&text, schema).map_err(|error| unfit(shown(), &error.to_string()))?;
-        let mut complaints = patched.complaints;
-        complaints.extend(decoded.complaints);
+        let decoded = decode(&text, schema).map_err(|error| invalid_patch(shown(), &error.to_string()))?;
+        let mut strict_errors = patched.strict_errors;
+        strict_errors.extend(decoded.strict_errors);
         match Strictness::of(resolved) {
-            Strictness::Strict if !complaints.is_empty() => {
-                return Err(unfit(shown(), &format!("strict decoding error: {}", complaints.join(", "))));
+            Strictness::Strict if !strict_errors.is_empty() => {
+                return Err(invalid_patch(shown(), &format!("strict decoding error: {}", strict_errors.join(", "))));
             }
-            Strictness::Warn => resolved.warnings.extend(complaints.iter().flat_map(|told| warnings_of(told))),
+            Strictness::Warn => resolved.warnings.extend(strict_errors.iter().flat_map(|message| warnings_of(message))),
             _ => (),
         }
         let mut tree = decoded.tree;
@@ -159,7 +159,7 @@ impl Api {
         let schema = schema.ok_or_else(|| Status::internal("Scale has no schema"))?;
         let patched = match kind {
             // Only the replica count can be applied.
-            PatchKind::Apply => Patched { tree: overlay(scale, &read_config(bytes)?), complaints: Vec::new() },
+            PatchKind::Apply => Patched { tree: overlay(scale, &read_config(bytes)?), strict_errors: Vec::new() },
             kind => apply_patch(kind, scale, bytes, schema)?,
         };
         self.decode_patched(resolved, kind, bytes, patched, schema)
@@ -207,11 +207,11 @@ fn check_repeated(resolved: &mut ResolvedRequest, bytes: &[u8]) -> Result<(), St
     if repeated.is_empty() {
         return Ok(());
     }
-    let told = format!("error converting YAML to JSON: yaml: unmarshal errors:\n  {}", repeated.join("\n  "));
+    let message = format!("error converting YAML to JSON: yaml: unmarshal errors:\n  {}", repeated.join("\n  "));
     if strictness == Strictness::Strict {
-        return Err(Status::bad_request(format!("error strict decoding YAML: {told}")));
+        return Err(Status::bad_request(format!("error strict decoding YAML: {message}")));
     }
-    resolved.warnings.extend(warnings_of(&told));
+    resolved.warnings.extend(warnings_of(&message));
     Ok(())
 }
 
@@ -237,7 +237,7 @@ fn read_config(bytes: &[u8]) -> Result<Tree, Status> {
     }
 }
 
-fn unfit(shown: String, why: &str) -> Status {
+fn invalid_patch(shown: String, why: &str) -> Status {
     let mut errors = FieldErrors::default();
     errors.invalid("patch", shown, why);
     errors.into_status(&Gvk::default(), "")

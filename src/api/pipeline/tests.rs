@@ -15,8 +15,8 @@ async fn decoding_errors_name_the_expected_type() {
     let protobuf = [("content-type", "application/vnd.kubernetes.protobuf")];
     let (code, status) = world.send_with(&format!("POST {MAPS}"), json!({}), &protobuf).await;
     let why = "provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]";
-    let told = format!("the object provided is unrecognized (must be of type ConfigMap): {why} ({{}})");
-    assert_eq!((code, status.text("message")), (400, told.as_str()));
+    let expected = format!("the object provided is unrecognized (must be of type ConfigMap): {why} ({{}})");
+    assert_eq!((code, status.text("message")), (400, expected.as_str()));
 
     let (_, status) = world.send(&format!("POST {MAPS}"), json!({"apiVersion": "a/b/c", "kind": "ConfigMap"})).await;
     let message = status.text("message");

@@ -229,18 +229,18 @@ mod tests {
     }
 
     /// The events, each with its delay in seconds.
-    async fn told(mut events: Events) -> Vec<(String, u64)> {
-        let (since, mut told) = (Instant::now(), Vec::new());
+    async fn timed_events(mut events: Events) -> Vec<(String, u64)> {
+        let (since, mut timed_events) = (Instant::now(), Vec::new());
         while let Some(event) = events.next().await {
             let kind = match event.unwrap() {
                 Event::Bookmark { revision, initial_done } => format!("bookmark {revision} {initial_done}"),
                 Event::Added(object) => format!("added {}", object.key().name()),
                 other => format!("{other:?}"),
             };
-            told.push((kind, since.elapsed().as_secs()));
+            timed_events.push((kind, since.elapsed().as_secs()));
         }
-        told.push(("end".into(), since.elapsed().as_secs()));
-        told
+        timed_events.push(("end".into(), since.elapsed().as_secs()));
+        timed_events
     }
 
     #[tokio::test]
@@ -254,7 +254,7 @@ mod tests {
         let unwanted = Options { timeout_seconds: Some(150), ..Options::default() };
         let both = (watch(&world, wanted), watch(&world, unwanted));
         tokio::time::pause();
-        let (with, without) = tokio::join!(told(both.0), told(both.1));
+        let (with, without) = tokio::join!(timed_events(both.0), timed_events(both.1));
         let bookmark = format!("bookmark {revision} false");
         let expected = [("added a", 0), (&*bookmark, 60), (&*bookmark, 120), ("end", 150)];
         assert_eq!(with, expected.map(|(kind, secs)| (kind.to_owned(), secs)));

@@ -165,8 +165,8 @@ mod tests {
         assert_eq!(list("?labelSelector=app%3Dother").await.1.items("items").len(), 0);
         assert_eq!(list("?fieldSelector=metadata.name%3Dyoung").await.1.items("items").len(), 0);
         let (code, young) = list("/young").await;
-        let told = "podmetrics.metrics.k8s.io \"default/young\" not found";
-        assert_eq!((code, young.text("message")), (404, told));
+        let expected = "podmetrics.metrics.k8s.io \"default/young\" not found";
+        assert_eq!((code, young.text("message")), (404, expected));
         assert_eq!(list("/nobody").await.1.text("message"), "pods \"nobody\" not found");
         assert_eq!(list("?watch=true").await.0, 405);
         let (_, group) = world.send(&format!("GET {at}"), Tree::Null).await;

@@ -137,9 +137,9 @@ async fn access(api: &Api, review: &mut Tree, user: Arc<User>) -> Result<(), Sta
     if status.text("reason").is_empty() {
         status.unset("reason");
     }
-    let complaints: Vec<String> = error.into_iter().chain(selecting.complaints).collect();
-    if !complaints.is_empty() {
-        status.set("evaluationError", complaints.join("; "));
+    let parse_errors: Vec<String> = error.into_iter().chain(selecting.parse_errors).collect();
+    if !parse_errors.is_empty() {
+        status.set("evaluationError", parse_errors.join("; "));
     }
     review.set("status", status);
     Ok(())

@@ -14,7 +14,7 @@ pub struct ParsedSelectors {
     pub fields: String,
     pub labels: String,
     /// Errors for the omitted requirements.
-    pub complaints: Vec<String>,
+    pub parse_errors: Vec<String>,
 }
 
 /// Checks both selectors of `spec.resourceAttributes`.
@@ -70,7 +70,7 @@ fn check(requirement: &Tree, path: &str, is_label: bool, errors: &mut FieldError
 pub fn read(attributes: &Tree) -> ParsedSelectors {
     let mut found = ParsedSelectors::default();
     let (fields, labels) = (attributes.get("fieldSelector"), attributes.get("labelSelector"));
-    let told = |name: &str, kept: bool| {
+    let error_message = |name: &str, kept: bool| {
         let much = if kept { "partially ignored" } else { "ignored" };
         format!("{PATH}.{name} {much} due to parse error")
     };
@@ -84,7 +84,7 @@ pub fn read(attributes: &Tree) -> ParsedSelectors {
             _ => good.join(","),
         };
         if is_bad {
-            found.complaints.push(told("fieldSelector", !found.fields.is_empty()));
+            found.parse_errors.push(error_message("fieldSelector", !found.fields.is_empty()));
         }
     }
     if let Some(selector) = labels {
@@ -97,7 +97,7 @@ pub fn read(attributes: &Tree) -> ParsedSelectors {
             _ => good.join(","),
         };
         if is_bad {
-            found.complaints.push(told("labelSelector", !good.is_empty()));
+            found.parse_errors.push(error_message("labelSelector", !good.is_empty()));
         }
     }
     found
@@ -141,10 +141,10 @@ mod tests {
         );
         let two = of(json!([node, {"key": "a", "operator": "Exists"}]));
         assert_eq!(two.fields, "spec.nodeName=n1");
-        assert_eq!(two.complaints, ["spec.resourceAttributes.fieldSelector partially ignored due to parse error"]);
+        assert_eq!(two.parse_errors, ["spec.resourceAttributes.fieldSelector partially ignored due to parse error"]);
         let raw = read(&json!({"fieldSelector": {"rawSelector": "a in b"}, "labelSelector": {"rawSelector": "a in"}}));
         assert_eq!(raw.fields, "");
-        assert_eq!(raw.complaints.len(), 2);
+        assert_eq!(raw.parse_errors.len(), 2);
         let labels =
             json!([{"key": "a", "operator": "In", "values": ["1", "2"]}, {"key": "b", "operator": "DoesNotExist"}]);
         assert_eq!(read(&json!({"labelSelector": {"requirements": labels}})).labels, "a in (1,2),!b");
@@ -152,17 +152,20 @@ mod tests {
 
     #[test]
     fn exactly_one_of_raw_selector_and_requirements_is_required() {
-        let told = |attributes: Tree| {
+        let error_message = |attributes: Tree| {
             let mut errors = FieldErrors::default();
             validate(&attributes, &mut errors);
             errors.message()
         };
         assert_eq!(
-            told(json!({"labelSelector": {}})),
+            error_message(json!({"labelSelector": {}})),
             "spec.resourceAttributes.labelSelector.requirements: Required value: when spec.resourceAttributes.labelSelector is specified, requirements or rawSelector is required"
         );
         let both = json!({"fieldSelector": {"rawSelector": "a=b", "requirements": [{"key": "", "operator": "In"}]}});
-        let told = told(both);
-        assert!(told.contains("may not specified at the same time") && told.contains("requirements[0].key: Required"));
+        let error_message = error_message(both);
+        assert!(
+            error_message.contains("may not specified at the same time")
+                && error_message.contains("requirements[0].key: Required")
+        );
     }
 }

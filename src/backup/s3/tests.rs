@@ -78,12 +78,12 @@ fn file() -> (tempfile::TempDir, PathBuf) {
 
 #[tokio::test]
 async fn uploads_are_verified() {
-    for (given, complaint) in [(&b"all of"[..], "6 bytes instead of 9"), (b"all of xx", "its checksum differs")] {
+    for (given, expected) in [(&b"all of"[..], "6 bytes instead of 9"), (b"all of xx", "its checksum differs")] {
         let (config, requests) =
             server(move |method, _| (200, if method == "GET" { given.to_vec() } else { Vec::new() }));
         let (_dir, path) = file();
         let error = S3::new(config, clock()).unwrap().put(&path, "a.snapshot").await.unwrap_err().to_string();
-        assert!(error.contains(complaint) && error.contains("other data than was uploaded"), "{error}");
+        assert!(error.contains(expected) && error.contains("other data than was uploaded"), "{error}");
         assert_eq!(requests.load(Ordering::SeqCst), 3, "put, get, and delete of the corrupt upload");
     }
 }

@@ -106,6 +106,6 @@ async fn run(transaction: Transaction<'_>) -> Result<(), ApplyError> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(ApplyError::Refused(said.lines().take(5).collect::<Vec<_>>().join("; ")))
+    let error_text = String::from_utf8_lossy(&output.stderr);
+    Err(ApplyError::Refused(error_text.lines().take(5).collect::<Vec<_>>().join("; ")))
 }

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     /// The error of a request after the server has closed the connection with `reason`.
-    async fn told(reason: h2::Reason) -> h2::Error {
+    async fn error_after_goaway(reason: h2::Reason) -> h2::Error {
         let (near, far) = tokio::io::duplex(1 << 16);
         let (client, server) = tokio::join!(h2::client::handshake(near), h2::server::handshake(far));
         let ((mut client, connection), mut server): (_, h2::server::Connection<_, Bytes>) =
@@ -78,7 +78,7 @@ mod tests {
 
     #[tokio::test]
     async fn goaway_identifies_unprocessed_requests() {
-        assert!(never_began(&told(h2::Reason::NO_ERROR).await));
-        assert!(!never_began(&told(h2::Reason::INTERNAL_ERROR).await));
+        assert!(never_began(&error_after_goaway(h2::Reason::NO_ERROR).await));
+        assert!(!never_began(&error_after_goaway(h2::Reason::INTERNAL_ERROR).await));
     }
 }

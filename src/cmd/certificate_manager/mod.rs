@@ -77,14 +77,14 @@ impl<R: CertificateSet> CertificateManager<R> {
             let problems = self.certificates.renew_if_due(now_secs).await;
             let soonest = problems.iter().filter_map(|problem| problem.ends_secs).min();
             failures = soonest.map_or(0, |_| failures + 1);
-            problems.into_iter().for_each(|problem| self.tell(problem));
+            problems.into_iter().for_each(|problem| self.report_problem(problem));
             let wait = wait(failures, soonest.map(|ends| ends.saturating_sub(now_secs)));
             // Check again after a timeout as well as after a clock change.
             let _ = tokio::time::timeout(wait, stepped(&self.clock, before)).await;
         }
     }
 
-    fn tell(&self, Problem { reason, message, .. }: Problem) {
+    fn report_problem(&self, Problem { reason, message, .. }: Problem) {
         tracing::warn!(reason, "{message}");
         let Some(recorder) = &self.recorder else { return };
         let node = Reference {

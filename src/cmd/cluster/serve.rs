@@ -21,7 +21,7 @@ use super::{
 };
 use crate::api::Api;
 use crate::api::answer::{read_body, read_body_up_to};
-use crate::api::context::{Progress, RequestContext};
+use crate::api::context::{RequestContext, RequestState};
 use crate::api::extension::Reply;
 use crate::backup::Backup;
 use crate::base::service::Scope;
@@ -114,7 +114,7 @@ impl ClusterServer {
         servers.merge(administrators).merge(both).with_state(self)
     }
 
-    fn check(&self, allowed: AllowedClients, progress: &Progress, headers: &HeaderMap) -> Result<(), Status> {
+    fn check(&self, allowed: AllowedClients, progress: &RequestState, headers: &HeaderMap) -> Result<(), Status> {
         let user = self.api.authn.authenticate(&HeaderMap::new(), &progress.peer.certificates, &progress.line.path)?;
         let refuse = |why: &str| Err(Status::new(Reason::Forbidden, why));
         match (user.name == SERVER_USER, user.in_group("system:masters")) {
@@ -299,7 +299,7 @@ type ServerState = State<Arc<ClusterServer>>;
 /// Rejects all clients but `allowed`.
 async fn check(
     State((server, allowed)): State<(Arc<ClusterServer>, AllowedClients)>,
-    Extension(progress): Extension<Arc<Progress>>,
+    Extension(progress): Extension<Arc<RequestState>>,
     request: Request,
     next: Next,
 ) -> Result<Response, Status> {

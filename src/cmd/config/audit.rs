@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgAction, Args};
 
 use super::values::DurationValue;
-use crate::api::audit::file::Keep;
+use crate::api::audit::file::LogRetention;
 use crate::api::audit::options::{Batch, Mode, Options, Rate, Truncate};
 use crate::api::audit::policy::Policy;
 use crate::security::kubeconfig::Kubeconfig;
@@ -113,7 +113,7 @@ pub struct AuditFlags {
 #[derive(Debug)]
 pub struct AuditConfig {
     pub policy: Policy,
-    pub log: Option<(PathBuf, Keep, Options)>,
+    pub log: Option<(PathBuf, LogRetention, Options)>,
     pub webhook: Option<WebhookConfig>,
 }
 
@@ -135,11 +135,14 @@ pub fn read(flags: AuditFlags) -> Result<Option<AuditConfig>> {
     Ok(Some(AuditConfig { policy, log: log(&flags)?, webhook: webhook(&flags)? }))
 }
 
-fn log(flags: &AuditFlags) -> Result<Option<(PathBuf, Keep, Options)>> {
+fn log(flags: &AuditFlags) -> Result<Option<(PathBuf, LogRetention, Options)>> {
     let Some(path) = &flags.audit_log_path else { return Ok(None) };
     let path = if path == Path::new("-") { path.clone() } else { super::absolute(path)? };
-    let keep =
-        Keep { age_days: flags.audit_log_maxage, files: flags.audit_log_maxbackup, megabytes: flags.audit_log_maxsize };
+    let keep = LogRetention {
+        age_days: flags.audit_log_maxage,
+        files: flags.audit_log_maxbackup,
+        megabytes: flags.audit_log_maxsize,
+    };
     let given = BackendFlags {
         name: "log",
         mode: &flags.audit_log_mode,

@@ -71,8 +71,8 @@ fn errors_name_the_flag_the_value_and_the_expected_form() {
         ("--advertise-address 127.0.0.1", "--advertise-address", "127.0.0.1", "--bind-address 127.0.0.1"),
         ("--advertise-address ::", "--advertise-address", "::", "expected an address of this machine"),
     ] {
-        let told = server_of(args).unwrap_err().to_string();
-        assert!(told.contains(flag) && told.contains(value) && told.contains(right), "{args}: {told}");
+        let message = server_of(args).unwrap_err().to_string();
+        assert!(message.contains(flag) && message.contains(value) && message.contains(right), "{args}: {message}");
     }
 }
 
@@ -121,13 +121,13 @@ fn unknown_config_keys_are_refused() {
 
 #[test]
 fn oidc_flags_are_validated_together() {
-    let told = |args: &str| server_of(args).unwrap_err().to_string();
-    assert!(told("--oidc-client-id x").contains("must be specified together"));
+    let message = |args: &str| server_of(args).unwrap_err().to_string();
+    assert!(message("--oidc-client-id x").contains("must be specified together"));
     let issuer = "--oidc-issuer-url https://i --oidc-client-id x";
-    assert!(told(&format!("{issuer} --oidc-signing-algs HS256")).contains("RS256"));
-    assert!(told(&format!("{issuer} --oidc-required-claim a")).contains("KEY=VALUE"));
-    assert!(told("--oidc-issuer-url http://i --oidc-client-id x").contains("URL scheme must be https"));
-    assert!(told(&format!("{issuer} --service-account-issuer https://i")).contains("must not overlap"));
+    assert!(message(&format!("{issuer} --oidc-signing-algs HS256")).contains("RS256"));
+    assert!(message(&format!("{issuer} --oidc-required-claim a")).contains("KEY=VALUE"));
+    assert!(message("--oidc-issuer-url http://i --oidc-client-id x").contains("URL scheme must be https"));
+    assert!(message(&format!("{issuer} --service-account-issuer https://i")).contains("must not overlap"));
     let config = server_of(issuer).unwrap();
     assert_eq!(config.authentication.config.issuers[0].audiences, ["x"]);
     assert!(config.authentication.config.anonymous.enabled);
@@ -179,14 +179,16 @@ fn authorization_modes_are_validated() {
     assert_eq!(names(server_of("").unwrap()), ["node", "rbac"]);
     let with_webhook = "--authorization-mode RBAC,Webhook --authorization-webhook-config-file /w.conf";
     assert_eq!(names(server_of(with_webhook).unwrap()), ["rbac", "default"]);
-    let told = |args: &str| format!("{:#}", server_of(args).unwrap_err());
-    assert!(told("--authorization-mode Magic").contains("authorization-mode \"Magic\" is not a valid mode"));
-    assert!(told("--authorization-mode RBAC,RBAC").contains("mode specified more than once"));
-    assert!(told("--authorization-mode Webhook").contains("authorization config file not passed"));
-    assert!(told("--authorization-webhook-config-file /w.conf").contains("without mode Webhook"));
-    assert!(told(&format!("{with_webhook} --authorization-webhook-version v2")).contains("supported versions are"));
-    assert!(told("--authorization-config /nowhere --authorization-mode RBAC").contains("can not be specified when"));
-    assert!(told("--authentication-token-webhook-config-file /nowhere").contains("cannot read --authentication-token"));
+    let message = |args: &str| format!("{:#}", server_of(args).unwrap_err());
+    assert!(message("--authorization-mode Magic").contains("authorization-mode \"Magic\" is not a valid mode"));
+    assert!(message("--authorization-mode RBAC,RBAC").contains("mode specified more than once"));
+    assert!(message("--authorization-mode Webhook").contains("authorization config file not passed"));
+    assert!(message("--authorization-webhook-config-file /w.conf").contains("without mode Webhook"));
+    assert!(message(&format!("{with_webhook} --authorization-webhook-version v2")).contains("supported versions are"));
+    assert!(message("--authorization-config /nowhere --authorization-mode RBAC").contains("can not be specified when"));
+    assert!(
+        message("--authentication-token-webhook-config-file /nowhere").contains("cannot read --authentication-token")
+    );
 }
 
 #[test]
@@ -197,11 +199,11 @@ fn abac_requires_its_policy_file() {
     let given = format!("--authorization-policy-file {}", file.display());
     let config = server_of(&format!("--authorization-mode RBAC,ABAC {given}")).unwrap();
     assert!(config.authorization.config.authorizers[1].policies.is_some());
-    for (args, told) in [
+    for (args, message) in [
         ("--authorization-mode ABAC", "policy file not passed"),
         (given.as_str(), "cannot specify --authorization-policy-file without mode ABAC"),
     ] {
-        assert!(server_of(args).unwrap_err().to_string().contains(told), "{args}");
+        assert!(server_of(args).unwrap_err().to_string().contains(message), "{args}");
     }
     std::fs::write(&file, "{").unwrap();
     assert!(server_of(&format!("--authorization-mode ABAC {given}")).unwrap_err().to_string().contains("line 1"));

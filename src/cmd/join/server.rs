@@ -12,7 +12,7 @@ use http::{HeaderMap, header};
 
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, PROXY_USER, kubelet_sans};
 use crate::api::answer::read_body;
-use crate::api::context::Progress;
+use crate::api::context::RequestState;
 use crate::api::extension::{Extension, Reply};
 use crate::base::clock::ClockRef;
 use crate::client::Client;
@@ -73,7 +73,7 @@ async fn authorities(State(server): State<Arc<JoinServer>>) -> Reply {
 /// Accepts a token or, from a node that has joined before, its certificate: the token may have expired since.
 async fn node(
     State(server): State<Arc<JoinServer>>,
-    axum::Extension(progress): axum::Extension<Arc<Progress>>,
+    axum::Extension(progress): axum::Extension<Arc<RequestState>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Reply, Status> {

@@ -159,7 +159,7 @@ impl AddonController {
             Ok(objects) => objects,
             Err(why) => return self.failed(&file.addon, record, "ParseManifestFailed", why, &before).await,
         };
-        let (known, mut complaints) = self.resolve(objects);
+        let (known, mut errors) = self.resolve(objects);
         let wanted: Vec<AppliedObject> = known.iter().map(|(kind, tree)| AppliedObject::of(kind, tree)).collect();
         record.objects.extend(wanted.iter().filter(|made| !before.objects.contains(made)).cloned());
         let addon = self.write(&file.addon, &record).await.map_err(|status| status.to_string())?;
@@ -170,16 +170,16 @@ impl AddonController {
         for (kind, tree) in known {
             let name = format!("{} {}", kind.kind, AppliedObject::of(&kind, &tree).full_name());
             if let Err(status) = self.addons.client.apply(&kind, tree, MANAGER, true).await {
-                complaints.push(format!("{name}: {status}"));
+                errors.push(format!("{name}: {status}"));
             }
         }
-        if complaints.is_empty() {
+        if errors.is_empty() {
             let unwanted: Vec<AppliedObject> =
                 record.objects.iter().filter(|made| !wanted.contains(made)).cloned().collect();
-            complaints = self.delete(&unwanted).await;
+            errors = self.delete(&unwanted).await;
         }
-        if !complaints.is_empty() {
-            let why = complaints.join("; ");
+        if !errors.is_empty() {
+            let why = errors.join("; ");
             return self.failed(&file.addon, record, "ApplyManifestFailed", why, &before).await;
         }
         record.objects = wanted;
@@ -195,11 +195,11 @@ impl AddonController {
 
     /// Resolves the objects' kinds, with an error for each kind that is not served.
     fn resolve(&self, objects: Vec<Tree>) -> (Vec<(Kind, Tree)>, Vec<String>) {
-        let (mut known, mut complaints) = (Vec::new(), Vec::new());
+        let (mut known, mut errors) = (Vec::new(), Vec::new());
         for mut tree in objects {
             let (version, kind) = (tree.text("apiVersion"), tree.text("kind"));
             let Some(found) = (self.addons.kinds)(version, kind) else {
-                complaints.push(format!("no matches for kind \"{kind}\" in version \"{version}\""));
+                errors.push(format!("no matches for kind \"{kind}\" in version \"{version}\""));
                 continue;
             };
             if found.namespaced && tree.text("metadata.namespace").is_empty() {
@@ -207,7 +207,7 @@ impl AddonController {
             }
             known.push((found, tree));
         }
-        (known, complaints)
+        (known, errors)
     }
 
     async fn failed(
@@ -230,11 +230,11 @@ impl AddonController {
     async fn remove(&mut self, name: &str) {
         let Some(record) = self.records.get(name).cloned() else { return };
         tracing::info!(file = record.source, "manifest removed; deleting its objects");
-        let complaints = self.delete(&record.objects).await;
-        if !complaints.is_empty() {
+        let errors = self.delete(&record.objects).await;
+        if !errors.is_empty() {
             return tracing::warn!(
                 file = record.source,
-                error = complaints.join("; "),
+                error = errors.join("; "),
                 "cannot delete the objects of a manifest"
             );
         }
@@ -253,19 +253,19 @@ impl AddonController {
     /// Deletes the objects in reverse order of creation. Returns the errors.
     async fn delete(&self, objects: &[AppliedObject]) -> Vec<String> {
         let options = DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
-        let mut complaints = Vec::new();
+        let mut errors = Vec::new();
         for made in objects.iter().rev() {
             // Objects of a kind that is no longer served were deleted with their CRD.
             let Some(kind) = (self.addons.kinds)(&made.api_version, &made.kind) else { continue };
             let key = kind.key(&made.namespace, &made.name);
             match self.addons.client.delete(&kind, &key, &options).await {
                 Err(status) if !status.is(Reason::NotFound) => {
-                    complaints.push(format!("{} {}: {status}", made.kind, made.full_name()));
+                    errors.push(format!("{} {}: {status}", made.kind, made.full_name()));
                 }
                 _ => (),
             }
         }
-        complaints
+        errors
     }
 
     async fn write(&mut self, name: &str, record: &Record) -> Result<Reference, Status> {

@@ -226,8 +226,8 @@ impl Autoscaler {
         let list = match self.client.list(&POD, hpa.namespace(), options).await {
             Ok(list) => list,
             Err(status) if status.is(Reason::BadRequest) => {
-                let told = "couldn't convert selector into a corresponding internal selector object";
-                return Err(round.bad_selector("InvalidSelector", format!("{told}: {}", status.message)));
+                let error_message = "couldn't convert selector into a corresponding internal selector object";
+                return Err(round.bad_selector("InvalidSelector", format!("{error_message}: {}", status.message)));
             }
             Err(status) => return Err(status.message),
         };
@@ -243,8 +243,8 @@ impl Autoscaler {
         drop(found);
         if steering.len() > 1 {
             let all = steering.join(" ");
-            let told = format!("pods by selector {selector} are controlled by multiple HPAs: [{all}]");
-            return Err(round.bad_selector("AmbiguousSelector", told));
+            let error_message = format!("pods by selector {selector} are controlled by multiple HPAs: [{all}]");
+            return Err(round.bad_selector("AmbiguousSelector", error_message));
         }
         Ok(pods)
     }
@@ -258,7 +258,7 @@ impl Autoscaler {
                 Ok(json!({"items": items}))
             }
             Ok(_) => Err("unexpected response from the metrics API".into()),
-            Err(status) => Err(metric::told(&status, &target)),
+            Err(status) => Err(metric::error_message(&status, &target)),
         }
     }
 }

@@ -161,8 +161,11 @@ impl<'a> Round<'a> {
             (_, Some(silence)) => {
                 let message = format!("the HPA was unable to compute the replica count: {}", silence.why);
                 self.say("ScalingActive", false, silence.reason, message);
-                let told = silence.told;
-                Err((format!("invalid metrics ({silent} invalid out of {all}), first error is: {told}"), statuses))
+                let error_message = silence.error_message;
+                Err((
+                    format!("invalid metrics ({silent} invalid out of {all}), first error is: {error_message}"),
+                    statuses,
+                ))
             }
             (_, None) => Err(("no metrics are listed".into(), statuses)),
         }

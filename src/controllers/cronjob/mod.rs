@@ -153,9 +153,9 @@ fn start(snap: &Snapshot, cron: &ObjectView<CronJob>, jobs: &[ObjectView<Job>], 
         }
         _ => (),
     }
-    let told =
+    let step_events =
         StepEvents::both(cron, ("SuccessfulCreate", "Created job {}"), ("FailedCreate", "Error creating job: {}"));
-    plan.create_and_tell(&JOB, job(cron, &name, &zone.print(due)), told);
+    plan.create_with_events(&JOB, job(cron, &name, &zone.print(due)), step_events);
 }
 
 /// Parses the schedule and its time zone. The error is an event's reason and message.
@@ -198,8 +198,9 @@ fn delete(cron: &ObjectView<CronJob>, job: &ObjectView<Job>, plan: &mut Plan) {
         return;
     }
     let options = DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::of_uid(job.uid()) };
-    let told = StepEvents::both(cron, ("SuccessfulDelete", "Deleted job {}"), ("FailedDelete", "Deleted job: {}"));
-    plan.delete_with(job, options, Some(told));
+    let step_events =
+        StepEvents::both(cron, ("SuccessfulDelete", "Deleted job {}"), ("FailedDelete", "Deleted job: {}"));
+    plan.delete_with(job, options, Some(step_events));
 }
 
 fn seconds(count: i64) -> Duration {

@@ -155,7 +155,7 @@ impl Nodes {
             let going = node.pods.iter().any(|pod| pod.is_deleting());
             if node.wanted && alive.is_empty() && failed.is_empty() && !going && creates < BURST_MAX {
                 creates += 1;
-                plan.create_and_tell(&POD, daemon(set, template, hash, &node.name), StepEvents::pod_created(set));
+                plan.create_with_events(&POD, daemon(set, template, hash, &node.name), StepEvents::pod_created(set));
             }
             let rollout = Rollout { snap, set, template, hash };
             let excess = if node.may_stay { rollout.excess(&alive) } else { alive };

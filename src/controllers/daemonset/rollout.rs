@@ -101,7 +101,7 @@ fn add_beside(nodes: &[&NodeState], surge: usize, rollout: &Rollout, plan: &mut 
     let room = surge.saturating_sub(surging);
     for node in due.into_iter().chain(willing.into_iter().take(room)) {
         let pod = daemon(rollout.set, rollout.template, rollout.hash, &node.name);
-        plan.create_and_tell(&POD, pod, StepEvents::pod_created(rollout.set));
+        plan.create_with_events(&POD, pod, StepEvents::pod_created(rollout.set));
     }
 }
 

@@ -55,7 +55,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
     let sets = claim::<Deployment, ReplicaSet>(snap, &deployment, &deployment.spec.selector, |_| true, plan);
     let mut rollout = Rollout::new(&deployment, sets);
-    let mut status = status::Progress::of(&deployment, snap.now());
+    let mut status = status::StatusBuilder::of(&deployment, snap.now());
     if !deployment.is_deleting() {
         advance(snap, &deployment, &mut rollout, &mut status, plan);
     }
@@ -76,7 +76,7 @@ fn advance(
     snap: &Snapshot,
     deployment: &ObjectView<Deployment>,
     rollout: &mut Rollout,
-    status: &mut status::Progress,
+    status: &mut status::StatusBuilder,
     plan: &mut Plan,
 ) {
     status.note_pause();
@@ -110,7 +110,7 @@ fn advance(
 }
 
 /// Creates the new replica set, unless its name is taken by a set with another template.
-fn start(snap: &Snapshot, rollout: &mut Rollout, status: &mut status::Progress, plan: &mut Plan) {
+fn start(snap: &Snapshot, rollout: &mut Rollout, status: &mut status::StatusBuilder, plan: &mut Plan) {
     let name = rollout.new_name();
     if let Some(taken) = snap.object(&REPLICA_SET.key(rollout.namespace(), &name)) {
         tracing::debug!(set = %taken.key(), "template hash collides; trying another");

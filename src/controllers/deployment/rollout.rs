@@ -154,15 +154,15 @@ impl<'a> Rollout<'a> {
             },
         });
         let failed = ("ReplicaSetCreateError", format!("Failed to create new replica set \"{name}\": {{}}"));
-        let mut told = StepEvents::both(
+        let mut step_events = StepEvents::both(
             self.deployment,
             ("ScalingReplicaSet", format!("Scaled up replica set {{}} from 0 to {replicas}")),
             failed,
         );
         if replicas == 0 {
-            told.done = None;
+            step_events.done = None;
         }
-        plan.create_and_tell(&REPLICA_SET, set, told);
+        plan.create_with_events(&REPLICA_SET, set, step_events);
         self.created_replicas = Some(replicas);
     }
 

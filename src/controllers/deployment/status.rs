@@ -17,7 +17,7 @@ const COMPLETE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 
 /// The status during a reconcile.
-pub struct Progress<'a> {
+pub struct StatusBuilder<'a> {
     deployment: &'a ObjectView<Deployment>,
     conditions: Conditions,
     collision_count: Option<i64>,
@@ -34,7 +34,7 @@ pub fn is_complete(deployment: &ObjectView<Deployment>, status: &DeploymentStatu
         && status.observed_generation >= deployment.meta().generation
 }
 
-impl<'a> Progress<'a> {
+impl<'a> StatusBuilder<'a> {
     pub fn of(deployment: &'a ObjectView<Deployment>, now: Timestamp) -> Self {
         Self {
             deployment,

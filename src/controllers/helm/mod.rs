@@ -188,7 +188,7 @@ fn revoke(snap: &Snapshot, chart: &Key, plan: &mut Plan) {
     let key = binding_key(chart);
     if let Some(binding) = snap.object(&key) {
         let options = DeleteOptions::of_uid(binding.meta().uid());
-        plan.steps.push(Step::Delete { kind: CLUSTER_ROLE_BINDING.clone(), key, options, told: None });
+        plan.steps.push(Step::Delete { kind: CLUSTER_ROLE_BINDING.clone(), key, options, step_events: None });
     }
 }
 

@@ -166,7 +166,7 @@ fn manage_job(
     status.active = status.active - change.delete.len() + change.create.len();
     status.terminating += change.delete.len();
     for pod in change.create {
-        plan.create_and_tell(&POD, pod, StepEvents::pod_created(job));
+        plan.create_with_events(&POD, pod, StepEvents::pod_created(job));
     }
     if let Some(delay) = change.wait {
         plan.again_after(delay);

@@ -231,8 +231,8 @@ mod tests {
             (r#"{"nodePathMap": [{"node": "n"}, {"node": "n"}]}"#, "twice"),
             (r#"{"nodePathMap": [{"node": "n"}], "sharedFileSystemPath": "/x"}"#, "only one"),
         ] {
-            let told = read(config).unwrap_err();
-            assert!(told.contains(why), "{config}: {told}");
+            let message = read(config).unwrap_err();
+            assert!(message.contains(why), "{config}: {message}");
         }
     }
 

@@ -163,13 +163,13 @@ impl Provisioner {
             Some(map) => match Config::read(&map.tree()) {
                 Ok((config, unused)) => {
                     for why in unused {
-                        self.tell(&CONFIG_MAP, map, EventType::Warning, "NotSupported", why);
+                        self.record_event(&CONFIG_MAP, map, EventType::Warning, "NotSupported", why);
                     }
                     config
                 }
                 Err(why) => {
                     let why = format!("{why}; keeping the previous configuration");
-                    return self.tell(&CONFIG_MAP, map, EventType::Warning, "InvalidConfiguration", why);
+                    return self.record_event(&CONFIG_MAP, map, EventType::Warning, "InvalidConfiguration", why);
                 }
             },
         };
@@ -200,7 +200,13 @@ impl Provisioner {
         }
         let failed = |why: &str| {
             let why = format!("failed to provision volume with StorageClass {:?}: {why}", class.name());
-            self.tell(&PERSISTENT_VOLUME_CLAIM, claim.object(), EventType::Warning, "ProvisioningFailed", why.clone());
+            self.record_event(
+                &PERSISTENT_VOLUME_CLAIM,
+                claim.object(),
+                EventType::Warning,
+                "ProvisioningFailed",
+                why.clone(),
+            );
             Failure { why }
         };
         let new = match volume::new(snap, claim, &class, &self.config()) {
@@ -227,7 +233,13 @@ impl Provisioner {
         if !done.unlimited.is_empty() {
             message.push_str(&format!("; its size is not enforced: {}", done.unlimited));
         }
-        self.tell(&PERSISTENT_VOLUME_CLAIM, claim.object(), EventType::Normal, "ProvisioningSucceeded", message);
+        self.record_event(
+            &PERSISTENT_VOLUME_CLAIM,
+            claim.object(),
+            EventType::Normal,
+            "ProvisioningSucceeded",
+            message,
+        );
         Ok(())
     }
 
@@ -252,7 +264,13 @@ impl Provisioner {
             return Ok(());
         }
         let failed = |why: String| {
-            self.tell(&PERSISTENT_VOLUME_CLAIM, claim.object(), EventType::Warning, "VolumeResizeFailed", why.clone());
+            self.record_event(
+                &PERSISTENT_VOLUME_CLAIM,
+                claim.object(),
+                EventType::Warning,
+                "VolumeResizeFailed",
+                why.clone(),
+            );
             Failure { why }
         };
         let size = claim.spec.resources.requests.get("storage").unwrap_or_default();
@@ -267,10 +285,16 @@ impl Provisioner {
             grown.map_err(|status| failed(status.message))?;
         }
         let body = json!({"status": {"capacity": {"storage": size}}});
-        let told = self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "status", PatchKind::Merge, &body).await;
-        told.map_err(|status| failed(status.message))?;
+        let patched = self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "status", PatchKind::Merge, &body).await;
+        patched.map_err(|status| failed(status.message))?;
         let message = format!("Resized volume {} to {size}", volume.name());
-        self.tell(&PERSISTENT_VOLUME_CLAIM, claim.object(), EventType::Normal, "VolumeResizeSuccessful", message);
+        self.record_event(
+            &PERSISTENT_VOLUME_CLAIM,
+            claim.object(),
+            EventType::Normal,
+            "VolumeResizeSuccessful",
+            message,
+        );
         Ok(())
     }
 
@@ -282,7 +306,13 @@ impl Provisioner {
             return Ok(());
         }
         let failed = |why: String| {
-            self.tell(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "VolumeFailedDelete", why.clone());
+            self.record_event(
+                &PERSISTENT_VOLUME,
+                volume.object(),
+                EventType::Warning,
+                "VolumeFailedDelete",
+                why.clone(),
+            );
             Failure { why }
         };
         if let Some((node, order)) = volume::removal(snap, volume).map_err(failed)? {
@@ -295,7 +325,7 @@ impl Provisioner {
         }
     }
 
-    fn tell(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
+    fn record_event(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
         self.recorder.record(ObjectEvent::new(Reference::to(kind, object), note, reason, message));
     }
 }

@@ -62,24 +62,24 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
 
 async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<Option<Expectation>, Failure> {
     match step {
-        Step::Create { kind, object, told } => {
+        Step::Create { kind, object, step_events } => {
             let result = client.create(&kind, object).await;
             match result {
                 // The namespace is terminating, so the object is not needed.
                 Err(status) if is_ending(&status) => Ok(None),
-                result => finish("create", recorder, told, &kind, result),
+                result => finish("create", recorder, step_events, &kind, result),
             }
         }
         Step::Update { kind, object } => finish("update", recorder, None, &kind, client.update(&kind, object).await),
         Step::Status { kind, object } => {
             finish("update status of", recorder, None, &kind, client.update_status(&kind, object).await)
         }
-        Step::Patch { kind, key, subresource, patch, body, told } => {
+        Step::Patch { kind, key, subresource, patch, body, step_events } => {
             let result = client.patch(&kind, &key, subresource, patch, &body).await;
             match result {
                 // The object is gone, so there is nothing to update.
                 Err(status) if status.is(Reason::NotFound) => Ok(None),
-                result => finish("patch", recorder, told, &kind, result),
+                result => finish("patch", recorder, step_events, &kind, result),
             }
         }
         Step::Apply { kind, object, manager } => {
@@ -111,7 +111,7 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
                 Err(status) => Err(failure("list", &status)),
             }
         }
-        Step::Delete { kind, key, options, told } => {
+        Step::Delete { kind, key, options, step_events } => {
             let uid = options.uid.clone().unwrap_or_default();
             match client.delete(&kind, &key, &options).await {
                 // The object is already deleted or replaced.
@@ -119,11 +119,11 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
                     Ok(Some(Expectation::Deleted(key, uid)))
                 }
                 Ok(None) => {
-                    tell(recorder, told.as_ref(), Ok(key.name()));
+                    record_event(recorder, step_events.as_ref(), Ok(key.name()));
                     Ok(Some(Expectation::Deleted(key, uid)))
                 }
-                Ok(Some(left)) => finish("delete", recorder, told, &kind, Ok(left)),
-                Err(status) => finish("delete", recorder, told, &kind, Err(status)),
+                Ok(Some(left)) => finish("delete", recorder, step_events, &kind, Ok(left)),
+                Err(status) => finish("delete", recorder, step_events, &kind, Err(status)),
             }
         }
         Step::Purge(purge) => purge::run(client, &purge).await.map(|()| None),
@@ -159,26 +159,26 @@ fn is_missed(object: &ObjectRef, until: Revision, seen: &HashMap<Key, Revision>)
 fn finish(
     verb: &'static str,
     recorder: &EventRecorder,
-    told: Option<StepEvents>,
+    step_events: Option<StepEvents>,
     kind: &Kind,
     result: Result<ObjectRef, Status>,
 ) -> Result<Option<Expectation>, Failure> {
     match result {
         Ok(object) => {
-            tell(recorder, told.as_ref(), Ok(object.key().name()));
+            record_event(recorder, step_events.as_ref(), Ok(object.key().name()));
             Ok(Some(Expectation::Written(kind.resource(), object.revision())))
         }
         Err(status) => {
-            tell(recorder, told.as_ref(), Err(&status));
+            record_event(recorder, step_events.as_ref(), Err(&status));
             Err(failure(verb, &status))
         }
     }
 }
 
-fn tell(recorder: &EventRecorder, told: Option<&StepEvents>, result: Result<&str, &Status>) {
-    let Some(told) = told else { return };
-    let regarding = told.regarding.clone();
-    match (result, &told.done, &told.failed) {
+fn record_event(recorder: &EventRecorder, step_events: Option<&StepEvents>, result: Result<&str, &Status>) {
+    let Some(step_events) = step_events else { return };
+    let regarding = step_events.regarding.clone();
+    match (result, &step_events.done, &step_events.failed) {
         (Ok(name), Some((reason, text)), _) => {
             recorder.record(ObjectEvent::normal(regarding, reason, text.replace("{}", name)));
         }

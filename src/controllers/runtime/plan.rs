@@ -26,7 +26,7 @@ pub enum Step {
     Create {
         kind: Kind,
         object: Tree,
-        told: Option<StepEvents>,
+        step_events: Option<StepEvents>,
     },
     /// Replaces the object if its `resourceVersion` still matches.
     Update {
@@ -44,7 +44,7 @@ pub enum Step {
         subresource: &'static str,
         patch: PatchKind,
         body: Tree,
-        told: Option<StepEvents>,
+        step_events: Option<StepEvents>,
     },
     Apply {
         kind: Kind,
@@ -55,7 +55,7 @@ pub enum Step {
         kind: Kind,
         key: Key,
         options: DeleteOptions,
-        told: Option<StepEvents>,
+        step_events: Option<StepEvents>,
     },
     /// Aborts the plan if the API server has one of these objects (with that UID, or any if it is empty). The cache may
     /// lack very new objects.
@@ -150,11 +150,11 @@ impl Plan {
     }
 
     pub fn create(&mut self, kind: &Kind, object: Tree) {
-        self.steps.push(Step::Create { kind: kind.clone(), object, told: None });
+        self.steps.push(Step::Create { kind: kind.clone(), object, step_events: None });
     }
 
-    pub fn create_and_tell(&mut self, kind: &Kind, object: Tree, told: StepEvents) {
-        self.steps.push(Step::Create { kind: kind.clone(), object, told: Some(told) });
+    pub fn create_with_events(&mut self, kind: &Kind, object: Tree, step_events: StepEvents) {
+        self.steps.push(Step::Create { kind: kind.clone(), object, step_events: Some(step_events) });
     }
 
     /// Updates the object with `change`, unless that changes nothing.
@@ -193,22 +193,27 @@ impl Plan {
 
     pub fn patch(&mut self, kind: &Kind, key: &Key, patch: PatchKind, body: Tree) {
         let (kind, key) = (kind.clone(), key.clone());
-        self.steps.push(Step::Patch { kind, key, subresource: "", patch, body, told: None });
+        self.steps.push(Step::Patch { kind, key, subresource: "", patch, body, step_events: None });
     }
 
     pub fn patch_status(&mut self, kind: &Kind, key: &Key, patch: PatchKind, body: Tree) {
         let (kind, key) = (kind.clone(), key.clone());
-        self.steps.push(Step::Patch { kind, key, subresource: "status", patch, body, told: None });
+        self.steps.push(Step::Patch { kind, key, subresource: "status", patch, body, step_events: None });
     }
 
     /// Deletes the object with this UID, using the default options.
-    pub fn delete<V: View>(&mut self, seen: &ObjectView<V>, told: Option<StepEvents>) {
-        self.delete_with::<V>(seen, DeleteOptions::of_uid(seen.uid()), told);
+    pub fn delete<V: View>(&mut self, seen: &ObjectView<V>, step_events: Option<StepEvents>) {
+        self.delete_with::<V>(seen, DeleteOptions::of_uid(seen.uid()), step_events);
     }
 
-    pub fn delete_with<V: View>(&mut self, seen: &ObjectView<V>, options: DeleteOptions, told: Option<StepEvents>) {
+    pub fn delete_with<V: View>(
+        &mut self,
+        seen: &ObjectView<V>,
+        options: DeleteOptions,
+        step_events: Option<StepEvents>,
+    ) {
         let kind = kind_of::<V>().clone();
-        self.steps.push(Step::Delete { kind, key: seen.key().clone(), options, told });
+        self.steps.push(Step::Delete { kind, key: seen.key().clone(), options, step_events });
     }
 
     pub fn note(&mut self, note: ObjectEvent) {

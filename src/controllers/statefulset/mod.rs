@@ -273,7 +273,7 @@ impl State<'_> {
             );
             return plan.event(self.set, EventType::Warning, "FailedCreate", message);
         }
-        plan.create_and_tell(&POD, pod, self.told("Create", "SuccessfulCreate", "FailedCreate", ordinal));
+        plan.create_with_events(&POD, pod, self.step_events("Create", "SuccessfulCreate", "FailedCreate", ordinal));
     }
 
     /// Creates the claims that a pod lacks. One that is being deleted cannot be used, nor created before it is gone.
@@ -281,7 +281,7 @@ impl State<'_> {
         let mut leaving = None;
         for claim in claims::from_templates(self.set, ordinal) {
             match self.snap.find::<PersistentVolumeClaim>(self.set.namespace(), claim.text("metadata.name")) {
-                None => plan.create_and_tell(&PERSISTENT_VOLUME_CLAIM, claim, self.claim_told(ordinal)),
+                None => plan.create_with_events(&PERSISTENT_VOLUME_CLAIM, claim, self.claim_events(ordinal)),
                 Some(present) => leaving = leaving.or(Some(present).filter(ObjectView::is_deleting)),
             }
         }
@@ -290,10 +290,10 @@ impl State<'_> {
 
     fn delete(&self, pod: &ObjectView<Pod>, plan: &mut Plan) {
         let ordinal = pods::ordinal(self.set.name(), pod.name()).unwrap_or(0);
-        plan.delete(pod, Some(self.told("Delete", "SuccessfulDelete", "FailedDelete", ordinal)));
+        plan.delete(pod, Some(self.step_events("Delete", "SuccessfulDelete", "FailedDelete", ordinal)));
     }
 
-    fn told(&self, verb: &str, done: &'static str, failed: &'static str, ordinal: i64) -> StepEvents {
+    fn step_events(&self, verb: &str, done: &'static str, failed: &'static str, ordinal: i64) -> StepEvents {
         let set = self.set.name();
         let what = format!("Pod {set}-{ordinal} in StatefulSet {set}");
         let lower = verb.to_lowercase();
@@ -304,7 +304,7 @@ impl State<'_> {
         )
     }
 
-    fn claim_told(&self, ordinal: i64) -> StepEvents {
+    fn claim_events(&self, ordinal: i64) -> StepEvents {
         let set = self.set.name();
         let what = format!("Pod {set}-{ordinal} in StatefulSet {set}");
         let failed = format!("create Claim for {what} failed error: {{}}");

@@ -24,11 +24,11 @@ pub type RequestBody = Either<Full<Bytes>, Upload>;
 
 pub struct Upload {
     body: Incoming,
-    progress: Arc<Progress>,
+    progress: Arc<UploadState>,
 }
 
 /// The state of an upload, for the task that waits for the response.
-struct Progress {
+struct UploadState {
     bytes: AtomicU64,
     bytes_max: u64,
     is_broken: AtomicBool,
@@ -38,7 +38,7 @@ struct Progress {
 pub struct Timeouts {
     idle: Duration,
     deadline: Option<Instant>,
-    upload: Option<Arc<Progress>>,
+    upload: Option<Arc<UploadState>>,
     uploaded_bytes: u64,
 }
 
@@ -67,7 +67,7 @@ impl Timeouts {
 
     /// Streams a request body, whose progress extends the idle timeout.
     pub fn upload(&mut self, body: Incoming, bytes_max: u64) -> RequestBody {
-        let progress = Arc::new(Progress { bytes: AtomicU64::new(0), bytes_max, is_broken: AtomicBool::new(false) });
+        let progress = Arc::new(UploadState { bytes: AtomicU64::new(0), bytes_max, is_broken: AtomicBool::new(false) });
         Either::Right(Upload { body, progress: self.upload.insert(progress).clone() })
     }
 

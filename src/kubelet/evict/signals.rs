@@ -40,13 +40,13 @@ static SIGNALS: [&Signal; 5] = [&MEMORY, &NODE_DISK, &NODE_INODES, &IMAGE_DISK, 
 
 /// The value of a threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Least {
+pub enum ThresholdValue {
     Amount(u64),
     /// Part of the capacity, in units of 0.01 %.
     Share(u64),
 }
 
-impl Least {
+impl ThresholdValue {
     pub fn of(self, capacity: u64) -> u64 {
         match self {
             Self::Amount(amount) => amount,
@@ -59,13 +59,15 @@ impl Least {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Threshold {
     pub signal: &'static Signal,
-    pub least: Least,
+    pub least: ThresholdValue,
 }
 
 impl Threshold {
     /// Default thresholds. For disks 5 %, since upstream's 10 and 15 % are much on small machines.
     pub fn defaults() -> Vec<Self> {
-        let least = |signal: &Signal| if *signal == MEMORY { Least::Amount(100 << 20) } else { Least::Share(500) };
+        let least = |signal: &Signal| {
+            if *signal == MEMORY { ThresholdValue::Amount(100 << 20) } else { ThresholdValue::Share(500) }
+        };
         SIGNALS.map(|signal| Self { signal, least: least(signal) }).into()
     }
 }
@@ -84,21 +86,21 @@ impl FromStr for Threshold {
         let signal = SIGNALS.into_iter().find(|signal| signal.name == name.trim()).ok_or_else(wanted)?;
         let share = |text: &str| {
             let percent: f64 = text.trim().parse().ok()?;
-            (0.0..=100.0).contains(&percent).then(|| Least::Share((percent * 100.0).round() as u64))
+            (0.0..=100.0).contains(&percent).then(|| ThresholdValue::Share((percent * 100.0).round() as u64))
         };
         let least = match least.trim().strip_suffix('%') {
             Some(percent) => share(percent),
             None => Quantity::parse(least.trim())
                 .ok()
                 .filter(|one| !one.is_negative())
-                .map(|one| Least::Amount(one.value() as u64)),
+                .map(|one| ThresholdValue::Amount(one.value() as u64)),
         };
         Ok(Self { signal, least: least.ok_or_else(wanted)? })
     }
 }
 
 /// The value in the syntax of `--eviction-hard`.
-impl fmt::Display for Least {
+impl fmt::Display for ThresholdValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Amount(amount) => f.write_str(&bytes(*amount)),

@@ -96,7 +96,7 @@ impl Images {
                 let message = format!("Failed to inspect image {name:?}: {}", error.message());
                 let invalid = error.message().contains("invalid reference format");
                 let reason = if invalid { "InvalidImageName" } else { "ImageInspectError" };
-                ctx.tell(pod, asked.container, true, "InspectFailed", message.clone());
+                ctx.record_event(pod, asked.container, true, "InspectFailed", message.clone());
                 return Err(self.failed(ctx, reason, message));
             }
         };
@@ -112,14 +112,14 @@ impl Images {
         {
             count("false");
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
-            ctx.tell(pod, asked.container, false, "Pulled", message);
+            ctx.record_event(pod, asked.container, false, "Pulled", message);
             return Ok(image);
         }
         count(if policy == "Never" && !is_present { "unknown" } else { "true" });
         if policy == "Never" {
             // Pods without access may not learn whether the image is present.
             let message = format!("Container image {name:?} is not present with pull policy of Never");
-            ctx.tell(pod, asked.container, true, "ErrImageNeverPull", message.clone());
+            ctx.record_event(pod, asked.container, true, "ErrImageNeverPull", message.clone());
             return Err(self.failed(ctx, "ErrImageNeverPull", message));
         }
         // Only the registry can say what a tag stands for now, or whether the pod may use an image that is present.
@@ -176,11 +176,11 @@ impl Images {
         let key = format!("{}_{name}", pod.uid());
         if let Some(no_image) = self.still_waiting(ctx, &key, name) {
             let message = no_image.waiting.message.split(": ").next().unwrap_or_default().to_owned();
-            ctx.tell(pod, asked.container, false, "BackOff", message);
+            ctx.record_event(pod, asked.container, false, "BackOff", message);
             return Err(no_image);
         }
         let asked_at = ctx.clock.elapsed();
-        ctx.tell(pod, asked.container, false, "Pulling", format!("Pulling image {name:?}"));
+        ctx.record_event(pod, asked.container, false, "Pulling", format!("Pulling image {name:?}"));
         let turn = self.turn.lock().await;
         let began = ctx.clock.elapsed();
         let copied = if asks_peers { Box::pin(peers::fetch(ctx, name)).await } else { None };
@@ -204,13 +204,13 @@ impl Images {
                     short(ended - asked_at),
                     image.size
                 );
-                ctx.tell(pod, asked.container, false, "Pulled", message);
+                ctx.record_event(pod, asked.container, false, "Pulled", message);
                 ctx.counts.time(&PULL_TIMES, &[size_range(image.size)], ended - asked_at);
                 Ok(image)
             }
             Err(message) => {
-                let told = format!("Failed to pull image {name:?}: {message}");
-                ctx.tell(pod, asked.container, true, "Failed", told.clone());
+                let error_message = format!("Failed to pull image {name:?}: {message}");
+                ctx.record_event(pod, asked.container, true, "Failed", error_message.clone());
                 let now = ctx.now();
                 self.lock().remember(&key, &message, now);
                 // Retried immediately, which reports the back-off.
@@ -246,7 +246,7 @@ impl Images {
                 "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
                 missing.join(", ")
             );
-            ctx.tell(pod, None, true, "FailedToRetrieveImagePullSecret", message);
+            ctx.record_event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
         }
         Ok(auth::matching(name, &found))
     }

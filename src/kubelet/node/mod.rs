@@ -58,7 +58,7 @@ pub struct Node {
 
 /// State kept between status updates.
 #[derive(Default)]
-struct Looked {
+struct StatusState {
     images: Vec<k8s_cri::v1::Image>,
     images_at: Option<Duration>,
     runtime_version: String,
@@ -117,7 +117,7 @@ impl Node {
         let mut tracker = ReadinessTracker::new(was_ready, self.clock.elapsed());
         let mut ready_file = self.config.ready_file.clone();
         let mut node_ips = self.config.node_ips.clone();
-        let mut looked = Looked { was_ready: was_ready.then_some(true), ..Looked::default() };
+        let mut looked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
         loop {
             let (state, pressure) = self.look(&mut looked).await;
             let Some(readiness) = tracker.update(state, self.clock.elapsed()) else {
@@ -180,7 +180,7 @@ impl Node {
         Err(Status::new(Reason::Conflict, "the node's object keeps changing"))
     }
 
-    async fn look(&self, looked: &mut Looked) -> (RuntimeState, Pressure) {
+    async fn look(&self, looked: &mut StatusState) -> (RuntimeState, Pressure) {
         let pressure = self.pressures.at(self.clock.elapsed());
         let down = |why: String| (RuntimeState::Unreachable(format!("container runtime is down{why}")), pressure);
         let Some(cri) = self.runtime.get() else { return down(String::new()) };
@@ -209,7 +209,7 @@ impl Node {
         (state, pressure)
     }
 
-    async fn write(&self, looked: &mut Looked, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {
+    async fn write(&self, looked: &mut StatusState, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {
         for _ in 0..CONFLICTS_MAX {
             let Some(object) = self.client.find(&NODE, "", &self.config.node_name).await? else {
                 return self.register().await;

@@ -63,6 +63,6 @@ async fn without_tls(ctx: &Context, pod: &Pod, mut request: Request, limit: Dura
     request.send(limit).await.map_err(|error| error.to_string())?;
     ctx.counts.add(&HOOKS_WITHOUT_TLS, &[]);
     let message = format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");
-    ctx.tell(pod, None, true, "LifecycleHTTPFallback", message);
+    ctx.record_event(pod, None, true, "LifecycleHTTPFallback", message);
     Ok(())
 }

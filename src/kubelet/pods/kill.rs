@@ -73,7 +73,7 @@ pub async fn container(
         return;
     };
     let message = message(pod, role, spec, why);
-    ctx.tell(pod, Some(&spec.name), false, "Killing", message);
+    ctx.record_event(pod, Some(&spec.name), false, "Killing", message);
     let began = ctx.clock.elapsed();
     if let Some(hook) = spec.lifecycle.pre_stop.as_ref().filter(|_| grace_seconds > 0 && instance.is_running()) {
         let limit = Duration::from_secs(grace_seconds as u64);
@@ -81,7 +81,7 @@ pub async fn container(
         let run = hooks::run(ctx, pod, spec, &instance.id, &pod_ip, hook, limit);
         if let Ok(Err(error)) = tokio::time::timeout(limit, run).await {
             tracing::debug!(pod = %pod.display(), container = spec.name, error, "preStop hook failed");
-            ctx.tell(pod, Some(&spec.name), true, "FailedPreStopHook", "PreStopHook failed".into());
+            ctx.record_event(pod, Some(&spec.name), true, "FailedPreStopHook", "PreStopHook failed".into());
         }
     }
     let left = || grace_seconds - (ctx.clock.elapsed() - began).as_secs() as i64;
@@ -93,7 +93,7 @@ pub async fn container(
     let left = left().max(GRACE_SECONDS_MIN);
     if let Err(error) = ctx.cri.stop_container(&instance.id, left).await {
         tracing::warn!(pod = %pod.display(), container = spec.name, %error, "cannot stop a container");
-        ctx.tell(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
+        ctx.record_event(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
     }
 }
 

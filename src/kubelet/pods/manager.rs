@@ -38,12 +38,12 @@ pub struct Pods {
     ctx: ContextRef,
     images: Arc<Images>,
     scope: Scope,
-    workers: Mutex<HashMap<String, Worked>>,
+    workers: Mutex<HashMap<String, WorkerEntry>>,
     /// Notified when pods of this node have changed.
     changed: Notify,
 }
 
-struct Worked {
+struct WorkerEntry {
     handle: Handle,
     key: Key,
     wanted: Wanted,
@@ -106,7 +106,7 @@ impl Pods {
     /// All pods with a worker.
     pub fn all(&self) -> Vec<(Arc<Pod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
-        let read = |worked: &Worked| (worked.handle.orders.borrow().pod.clone(), worked.handle.signals.seen());
+        let read = |worked: &WorkerEntry| (worked.handle.orders.borrow().pod.clone(), worked.handle.signals.seen());
         workers.values().map(read).collect()
     }
 
@@ -122,7 +122,7 @@ impl Pods {
 
     /// Evicts a pod. Its object is kept with phase Failed.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
-        self.ctx.tell(pod, None, true, "Evicted", eviction.message.clone());
+        self.ctx.record_event(pod, None, true, "Evicted", eviction.message.clone());
         if let Some(worked) = self.lock().get(pod.uid()) {
             worked.handle.orders.send_modify(|order| order.evicted = Some(eviction));
         }
@@ -217,7 +217,7 @@ impl Pods {
         }
         let rejected = self.judge(&asked).await;
         if let Some(why) = &rejected {
-            self.ctx.tell(&asked, None, true, &why.reason, why.message.clone());
+            self.ctx.record_event(&asked, None, true, &why.reason, why.message.clone());
         }
         let held = Arc::new(allocate::held_by_status(&asked));
         let order = PodUpdate { pod: held, is_gone: false, rejected, evicted: None, pending: None };
@@ -237,7 +237,7 @@ impl Pods {
     }
 
     /// Allocates the pod's resources, if they fit.
-    fn allocate(&self, workers: &HashMap<String, Worked>, uid: &str) {
+    fn allocate(&self, workers: &HashMap<String, WorkerEntry>, uid: &str) {
         let Some(worked) = workers.get(uid) else { return };
         let before = worked.handle.orders.borrow().clone();
         let others: Vec<Arc<Pod>> = workers
@@ -251,7 +251,7 @@ impl Pods {
         let (pod, pending) = allocate::allocate(Pod::clone(&worked.asked), &before.pod, &others, &self.ctx.allocatable);
         if let Some(pending) = pending.as_ref().filter(|pending| before.pending.as_ref() != Some(pending)) {
             let reason = format!("Resize{}", pending.reason);
-            self.ctx.tell(&pod, None, true, &reason, pending.message.clone());
+            self.ctx.record_event(&pod, None, true, &reason, pending.message.clone());
         }
         worked.handle.orders.send_modify(|order| {
             order.pod = Arc::new(pod);
@@ -262,7 +262,7 @@ impl Pods {
     /// Retries pending resizes.
     fn allocate_deferred(&self) {
         let workers = self.lock();
-        let is_waiting = |worked: &Worked| worked.handle.orders.borrow().pending.is_some();
+        let is_waiting = |worked: &WorkerEntry| worked.handle.orders.borrow().pending.is_some();
         for (uid, _) in workers.iter().filter(|(_, worked)| is_waiting(worked)) {
             self.allocate(&workers, uid);
         }
@@ -270,7 +270,7 @@ impl Pods {
 
     fn spawn(
         self: &Arc<Self>,
-        workers: &mut HashMap<String, Worked>,
+        workers: &mut HashMap<String, WorkerEntry>,
         uid: &str,
         key: &Key,
         wanted: Wanted,
@@ -285,7 +285,7 @@ impl Pods {
                 () = pods.scope.stopping() => (),
             }
         });
-        workers.insert(uid.to_owned(), Worked { handle, key: key.clone(), wanted, asked });
+        workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, asked });
     }
 
     /// Pod admission. Pods that were started before a restart of the kubelet are not checked again.
@@ -461,12 +461,12 @@ impl Pods {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Worked>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, WorkerEntry>> {
         self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn uid_of(worked: &Worked) -> String {
+fn uid_of(worked: &WorkerEntry) -> String {
     worked.handle.orders.borrow().pod.uid().to_owned()
 }
 

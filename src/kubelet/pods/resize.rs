@@ -151,7 +151,7 @@ pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Ap
             Ok(()) => drop(applied.containers.insert(resize.id.clone(), Given::new(pod, &container.resources))),
             Err(error) => {
                 tracing::warn!(pod = %pod.display(), container = resize.name, %error, "cannot resize a container");
-                ctx.tell(pod, Some(&resize.name), true, "ResizeError", error.message());
+                ctx.record_event(pod, Some(&resize.name), true, "ResizeError", error.message());
             }
         }
     }

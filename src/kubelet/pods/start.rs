@@ -10,7 +10,7 @@ use super::admit;
 use super::env;
 use super::env_file;
 use super::hooks;
-use super::make::mounts::{Around, MountError};
+use super::make::mounts::{MountError, MountInputs};
 use super::make::resolv::ClusterDns;
 use super::make::sandbox::Hostname;
 use super::make::{self, hosts};
@@ -110,14 +110,14 @@ pub async fn container(
     let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt);
     let name = Some(container.name.as_str());
     let no_image = |missing: NoImage| {
-        ctx.tell(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
+        ctx.record_event(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
         Failure { waiting: missing.waiting, retry_at: missing.retry_at }
     };
     let image = images.ensure(ctx, pod, PullRequest::by(container), &sandbox_config).await.map_err(no_image)?;
     let mut volumes = volumes.clone();
     volumes::image::set_up(ctx, images, pod, container, &sandbox_config, &mut volumes).await.map_err(no_image)?;
     let failed = |reason: &str, message: String| {
-        ctx.tell(pod, name, true, "Failed", format!("Error: {message}"));
+        ctx.record_event(pod, name, true, "Failed", format!("Error: {message}"));
         Failure { waiting: Waiting::new(reason, message), retry_at: ctx.now() + RETRY }
     };
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
@@ -126,8 +126,8 @@ pub async fn container(
     if pod.spec.host_users == Some(false) {
         return Err(config_failed(admit::NO_USER_NAMESPACES.into()));
     }
-    if let Some(complaint) = make::security::root_complaint(pod, container, &image) {
-        return Err(config_failed(complaint));
+    if let Some(error_message) = make::security::non_root_violation(pod, container, &image) {
+        return Err(config_failed(error_message));
     }
     let env = environment(ctx, pod, container, seen, &volumes).await.map_err(config_failed)?;
     let target = match (role, container.target_container_name.as_str()) {
@@ -146,7 +146,7 @@ pub async fn container(
         let (env, paths) = (env.clone(), ctx.paths.clone());
         let prepare = move || {
             let (volumes, env, paths, hosts) = (&volumes, &env, &paths, hosts.as_str());
-            let around = Around { attempt, volumes, env, paths, hosts, recursive_read_only };
+            let around = MountInputs { attempt, volumes, env, paths, hosts, recursive_read_only };
             let mounts = make::mounts::of_container(&pod, &container, &around)?;
             Ok((mounts, make::mounts::devices(&container, volumes)?))
         };
@@ -175,20 +175,20 @@ pub async fn container(
         Ok(id) => id,
         Err(error) => return Err(failed("CreateContainerError", error.message())),
     };
-    ctx.tell(pod, name, false, "Created", "Container created".into());
+    ctx.record_event(pod, name, false, "Created", "Container created".into());
     if let Err(error) = ctx.cri.start_container(&id).await {
         return Err(failed("RunContainerError", error.message()));
     }
     drop(whole);
-    ctx.tell(pod, name, false, "Started", "Container started".into());
+    ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);
     match &container.lifecycle.post_start {
         Some(hook) => {
             let pod_ip = sandbox.ips.first().cloned().unwrap_or_default();
             let run = hooks::run(ctx, pod, container, &id, &pod_ip, hook, POST_START_LIMIT).await;
             let Err(message) = run else { return Ok(()) };
-            ctx.tell(pod, name, true, "FailedPostStartHook", "PostStartHook failed".into());
-            ctx.tell(pod, name, false, "Killing", "FailedPostStartHook".into());
+            ctx.record_event(pod, name, true, "FailedPostStartHook", "PostStartHook failed".into());
+            ctx.record_event(pod, name, false, "Killing", "FailedPostStartHook".into());
             let _ = ctx.cri.stop_container(&id, pod.grace_seconds()).await;
             Err(Failure { waiting: Waiting::new("PostStartHookError", message), retry_at: ctx.now() })
         }

@@ -181,10 +181,10 @@ impl Task {
             ticks.tick().await;
             // A probe that could not run has no result and does not reset earlier ones.
             let began = self.ctx.clock.elapsed();
-            let Some(success) = self.tell(&self.ctx, self.perform().await) else { continue };
+            let Some(success) = self.record_event(&self.ctx, self.perform().await) else { continue };
             self.count(success, self.ctx.clock.elapsed() - began);
-            if let Some(belief) = counter.note(success, &self.probe)
-                && self.believe(belief)
+            if let Some(probe_result) = counter.note(success, &self.probe)
+                && self.set_result(probe_result)
             {
                 return;
             }
@@ -214,29 +214,29 @@ impl Task {
     }
 
     /// Records events for failures. Returns whether the probe succeeded; `None` if it could not run.
-    fn tell(&self, ctx: &Context, outcome: Outcome) -> Option<bool> {
+    fn record_event(&self, ctx: &Context, outcome: Outcome) -> Option<bool> {
         let name = Some(self.container.name.as_str());
         let word = self.purpose.word();
         match outcome {
             Outcome::Success => Some(true),
             Outcome::Warning(what) => {
-                ctx.tell(&self.pod, name, true, "ProbeWarning", format!("{word} probe warning: {what}"));
+                ctx.record_event(&self.pod, name, true, "ProbeWarning", format!("{word} probe warning: {what}"));
                 Some(true)
             }
             Outcome::Failure(what) => {
-                ctx.tell(&self.pod, name, true, "Unhealthy", format!("{word} probe failed: {what}"));
+                ctx.record_event(&self.pod, name, true, "Unhealthy", format!("{word} probe failed: {what}"));
                 Some(false)
             }
             Outcome::Errored(what) => {
                 let message = format!("{word} probe errored and resulted in unknown state: {what}");
-                ctx.tell(&self.pod, name, true, "Unhealthy", message);
+                ctx.record_event(&self.pod, name, true, "Unhealthy", message);
                 None
             }
         }
     }
 
     /// Stores a result. Returns whether the probe is finished.
-    fn believe(&self, success: bool) -> bool {
+    fn set_result(&self, success: bool) -> bool {
         let before = *self.results.lock();
         let mut after = before;
         let grace = self.probe.termination_grace_period_seconds;

@@ -142,8 +142,8 @@ impl Server {
             Route::RunningPods => Ok(answer::json(&self.running_pods())),
             Route::Configuration => Ok(answer::json(&configuration::of(&self.ctx))),
             Route::Summary => {
-                let shot = stats::take(&self.ctx, &self.pods, !query.flag("only_cpu_and_memory")).await;
-                Ok(answer::json(&summary::summary(&self.ctx, &shot.map_err(internal)?)))
+                let measured = stats::take(&self.ctx, &self.pods, !query.flag("only_cpu_and_memory")).await;
+                Ok(answer::json(&summary::summary(&self.ctx, &measured.map_err(internal)?)))
             }
             Route::Metrics => {
                 let (ctx, pods) = (self.ctx.clone(), self.pods.clone());
@@ -151,13 +151,13 @@ impl Server {
             }
             Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),
             Route::ResourceMetrics => {
-                let shot = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
-                Ok(answer::numbers(numbers::resource(&shot)))
+                let measured = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
+                Ok(answer::numbers(numbers::resource(&measured)))
             }
             Route::GroupMetrics => {
-                let shot = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
                 let ctx = self.ctx.clone();
-                Ok(answer::numbers(Scope::blocking(move || cadvisor::page(&ctx, &shot)).await))
+                Ok(answer::numbers(Scope::blocking(move || cadvisor::page(&ctx, &measured)).await))
             }
             Route::ProbeMetrics => {
                 let mut text = String::new();

@@ -84,11 +84,11 @@ fn certificates(text: &mut String, tls: &ServingTls, now_secs: i64) {
 }
 
 /// `/metrics/resource`: resource usage of pods and containers, with timestamps so that rates are exact.
-pub fn resource(shot: &StatsSnapshot) -> String {
+pub fn resource(measured: &StatsSnapshot) -> String {
     let mut text = String::new();
     let mut per_container = |name, kind, help, value: &dyn Fn(&PodStats, usize) -> Option<String>| {
         let mut samples = Samples::new(&mut text, name, kind, help);
-        for pod in &shot.pods {
+        for pod in &measured.pods {
             for (index, one) in pod.containers.iter().enumerate() {
                 let labels = [("container", &*one.container), ("namespace", &*one.namespace), ("pod", &*one.pod)];
                 if let Some(value) = value(pod, index) {
@@ -126,22 +126,22 @@ pub fn resource(shot: &StatsSnapshot) -> String {
             "node_cpu_usage_seconds_total",
             "counter",
             "[STABLE] Cumulative cpu time consumed by the node in core-seconds",
-            shot.node.cpu_nanos as f64 / NANOS,
+            measured.node.cpu_nanos as f64 / NANOS,
         ),
         (
             "node_memory_working_set_bytes",
             "gauge",
             "[STABLE] Current working set of the node in bytes",
-            shot.node.working_set_bytes as f64,
+            measured.node.working_set_bytes as f64,
         ),
     ];
     for (name, kind, help, value) in node {
-        Samples::new(&mut text, name, kind, help).add(&[], timed(value, shot.at));
+        Samples::new(&mut text, name, kind, help).add(&[], timed(value, measured.at));
     }
     let mut per_pod = |name, kind, help, value: &dyn Fn(&PodStats) -> f64| {
         let mut samples = Samples::new(&mut text, name, kind, help);
-        for one in &shot.pods {
-            samples.add(&[("namespace", one.pod.namespace()), ("pod", one.pod.name())], timed(value(one), shot.at));
+        for one in &measured.pods {
+            samples.add(&[("namespace", one.pod.namespace()), ("pod", one.pod.name())], timed(value(one), measured.at));
         }
     };
     per_pod(

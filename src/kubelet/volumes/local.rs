@@ -69,7 +69,7 @@ pub fn set_up(wanted: &Wanted) -> Result<Ready, LocalError> {
     let flags = mounts::flags(wanted.mount_options)?;
     let shown = if flags.is_empty() { path } else { wanted.entry }.to_owned();
     let failed = |source| LocalError::Io { path: path.to_owned(), source };
-    let _alone = Alone::with(path);
+    let _alone = SetupLock::with(path);
     let is_ready = match flags.is_empty() {
         true => fs::symlink_metadata(wanted.entry).is_ok(),
         false => mounts::is_mounted(wanted.entry).map_err(failed)?,
@@ -118,12 +118,12 @@ fn is_used(pods: &Path, entry: &Path) -> bool {
 }
 
 /// Lock for the setup of a volume.
-struct Alone(PathBuf);
+struct SetupLock(PathBuf);
 
 static BUSY: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static FREED: Condvar = Condvar::new();
 
-impl Alone {
+impl SetupLock {
     fn with(path: &Path) -> Self {
         let busy = BUSY.lock().unwrap_or_else(PoisonError::into_inner);
         let mut busy = FREED.wait_while(busy, |busy| busy.contains(path)).unwrap_or_else(PoisonError::into_inner);
@@ -132,7 +132,7 @@ impl Alone {
     }
 }
 
-impl Drop for Alone {
+impl Drop for SetupLock {
     fn drop(&mut self) {
         BUSY.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
         FREED.notify_all();

@@ -181,7 +181,7 @@ async fn persistent(ctx: &Context, pod: &Pod, claimed: Claimed) -> Result<Mounte
                 let message = format!(
                     "The requested fsGroup is {asked}, but the volume {name} has GID {other}. The volume may not be shareable."
                 );
-                ctx.tell(pod, None, true, "AlreadyMountedVolume", message);
+                ctx.record_event(pod, None, true, "AlreadyMountedVolume", message);
             }
             ready.path
         }

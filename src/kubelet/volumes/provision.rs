@@ -185,17 +185,17 @@ mod tests {
     fn what_cannot_be_provided_is_refused_with_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
-        let told = |order: LocalVolume| carry_out(&order, &dir.path().join("state")).unwrap_err().to_string();
+        let message = |order: LocalVolume| carry_out(&order, &dir.path().join("state")).unwrap_err().to_string();
         let large = LocalVolume { bytes: 1 << 60, ..order(Action::Create, dir.path(), "v") };
-        assert!(told(large).starts_with("the claim asks for 1Ei, but the file system of "));
-        assert!(told(order(Action::Create, dir.path(), "file")).ends_with("file is there and no directory"));
-        assert!(told(order(Action::Create, &dir.path().join("file"), "v")).ends_with("no directory"));
-        assert!(told(order(Action::Create, Path::new("/proc/volumes"), "v")).contains("/proc/volumes"));
+        assert!(message(large).starts_with("the claim asks for 1Ei, but the file system of "));
+        assert!(message(order(Action::Create, dir.path(), "file")).ends_with("file is there and no directory"));
+        assert!(message(order(Action::Create, &dir.path().join("file"), "v")).ends_with("no directory"));
+        assert!(message(order(Action::Create, Path::new("/proc/volumes"), "v")).contains("/proc/volumes"));
         let mode = LocalVolume { mode: "rwx".into(), ..order(Action::Create, dir.path(), "v") };
-        assert_eq!(told(mode), "permissions \"rwx\" is no number");
+        assert_eq!(message(mode), "permissions \"rwx\" is no number");
         for path in ["/", "/home", "/home/..", "relative/path", ""] {
             let odd = LocalVolume { path: path.into(), ..order(Action::Delete, dir.path(), "v") };
-            assert!(told(odd).contains("no path that volumes can have"), "{path}");
+            assert!(message(odd).contains("no path that volumes can have"), "{path}");
         }
     }
 }

@@ -145,10 +145,10 @@ fn run(mount: &Mount, projects: &Projects, command: &str) -> Result<(), QuotaErr
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(QuotaError::NoProgram),
         output => output.map_err(QuotaError::Run)?,
     };
-    let complaint = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    match output.status.success() && complaint.is_empty() {
+    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    match output.status.success() && message.is_empty() {
         true => Ok(()),
-        false => Err(QuotaError::Refused(if complaint.is_empty() { output.status.to_string() } else { complaint })),
+        false => Err(QuotaError::Refused(if message.is_empty() { output.status.to_string() } else { message })),
     }
 }
 

@@ -62,7 +62,7 @@ pub async fn run(
     backend: Backend,
     mtu: watch::Receiver<u32>,
     mut targets: watch::Receiver<Vec<Target>>,
-    told: watch::Sender<Vec<Problem>>,
+    sender: watch::Sender<Vec<Problem>>,
 ) {
     let mut answered: BTreeSet<Target> = BTreeSet::new();
     let mut failed: BTreeMap<Target, (u32, Outcome)> = BTreeMap::new();
@@ -85,7 +85,7 @@ pub async fn run(
         let lasting = failed.iter().filter(|(_, (count, _))| *count > FAILURES_MAX);
         let problems =
             lasting.map(|(target, (_, outcome))| explain(backend, *mtu.borrow(), target, *outcome)).collect();
-        told.send_if_modified(|known| std::mem::replace(known, problems) != *known);
+        sender.send_if_modified(|known| std::mem::replace(known, problems) != *known);
         let changed = match failed.is_empty() {
             true => targets.changed().await,
             false => timeout(RETRY, targets.changed()).await.unwrap_or(Ok(())),

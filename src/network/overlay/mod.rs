@@ -231,7 +231,7 @@ impl Overlay {
         if let Some(why) = &failure {
             problems.push(Problem::new("PodNetworkIsDown", why.clone()));
         }
-        self.reporter.tell(problems);
+        self.reporter.report_problems(problems);
         let told = match &self.own {
             Some(own) => {
                 let now = self.cache.now();

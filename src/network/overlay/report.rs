@@ -23,26 +23,26 @@ pub struct Reporter {
     pub node: String,
     pub client: Client,
     pub recorder: EventRecorder,
-    told: BTreeMap<Problem, Instant>,
+    reported: BTreeMap<Problem, Instant>,
 }
 
 impl Reporter {
     pub fn new(node: String, client: Client, recorder: EventRecorder) -> Self {
-        Self { node, client, recorder, told: BTreeMap::new() }
+        Self { node, client, recorder, reported: BTreeMap::new() }
     }
 
     /// Records an Event for each problem that is new or due again.
-    pub fn tell(&mut self, problems: Vec<Problem>) {
-        self.told.retain(|problem, _| problems.contains(problem));
+    pub fn report_problems(&mut self, problems: Vec<Problem>) {
+        self.reported.retain(|problem, _| problems.contains(problem));
         for problem in problems {
-            if self.told.get(&problem).is_none_or(|told| told.elapsed() >= REPORT_INTERVAL) {
+            if self.reported.get(&problem).is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
                 tracing::warn!(reason = problem.reason, "{}", problem.message);
                 self.recorder.record(ObjectEvent::warning(
                     reference(&self.node),
                     problem.reason,
                     problem.message.clone(),
                 ));
-                self.told.insert(problem, Instant::now());
+                self.reported.insert(problem, Instant::now());
             }
         }
     }

@@ -159,12 +159,12 @@ impl Node {
         match &self.expr {
             Expr::Ident(name) if !known.contains(name) && !BUILT_IN.contains(&name.as_str()) => {
                 let message = format!("undeclared reference to '{name}' (in container '')");
-                Err(super::parse::complaint(source, self.at, &message))
+                Err(super::parse::format_error(source, self.at, &message))
             }
             Expr::Call { of: None, name, .. } if !super::functions::is_known(name) => {
                 let message = format!("undeclared reference to '{name}' (in container '')");
                 // Upstream points to the parenthesis.
-                Err(super::parse::complaint(source, self.at + name.len(), &message))
+                Err(super::parse::format_error(source, self.at + name.len(), &message))
             }
             Expr::Each { of, vars, bodies, .. } => {
                 of.check_names(source, known)?;

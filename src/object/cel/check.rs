@@ -5,7 +5,7 @@
 
 use super::Program;
 use super::ast::{BUILT_IN, Bind, Each, Expr, Node, Op};
-use super::parse::complaint;
+use super::parse::format_error;
 use super::signatures::{self, AUTHORIZER, RESOURCE_CHECK};
 use super::value::Value;
 use crate::object::schema::{Schema, Shape, Unknown};
@@ -187,7 +187,7 @@ impl Program {
         let mut checker = Checker { names: scope.names.clone(), is_complete, found: Vec::new() };
         let of = checker.type_of(&self.root);
         checker.found.sort_by_key(|(at, _)| *at);
-        (of, checker.found.into_iter().map(|(at, message)| complaint(source, at, &message)).collect())
+        (of, checker.found.into_iter().map(|(at, message)| format_error(source, at, &message)).collect())
     }
 }
 

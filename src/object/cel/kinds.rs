@@ -281,7 +281,7 @@ fn validate(format: &str, text: &str) -> Value {
         (!ok).then(|| "must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character".to_owned())
     };
     let subdomain = |text: &str, prefix: bool| text.split('.').find_map(|part| label(part, 253, false, prefix));
-    let complaint = match format {
+    let message = match format {
         "dns1123Label" => label(text, 63, false, false),
         "dns1123LabelPrefix" => label(text, 63, false, true),
         "dns1035Label" => label(text, 63, true, false),
@@ -298,5 +298,5 @@ fn validate(format: &str, text: &str) -> Value {
         }
         other => (!fits_format(other, text)).then(|| format!("invalid {other}")),
     };
-    Value::Optional(complaint.map(|complaint| Arc::new(Value::list([Value::from(complaint)]))))
+    Value::Optional(message.map(|message| Arc::new(Value::list([Value::from(message)]))))
 }

@@ -100,14 +100,14 @@ impl Program {
     pub fn check_fields(&self, source: &str, root: &str, is_known: &dyn Fn(&[&str]) -> bool) -> Result<(), String> {
         let mut found = Vec::new();
         self.root.undefined_fields(root, is_known, &mut found);
-        complain(source, found)
+        join_errors(source, found)
     }
 
     /// Rejects invalid regex, duration and timestamp literals, as upstream does for new expressions.
     pub fn check_literals(&self, source: &str) -> Result<(), String> {
         let mut found = Vec::new();
         self.root.check_literals(&mut found);
-        complain(source, found)
+        join_errors(source, found)
     }
 
     /// Evaluates the expression. Error messages are upstream's; callers check for [`OVER_LIMIT`] and [`OVER_BUDGET`].
@@ -124,11 +124,11 @@ impl Program {
 }
 
 /// Joins errors into one message, in source order.
-fn complain(source: &str, mut found: Vec<(usize, String)>) -> Result<(), String> {
+fn join_errors(source: &str, mut found: Vec<(usize, String)>) -> Result<(), String> {
     found.sort_by_key(|(at, _)| *at);
-    let complaints: Vec<String> =
-        found.into_iter().map(|(at, message)| parse::complaint(source, at, &message)).collect();
-    if complaints.is_empty() { Ok(()) } else { Err(complaints.join("\n")) }
+    let errors: Vec<String> =
+        found.into_iter().map(|(at, message)| parse::format_error(source, at, &message)).collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
 }
 
 #[cfg(test)]

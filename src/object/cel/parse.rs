@@ -19,7 +19,7 @@ const LEVELS: &[&[(&str, Op)]] = &[
 ];
 
 /// An error at a byte of the source, in the format of cel-go.
-pub fn complaint(source: &str, at: usize, message: &str) -> String {
+pub fn format_error(source: &str, at: usize, message: &str) -> String {
     let before = &source[..at.min(source.len())];
     let line = before.matches('\n').count();
     let above = before.rsplit('\n').next().unwrap_or_default();
@@ -50,7 +50,7 @@ pub fn parse(source: &str) -> Result<Node, String> {
     match root.filter(|_| errors.is_empty()) {
         Some(root) => Ok(root),
         None => {
-            let shown: Vec<String> = errors.iter().map(|(at, message)| complaint(source, *at, message)).collect();
+            let shown: Vec<String> = errors.iter().map(|(at, message)| format_error(source, *at, message)).collect();
             Err(shown.join("\n"))
         }
     }

@@ -346,7 +346,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    fn complaint(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         let mut reader = Reader::new(text.as_bytes());
         match reader.skip().and_then(|_| reader.end()) {
             Ok(()) => "fine".into(),
@@ -374,9 +374,9 @@ mod tests {
             (r#""\q""#, "invalid character 'q' in string escape code"),
             ("\"a\nb\"", r"invalid character '\n' in string literal"),
         ] {
-            assert_eq!(complaint(text), message, "{text}");
+            assert_eq!(error_message(text), message, "{text}");
         }
-        assert_eq!(complaint(&"[".repeat(DEPTH_MAX as usize + 1)), "exceeded max depth");
+        assert_eq!(error_message(&"[".repeat(DEPTH_MAX as usize + 1)), "exceeded max depth");
     }
 
     #[test]

@@ -35,12 +35,12 @@ mod tests {
 
     #[test]
     fn errors_match_upstream() {
-        let complaint = |text: &[u8]| to_json(text).unwrap_err().to_string();
+        let error_message = |text: &[u8]| to_json(text).unwrap_err().to_string();
         assert_eq!(
-            complaint(b"a: ["),
+            error_message(b"a: ["),
             "error converting YAML to JSON: yaml: line 1: did not find expected node content"
         );
-        assert_eq!(complaint(b"a: *b"), "error converting YAML to JSON: yaml: unknown anchor 'b' referenced");
+        assert_eq!(error_message(b"a: *b"), "error converting YAML to JSON: yaml: unknown anchor 'b' referenced");
     }
 
     #[test]

@@ -167,10 +167,10 @@ mod tests {
 
     #[test]
     fn parse_errors_explain_the_problem() {
-        let complaint = |text| Schedule::parse(text).unwrap_err();
-        assert_eq!(complaint("* * *"), "expected exactly 5 fields, found 3: [* * *]");
-        assert_eq!(complaint("61 * * * *"), "end of range (61) above maximum (59): 61");
-        assert_eq!(complaint("*/0 * * * *"), "step of range should be a positive number: */0");
-        assert_eq!(complaint("@foo"), "unrecognized descriptor: @foo");
+        let error_message = |text| Schedule::parse(text).unwrap_err();
+        assert_eq!(error_message("* * *"), "expected exactly 5 fields, found 3: [* * *]");
+        assert_eq!(error_message("61 * * * *"), "end of range (61) above maximum (59): 61");
+        assert_eq!(error_message("*/0 * * * *"), "step of range should be a positive number: */0");
+        assert_eq!(error_message("@foo"), "unrecognized descriptor: @foo");
     }
 }

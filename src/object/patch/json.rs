@@ -27,15 +27,15 @@ pub fn apply(mut document: Tree, patch: &[u8]) -> Result<Patched, Status> {
             format!("The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {}", operations.len());
         return Err(Status::new(Reason::RequestEntityTooLarge, message));
     }
-    let mut complaints = decoded.complaints;
+    let mut strict_errors = decoded.strict_errors;
     for (index, operation) in operations.iter().enumerate() {
         let Tree::Object(fields) = operation else { return Err(rejected()) };
         let unknown = fields.keys().filter(|key| !FIELDS.contains(&key.as_str()));
-        complaints.extend(unknown.map(|key| format!("unknown field {:?}", format!("[{index}].{key}"))));
+        strict_errors.extend(unknown.map(|key| format!("unknown field {:?}", format!("[{index}].{key}"))));
         perform(&mut document, operation).map_err(|Failed| rejected())?;
     }
-    complaints.iter_mut().for_each(|complaint| complaint.insert_str(0, "json patch "));
-    Ok(Patched { tree: document, complaints })
+    strict_errors.iter_mut().for_each(|error_message| error_message.insert_str(0, "json patch "));
+    Ok(Patched { tree: document, strict_errors })
 }
 
 /// Rejects a malformed operation, as Go's decoder does.
@@ -253,22 +253,22 @@ mod tests {
     fn duplicate_and_unknown_fields_are_reported() {
         let patched = apply(json!({}), br#"[{"op":"add","path":"/a","value":1,"colour":"red","op":"add"}]"#).unwrap();
         assert_eq!(
-            patched.complaints,
+            patched.strict_errors,
             [r#"json patch duplicate field "[0].op""#, r#"json patch unknown field "[0].colour""#]
         );
     }
 
     #[test]
     fn decoding_errors_name_the_json_type() {
-        let told = |patch: &str| apply(json!({}), patch.as_bytes()).map(|_| ()).unwrap_err().message;
+        let patch_error = |patch: &str| apply(json!({}), patch.as_bytes()).map(|_| ()).unwrap_err().message;
         let begin = "error decoding patch: json: cannot unmarshal";
-        assert_eq!(told("7"), format!("{begin} number into Go value of type []handlers.jsonPatchOp"));
-        assert_eq!(told("[true]"), format!("{begin} bool into Go value of type handlers.jsonPatchOp"));
+        assert_eq!(patch_error("7"), format!("{begin} number into Go value of type []handlers.jsonPatchOp"));
+        assert_eq!(patch_error("[true]"), format!("{begin} bool into Go value of type handlers.jsonPatchOp"));
         assert_eq!(
-            told(r#"[{"op": 1}]"#),
+            patch_error(r#"[{"op": 1}]"#),
             format!("{begin} number into Go struct field jsonPatchOp.op of type string")
         );
-        assert!(told("[null]").starts_with("the server rejected our request"));
+        assert!(patch_error("[null]").starts_with("the server rejected our request"));
         assert!(apply(json!({}), b"null").is_ok());
     }
 }

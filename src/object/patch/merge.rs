@@ -8,7 +8,7 @@ use super::{Patched, read_object};
 pub fn apply(mut document: Tree, patch: &[u8]) -> Result<Patched, Status> {
     let patch = read_object(patch, |why| format!("error decoding patch: {why}"))?;
     merge(&mut document, patch.tree);
-    Ok(Patched { tree: document, complaints: patch.complaints })
+    Ok(Patched { tree: document, strict_errors: patch.strict_errors })
 }
 
 fn merge(target: &mut Tree, patch: Tree) {

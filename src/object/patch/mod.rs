@@ -21,7 +21,7 @@ pub use apply::{Applied, FieldManager, Versions, keep_times};
 #[derive(Debug, PartialEq)]
 pub struct Patched {
     pub tree: Tree,
-    pub complaints: Vec<String>,
+    pub strict_errors: Vec<String>,
 }
 
 /// Formats a patched document like upstream's library: objects that the patch touches are sorted by key, and the rest

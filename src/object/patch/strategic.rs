@@ -27,12 +27,12 @@ type Entries = Map;
 
 /// Patches a document whose type is `schema`.
 pub fn apply(document: Tree, patch: &[u8], schema: Schema<'_>) -> Result<Patched, Status> {
-    let Decoded { tree, complaints } = read_object(patch, |why| why)?;
+    let Decoded { tree, strict_errors } = read_object(patch, |why| why)?;
     let (Tree::Object(document), Tree::Object(patch)) = (document, tree) else {
         return Err(Status::bad_request("invalid JSON document"));
     };
     let merged = merge_map(document, patch, Some(schema))?;
-    Ok(Patched { tree: Tree::Object(merged), complaints })
+    Ok(Patched { tree: Tree::Object(merged), strict_errors })
 }
 
 /// How the list or map under a field is merged.

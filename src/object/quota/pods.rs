@@ -145,8 +145,8 @@ pub fn missing<'n>(pod: &Tree, names: impl Iterator<Item = &'n str>) -> Option<S
     };
     let mut names: Vec<&str> = names.filter(|name| DEMANDED.contains(name)).collect();
     names.sort_unstable();
-    let told: Vec<String> = names.into_iter().filter_map(silent).collect();
-    (!told.is_empty()).then(|| format!("must specify {}", told.join("; ")))
+    let details: Vec<String> = names.into_iter().filter_map(silent).collect();
+    (!details.is_empty()).then(|| format!("must specify {}", details.join("; ")))
 }
 
 #[cfg(test)]

@@ -20,14 +20,14 @@ use super::path::{Path, Step};
 use super::types::{Empty, Field, Name, NodeId, Schema, SchemaOr, Shape, Types, Unknown};
 
 /// Maximum number of strict decoding errors, as upstream.
-const COMPLAINTS_MAX: usize = 100;
+const STRICT_ERRORS_MAX: usize = 100;
 
 /// A decoded object.
 #[derive(Debug, Default, PartialEq)]
 pub struct Decoded {
     pub tree: Tree,
     /// `unknown field "spec.foo"` and `duplicate field "data.a"`: harmless unless decoding is strict.
-    pub complaints: Vec<String>,
+    pub strict_errors: Vec<String>,
 }
 
 /// A decoding error, with upstream's message.
@@ -62,19 +62,19 @@ fn read<'a, 't>(
     types: &'t Types,
     walk: impl FnOnce(&mut Decoder<'a, 't>) -> Parsed<Option<Tree>>,
 ) -> Result<Decoded, DecodeError> {
-    let mut decoder = Decoder { reader: Reader::new(bytes), types, complaints: Vec::new(), error: None };
+    let mut decoder = Decoder { reader: Reader::new(bytes), types, strict_errors: Vec::new(), error: None };
     let tree = walk(&mut decoder)?.unwrap_or_default();
     decoder.reader.end()?;
     match decoder.error {
         Some(message) => Err(DecodeError::Type(message)),
-        None => Ok(Decoded { tree, complaints: decoder.complaints }),
+        None => Ok(Decoded { tree, strict_errors: decoder.strict_errors }),
     }
 }
 
 struct Decoder<'a, 't> {
     reader: Reader<'a>,
     types: &'t Types,
-    complaints: Vec<String>,
+    strict_errors: Vec<String>,
     /// The first type error.
     error: Option<String>,
 }
@@ -117,12 +117,12 @@ impl Decoder<'_, '_> {
             (Shape::Any(_), _) => self.any(path)?,
             (Shape::SchemaOr { schema, other }, _) => {
                 // The type's custom unmarshaller does not report unknown fields.
-                let told = self.complaints.len();
+                let error_count = self.strict_errors.len();
                 let read = match start {
                     Start::Object => self.value(*schema, path, None)?,
                     _ => Some(self.other_than_schema(*schema, *other, start, path)?),
                 };
-                self.complaints.truncate(told);
+                self.strict_errors.truncate(error_count);
                 return Ok(read);
             }
             _ => return self.mismatch(start, id, path),
@@ -159,7 +159,7 @@ impl Decoder<'_, '_> {
                 old = map.remove(&*field.name);
             }
             if seen & bit != 0 {
-                self.complain("duplicate", &here);
+                self.add_strict_error("duplicate", &here);
             }
             seen |= bit;
             let Some(value) = self.value(field.node, &here, old)? else { continue };
@@ -174,7 +174,7 @@ impl Decoder<'_, '_> {
         let here = path.then(Step::Key(&key));
         match unknown {
             Unknown::Prune => {
-                self.complain("unknown", &here);
+                self.add_strict_error("unknown", &here);
                 self.reader.skip()?;
             }
             Unknown::Keep => {
@@ -196,7 +196,7 @@ impl Decoder<'_, '_> {
             let here = path.then(Step::Key(&key));
             let is_duplicate = if merging { seen.contains(&key) } else { map.contains_key(&*key) };
             if is_duplicate {
-                self.complain("duplicate", &here);
+                self.add_strict_error("duplicate", &here);
             }
             let value = self.value(values, &here, None)?.unwrap_or_else(|| zero(self.types, values));
             if merging {
@@ -229,7 +229,7 @@ impl Decoder<'_, '_> {
                     first = false;
                     let here = path.then(Step::Key(&key));
                     if map.contains_key(&*key) {
-                        self.complain("duplicate", &here);
+                        self.add_strict_error("duplicate", &here);
                     }
                     let value = self.any(&here)?;
                     map.insert(key.into_owned().into(), value);
@@ -347,7 +347,7 @@ impl Decoder<'_, '_> {
 
     fn time(&mut self, with_micros: bool) -> Parsed<Tree> {
         let text = self.reader.string()?;
-        let read = match go_time::complaint(&text, with_micros) {
+        let read = match go_time::error_message(&text, with_micros) {
             Some(why) => Err(why),
             None => Timestamp::parse(&text).ok_or_else(|| format!("parsing time {text:?}: out of range")),
         };
@@ -407,11 +407,11 @@ impl Decoder<'_, '_> {
         self.error.get_or_insert(message);
     }
 
-    fn complain(&mut self, what: &str, path: &Path<'_>) {
-        if self.complaints.len() < COMPLAINTS_MAX {
-            let complaint = format!("{what} field {}", Quoted(&path.full()));
-            if !self.complaints.contains(&complaint) {
-                self.complaints.push(complaint);
+    fn add_strict_error(&mut self, what: &str, path: &Path<'_>) {
+        if self.strict_errors.len() < STRICT_ERRORS_MAX {
+            let error_message = format!("{what} field {}", Quoted(&path.full()));
+            if !self.strict_errors.contains(&error_message) {
+                self.strict_errors.push(error_message);
             }
         }
     }
@@ -556,7 +556,7 @@ mod tests {
         let decoded = read("v1/ConfigMap", text).unwrap();
         assert_eq!(decoded.tree, json!({"data": {"a": "2", "b": "1"}, "metadata": {}}));
         assert_eq!(
-            decoded.complaints,
+            decoded.strict_errors,
             [
                 r#"duplicate field "data.a""#,
                 r#"duplicate field "data""#,
@@ -565,7 +565,7 @@ mod tests {
             ]
         );
         let pod = read("v1/Pod", r#"{"spec":{"containers":[{"Image":"x"}]}}"#).unwrap();
-        assert_eq!(pod.complaints, [r#"unknown field "spec.containers[0].Image""#]);
+        assert_eq!(pod.strict_errors, [r#"unknown field "spec.containers[0].Image""#]);
     }
 
     #[test]

@@ -193,7 +193,7 @@ fn namespace() -> Type<'static> {
 mod tests {
     use super::*;
 
-    fn told(source: &str, wanted: Wanted) -> Vec<String> {
+    fn messages(source: &str, wanted: Wanted) -> Vec<String> {
         let mut errors = FieldErrors::default();
         let tree = Tree::from(source);
         Expressions::new(false).check(&Field::root(&tree), wanted, &mut errors);
@@ -218,7 +218,7 @@ mod tests {
             ("has(object.x) ? [JSONPatch{op: 'remove', path: '/x'}] : []", PATCHES),
             ("authorizer.requestResource.check('get').allowed()", BOOL),
         ] {
-            assert!(told(source, wanted).is_empty(), "{source}: {:?}", told(source, wanted));
+            assert!(messages(source, wanted).is_empty(), "{source}: {:?}", messages(source, wanted));
         }
         for (source, wanted, message) in [
             ("1", BOOL, "Invalid value: \"1\": must evaluate to bool but got int"),
@@ -243,29 +243,29 @@ mod tests {
                 "Invalid value: \"quantity('1')\": must evaluate to bool but got kubernetes.Quantity",
             ),
         ] {
-            assert_eq!(told(source, wanted), [message], "{source}");
+            assert_eq!(messages(source, wanted), [message], "{source}");
         }
     }
 
     #[test]
     fn variables_are_visible_only_after_their_declaration() {
         let mut expressions = Expressions::new(false);
-        let told = |expressions: &mut Expressions, name: &str, source: &str| {
+        let messages = |expressions: &mut Expressions, name: &str, source: &str| {
             let mut errors = FieldErrors::default();
             expressions.declare(name, &Field::root(&Tree::from(source)), &mut errors);
             let body = errors.list.first().map(|error| error.body.lines().next().unwrap_or_default().to_owned());
             body.map(|body| body.rsplit_once("ERROR: <input>:").map_or(body.clone(), |(_, why)| why.to_owned()))
         };
-        assert_eq!(told(&mut expressions, "a", "variables.b").as_deref(), Some("1:10: undefined field 'b'"));
-        assert_eq!(told(&mut expressions, "b", "1"), None);
+        assert_eq!(messages(&mut expressions, "a", "variables.b").as_deref(), Some("1:10: undefined field 'b'"));
+        assert_eq!(messages(&mut expressions, "b", "1"), None);
         let why = "1:13: found no matching overload for '_+_' applied to '(int, string)'";
-        assert_eq!(told(&mut expressions, "c", "variables.b + 'x'").as_deref(), Some(why));
+        assert_eq!(messages(&mut expressions, "c", "variables.b + 'x'").as_deref(), Some(why));
     }
 
     #[test]
     fn all_compile_errors_are_reported_together() {
         assert_eq!(
-            told("params.x == request.foo", BOOL),
+            messages("params.x == request.foo", BOOL),
             [
                 "Invalid value: \"params.x == request.foo\": compilation failed: ERROR: <input>:1:1: undeclared reference to \
               'params' (in container '')\n | params.x == request.foo\n | ^\nERROR: <input>:1:20: undefined field 'foo'\n \

@@ -99,17 +99,17 @@ fn check_param_kind(kind: &Field, errors: &mut FieldErrors) {
     } else if version.contains('/') {
         place.invalid(errors, format!("unexpected GroupVersion string: {text}"));
     } else {
-        let mut complain = |part: &str, messages: Vec<String>| {
+        let mut add_error = |part: &str, messages: Vec<String>| {
             if !messages.is_empty() {
                 errors.invalid(&*place.path, part, messages.join(","));
             }
         };
         if !group.is_empty() {
-            complain(group, names::is_dns1123_subdomain(group));
+            add_error(group, names::is_dns1123_subdomain(group));
         }
         match version {
-            "" => complain(text, vec!["version must be specified".to_owned()]),
-            _ => complain(version, names::is_dns1035_label(version)),
+            "" => add_error(text, vec!["version must be specified".to_owned()]),
+            _ => add_error(version, names::is_dns1035_label(version)),
         }
     }
     let name = kind.child("kind");

@@ -2,7 +2,7 @@
 
 use super::costs::{CostTotal, SchemaContext};
 use crate::object::cel::{Decl, Program, Scope, Type, unescape};
-use crate::object::field::Complaint;
+use crate::object::field::ErrorType;
 use crate::object::schema::custom::{Props, Rule};
 use crate::resources::check::Field;
 use crate::resources::internal_types;
@@ -17,7 +17,7 @@ pub fn check(schema: &Field, around: &SchemaContext, is_root: bool, total: &mut 
     let Some(decl) = Decl::of(&props, is_resource).filter(|_| !around.is_untyped) else {
         let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: \
                       unable to convert structural schema to CEL declarations";
-        return total.errors.push(Complaint::InternalError, schema.path_to("x-kubernetes-validations"), detail, None);
+        return total.errors.push(ErrorType::InternalError, schema.path_to("x-kubernetes-validations"), detail, None);
     };
     for (at, rule) in props.validations.iter().enumerate().filter(|(_, rule)| !rule.rule.trim().is_empty()) {
         let place = |field: &str| format!("{}.x-kubernetes-validations[{at}].{field}", schema.path);

@@ -184,17 +184,17 @@ pub fn check_names(given: &Field, errors: &mut FieldErrors) {
             join(&place, names::is_dns1035_label(&place.str().to_lowercase()), MIXED, errors);
         }
     }
-    let complain = |list: &str, errors: &mut FieldErrors| {
+    let add_error = |list: &str, errors: &mut FieldErrors| {
         for place in given.child(list).items() {
             join(&place, names::is_dns1035_label(place.str()), "", errors);
         }
     };
-    complain("shortNames", errors);
+    add_error("shortNames", errors);
     let list = given.child("listKind");
     if !list.is_empty() && list.str() == given.text("kind") {
         list.invalid(errors, "kind and listKind may not be the same");
     }
-    complain("categories", errors);
+    add_error("categories", errors);
 }
 
 fn check_scale(scale: &Field, errors: &mut FieldErrors) {

@@ -113,12 +113,12 @@ fn check_certificate(encoded: &str, errors: &mut FieldErrors) {
     }
     let bytes = BASE64_STANDARD.decode(encoded).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    let mut complain = |why: String| errors.invalid_shown("status.certificate", "\"<certificate data>\"", why);
+    let mut add_error = |why: String| errors.invalid_shown("status.certificate", "\"<certificate data>\"", why);
     let kinds: Vec<&str> =
         text.lines().filter_map(|line| line.strip_prefix("-----BEGIN ")?.trim_end().strip_suffix("-----")).collect();
     match kinds.iter().find(|kind| **kind != "CERTIFICATE") {
-        Some(other) => complain(format!("only CERTIFICATE PEM blocks are allowed, found {other:?}")),
-        None if kinds.is_empty() => complain("must contain at least one CERTIFICATE PEM block".into()),
+        Some(other) => add_error(format!("only CERTIFICATE PEM blocks are allowed, found {other:?}")),
+        None if kinds.is_empty() => add_error("must contain at least one CERTIFICATE PEM block".into()),
         None => (),
     }
 }

@@ -1,6 +1,6 @@
 //! Node: a machine that runs pods.
 
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::tree::{Tree, TreePath, json};
 use crate::resources::check::{Field, at};
 use crate::resources::podspec::affinity;
@@ -129,7 +129,7 @@ fn check_pod_networks(node: &Tree, errors: &mut FieldErrors) {
              address: {})",
             wrong.str()
         );
-        errors.push(Complaint::InternalError, &*networks.path, why, None);
+        errors.push(ErrorType::InternalError, &*networks.path, why, None);
     }
     let addresses: Vec<_> = parsed.iter().map(|network| network.addr()).collect();
     if networks.len() > 1 && (!ip::is_dual_stack(&addresses) || networks.len() > 2) {

@@ -8,10 +8,10 @@ use crate::resources::cells::{has_condition, text_or};
 pub static COLUMNS: &[Column] = &[
     Column::NAME,
     Column::with("Ready", |pod| {
-        let progress = Progress::of(pod);
+        let progress = ContainerSummary::of(pod);
         format!("{}/{}", progress.ready, progress.total).into()
     }),
-    Column::with("Status", |pod| Progress::of(pod).status.into()),
+    Column::with("Status", |pod| ContainerSummary::of(pod).status.into()),
     Column::with_now("Restarts", restarts),
     Column::AGE,
     Column::with("IP", |pod| text_or(first(pod, "status.podIPs"), "ip", "<none>").into()).wide(),
@@ -31,7 +31,7 @@ pub fn row_conditions(pod: &Tree) -> Vec<Tree> {
 }
 
 /// Totals over a pod's containers.
-struct Progress {
+struct ContainerSummary {
     ready: usize,
     total: usize,
     restarts: i64,
@@ -40,7 +40,7 @@ struct Progress {
     status: String,
 }
 
-impl Progress {
+impl ContainerSummary {
     fn of(pod: &Tree) -> Self {
         let init_specs = pod.items("spec.initContainers");
         let sidecars = init_specs.iter().filter(|spec| is_sidecar(spec)).count();
@@ -156,7 +156,7 @@ fn how_ended(state: &Tree) -> String {
 }
 
 fn restarts(pod: &Tree, now: Timestamp) -> Tree {
-    let progress = Progress::of(pod);
+    let progress = ContainerSummary::of(pod);
     match progress.restarted {
         Some(last) if progress.restarts != 0 => {
             format!("{} ({} ago)", progress.restarts, human_duration(now.secs_since(last))).into()

@@ -339,20 +339,20 @@ fn check_kept(new: &Tree, old: &Tree, field: &str, errors: &mut FieldErrors) {
     let before = at(old, "spec").items(field);
     let shown = if list.exists() { list.value.clone() } else { Tree::Array(Vec::new()) };
     let single = field.trim_end_matches('s').replace("ipFamilie", "ipFamily");
-    let complain = |place: usize, detail: &str, errors: &mut FieldErrors| {
+    let add_error = |place: usize, detail: &str, errors: &mut FieldErrors| {
         errors.invalid(format!("{}[{place}]", list.path), shown.clone(), detail);
     };
     if before.len() == list.len() {
         for (place, _) in before.iter().enumerate().filter(|(place, old)| list.index(*place).value != *old) {
-            complain(if field == "clusterIPs" { place } else { 0 }, "may not change once set", errors);
+            add_error(if field == "clusterIPs" { place } else { 0 }, "may not change once set", errors);
         }
         return;
     }
     if before.len() > list.len() && list.is_empty() {
-        return complain(0, &format!("primary {single} can not be unset"), errors);
+        return add_error(0, &format!("primary {single} can not be unset"), errors);
     }
     if !before.is_empty() && list.index(0).value != &before[0] {
-        complain(0, "may not change once set", errors);
+        add_error(0, "may not change once set", errors);
     }
     let policy = Field::root(new).child("spec.ipFamilyPolicy");
     if before.len() > list.len() && policy.str() != "SingleStack" {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::object::Quoted;
 use crate::object::cel::{Budget, Env, OVER_BUDGET, OVER_LIMIT, Program, Value};
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::schema::custom::{Props, Rule, correlated, is_unchanged};
 use crate::object::tree::{Map, Tree, TreePath};
 
@@ -156,9 +156,9 @@ impl Evaluator<'_> {
     ) -> FieldErrors {
         let mut broken = FieldErrors::default();
         let kind = schema.r#type.as_str();
-        let told = match message.map(|message| self.message(message, rule, env)) {
+        let error_message = match message.map(|message| self.message(message, rule, env)) {
             None => Ok(None),
-            Some(told) => told,
+            Some(error_message) => error_message,
         };
         let place = match (path, rule.field_path.as_str()) {
             ("", "") => "<nil>".to_owned(),
@@ -166,8 +166,8 @@ impl Evaluator<'_> {
             ("", below) => below.trim_start_matches('.').to_owned(),
             (path, below) => format!("{path}.{}", below.trim_start_matches('.')),
         };
-        let detail = match told {
-            Ok(told) => told.unwrap_or_else(|| match rule.message.trim() {
+        let detail = match error_message {
+            Ok(error_message) => error_message.unwrap_or_else(|| match rule.message.trim() {
                 "" => format!("failed rule: {}", rule.rule.trim()),
                 message => message.to_owned(),
             }),
@@ -181,24 +181,24 @@ impl Evaluator<'_> {
         match rule.reason.as_deref() {
             Some("FieldValueForbidden") => broken.forbidden(place, detail),
             Some("FieldValueRequired") => broken.required(place, detail),
-            Some("FieldValueDuplicate") => broken.push(Complaint::Duplicate, place, "", shown),
-            _ => broken.push(Complaint::Invalid, place, detail, shown),
+            Some("FieldValueDuplicate") => broken.push(ErrorType::Duplicate, place, "", shown),
+            _ => broken.push(ErrorType::Invalid, place, detail, shown),
         }
         broken
     }
 
     fn failed(&mut self, error: &str, rule: &Rule, place: String, kind: &str) {
-        let told = if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() };
+        let error_message = if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() };
         self.exhausted = error == OVER_BUDGET || error == OVER_LIMIT;
         let detail = match error {
             OVER_BUDGET => OVER_BUDGET.to_owned(),
             OVER_LIMIT => format!(
-                "'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {told}"
+                "'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {error_message}"
             ),
             _ if error.starts_with("no such overload") => format!(
-                "'{error}': call arguments did not match a supported operator, function or macro signature for rule: {told}"
+                "'{error}': call arguments did not match a supported operator, function or macro signature for rule: {error_message}"
             ),
-            _ => format!("{error} evaluating rule: {told}"),
+            _ => format!("{error} evaluating rule: {error_message}"),
         };
         self.errors.invalid(place, kind, detail);
     }

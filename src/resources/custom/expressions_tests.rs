@@ -3,7 +3,7 @@
 use super::*;
 use crate::object::tree::json;
 
-fn told(schema: Tree, value: Tree, old: Option<Tree>) -> Vec<String> {
+fn messages(schema: Tree, value: Tree, old: Option<Tree>) -> Vec<String> {
     let mut errors = FieldErrors::default();
     check(&value, old.as_ref(), &Props::read(&schema).unwrap(), &mut errors);
     errors.list.into_iter().map(|error| format!("{}: {}", error.field, error.body)).collect()
@@ -25,9 +25,9 @@ fn schema() -> Tree {
 
 #[test]
 fn failed_rules_use_their_field_path_and_message() {
-    assert_eq!(told(schema(), json!({"spec": {"min": 5, "max": 3}}), None), ["spec.min: Invalid value: too small"]);
+    assert_eq!(messages(schema(), json!({"spec": {"min": 5, "max": 3}}), None), ["spec.min: Invalid value: too small"]);
     assert_eq!(
-        told(schema(), json!({"spec": {"tags": ["t-1", "q"]}}), None),
+        messages(schema(), json!({"spec": {"tags": ["t-1", "q"]}}), None),
         ["spec.tags: Invalid value: bad tags: t-1,q"]
     );
 }
@@ -35,8 +35,8 @@ fn failed_rules_use_their_field_path_and_message() {
 #[test]
 fn transition_rules_run_only_on_updates() {
     let (a, b) = (json!({"spec": {"once": "a"}}), json!({"spec": {"once": "b"}}));
-    assert!(told(schema(), a.clone(), None).is_empty());
-    assert_eq!(told(schema(), b, Some(a)), [r#"spec.once: Invalid value: "b": cannot change"#]);
+    assert!(messages(schema(), a.clone(), None).is_empty());
+    assert_eq!(messages(schema(), b, Some(a)), [r#"spec.once: Invalid value: "b": cannot change"#]);
 }
 
 /// Warnings and errors of an update.
@@ -60,10 +60,10 @@ fn ratcheted_errors_become_warnings() {
 fn atomic_list_items_ratchet_only_if_the_list_is_unchanged() {
     let item = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self != 'bad'", "message": "no"}]});
     let schema = json!({"type": "object", "properties": {"list": {"type": "array", "items": item}}});
-    let told = vec![r#"list[0]: Invalid value: "bad": no"#.to_owned()];
+    let messages = vec![r#"list[0]: Invalid value: "bad": no"#.to_owned()];
     let old = json!({"list": ["bad", "good"]});
-    assert_eq!(updated(schema.clone(), old.clone(), old.clone()), (told.clone(), vec![]));
-    assert_eq!(updated(schema, json!({"list": ["bad"]}), old), (vec![], told));
+    assert_eq!(updated(schema.clone(), old.clone(), old.clone()), (messages.clone(), vec![]));
+    assert_eq!(updated(schema, json!({"list": ["bad"]}), old), (vec![], messages));
 }
 
 /// A schema with a rule over pairs of list items, which exceeds the cost limit for long lists.
@@ -72,7 +72,7 @@ fn costly(rules: &[(&str, &str)]) -> Vec<String> {
         rules.iter().map(|(rule, message)| json!({"rule": rule, "messageExpression": message})).collect();
     let list = json!({"type": "array", "items": {"type": "integer"}, "x-kubernetes-validations": rules});
     let schema = json!({"type": "object", "properties": {"l": list}});
-    told(schema, json!({"l": (0..500).collect::<Vec<i64>>()}), None)
+    messages(schema, json!({"l": (0..500).collect::<Vec<i64>>()}), None)
 }
 
 #[test]

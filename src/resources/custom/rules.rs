@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::gvk::join_api_version;
 use crate::object::schema::custom::{check_lists, validate};
 use crate::object::tree::{Tree, TreePath};
@@ -129,7 +129,7 @@ impl VersionRules {
         if !self.schema.has_rules() {
             return;
         }
-        if errors.list.iter().any(|error| blocks_rules(error.complaint)) {
+        if errors.list.iter().any(|error| blocks_rules(error.error_type)) {
             return errors.invalid("<nil>", Tree::Null, UNCHECKED);
         }
         expressions::check(new, old, self.schema.props(), errors);
@@ -156,8 +156,8 @@ impl VersionRules {
 }
 
 /// Whether an error prevents the evaluation of CEL rules.
-fn blocks_rules(kind: Complaint) -> bool {
-    use Complaint::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
+fn blocks_rules(kind: ErrorType) -> bool {
+    use ErrorType::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
     matches!(kind, NotSupported | Required | TooLong | TooMany | TypeInvalid)
 }
 

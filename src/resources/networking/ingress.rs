@@ -70,9 +70,9 @@ impl Rules for Ingress {
 
     fn warnings(&self, new: &Tree, old: Option<&Tree>) -> Vec<String> {
         let has = at(new, "metadata.annotations").get(ANNOTATION).is_some();
-        let told =
+        let warning =
             "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead";
-        if has && old.is_none() { vec![told.into()] } else { Vec::new() }
+        if has && old.is_none() { vec![warning.into()] } else { Vec::new() }
     }
 
     fn validate_status(&self, new: &Tree, _old: &Tree, errors: &mut FieldErrors) {

@@ -51,7 +51,8 @@ impl Rules for IngressClass {
                 controller.invalid_text(errors, "field is immutable");
             }
         }
-        let (controller, parameters) = (Field::root(new).child("spec.controller"), Field::root(new).child("spec.parameters"));
+        let (controller, parameters) =
+            (Field::root(new).child("spec.controller"), Field::root(new).child("spec.parameters"));
         if controller.len() > 250 {
             errors.too_long(&*controller.path, 250);
         }

@@ -133,8 +133,8 @@ pub fn check_field(field: &Field, allowed: &[&str], errors: &mut FieldErrors) {
         return path.invalid_text(errors, unconvertible(format!("unsupported pod version: {}", version.str())));
     }
     match subscript(path.str()) {
-        Some(("metadata.annotations", key)) => complain(field, &key.to_lowercase(), errors),
-        Some(("metadata.labels", key)) => complain(field, key, errors),
+        Some(("metadata.annotations", key)) => check_subscript(field, &key.to_lowercase(), errors),
+        Some(("metadata.labels", key)) => check_subscript(field, key, errors),
         Some(_) => {
             path.invalid_text(errors, unconvertible(format!("field label does not support subscript: {}", path.str())))
         }
@@ -146,7 +146,7 @@ pub fn check_field(field: &Field, allowed: &[&str], errors: &mut FieldErrors) {
     }
 }
 
-fn complain(field: &Field, key: &str, errors: &mut FieldErrors) {
+fn check_subscript(field: &Field, key: &str, errors: &mut FieldErrors) {
     for message in names::is_qualified_name(key) {
         errors.invalid(&*field.path, key, message);
     }

@@ -21,11 +21,11 @@ pub fn check_options(options: &Field, errors: &mut FieldErrors) {
         spec.invalid(errors, "gmsaCredentialSpec size must be under 64 KiB");
     }
     if user.exists() {
-        user_complaints(user.str()).into_iter().for_each(|message| user.invalid(errors, message));
+        user_name_errors(user.str()).into_iter().for_each(|message| user.invalid(errors, message));
     }
 }
 
-fn user_complaints(text: &str) -> Vec<&'static str> {
+fn user_name_errors(text: &str) -> Vec<&'static str> {
     if text.is_empty() {
         return vec!["runAsUserName cannot be an empty string"];
     }

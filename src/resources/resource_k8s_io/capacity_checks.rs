@@ -106,7 +106,7 @@ mod tests {
     use super::*;
     use crate::object::tree::{Tree, json};
 
-    fn told(policy: Tree) -> Vec<String> {
+    fn messages(policy: Tree) -> Vec<String> {
         let mut errors = FieldErrors::default();
         check_policy(&Field::new(&policy, "p"), &Field::new(&json!("10Gi"), "v"), &mut errors);
         errors.list.into_iter().map(|error| format!("{}: {}", error.field, error.body)).collect()
@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn valid_values_must_be_sorted_and_include_the_default() {
-        assert!(told(json!({"default": "1Gi", "validValues": ["1Gi", "2Gi"]})).is_empty());
+        assert!(messages(json!({"default": "1Gi", "validValues": ["1Gi", "2Gi"]})).is_empty());
         assert_eq!(
-            told(json!({"default": "3Gi", "validValues": ["2Gi", "1Gi", "20Gi"]})),
+            messages(json!({"default": "3Gi", "validValues": ["2Gi", "1Gi", "20Gi"]})),
             [
                 "p.validValues[1]: Invalid value: \"1Gi\": values must be sorted in ascending order",
                 "p.validValues[2]: Invalid value: \"20Gi\": option is larger than capacity value: 10Gi",
@@ -124,16 +124,18 @@ mod tests {
             ]
         );
         assert_eq!(
-            told(json!({"validValues": ["1Gi"]})),
+            messages(json!({"validValues": ["1Gi"]})),
             ["p.default: Required value: required when validValues is defined"]
         );
     }
 
     #[test]
     fn range_bounds_and_steps_are_validated() {
-        assert!(told(json!({"default": "2Gi", "validRange": {"min": "1Gi", "max": "9Gi", "step": "1Gi"}})).is_empty());
+        assert!(
+            messages(json!({"default": "2Gi", "validRange": {"min": "1Gi", "max": "9Gi", "step": "1Gi"}})).is_empty()
+        );
         assert_eq!(
-            told(json!({"default": "512Mi", "validRange": {"min": "1Gi", "max": "20Gi", "step": "1Gi"}})),
+            messages(json!({"default": "512Mi", "validRange": {"min": "1Gi", "max": "20Gi", "step": "1Gi"}})),
             [
                 "p.validRange.min: Invalid value: \"512Mi\": default is less than min: 1Gi",
                 "p.validRange.max: Invalid value: \"20Gi\": max is larger than capacity value: 10Gi",
@@ -141,7 +143,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            told(json!({"default": "1Gi", "validRange": {"min": "1Gi", "step": "0"}})).len(),
+            messages(json!({"default": "1Gi", "validRange": {"min": "1Gi", "step": "0"}})).len(),
             1,
             "no division by zero"
         );

@@ -333,7 +333,7 @@ mod tests {
     use super::*;
     use crate::object::tree::{TreePath, json};
 
-    fn told(spec: Tree) -> Vec<String> {
+    fn messages(spec: Tree) -> Vec<String> {
         let mut errors = FieldErrors::default();
         let spec = Field::new(&spec, "spec");
         check(&spec, &mut errors);
@@ -350,12 +350,12 @@ mod tests {
 
     #[test]
     fn a_slice_requires_node_selection_and_a_valid_pool() {
-        assert!(told(slice(json!([{"name": "gpu-0"}]))).is_empty());
+        assert!(messages(slice(json!([{"name": "gpu-0"}]))).is_empty());
         let mut nowhere = slice(json!([]));
         nowhere.unset("nodeName");
         nowhere.set("pool.resourceSliceCount", 0);
         assert_eq!(
-            told(nowhere),
+            messages(nowhere),
             [
                 "spec.pool.resourceSliceCount: Invalid value: 0: must be greater than zero",
                 "spec: Required value: exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` \
@@ -372,7 +372,7 @@ mod tests {
         });
         let why = "must be a string compatible with semver.org spec 2.0.0";
         assert_eq!(
-            told(slice(json!([{"name": "a", "attributes": attributes}, {"name": "a"}]))),
+            messages(slice(json!([{"name": "a", "attributes": attributes}, {"name": "a"}]))),
             [
                 "spec.devices[0].attributes[both]: Invalid value: {\"IntValue\":1,\"BoolValue\":true,\"StringValue\":null,\
                  \"VersionValue\":null,\"IntValues\":null,\"BoolValues\":null,\"StringValues\":null,\

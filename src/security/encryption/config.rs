@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn errors_do_not_contain_secrets() {
         let secret = BASE64.encode([1; 31]);
-        for (providers, complaint) in [
+        for (providers, expected_error) in [
             (
                 format!("[{{aesgcm: {{keys: [{{name: a, secret: {secret}}}]}}}}]"),
                 "31 bytes, expected one of [16, 24, 32]",
@@ -303,7 +303,7 @@ mod tests {
             ("hush".into(), "line 5"),
         ] {
             let why = Config::parse(&file(&providers)).unwrap_err();
-            assert!(why.contains(complaint) && !why.contains("hush") && !why.contains(&secret), "{why}");
+            assert!(why.contains(expected_error) && !why.contains("hush") && !why.contains(&secret), "{why}");
         }
     }
 

@@ -90,7 +90,7 @@ pub struct Op {
 
 /// A change as delivered to a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ObservedEvent {
     pub revision: u64,
     pub key: Name,
     /// `None` if it was deleted.
@@ -101,7 +101,7 @@ pub struct Told {
 
 #[derive(Clone, Debug)]
 pub enum Item {
-    Event(Told),
+    Event(ObservedEvent),
     /// Everything up to this revision was delivered.
     Bookmark(u64),
 }
@@ -145,10 +145,10 @@ pub struct Changes(pub BTreeMap<u64, BTreeMap<Name, Option<u64>>>);
 
 impl Changes {
     /// Combines the events of watchers with the responses of writes; they must not contradict each other.
-    pub fn gather<'a>(told: impl IntoIterator<Item = &'a Told>, ops: &[Op]) -> Result<Self, Fault> {
+    pub fn gather<'a>(observed: impl IntoIterator<Item = &'a ObservedEvent>, ops: &[Op]) -> Result<Self, Fault> {
         let mut changes = Self::default();
-        for told in told {
-            changes.add(told.revision, &told.key, told.value)?;
+        for observed in observed {
+            changes.add(observed.revision, &observed.key, observed.value)?;
         }
         for op in ops {
             let (Call::Write(writes), Answer::Written { revision }) = (&op.call, &op.answer) else { continue };

@@ -240,7 +240,7 @@ fn search(steps: &[Step]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::history::{Change, Told};
+    use super::super::history::{Change, ObservedEvent};
     use super::*;
 
     /// One operation per line, as `CALL-RESPONSE what`: `3-5 create 7 @1`, `create 7 lost`, `update@1 8 @2`, `delete@2
@@ -285,13 +285,13 @@ mod tests {
     /// `seen` contains the events of watchers, as values and revisions.
     fn checked(lines: &str, seen: &[(u64, u64)]) -> Result<(), Fault> {
         let ops = parse(lines);
-        let told = |(value, revision): &(u64, u64)| Told {
+        let observed = |(value, revision): &(u64, u64)| ObservedEvent {
             revision: *revision,
             key: "k".into(),
             value: Some(*value),
             before: 0,
         };
-        let told_of: Vec<Told> = seen.iter().map(told).collect();
+        let told_of: Vec<ObservedEvent> = seen.iter().map(observed).collect();
         check(&ops, &Changes::gather(&told_of, &ops)?, |_| false)
     }
 
@@ -366,7 +366,7 @@ mod tests {
         });
         let before: String = others.collect();
         let lost = format!("{before}301-302 create 7 @41\n303-304 delete@41 lost\n305-306 get none");
-        let gone = Told { revision: 42, key: "k".into(), value: None, before: 41 };
+        let gone = ObservedEvent { revision: 42, key: "k".into(), value: None, before: 41 };
         let ops = parse(&lost);
         check(&ops, &Changes::gather([&gone], &ops).unwrap(), |_| false).unwrap();
         let unseen = Changes::gather([], &ops).unwrap();

@@ -16,11 +16,11 @@ use history::{Changes, Fault, Item, Op, Session};
 /// Runs all checkers on the observations of clients and watchers. `skip` selects keys with weaker guarantees; unless
 /// `reads_rise`, servers may return older revisions than others.
 pub fn judge(ops: &[Op], sessions: &[Session], skip: impl Fn(&str) -> bool, reads_rise: bool) -> Result<(), Fault> {
-    let told = sessions.iter().flat_map(|session| &session.items).filter_map(|(_, item)| match item {
-        Item::Event(told) => Some(told),
+    let observed = sessions.iter().flat_map(|session| &session.items).filter_map(|(_, item)| match item {
+        Item::Event(observed) => Some(observed),
         Item::Bookmark(_) => None,
     });
-    let changes = Changes::gather(told, ops)?;
+    let changes = Changes::gather(observed, ops)?;
     order::check(ops, &changes, &skip, reads_rise)?;
     linear::check(ops, &changes, &skip)?;
     watches::check(sessions, &changes, skip)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Changes, Fault, Item, Name, Session, Told};
+use super::history::{Changes, Fault, Item, Name, ObservedEvent, Session};
 
 /// Checks the sessions of each watcher, in order.
 pub fn check(sessions: &[Session], changes: &Changes, skip: impl Fn(&str) -> bool) -> Result<(), Fault> {
@@ -27,16 +27,16 @@ fn one(session: &Session, changes: &Changes, skip: &impl Fn(&str) -> bool) -> Re
     let mut got: BTreeSet<(u64, Name)> = BTreeSet::new();
     for (_, item) in &session.items {
         match item {
-            Item::Event(told) => {
-                if told.revision < newest || told.revision <= bookmark {
-                    return Err(format!("{told:?} came after {newest}, with all up to {bookmark} told"));
+            Item::Event(observed) => {
+                if observed.revision < newest || observed.revision <= bookmark {
+                    return Err(format!("{observed:?} came after {newest}, with all up to {bookmark} told"));
                 }
-                newest = told.revision;
-                if !told.key.starts_with(&*session.prefix) {
-                    return Err(format!("{told:?} was not asked for"));
+                newest = observed.revision;
+                if !observed.key.starts_with(&*session.prefix) {
+                    return Err(format!("{observed:?} was not asked for"));
                 }
-                if !got.insert((told.revision, told.key.clone())) {
-                    return Err(format!("{told:?} came twice"));
+                if !got.insert((observed.revision, observed.key.clone())) {
+                    return Err(format!("{observed:?} came twice"));
                 }
             }
             Item::Bookmark(at) => {
@@ -74,15 +74,15 @@ fn complete(
 fn chained(session: &Session, skip: &impl Fn(&str) -> bool) -> Result<(), String> {
     let mut held: BTreeMap<&str, u64> = BTreeMap::new();
     for (_, item) in &session.items {
-        let Item::Event(told) = item else { continue };
-        let Told { revision, key, value, before } = told;
+        let Item::Event(observed) = item else { continue };
+        let ObservedEvent { revision, key, value, before } = observed;
         if skip(key) {
             continue;
         }
         let now = if value.is_some() { *revision } else { 0 };
         match held.insert(key, now) {
-            Some(known) if known != *before => return Err(format!("{told:?} follows {known}")),
-            None if *before > session.from => return Err(format!("{told:?} is the first after {}", session.from)),
+            Some(known) if known != *before => return Err(format!("{observed:?} follows {known}")),
+            None if *before > session.from => return Err(format!("{observed:?} is the first after {}", session.from)),
             _ => (),
         }
     }
@@ -106,7 +106,7 @@ mod tests {
                 Some(key) => (key, None),
                 None => what.split_once('=').map(|(key, value)| (key, Some(number(value)))).expect("a value"),
             };
-            Item::Event(Told { revision: number(revision), key: key.into(), value, before: number(before) })
+            Item::Event(ObservedEvent { revision: number(revision), key: key.into(), value, before: number(before) })
         };
         let items = items.split_whitespace().map(|text| (0, parse(text))).collect();
         Session { watcher: 0, server: 0, prefix: "".into(), from, resumes, items }

@@ -13,13 +13,13 @@ use crate::store::state::Position;
 
 const BLOCK_BYTES: usize = 4_096;
 
-struct Rig {
+struct TestDatabase {
     dir: tempfile::TempDir,
     database: StateDatabase,
     base: SnapshotState,
 }
 
-impl Rig {
+impl TestDatabase {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let database = open(dir.path());
@@ -74,89 +74,89 @@ fn is_same(one: &SnapshotState, other: &SnapshotState) -> bool {
 
 #[test]
 fn an_update_writes_only_blocks_that_changed() {
-    let mut rig = Rig::new();
-    rig.put(0..2_000, 200);
-    rig.update();
-    rig.check();
-    let before = rig.blocks();
-    rig.put([7, 8, 1_400], 300);
-    rig.base.state.remove(&key(900));
-    rig.update();
-    rig.check();
-    let after = rig.blocks();
+    let mut fixture = TestDatabase::new();
+    fixture.put(0..2_000, 200);
+    fixture.update();
+    fixture.check();
+    let before = fixture.blocks();
+    fixture.put([7, 8, 1_400], 300);
+    fixture.base.state.remove(&key(900));
+    fixture.update();
+    fixture.check();
+    let after = fixture.blocks();
     let changed = after.iter().filter(|block| !before.contains(block)).count();
     assert!((1..=5).contains(&changed) && before.len() > 50, "{changed} of {} blocks", before.len());
 }
 
 #[test]
 fn objects_of_any_size_survive_many_updates() {
-    let mut rig = Rig::new();
-    rig.update();
-    rig.check();
+    let mut fixture = TestDatabase::new();
+    fixture.update();
+    fixture.check();
     for round in 0..12usize {
-        rig.put((0..400).skip(round).step_by(17 + round), 10 + 900 * round);
-        rig.put([round], if round % 3 == 0 { 1_500_000 } else { 0 });
-        (0..400).skip(round).step_by(29).for_each(|name| drop(rig.base.state.remove(&key(name))));
-        rig.update();
-        rig.check();
+        fixture.put((0..400).skip(round).step_by(17 + round), 10 + 900 * round);
+        fixture.put([round], if round % 3 == 0 { 1_500_000 } else { 0 });
+        (0..400).skip(round).step_by(29).for_each(|name| drop(fixture.base.state.remove(&key(name))));
+        fixture.update();
+        fixture.check();
     }
-    let (taken, live) = (disk_usage(&rig.dir.path().join("checkpoint")), rig.base.state.object_bytes());
+    let (taken, live) = (disk_usage(&fixture.dir.path().join("checkpoint")), fixture.base.state.object_bytes());
     assert!(taken < 4 * live + 2 * UNUSED_BYTES_MAX, "{taken} bytes for {live}");
     assert!(
-        !rig.dir.path().join("checkpoint/state/blobs").read_dir().unwrap().any(|_| true),
+        !fixture.dir.path().join("checkpoint/state/blobs").read_dir().unwrap().any(|_| true),
         "sled never reclaims these"
     );
 }
 
 #[test]
 fn full_rewrites_leave_no_garbage() {
-    let mut rig = Rig::new();
+    let mut fixture = TestDatabase::new();
     for _ in 0..5 {
-        rig.put(0..3_000, 1_000);
-        rig.update();
+        fixture.put(0..3_000, 1_000);
+        fixture.update();
     }
-    rig.check();
-    let (taken, live) = (disk_usage(&rig.dir.path().join("checkpoint")), rig.base.state.object_bytes());
+    fixture.check();
+    let (taken, live) = (disk_usage(&fixture.dir.path().join("checkpoint")), fixture.base.state.object_bytes());
     assert!(taken < live * 13 / 10 + (1 << 20), "{taken} bytes for {live}");
 }
 
 #[test]
 fn an_older_database_is_not_used() {
-    let mut rig = Rig::new();
-    rig.put(0..10, 100);
-    rig.update();
-    let database = open(rig.dir.path());
+    let mut fixture = TestDatabase::new();
+    fixture.put(0..10, 100);
+    fixture.update();
+    let database = open(fixture.dir.path());
     assert!(database.load(&NoSeal::shared(), 11).unwrap().is_none());
     assert!(database.load(&NoSeal::shared(), 10).unwrap().is_some());
 }
 
 #[test]
 fn opening_changes_no_file() {
-    let mut rig = Rig::new();
-    rig.put(0..3_000, 500);
-    rig.update();
-    rig.put(0..100, 500);
-    rig.update();
-    let state = rig.dir.path().join("checkpoint/state");
+    let mut fixture = TestDatabase::new();
+    fixture.put(0..3_000, 500);
+    fixture.update();
+    fixture.put(0..100, 500);
+    fixture.update();
+    let state = fixture.dir.path().join("checkpoint/state");
     let files = || -> Vec<_> {
         let mut paths: Vec<_> = fs::read_dir(&state).unwrap().map(|entry| entry.unwrap().path()).collect();
         paths.sort();
         paths.into_iter().filter(|path| path.is_file()).map(|path| (fs::read(&path).unwrap(), path)).collect()
     };
     let before = files();
-    rig.check();
+    fixture.check();
     assert!(before == files(), "a power cut after a start could leave a torn database");
 }
 
 /// Corruption never yields wrong data or ends the process.
 #[test]
 fn a_corrupted_database_never_returns_wrong_data() {
-    let mut rig = Rig::new();
-    rig.put(0..300, 700);
-    rig.update();
-    rig.put(0..20, 700);
-    rig.update();
-    let state = rig.dir.path().join("checkpoint/state");
+    let mut fixture = TestDatabase::new();
+    fixture.put(0..300, 700);
+    fixture.update();
+    fixture.put(0..20, 700);
+    fixture.update();
+    let state = fixture.dir.path().join("checkpoint/state");
     let names: Vec<_> =
         fs::read_dir(&state).unwrap().map(|entry| entry.unwrap().path()).filter(|it| it.is_file()).collect();
     let originals: Vec<_> = names.iter().map(|path| fs::read(path).unwrap()).collect();
@@ -176,8 +176,8 @@ fn a_corrupted_database_never_returns_wrong_data() {
             }
         }
         fs::write(&names[at], bytes).unwrap();
-        match open(rig.dir.path()).load(&NoSeal::shared(), 0) {
-            Ok(loaded) => assert!(loaded.is_some_and(|loaded| is_same(&loaded, &rig.base)), "round {round}"),
+        match open(fixture.dir.path()).load(&NoSeal::shared(), 0) {
+            Ok(loaded) => assert!(loaded.is_some_and(|loaded| is_same(&loaded, &fixture.base)), "round {round}"),
             Err(DatabaseError::Corrupted { .. }) => refused += 1,
             Err(other) => panic!("round {round}: {other:?}"),
         }
@@ -186,5 +186,5 @@ fn a_corrupted_database_never_returns_wrong_data() {
         names.iter().zip(&originals).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     }
     assert!(refused > 10, "{refused} of 60 corruptions were noticed");
-    rig.check();
+    fixture.check();
 }

@@ -68,12 +68,12 @@ impl Etcd {
     pub async fn ready(&self, limit: Duration) -> Result<(), EtcdError> {
         const RETRY: Duration = Duration::from_millis(500);
         let deadline = tokio::time::Instant::now() + limit;
-        let mut told = false;
+        let mut has_logged = false;
         loop {
             match self.read(self.0.layout.head()).await {
                 Ok(_) => return Ok(()),
                 Err(error) if !error.kind.may_pass() || tokio::time::Instant::now() > deadline => return Err(error),
-                Err(error) if !std::mem::replace(&mut told, true) => tracing::warn!(%error, "waiting for etcd"),
+                Err(error) if !std::mem::replace(&mut has_logged, true) => tracing::warn!(%error, "waiting for etcd"),
                 Err(_) => (),
             }
             tokio::time::sleep(RETRY).await;

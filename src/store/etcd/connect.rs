@@ -41,7 +41,7 @@ impl std::fmt::Display for Endpoint {
 /// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
-pub(super) struct Unconnected {
+pub(super) struct ConnectError {
     pub kind: EtcdErrorKind,
     pub why: String,
 }
@@ -72,42 +72,42 @@ struct Connector {
 }
 
 impl Connector {
-    async fn connect(self) -> Result<TokioIo<Box<dyn Stream>>, Unconnected> {
+    async fn connect(self) -> Result<TokioIo<Box<dyn Stream>>, ConnectError> {
         let connecting = async {
             let unreachable =
-                |why: std::io::Error| Unconnected { kind: EtcdErrorKind::Unreachable, why: why.to_string() };
+                |why: std::io::Error| ConnectError { kind: EtcdErrorKind::Unreachable, why: why.to_string() };
             let target = (self.endpoint.host.as_str(), self.endpoint.port);
             let plain = TcpStream::connect(target).await.map_err(unreachable)?;
             plain.set_nodelay(true).map_err(unreachable)?;
             let Some(tls) = self.tls else { return Ok(TokioIo::new(Box::new(plain) as Box<dyn Stream>)) };
             let name = ServerName::try_from(self.endpoint.host.clone())
-                .map_err(|error| Unconnected { kind: EtcdErrorKind::Tls, why: error.to_string() })?;
-            let stream = tls.connect(name, plain).await.map_err(|error| unfit(&error))?;
+                .map_err(|error| ConnectError { kind: EtcdErrorKind::Tls, why: error.to_string() })?;
+            let stream = tls.connect(name, plain).await.map_err(|error| handshake_error(&error))?;
             Ok(TokioIo::new(Box::new(stream) as Box<dyn Stream>))
         };
         let late =
-            |_| Err(Unconnected { kind: EtcdErrorKind::Unreachable, why: format!("no answer in {CONNECT_MAX:?}") });
+            |_| Err(ConnectError { kind: EtcdErrorKind::Unreachable, why: format!("no answer in {CONNECT_MAX:?}") });
         tokio::time::timeout(CONNECT_MAX, connecting).await.unwrap_or_else(late)
     }
 }
 
 /// Why a TLS handshake failed.
-fn unfit(error: &std::io::Error) -> Unconnected {
+fn handshake_error(error: &std::io::Error) -> ConnectError {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let kind = match cause {
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => EtcdErrorKind::Untrusted,
         Some(rustls::Error::AlertReceived(_)) => EtcdErrorKind::Certificate,
         _ => EtcdErrorKind::Tls,
     };
-    Unconnected { kind, why: error.to_string() }
+    ConnectError { kind, why: error.to_string() }
 }
 
 impl tower_service::Service<http::Uri> for Connector {
     type Response = TokioIo<Box<dyn Stream>>;
-    type Error = Unconnected;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Unconnected>> + Send>>;
+    type Error = ConnectError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, ConnectError>> + Send>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Unconnected>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectError>> {
         Poll::Ready(Ok(()))
     }
 

@@ -139,23 +139,23 @@ mod tests {
     #[test]
     fn leadership_requires_the_leader_key_and_a_live_lease() {
         let role = watch::Sender::new(Role::Follower { term: 0, leader: None });
-        let standing = LeaderElection::new(role.clone());
+        let election = LeaderElection::new(role.clone());
         let now = || *role.borrow();
-        standing.set_lease(Some(7));
+        election.set_lease(Some(7));
         assert_eq!(now(), Role::Follower { term: 0, leader: None });
-        standing.set_leader(key(7, 40));
+        election.set_leader(key(7, 40));
         assert_eq!(now(), Role::Leader { term: 40 });
-        standing.set_lease(None);
+        election.set_lease(None);
         assert_eq!(now(), Role::Follower { term: 40, leader: Some(1) });
-        standing.set_lease(Some(7));
+        election.set_lease(Some(7));
         assert_eq!(now(), Role::Leader { term: 40 });
-        standing.set_leader(key(8, 50));
+        election.set_leader(key(8, 50));
         assert_eq!(now(), Role::Follower { term: 50, leader: Some(1) });
-        standing.set_leader(None);
+        election.set_leader(None);
         assert_eq!(now(), Role::Follower { term: 50, leader: None });
-        standing.set_stand_in(Some(60));
+        election.set_stand_in(Some(60));
         assert_eq!(now(), Role::Leader { term: 60 });
-        standing.set_leader(key(8, 70));
+        election.set_leader(key(8, 70));
         assert_eq!(now(), Role::Follower { term: 70, leader: Some(1) });
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-use super::connect::Unconnected;
+use super::connect::ConnectError;
 
 /// Why an etcd call failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -103,7 +103,7 @@ impl EtcdError {
     /// Classifies the status of a failed call.
     pub(super) fn of(status: &Status, endpoint: &Arc<str>) -> Self {
         let chain = || std::iter::successors(Some(status as &dyn Error), |error| inner(*error));
-        if let Some(unconnected) = chain().find_map(|error| error.downcast_ref::<Unconnected>()) {
+        if let Some(unconnected) = chain().find_map(|error| error.downcast_ref::<ConnectError>()) {
             return Self::new(unconnected.kind, endpoint, &unconnected.why);
         }
         if let Some(alert) = chain().find_map(|error| error.downcast_ref::<rustls::Error>()) {

@@ -12,7 +12,7 @@ use super::client::{Answers, Etcd};
 use super::election::LeaderElection;
 use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{modified, signed};
-use super::lease::tell_room;
+use super::lease::report_writable;
 use super::mirror::EtcdMirror;
 use super::proto::{EventType, RangeRequest, WatchEvent, WatchResponse, revision};
 use crate::base::clock::ClockRef;
@@ -30,7 +30,7 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Everything below `state/` at one revision.
 pub(super) async fn read_all(etcd: &Etcd) -> Result<EtcdMirror, EtcdError> {
     let (mut key, range_end) = etcd.layout().state();
-    let (mut picture, mut at) = (EtcdMirror::default(), 0);
+    let (mut mirror, mut at) = (EtcdMirror::default(), 0);
     loop {
         let request =
             RangeRequest { key, range_end: range_end.clone(), limit: PAGE_LEN, revision: at, count_only: false };
@@ -38,24 +38,24 @@ pub(super) async fn read_all(etcd: &Etcd) -> Result<EtcdMirror, EtcdError> {
         if at == 0 {
             at = signed(revision(answer.header.as_ref()));
         }
-        picture.read(etcd.layout(), &answer.kvs);
+        mirror.read(etcd.layout(), &answer.kvs);
         match answer.kvs.last().filter(|_| answer.more) {
             Some(last) => key = [&last.key[..], &[0]].concat().into(),
             None => break,
         }
     }
-    picture.reach(Revision(u64::try_from(at).unwrap_or(0)));
-    Ok(picture)
+    mirror.reach(Revision(u64::try_from(at).unwrap_or(0)));
+    Ok(mirror)
 }
 
 /// Publishes the contents of etcd.
 pub(super) struct Follower {
     pub etcd: Etcd,
-    pub picture: EtcdMirror,
+    pub mirror: EtcdMirror,
     pub watch_cache: Arc<WatchCache>,
     pub metrics: Arc<Metrics>,
     pub clock: ClockRef,
-    pub standing: LeaderElection,
+    pub election: LeaderElection,
     pub members: watch::Sender<Members>,
     pub health: watch::Sender<Health>,
 }
@@ -84,7 +84,7 @@ impl Follower {
     }
 
     async fn follow(&mut self, retry: &mut Duration) -> Result<std::convert::Infallible, EtcdError> {
-        let mut answers = self.etcd.watch(self.picture.state.revision().0 + 1).await?;
+        let mut answers = self.etcd.watch(self.mirror.state.revision().0 + 1).await?;
         let mut part = Vec::new();
         loop {
             let answer = self.next(&mut answers).await?;
@@ -124,7 +124,7 @@ impl Follower {
     /// Whether etcd's revision is older than the last one seen. A watch from a future revision would wait silently, as
     /// after a restore from a snapshot. A member may only lag slightly.
     async fn went_back(&self, seen: u64) -> Result<bool, EtcdError> {
-        let ours = self.picture.state.revision().0;
+        let ours = self.mirror.state.revision().0;
         if seen >= ours {
             return Ok(false);
         }
@@ -137,54 +137,54 @@ impl Follower {
             return;
         }
         let now = self.clock.elapsed();
-        let records = self.picture.apply(self.etcd.layout(), events, now);
-        let kept = self.watch_cache.publish(self.picture.state.clone(), records, now);
+        let records = self.mirror.apply(self.etcd.layout(), events, now);
+        let kept = self.watch_cache.publish(self.mirror.state.clone(), records, now);
         self.metrics.keeps(kept);
-        self.tell();
+        self.publish_status();
         // The leader receives it with its own writes.
-        if events.iter().any(|event| event.r#type == i32::from(EventType::Put)) && !self.standing.known().leads() {
-            tell_room(&self.health);
+        if events.iter().any(|event| event.r#type == i32::from(EventType::Put)) && !self.election.known().leads() {
+            report_writable(&self.health);
         }
     }
 
     async fn read_again(&mut self) -> Result<(), EtcdError> {
-        let mut picture = read_all(&self.etcd).await?;
-        let went_back = picture.state.revision() < self.picture.state.revision();
+        let mut mirror = read_all(&self.etcd).await?;
+        let went_back = mirror.state.revision() < self.mirror.state.revision();
         if went_back {
             tracing::error!(
-                had = %self.picture.state.revision(), now = %picture.state.revision(),
+                had = %self.mirror.state.revision(), now = %mirror.state.revision(),
                 "etcd went back in time: was it restored from a snapshot? clients must list again"
             );
         }
-        match picture.is_same_as(&self.picture) && !went_back {
+        match mirror.is_same_as(&self.mirror) && !went_back {
             true => {
-                self.watch_cache.publish(picture.state.clone(), Vec::new(), self.clock.elapsed());
+                self.watch_cache.publish(mirror.state.clone(), Vec::new(), self.clock.elapsed());
             }
             false => {
                 tracing::warn!("etcd compacted what this server had not seen yet: watches begin anew");
-                self.watch_cache.reset(picture.state.clone());
+                self.watch_cache.reset(mirror.state.clone());
             }
         }
-        self.picture = picture;
-        self.tell();
+        self.mirror = mirror;
+        self.publish_status();
         Ok(())
     }
 
     /// Updates everything but objects; the objects must have been published.
-    pub fn tell(&self) {
-        let state = &self.picture.state;
+    pub fn publish_status(&self) {
+        let state = &self.mirror.state;
         self.metrics.last_index.set(state.revision().0);
         self.metrics.applied_index.set(state.revision().0);
         self.metrics.revision.set(state.revision().0);
         self.metrics.objects.set(state.len() as u64);
         self.metrics.object_bytes.set(state.object_bytes());
-        let members = Members { voters: self.picture.servers.keys().copied().collect(), ..Members::default() };
-        self.members.send_if_modified(|told| {
-            let is_new = *told != members;
-            *told = members;
+        let members = Members { voters: self.mirror.servers.keys().copied().collect(), ..Members::default() };
+        self.members.send_if_modified(|published| {
+            let is_new = *published != members;
+            *published = members;
             is_new
         });
-        self.standing.set_leader(self.picture.leader.clone());
+        self.election.set_leader(self.mirror.leader.clone());
     }
 
     fn well(&self) {

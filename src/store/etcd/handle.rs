@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use super::client::Etcd;
 use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{modified, read};
-use super::lease::{LeaseKeeper, tell_full, tell_room};
+use super::lease::{LeaseKeeper, report_full, report_writable};
 use super::proto::Response;
 use super::txn::{self, Answer, Room};
 use crate::base::clock::ClockRef;
@@ -25,7 +25,7 @@ const UNDER_WAY_MAX: usize = 512;
 /// Timeout for the event of a completed write.
 const EVENT_MAX: Duration = Duration::from_secs(10);
 /// How long this server does not campaign after it has resigned.
-pub(super) const SHY: Duration = Duration::from_secs(5);
+pub(super) const ELECTION_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of waiting readers.
 pub(super) const READERS_MAX: usize = 4_096;
 
@@ -34,7 +34,7 @@ pub(super) type Reader = oneshot::Sender<Result<(), ProposeError>>;
 /// Clones share everything.
 #[derive(Clone)]
 pub(in crate::store) struct Handle {
-    pub(super) log_compactor: LeaseKeeper,
+    pub(super) lease_keeper: LeaseKeeper,
     pub(super) watch_cache: Arc<WatchCache>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) role: watch::Receiver<Role>,
@@ -44,7 +44,7 @@ pub(in crate::store) struct Handle {
     pub(super) under_way: Arc<Semaphore>,
     /// Commands that deleted without space for `head`; see [`Room`].
     pub(super) lacks_headroom: Arc<AtomicBool>,
-    pub(super) shy_until: ElectionBackoff,
+    pub(super) election_backoff: ElectionBackoff,
 }
 
 impl Handle {
@@ -62,7 +62,7 @@ impl Handle {
         }
         let _slot = self.under_way.acquire().await.map_err(|_| ProposeError::Closed)?;
         self.metrics.proposals.add(1);
-        let stands_in = self.log_compactor.standing.known().stands_in();
+        let stands_in = self.lease_keeper.election.known().stands_in();
         if stands_in && !txn::can_delete_alone(&command) {
             return Err(ProposeError::DiskFull);
         }
@@ -77,13 +77,13 @@ impl Handle {
         match &response {
             Ok(_) if stands_in => (),
             Ok(response) => {
-                tell_room(&self.health);
+                report_writable(&self.health);
                 if lacks_headroom && response.succeeded {
                     self.lacks_headroom.store(false, Ordering::Relaxed);
                 }
             }
             Err(error) if error.kind == EtcdErrorKind::Full && txn::can_delete_alone(&command) => {
-                tell_full(&self.health, error);
+                report_full(&self.health, error);
                 self.lacks_headroom.store(true, Ordering::Relaxed);
                 response = ask(Room::None).await;
             }
@@ -134,7 +134,7 @@ impl Handle {
 
     pub fn status(&self) -> Status {
         let role = *self.role.borrow();
-        let id = self.log_compactor.who.id;
+        let id = self.lease_keeper.who.id;
         let member = |id: &u64| MemberStatus {
             id: *id,
             is_voter: true,
@@ -156,8 +156,8 @@ impl Handle {
     }
 
     pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
-        self.shy_until.begin();
-        self.log_compactor.give_up().await;
+        self.election_backoff.begin();
+        self.lease_keeper.give_up().await;
         Ok(())
     }
 
@@ -166,13 +166,13 @@ impl Handle {
     }
 
     fn etcd(&self) -> &Etcd {
-        &self.log_compactor.etcd
+        &self.lease_keeper.etcd
     }
 
     fn refused(&self, error: &EtcdError, command: &Command) -> ProposeError {
         match error.kind {
             EtcdErrorKind::Full => {
-                tell_full(&self.health, error);
+                report_full(&self.health, error);
                 ProposeError::DiskFull
             }
             EtcdErrorKind::TooLarge => too_large(command),
@@ -207,7 +207,7 @@ impl ElectionBackoff {
     }
 
     fn begin(&self) {
-        self.until_ms.store((self.clock.elapsed() + SHY).as_millis() as u64, Ordering::Release);
+        self.until_ms.store((self.clock.elapsed() + ELECTION_BACKOFF).as_millis() as u64, Ordering::Release);
     }
 
     pub fn is_now(&self) -> bool {

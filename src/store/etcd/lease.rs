@@ -29,7 +29,7 @@ pub(super) struct Identity {
 pub(super) struct LeaseKeeper {
     pub etcd: Etcd,
     pub who: Identity,
-    pub standing: LeaderElection,
+    pub election: LeaderElection,
     pub health: watch::Sender<Health>,
     pub clock: ClockRef,
 }
@@ -43,7 +43,7 @@ impl LeaseKeeper {
                 Err(error) if error.kind == EtcdErrorKind::Full => self.stand_in(&error),
                 Err(error) => tracing::debug!(%error, "no lease in etcd"),
             }
-            self.standing.set_lease(None);
+            self.election.set_lease(None);
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -52,13 +52,13 @@ impl LeaseKeeper {
     async fn hold(&self) -> Result<(), EtcdError> {
         let asked = self.clock.elapsed();
         let lease = self.etcd.grant(LIFE).await?;
-        self.standing.set_stand_in(None);
+        self.election.set_stand_in(None);
         let life = Duration::from_secs(u64::try_from(lease.ttl).unwrap_or(0));
         let layout = self.etcd.layout();
         let show = vec![put(layout.server(self.who.id), self.who.instance.clone().into(), lease.id)];
         self.etcd.txn(TxnRequest { success: show, ..TxnRequest::default() }).await?;
         let mut ends = asked + life.saturating_sub(MARGIN);
-        self.standing.set_lease(Some(lease.id));
+        self.election.set_lease(Some(lease.id));
         loop {
             // Until it has certainly expired the lease may still exist: then the term continues.
             match self.prolong(lease.id, life, &mut ends).await {
@@ -68,7 +68,7 @@ impl LeaseKeeper {
             }
             let left = ends.saturating_sub(self.clock.elapsed());
             if left.is_zero() {
-                self.standing.set_lease(None);
+                self.election.set_lease(None);
             }
             tokio::time::sleep(if left.is_zero() { RETRY } else { left.min(RETRY) }).await;
         }
@@ -88,7 +88,7 @@ impl LeaseKeeper {
                 return Ok(());
             }
             *ends = sent + life.saturating_sub(MARGIN);
-            self.standing.set_lease(Some(id));
+            self.election.set_lease(Some(id));
             tokio::time::sleep(life / 3).await;
             sent = self.clock.elapsed();
             if ask.send(KeepAliveRequest { id }).await.is_err() {
@@ -104,18 +104,18 @@ impl LeaseKeeper {
         if let Ok(done) = tokio::time::timeout(left, &mut asking).await {
             return done;
         }
-        self.standing.set_lease(None);
+        self.election.set_lease(None);
         asking.await
     }
 
-    /// Becomes leader when there is none. Never returns; `is_shy` leaves the leadership to others for now.
-    pub async fn campaign(self, is_shy: impl Fn() -> bool) {
-        let mut changes = self.standing.changes();
+    /// Becomes leader when there is none. Never returns; `is_backing_off` leaves the leadership to others for now.
+    pub async fn campaign(self, is_backing_off: impl Fn() -> bool) {
+        let mut changes = self.election.changes();
         loop {
             changes.borrow_and_update();
-            let known = self.standing.known();
+            let known = self.election.known();
             let wait = match (known.leader, known.lease) {
-                (None, Some(_)) if is_shy() => Some(RETRY),
+                (None, Some(_)) if is_backing_off() => Some(RETRY),
                 (None, Some(lease)) => {
                     match self.etcd.txn(claim(self.etcd.layout(), &self.who, lease)).await {
                         Ok(_) => (),
@@ -135,9 +135,9 @@ impl LeaseKeeper {
 
     /// Without space in etcd nobody can become leader, but deleting must remain possible.
     fn stand_in(&self, error: &EtcdError) {
-        tell_full(&self.health, error);
-        let term = self.standing.known().stand_in.unwrap_or_else(|| self.etcd.newest());
-        self.standing.set_stand_in(Some(term));
+        report_full(&self.health, error);
+        let term = self.election.known().stand_in.unwrap_or_else(|| self.etcd.newest());
+        self.election.set_stand_in(Some(term));
     }
 
     /// Revokes the lease of an earlier process of this server.
@@ -150,7 +150,7 @@ impl LeaseKeeper {
 
     /// Gives up leadership, if this server is the leader.
     pub async fn give_up(&self) {
-        let known = self.standing.known();
+        let known = self.election.known();
         let Some(key) = known.leader.filter(|key| known.lease == Some(key.lease)) else { return };
         let leader = self.etcd.layout().leader();
         let compare = vec![created(leader.clone(), Relation::Equal, key.term)];
@@ -162,7 +162,7 @@ impl LeaseKeeper {
 
     /// Revokes the lease when the server stops, so that others need not wait.
     pub async fn end(&self) {
-        if let Some(lease) = self.standing.known().lease {
+        if let Some(lease) = self.election.known().lease {
             let _ = self.etcd.revoke(lease).await; // otherwise it expires
         }
     }
@@ -173,7 +173,7 @@ async fn next(answers: &mut Answers<KeepAliveResponse>) -> Result<KeepAliveRespo
 }
 
 /// Logs once what the operator has to do.
-pub(super) fn tell_full(health: &watch::Sender<Health>, error: &EtcdError) {
+pub(super) fn report_full(health: &watch::Sender<Health>, error: &EtcdError) {
     if health.send_replace(Health::DiskFull) != Health::DiskFull {
         tracing::error!(
             %error,
@@ -184,7 +184,7 @@ pub(super) fn tell_full(health: &watch::Sender<Health>, error: &EtcdError) {
 }
 
 /// Records that a write was accepted.
-pub(super) fn tell_room(health: &watch::Sender<Health>) {
+pub(super) fn report_writable(health: &watch::Sender<Health>) {
     health.send_if_modified(|health| {
         let was_full = *health == Health::DiskFull;
         if was_full {

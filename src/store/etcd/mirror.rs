@@ -134,40 +134,40 @@ mod tests {
         WatchEvent { r#type: r#type.into(), kv: Some(kv) }
     }
 
-    fn shown(picture: &EtcdMirror) -> String {
+    fn shown(mirror: &EtcdMirror) -> String {
         let all = KeyRange::all();
         let objects: Vec<String> =
-            picture.state.range(&all).map(|it| format!("{}@{}", it.key().name(), it.revision())).collect();
-        format!("{}: {}", picture.state.revision(), objects.join(" "))
+            mirror.state.range(&all).map(|it| format!("{}@{}", it.key().name(), it.revision())).collect();
+        format!("{}: {}", mirror.state.revision(), objects.join(" "))
     }
 
     #[test]
     fn duplicate_events_are_ignored() {
-        let mut picture = EtcdMirror::default();
-        picture.read(&layout(), &[kv("x", 1, 3), kv("y", 1, 4)]);
-        picture.reach(Revision(5));
+        let mut mirror = EtcdMirror::default();
+        mirror.read(&layout(), &[kv("x", 1, 3), kv("y", 1, 4)]);
+        mirror.reach(Revision(5));
         let events = [event(EventType::Put, kv("x", 2, 6)), event(EventType::Delete, kv("y", 0, 7))];
-        assert_eq!(picture.apply(&layout(), &events, Duration::ZERO).len(), 2);
-        assert_eq!(shown(&picture), "7: x@6");
-        assert!(picture.apply(&layout(), &events, Duration::ZERO).is_empty());
-        assert_eq!(shown(&picture), "7: x@6");
+        assert_eq!(mirror.apply(&layout(), &events, Duration::ZERO).len(), 2);
+        assert_eq!(shown(&mirror), "7: x@6");
+        assert!(mirror.apply(&layout(), &events, Duration::ZERO).is_empty());
+        assert_eq!(shown(&mirror), "7: x@6");
     }
 
     #[test]
     fn undecodable_values_are_skipped_but_advance_the_revision() {
-        let mut picture = EtcdMirror::default();
+        let mut mirror = EtcdMirror::default();
         let strange = |name: &str, revision| KeyValue { value: "?".into(), ..kv(name, 0, revision) };
         let events = [event(EventType::Put, strange("x", 1)), event(EventType::Delete, strange("y", 2))];
-        assert!(picture.apply(&layout(), &events, Duration::ZERO).is_empty());
-        assert_eq!(shown(&picture), "2: ");
+        assert!(mirror.apply(&layout(), &events, Duration::ZERO).is_empty());
+        assert_eq!(shown(&mirror), "2: ");
     }
 
     #[test]
     fn mirrors_are_equal_if_keys_and_revisions_match() {
         let read = |kvs: &[KeyValue]| {
-            let mut picture = EtcdMirror::default();
-            picture.read(&layout(), kvs);
-            picture
+            let mut mirror = EtcdMirror::default();
+            mirror.read(&layout(), kvs);
+            mirror
         };
         let old = read(&[kv("x", 1, 3), kv("y", 1, 4)]);
         assert!(read(&[kv("x", 1, 3), kv("y", 1, 4)]).is_same_as(&old));

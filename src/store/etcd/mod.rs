@@ -55,7 +55,7 @@ use tokio::sync::{mpsc, watch};
 /// How long a server waits for another one with the same name to disappear.
 const NAMESAKE_MAX: Duration = Duration::from_secs(LIFE.as_secs() + 3);
 /// Timeout for revoking the lease when the server stops.
-const FAREWELL_MAX: Duration = Duration::from_secs(2);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings and dependencies of a store in etcd.
 #[derive(Clone)]
@@ -88,16 +88,16 @@ impl Store {
         let roles = watch::Sender::new(Role::Follower { term: 0, leader: None });
         let who = Identity { id, instance };
         let health = watch::Sender::new(Health::Good);
-        let standing = LeaderElection::new(roles.clone());
-        let log_compactor =
-            LeaseKeeper { etcd: etcd.clone(), who, standing, health: health.clone(), clock: clock.clone() };
-        let picture = alone_of_its_name(&log_compactor).await?;
-        let watch_cache = WatchCache::new(picture.state.clone(), history);
+        let election = LeaderElection::new(roles.clone());
+        let lease_keeper =
+            LeaseKeeper { etcd: etcd.clone(), who, election, health: health.clone(), clock: clock.clone() };
+        let mirror = wait_for_unique_name(&lease_keeper).await?;
+        let watch_cache = WatchCache::new(mirror.state.clone(), history);
         let metrics = Arc::<Metrics>::default();
         let members = watch::Sender::new(Members::default());
         let (readers, waiting) = mpsc::channel(READERS_MAX);
         let handle = Handle {
-            log_compactor: log_compactor.clone(),
+            lease_keeper: lease_keeper.clone(),
             watch_cache: watch_cache.clone(),
             metrics: metrics.clone(),
             role: roles.subscribe(),
@@ -106,34 +106,34 @@ impl Store {
             readers,
             under_way: Handle::slots(),
             lacks_headroom: Arc::default(),
-            shy_until: ElectionBackoff::new(clock.clone()),
+            election_backoff: ElectionBackoff::new(clock.clone()),
         };
         let follower = Follower {
             etcd: etcd.clone(),
-            picture,
+            mirror,
             watch_cache: watch_cache.clone(),
             metrics: metrics.clone(),
             clock,
-            standing: log_compactor.standing.clone(),
+            election: lease_keeper.election.clone(),
             members: members.clone(),
             health: health.clone(),
         };
-        follower.tell();
+        follower.publish_status();
         let time = follower.clock.clone();
-        let (running, shy) = (scope.clone(), handle.shy_until.clone());
+        let (running, shy) = (scope.clone(), handle.election_backoff.clone());
         let (role, well, kept, counts) = (roles.subscribe(), health.subscribe(), watch_cache.clone(), metrics.clone());
         scope.spawn("etcd", async move {
             tokio::select! {
                 () = follower.run() => (),
-                () = log_compactor.clone().run() => (),
-                () = log_compactor.clone().campaign(|| shy.is_now()) => (),
+                () = lease_keeper.clone().run() => (),
+                () = lease_keeper.clone().campaign(|| shy.is_now()) => (),
                 () = answer_readers(etcd.clone(), kept.clone(), waiting) => (),
                 () = compact::run(etcd.clone(), role, well, history.age) => (),
                 () = aging::run(kept.clone(), counts, time) => (),
                 () = running.stopping() => (),
             }
-            let _ = tokio::time::timeout(FAREWELL_MAX, log_compactor.end()).await;
-            log_compactor.standing.set_lease(None);
+            let _ = tokio::time::timeout(REVOKE_TIMEOUT, lease_keeper.end()).await;
+            lease_keeper.election.set_lease(None);
             kept.close();
         });
         Ok(Self {
@@ -155,13 +155,13 @@ impl Store {
 }
 
 /// Reads etcd once no other server with this name is running. Removes what an earlier process of this server has left.
-async fn alone_of_its_name(log_compactor: &LeaseKeeper) -> Result<mirror::EtcdMirror, ExternalError> {
+async fn wait_for_unique_name(lease_keeper: &LeaseKeeper) -> Result<mirror::EtcdMirror, ExternalError> {
     let deadline = tokio::time::Instant::now() + NAMESAKE_MAX;
     loop {
-        let picture = read_all(&log_compactor.etcd).await?;
-        let Some((instance, lease)) = picture.servers.get(&log_compactor.who.id) else { return Ok(picture) };
-        if *instance == log_compactor.who.instance {
-            log_compactor.take_over(*lease).await;
+        let mirror = read_all(&lease_keeper.etcd).await?;
+        let Some((instance, lease)) = mirror.servers.get(&lease_keeper.who.id) else { return Ok(mirror) };
+        if *instance == lease_keeper.who.instance {
+            lease_keeper.take_over(*lease).await;
         } else if tokio::time::Instant::now() > deadline {
             return Err(ExternalError::Namesake);
         }

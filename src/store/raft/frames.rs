@@ -53,7 +53,7 @@ pub(super) fn batch_end(file: &[u8], at: usize, number: u64) -> Option<usize> {
 }
 
 /// The single flipped bit whose correction makes the batch at `at` valid.
-pub(super) fn mend(file: &[u8], at: usize, number: u64) -> Option<Flip> {
+pub(super) fn find_flip(file: &[u8], at: usize, number: u64) -> Option<Flip> {
     in_head(file, at, number).or_else(|| in_sections(file, at, number))
 }
 
@@ -195,7 +195,7 @@ mod tests {
             let mut bad = good.clone();
             bad[flip.at] ^= flip.mask;
             prop_assert_eq!(batch_end(&bad, 5, 0), None);
-            prop_assert_eq!(mend(&bad, 5, 0), Some(flip));
+            prop_assert_eq!(find_flip(&bad, 5, 0), Some(flip));
         }
 
         #[test]
@@ -206,14 +206,14 @@ mod tests {
             let mut torn = batch(&entries, b"items", 7);
             torn[kept..].fill(0);
             prop_assume!(entries.iter().skip(kept).filter(|byte| **byte != 0).count() > 4);
-            prop_assert_eq!(mend(&torn, 0, 7), None);
+            prop_assert_eq!(find_flip(&torn, 0, 7), None);
         }
     }
 
     #[test]
     fn stale_batches_in_a_recycled_file_are_not_repaired() {
         let old = batch(b"entries", b"items", 1);
-        assert_eq!((batch_end(&old, 0, 3), mend(&old, 0, 3), next_good(&old, 0, 3)), (None, None, None));
+        assert_eq!((batch_end(&old, 0, 3), find_flip(&old, 0, 3), next_good(&old, 0, 3)), (None, None, None));
     }
 
     #[test]

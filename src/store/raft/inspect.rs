@@ -33,7 +33,7 @@ pub(in crate::store) struct Damage {
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// Flipped bits that were corrected.
-    pub mended: Vec<Damage>,
+    pub repaired: Vec<Damage>,
     /// The first corruption that cannot be corrected.
     pub damage: Option<Damage>,
 }
@@ -45,7 +45,7 @@ pub(super) fn inspect(disk: &dyn Disk, dir: &Path) -> io::Result<Found> {
         let files = list(dir, suffix)?;
         for (at, (number, path)) in files.iter().enumerate() {
             let is_last = at + 1 == files.len();
-            if let Some(offset) = verify(disk, path, *number, is_last, &mut found.mended)? {
+            if let Some(offset) = verify(disk, path, *number, is_last, &mut found.repaired)? {
                 found.damage = Some(Damage { path: path.clone(), offset: offset as u64 });
                 return Ok(found);
             }
@@ -122,7 +122,7 @@ fn verify(
     path: &Path,
     number: u64,
     is_last: bool,
-    mended: &mut Vec<Damage>,
+    repaired: &mut Vec<Damage>,
 ) -> io::Result<Option<usize>> {
     let mut bytes = read(&*disk.open(path, false)?)?;
     let Some(Head { len: head_len, number }) = frames::head(&bytes, number) else {
@@ -135,10 +135,10 @@ fn verify(
             at = end;
         } else if is_last && bytes[at..].iter().all(|byte| *byte == 0) {
             break; // preallocated space
-        } else if let Some(flip) = frames::mend(&bytes, at, number) {
+        } else if let Some(flip) = frames::find_flip(&bytes, at, number) {
             bytes[flip.at] ^= flip.mask;
             turn_back(disk, path, flip, bytes[flip.at])?;
-            mended.push(Damage { path: path.to_owned(), offset: flip.at as u64 });
+            repaired.push(Damage { path: path.to_owned(), offset: flip.at as u64 });
         } else {
             let is_torn = is_last && frames::next_good(&bytes, at, number).is_none();
             return Ok((!is_torn).then_some(at));

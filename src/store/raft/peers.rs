@@ -185,9 +185,9 @@ mod tests {
 
     /// A network with latency in both directions that records what arrives, and when.
     #[derive(Clone, Default)]
-    struct Far(Arc<Mutex<Vec<(Duration, u64)>>>);
+    struct SlowNetwork(Arc<Mutex<Vec<(Duration, u64)>>>);
 
-    impl Network for Far {
+    impl Network for SlowNetwork {
         fn ask(&self, _: u64, _: PeerRequest, batch: Bytes) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
             let arrived = self.0.clone();
             Box::pin(async move {
@@ -210,7 +210,7 @@ mod tests {
     /// Sends a message every 100 ms, ten in all; returns how long each took to arrive.
     async fn delays(kind: MessageType) -> Vec<Duration> {
         BEGAN.set(Some(Instant::now()));
-        let (far, scope, (inbox, _incoming)) = (Far::default(), Scope::root("test"), mpsc::channel(8));
+        let (far, scope, (inbox, _incoming)) = (SlowNetwork::default(), Scope::root("test"), mpsc::channel(8));
         let mut peers = Peers::new(Arc::new(far.clone()), scope.clone(), inbox);
         for index in 0..10 {
             let mut message = Message { to: 2, index, ..Message::default() };

@@ -192,8 +192,8 @@ pub(in crate::store) fn replay(
 fn verify(dir: &DataDir, disk: &DiskRef, damages: &Damages) -> Result<Option<LogDamage>, OpenError> {
     let found = inspect::inspect(&**disk, &dir.log());
     let found = found.map_err(|source| OpenError::Inspect { dir: dir.log(), source })?;
-    for LogDamage { path, offset } in found.mended {
-        damages.add(Part::Log, path, Remedy::Mended { offset });
+    for LogDamage { path, offset } in found.repaired {
+        damages.add(Part::Log, path, Remedy::Repaired { offset });
     }
     Ok(found.damage)
 }

@@ -48,7 +48,7 @@ fn any_command() -> impl Strategy<Value = Vec<Planned>> {
 }
 
 /// The model state, and the mapping between its revisions and the store's.
-struct Twin {
+struct ReferenceModel {
     model: State,
     index: u64,
     /// From the model's revisions to the store's, and back.
@@ -56,7 +56,7 @@ struct Twin {
     modelled: BTreeMap<u64, u64>,
 }
 
-impl Twin {
+impl ReferenceModel {
     fn command(&self, planned: &[Planned], revision: impl Fn(u64) -> u64) -> Command {
         let write = |planned: &Planned| {
             let key = key(&format!("a/{}", planned.key));
@@ -131,7 +131,8 @@ fn plain(state: &State) -> Vec<String> {
 
 /// Runs the commands against an empty store and the model, and compares outcomes, events and history.
 async fn check(store: &Store, commands: &[Vec<Planned>]) {
-    let mut twin = Twin { model: State::default(), index: 0, real: BTreeMap::new(), modelled: BTreeMap::new() };
+    let mut twin =
+        ReferenceModel { model: State::default(), index: 0, real: BTreeMap::new(), modelled: BTreeMap::new() };
     let from = store.state().revision();
     let mut watch = store.watch(KeyRange::all(), from).expect("a watch");
     let mut past = Vec::new();
@@ -166,9 +167,9 @@ proptest! {
     #[test]
     fn the_raft_backend_matches_the_model(commands in prop::collection::vec(any_command(), 1..80)) {
         block_on(async {
-            let rig = Rig::new().await;
-            check(&rig.store, &commands).await;
-            rig.scope.stop(Duration::from_secs(30)).await;
+            let fixture = TestStore::new().await;
+            check(&fixture.store, &commands).await;
+            fixture.scope.stop(Duration::from_secs(30)).await;
         });
     }
 }
@@ -192,9 +193,9 @@ fn the_etcd_backend_matches_the_model() {
 
 #[tokio::test]
 async fn short_log_writes_count_in_the_duration_metric() {
-    let rig = Rig::new().await;
-    rig.run("create a/x 1").await;
-    let page = rig.store.metrics_page();
+    let fixture = TestStore::new().await;
+    fixture.run("create a/x 1").await;
+    let page = fixture.store.metrics_page();
     let sum = page.lines().find_map(|line| line.strip_prefix("skiff_store_log_write_duration_seconds_sum "));
     assert!(sum.unwrap().parse::<f64>().unwrap() > 0.0, "{page}");
 }

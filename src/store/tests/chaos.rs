@@ -14,12 +14,12 @@ const ROUNDS: u32 = 8;
 
 /// The last acknowledged write of each key. Values only increase, so a later value implies the earlier ones.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<BTreeMap<String, (u64, Revision)>>>);
+struct AcknowledgedWrites(Arc<Mutex<BTreeMap<String, (u64, Revision)>>>);
 
-impl Told {
+impl AcknowledgedWrites {
     fn acknowledged(&self, key: &str, value: u64, revision: Revision) {
-        let mut told = self.0.lock().unwrap();
-        let last = told.insert(key.to_owned(), (value, revision));
+        let mut acked = self.0.lock().unwrap();
+        let last = acked.insert(key.to_owned(), (value, revision));
         assert!(last.is_none_or(|(_, before)| before < revision), "revisions of {key} went back to {revision}");
     }
 }
@@ -46,11 +46,11 @@ async fn survive(seed: u64) {
     for id in 2..=SERVERS {
         cluster.join(id).await;
     }
-    let (told, stop) = (Told::default(), Scope::root("writers"));
+    let (acked, stop) = (AcknowledgedWrites::default(), Scope::root("writers"));
     let written = Arc::new(AtomicU64::new(0));
     for writer in 0..4 {
-        let (net, told, scope, written) = (cluster.net.clone(), told.clone(), stop.clone(), written.clone());
-        stop.spawn("writer", async move { write(net, writer, told, scope, written).await });
+        let (net, acked, scope, written) = (cluster.net.clone(), acked.clone(), stop.clone(), written.clone());
+        stop.spawn("writer", async move { write(net, writer, acked, scope, written).await });
     }
     for _ in 0..ROUNDS {
         harm(&mut cluster).await;
@@ -63,7 +63,7 @@ async fn survive(seed: u64) {
     cluster.agreed().await;
     let state = cluster.store(1).state();
     assert!(written.load(Ordering::SeqCst) > 20, "too few writes succeeded");
-    for (name, (value, revision)) in told.0.lock().unwrap().iter() {
+    for (name, (value, revision)) in acked.0.lock().unwrap().iter() {
         let stored =
             state.get(&key(name)).unwrap_or_else(|| panic!("{name} was acknowledged at {revision} and is gone"));
         let shown = show(stored);
@@ -76,7 +76,13 @@ async fn survive(seed: u64) {
 }
 
 /// Increments the writer's key through the current leader.
-async fn write(net: super::cluster::Net, writer: u64, told: Told, scope: Scope, written: Arc<AtomicU64>) {
+async fn write(
+    net: super::cluster::Net,
+    writer: u64,
+    acked: AcknowledgedWrites,
+    scope: Scope,
+    written: Arc<AtomicU64>,
+) {
     let name = format!("w/{writer}");
     for value in 1.. {
         if scope.is_stopping() {
@@ -90,7 +96,7 @@ async fn write(net: super::cluster::Net, writer: u64, told: Told, scope: Scope, 
             tokio::time::timeout(Duration::from_secs(20), leader.propose(command(&format!("put {name} {value}"))));
         match answer.await {
             Ok(Ok(Outcome::Committed { revision, .. })) => {
-                told.acknowledged(&name, value, revision);
+                acked.acknowledged(&name, value, revision);
                 written.fetch_add(1, Ordering::SeqCst);
             }
             Ok(Ok(other)) => panic!("a put cannot fail: {other:?}"),

@@ -19,28 +19,31 @@ fn change(dir: &Path, at: usize, len: usize, how: impl Fn(u8) -> u8) {
     std::fs::write(path, bytes).unwrap();
 }
 
-async fn written() -> (Rig, String) {
-    let rig = Rig::new().await;
+async fn written() -> (TestStore, String) {
+    let fixture = TestStore::new().await;
     for n in 0..20 {
-        rig.run(&format!("create a/x{n} {n}")).await;
+        fixture.run(&format!("create a/x{n} {n}")).await;
     }
-    let shown = rig.shown();
-    (rig, shown)
+    let shown = fixture.shown();
+    (fixture, shown)
 }
 
 #[tokio::test]
 async fn a_flipped_bit_in_the_log_is_corrected() {
     for at in [2, 9, 60, 300, 900] {
-        let (rig, before) = written().await;
-        assert!(rig.scope.stop(Duration::from_secs(30)).await);
-        change(&rig.options.dir, at, 1, |byte| byte ^ 4);
-        let rig = rig.reopen().await;
-        assert_eq!(rig.shown(), before, "a bit {at} bytes from the end");
-        let damages = rig.store.damages().borrow().clone();
-        assert!(matches!(&damages[..], [Damage { part: Part::Log, remedy: Remedy::Mended { .. }, .. }]), "{damages:?}");
-        assert_eq!(rig.store.metrics().damaged_logs.get(), 1);
-        let rig = rig.restart().await;
-        assert_eq!((rig.shown(), rig.store.damages().borrow().len()), (before, 0));
+        let (fixture, before) = written().await;
+        assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+        change(&fixture.options.dir, at, 1, |byte| byte ^ 4);
+        let fixture = fixture.reopen().await;
+        assert_eq!(fixture.shown(), before, "a bit {at} bytes from the end");
+        let damages = fixture.store.damages().borrow().clone();
+        assert!(
+            matches!(&damages[..], [Damage { part: Part::Log, remedy: Remedy::Repaired { .. }, .. }]),
+            "{damages:?}"
+        );
+        assert_eq!(fixture.store.metrics().damaged_logs.get(), 1);
+        let fixture = fixture.restart().await;
+        assert_eq!((fixture.shown(), fixture.store.damages().borrow().len()), (before, 0));
     }
 }
 
@@ -53,47 +56,47 @@ fn begin_torn_file(dir: &Path) {
 
 #[tokio::test]
 async fn a_log_file_recreated_after_a_torn_header_is_still_repairable() {
-    let (rig, _) = written().await;
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    begin_torn_file(&rig.options.dir);
-    let rig = rig.reopen().await;
-    rig.run("create a/y 1").await;
-    let before = rig.shown();
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    change(&rig.options.dir, 9, 1, |byte| byte ^ 4);
-    begin_torn_file(&rig.options.dir);
-    let rig = rig.reopen().await;
-    assert_eq!(rig.shown(), before, "recovery is automatic");
-    assert_eq!(rig.store.damages().borrow().len(), 1, "the bit was corrected");
+    let (fixture, _) = written().await;
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    begin_torn_file(&fixture.options.dir);
+    let fixture = fixture.reopen().await;
+    fixture.run("create a/y 1").await;
+    let before = fixture.shown();
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    change(&fixture.options.dir, 9, 1, |byte| byte ^ 4);
+    begin_torn_file(&fixture.options.dir);
+    let fixture = fixture.reopen().await;
+    assert_eq!(fixture.shown(), before, "recovery is automatic");
+    assert_eq!(fixture.store.damages().borrow().len(), 1, "the bit was corrected");
 }
 
 #[tokio::test]
 async fn mid_log_corruption_fails_startup_and_cluster_reset_recovers() {
-    let (rig, _) = written().await;
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    change(&rig.options.dir, 900, 30, |byte| byte ^ 0x5a);
-    let refused = Store::open(rig.options.clone(), &Scope::root("test")).await.err().expect("refused");
+    let (fixture, _) = written().await;
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    change(&fixture.options.dir, 900, 30, |byte| byte ^ 0x5a);
+    let refused = Store::open(fixture.options.clone(), &Scope::root("test")).await.err().expect("refused");
     assert!(matches!(refused, OpenError::DamagedLog { .. }), "{refused}");
     assert!(refused.to_string().contains("skiff server --cluster-reset"), "{refused}");
 
-    let Options { dir, disk, clock, rand, .. } = rig.options.clone();
+    let Options { dir, disk, clock, rand, .. } = fixture.options.clone();
     let done = reset(&dir, None, &disk, &NoSeal::shared(), clock, &*rand, &|_, _| true).unwrap();
     assert!((10..19).contains(&done.objects), "entries before the corruption are recovered: {done:?}");
     assert!(dir.join("log.damaged").exists(), "the corrupted log is kept");
-    let rig = rig.reopen().await;
-    assert_eq!(rig.store.state().len(), done.objects);
-    rig.run("create a/more 1").await;
+    let fixture = fixture.reopen().await;
+    assert_eq!(fixture.store.state().len(), done.objects);
+    fixture.run("create a/more 1").await;
 }
 
 #[tokio::test]
 async fn a_torn_final_write_is_dropped_and_not_reported_as_corruption() {
-    let (rig, _) = written().await;
-    let before = rig.shown();
-    rig.run("create a/last 1").await;
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    change(&rig.options.dir, 40, 40, |_| 0); // as if it had not been acknowledged
-    let rig = rig.reopen().await;
-    assert_eq!((rig.shown(), rig.store.damages().borrow().len()), (before, 0));
+    let (fixture, _) = written().await;
+    let before = fixture.shown();
+    fixture.run("create a/last 1").await;
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    change(&fixture.options.dir, 40, 40, |_| 0); // as if it had not been acknowledged
+    let fixture = fixture.reopen().await;
+    assert_eq!((fixture.shown(), fixture.store.damages().borrow().len()), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]

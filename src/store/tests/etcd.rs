@@ -171,11 +171,11 @@ async fn large_objects_are_delivered_and_oversized_ones_rejected() {
 /// A TCP proxy to etcd that injects network faults.
 struct Proxy {
     port: u16,
-    way: tokio::sync::watch::Sender<Way>,
+    way: tokio::sync::watch::Sender<ProxyMode>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
+enum ProxyMode {
     Open,
     /// Closes existing and new connections.
     Cut,
@@ -187,20 +187,20 @@ impl Proxy {
     async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("the local address").port();
-        let way = tokio::sync::watch::Sender::new(Way::Open);
+        let way = tokio::sync::watch::Sender::new(ProxyMode::Open);
         let ways = way.clone();
         tokio::spawn(async move {
             while let Ok((mut from, _)) = listener.accept().await {
                 let mut way = ways.subscribe();
                 tokio::spawn(async move {
-                    if *way.borrow_and_update() == Way::Open {
+                    if *way.borrow_and_update() == ProxyMode::Open {
                         let Ok(mut to) = TcpStream::connect(("127.0.0.1", target)).await else { return };
                         tokio::select! {
                             _ = copy_bidirectional(&mut from, &mut to) => return,
-                            _ = way.wait_for(|way| *way != Way::Open) => (),
+                            _ = way.wait_for(|way| *way != ProxyMode::Open) => (),
                         }
                     }
-                    let _ = way.wait_for(|way| *way != Way::Silent).await;
+                    let _ = way.wait_for(|way| *way != ProxyMode::Silent).await;
                 });
             }
         });
@@ -220,7 +220,7 @@ async fn compaction_ends_watches_only_if_events_were_missed() {
     let mut watch = two.watch(KeyRange::all(), two.state().revision()).unwrap();
 
     let cut = async |between: &dyn Fn() -> String| {
-        proxy.way.send_replace(Way::Cut);
+        proxy.way.send_replace(ProxyMode::Cut);
         let mut health = two.health();
         health.wait_for(|health| matches!(health, Health::Unreachable { .. })).await.unwrap();
         let line = between();
@@ -228,7 +228,7 @@ async fn compaction_ends_watches_only_if_events_were_missed() {
             run(&one, &line).await;
         }
         let now = super::super::etcd::testing::pass_time_and_compact(&etcd).await;
-        proxy.way.send_replace(Way::Open);
+        proxy.way.send_replace(ProxyMode::Open);
         two.reached(now).await.unwrap();
         health.wait_for(|health| *health == Health::Good).await.unwrap();
     };
@@ -253,8 +253,11 @@ async fn an_etcd_outage_allows_cached_reads_and_recovers() {
     health.wait_for(|health| matches!(health, Health::Unreachable { .. })).await.unwrap();
     assert_eq!(names(&one), "x");
     let refused = one.propose(command("create a/y 1")).await.unwrap_err();
-    let said = refused.to_string();
-    assert!(matches!(refused, ProposeError::Unreachable { .. }) && said.contains("cannot reach etcd"), "{said}");
+    let error_text = refused.to_string();
+    assert!(
+        matches!(refused, ProposeError::Unreachable { .. }) && error_text.contains("cannot reach etcd"),
+        "{error_text}"
+    );
     assert!(matches!(one.read_barrier().await, Err(ProposeError::Unreachable { .. })));
     // Leadership ends when the outage outlasts the lease.
     let mut role = one.role();
@@ -308,7 +311,7 @@ async fn reads_and_watches_fail_over_from_an_unresponsive_endpoint() {
     let (one, _) = store(server.port, "one").await;
     let (two, _) = open(Etcd::new(&options), "two").await;
     two.read_barrier().await.unwrap();
-    proxy.way.send_replace(Way::Silent);
+    proxy.way.send_replace(ProxyMode::Silent);
     run(&one, "create a/x 1").await;
     two.read_barrier().await.expect("the other endpoint answers");
     assert_eq!(names(&two), "x");
@@ -339,14 +342,14 @@ async fn tls_failures_are_classified() {
         let endpoints = vec![Endpoint { is_tls, host: "127.0.0.1".into(), port: server.port }];
         let etcd = Etcd::new(&EtcdOptions { endpoints, tls, prefix: "/t".into() });
         // The TLS alert can be lost when etcd closes the connection right after sending it.
-        let mut told = Ok(());
+        let mut result = Ok(());
         for _ in 0..10 {
-            told = etcd.ready(Duration::from_secs(2)).await.map_err(|error| error.kind);
-            if told != Err(EtcdErrorKind::Lost) {
+            result = etcd.ready(Duration::from_secs(2)).await.map_err(|error| error.kind);
+            if result != Err(EtcdErrorKind::Lost) {
                 break;
             }
         }
-        told
+        result
     };
     assert_eq!(ready(&ours, Some(&client), true).await, Ok(()));
     assert_eq!(ready(&theirs, Some(&client), true).await, Err(EtcdErrorKind::Untrusted));

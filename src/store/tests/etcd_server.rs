@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An etcd process, killed on drop.
 pub struct EtcdServer {
@@ -51,7 +51,7 @@ impl EtcdServer {
             .spawn()
             .expect("etcd starts: install etcd-server, as tests/run.sh does");
         self.process = Some(process);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(Instant::now() < deadline, "etcd does not listen: {}", self.log());
             std::thread::sleep(Duration::from_millis(50));

@@ -11,7 +11,7 @@ const GOOD: u8 = 0;
 const FULL: u8 = 1;
 const FAILS_TO_SYNC: u8 = 2;
 /// Like `FULL`, but creating files also fails until the reserve file is removed.
-const TO_THE_BRIM: u8 = 3;
+const COMPLETELY_FULL: u8 = 3;
 /// Like `FULL`, but the freed reserve leaves space for a file header.
 const RESERVE_GIVEN: u8 = 4;
 
@@ -43,7 +43,7 @@ impl FaultyDisk {
 
 impl Disk for FaultyDisk {
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
-        if self.fault.load(Ordering::SeqCst) == TO_THE_BRIM {
+        if self.fault.load(Ordering::SeqCst) == COMPLETELY_FULL {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.real.create(path).map(|real| self.file(real))
@@ -52,7 +52,7 @@ impl Disk for FaultyDisk {
         self.real.open(path, writable).map(|real| self.file(real))
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let is_brimming = self.fault.load(Ordering::SeqCst) == TO_THE_BRIM;
+        let is_brimming = self.fault.load(Ordering::SeqCst) == COMPLETELY_FULL;
         self.real.remove(path)?;
         if is_brimming && path.ends_with("reserve") {
             self.becomes(RESERVE_GIVEN);
@@ -69,12 +69,12 @@ impl Disk for FaultyDisk {
 
 #[tokio::test]
 async fn a_snapshot_on_a_full_disk_fails_and_leaves_no_files() {
-    let rig = Rig::new().await;
-    rig.run("create a/x 1").await;
+    let fixture = TestStore::new().await;
+    fixture.run("create a/x 1").await;
     let disk = FaultyDisk::new();
     disk.becomes(FULL);
     let base = snapshot_state::SnapshotState {
-        state: State::clone(&rig.store.state()),
+        state: State::clone(&fixture.store.state()),
         ..snapshot_state::SnapshotState::default()
     };
     for packing in [snapshot::Packing::None, snapshot::Packing::Blocks, snapshot::Packing::Gzip] {
@@ -97,7 +97,7 @@ impl DiskFile for FaultyFile {
         self.real.read_at(into, offset)
     }
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        if self.is(TO_THE_BRIM) {
+        if self.is(COMPLETELY_FULL) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let is_begun = offset > 0 || bytes.len() > 4_096;
@@ -125,97 +125,101 @@ impl DiskFile for FaultyFile {
     }
 }
 
-async fn faulty() -> (Rig, FaultyDisk, Arc<ManualClock>) {
+async fn faulty() -> (TestStore, FaultyDisk, Arc<ManualClock>) {
     let disk = FaultyDisk::new();
     let clock = ManualClock::starting_at(0);
-    let rig = Rig::with(|options| {
+    let fixture = TestStore::with(|options| {
         options.disk = Arc::new(disk.clone());
         options.clock = clock.clone();
     });
-    (rig.await, disk, clock)
+    (fixture.await, disk, clock)
 }
 
 use crate::base::clock::ManualClock;
 
 #[tokio::test]
 async fn a_full_disk_refuses_writes_until_there_is_space() {
-    let (rig, disk, clock) = faulty().await;
-    rig.run("create a/x 1").await;
-    rig.run("create leases/n/a 1").await;
-    rig.renew("put leases/n/a 2").await;
+    let (fixture, disk, clock) = faulty().await;
+    fixture.run("create a/x 1").await;
+    fixture.run("create leases/n/a 1").await;
+    fixture.renew("put leases/n/a 2").await;
 
     disk.becomes(FULL);
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull));
-    assert_eq!(*rig.store.health().borrow(), Health::DiskFull);
-    assert_eq!(rig.shown(), "10002: leases/n/a@3=2 pods/a/x@1=1", "reads still work");
-    rig.store.read_barrier().await.unwrap();
-    assert!(rig.store.decides() && !rig.store.leads(), "this server reports the error to clients");
+    assert_eq!(fixture.try_run("create a/y 1").await, Err(ProposeError::DiskFull));
+    assert_eq!(*fixture.store.health().borrow(), Health::DiskFull);
+    assert_eq!(fixture.shown(), "10002: leases/n/a@3=2 pods/a/x@1=1", "reads still work");
+    fixture.store.read_barrier().await.unwrap();
+    assert!(fixture.store.decides() && !fixture.store.leads(), "this server reports the error to clients");
     clock.advance(Duration::from_secs(2));
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "still full");
+    assert_eq!(fixture.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "still full");
 
     disk.becomes(GOOD);
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull), "the disk is not retried immediately");
+    assert_eq!(
+        fixture.try_run("create a/y 1").await,
+        Err(ProposeError::DiskFull),
+        "the disk is not retried immediately"
+    );
     clock.advance(Duration::from_secs(2));
-    assert_eq!(rig.run("create a/y 1").await, "10003: pods/a/y@10003=1", "rejected writes were not persisted");
-    assert_eq!(*rig.store.health().borrow(), Health::Good);
-    let before = rig.shown();
-    assert_eq!(rig.crash().await.shown(), before);
+    assert_eq!(fixture.run("create a/y 1").await, "10003: pods/a/y@10003=1", "rejected writes were not persisted");
+    assert_eq!(*fixture.store.health().borrow(), Health::Good);
+    let before = fixture.shown();
+    assert_eq!(fixture.crash().await.shown(), before);
 }
 
 #[tokio::test]
 async fn a_single_server_recovers_automatically_when_space_is_freed() {
-    let (rig, disk, _) = faulty().await;
+    let (fixture, disk, _) = faulty().await;
     disk.becomes(FULL);
-    rig.try_run("create a/x 1").await.unwrap_err();
-    assert!(!rig.store.leads());
+    fixture.try_run("create a/x 1").await.unwrap_err();
+    assert!(!fixture.store.leads());
     disk.becomes(GOOD);
-    rig.store.role().wait_for(|role| matches!(role, Role::Leader { .. })).await.unwrap();
-    rig.store.health().wait_for(|health| *health == Health::Good).await.unwrap();
+    fixture.store.role().wait_for(|role| matches!(role, Role::Leader { .. })).await.unwrap();
+    fixture.store.health().wait_for(|health| *health == Health::Good).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_store_opens_on_a_full_disk_using_its_reserve() {
-    let (rig, disk, _) = faulty().await;
-    rig.run("create a/x 1").await;
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    let (log, reserve) = (rig.options.dir.join("log"), rig.options.dir.join("reserve"));
+    let (fixture, disk, _) = faulty().await;
+    fixture.run("create a/x 1").await;
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    let (log, reserve) = (fixture.options.dir.join("log"), fixture.options.dir.join("reserve"));
     let files = std::fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
     let begun: Vec<_> = files.filter(|path| path.extension().is_some_and(|it| it == "rewrite")).collect();
     assert_eq!(begun.len(), 1);
     std::fs::remove_file(&begun[0]).unwrap(); // as after a crash just before its creation
-    disk.becomes(TO_THE_BRIM);
+    disk.becomes(COMPLETELY_FULL);
 
-    let rig = rig.reopen().await;
-    assert!(rig.shown().ends_with(": pods/a/x@1=1"), "{}", rig.shown());
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::DiskFull));
+    let fixture = fixture.reopen().await;
+    assert!(fixture.shown().ends_with(": pods/a/x@1=1"), "{}", fixture.shown());
+    assert_eq!(fixture.try_run("create a/y 1").await, Err(ProposeError::DiskFull));
     assert!(begun[0].exists() && !reserve.exists());
     disk.becomes(GOOD);
-    let rig = rig.restart().await;
-    assert!(rig.shown().ends_with(": pods/a/x@1=1") && reserve.exists(), "the reserve is recreated");
+    let fixture = fixture.restart().await;
+    assert!(fixture.shown().ends_with(": pods/a/x@1=1") && reserve.exists(), "the reserve is recreated");
 }
 
 #[tokio::test]
 async fn renewals_are_rejected_while_the_disk_is_full() {
-    let (rig, disk, _clock) = faulty().await;
-    rig.run("create leases/n/a 1").await;
-    rig.renew("put leases/n/a 2").await;
+    let (fixture, disk, _clock) = faulty().await;
+    fixture.run("create leases/n/a 1").await;
+    fixture.renew("put leases/n/a 2").await;
     disk.becomes(FULL);
-    rig.try_run("create a/y 1").await.unwrap_err();
-    assert!(matches!(rig.store.propose(command("put leases/n/a 3").volatile()).await, Err(ProposeError::DiskFull)));
+    fixture.try_run("create a/y 1").await.unwrap_err();
+    assert!(matches!(fixture.store.propose(command("put leases/n/a 3").volatile()).await, Err(ProposeError::DiskFull)));
 }
 
 #[tokio::test]
 async fn writes_are_rejected_after_a_failed_fsync_until_restart() {
-    let (rig, disk, _clock) = faulty().await;
-    rig.run("create a/x 1").await;
+    let (fixture, disk, _clock) = faulty().await;
+    fixture.run("create a/x 1").await;
     disk.becomes(FAILS_TO_SYNC);
-    assert_eq!(rig.try_run("create a/y 1").await, Err(ProposeError::Unknown));
+    assert_eq!(fixture.try_run("create a/y 1").await, Err(ProposeError::Unknown));
     disk.becomes(GOOD);
-    let refused = rig.try_run("create a/z 1").await.unwrap_err();
+    let refused = fixture.try_run("create a/z 1").await.unwrap_err();
     assert!(matches!(refused, ProposeError::LogFailed { .. }) && refused.to_string().contains("worn out"), "{refused}");
-    assert!(matches!(*rig.store.role().borrow(), Role::Follower { .. }));
-    assert_eq!(rig.shown(), "1: pods/a/x@1=1", "reads still work");
-    let after = rig.restart().await;
+    assert!(matches!(*fixture.store.role().borrow(), Role::Follower { .. }));
+    assert_eq!(fixture.shown(), "1: pods/a/x@1=1", "reads still work");
+    let after = fixture.restart().await;
     assert!(after.shown().contains("pods/a/x@1=1"));
     after.run("create a/z 1").await;
 }

@@ -7,14 +7,14 @@ use super::*;
 use crate::base::clock::Clock as _;
 
 /// A watch cache that applies commands without a Raft log.
-struct Past {
+struct TestHistory {
     watch_cache: Arc<WatchCache>,
     state: State,
     now: Duration,
     kept: Kept,
 }
 
-impl Past {
+impl TestHistory {
     fn new(limits: RingLimits) -> Self {
         let kept = Kept { events: 0, bytes: 0, span: Duration::ZERO, oldest: Revision(0), expires: None };
         Self {
@@ -46,7 +46,7 @@ fn read(watch: &mut Watch) -> Vec<String> {
 
 #[test]
 fn a_watch_replays_history_and_then_delivers_new_events() {
-    let mut past = Past::new(RingLimits::default());
+    let mut past = TestHistory::new(RingLimits::default());
     past.run(&["create a/x 1", "create a/y 1", "update a/x@1 2"]);
     let mut watch = past.watch(KeyRange::all(), 1);
     past.run(&["delete a/y@2"]);
@@ -57,7 +57,7 @@ fn a_watch_replays_history_and_then_delivers_new_events() {
 
 #[test]
 fn a_watch_sees_only_its_range() {
-    let mut past = Past::new(RingLimits::default());
+    let mut past = TestHistory::new(RingLimits::default());
     let mut one = past.watch(KeyRange::key(&key("a/x")), 0);
     let mut namespace = past.watch(KeyRange::namespace(&crate::object::GroupResource::new("", "pods"), "a"), 0);
     past.run(&["create a/x 1", "create a/xx 1", "create nodes//a 1", "create b/x 1"]);
@@ -67,7 +67,7 @@ fn a_watch_sees_only_its_range() {
 
 #[test]
 fn progress_is_reported_once_all_events_are_read() {
-    let mut past = Past::new(RingLimits::default());
+    let mut past = TestHistory::new(RingLimits::default());
     let mut watch = past.watch(KeyRange::key(&key("a/x")), 0);
     past.run(&["create a/y 1", "create a/x 1", "create a/z 1"]);
     assert_eq!(watch.progress(), None);
@@ -77,7 +77,7 @@ fn progress_is_reported_once_all_events_are_read() {
 
 #[test]
 fn only_watchers_that_fall_behind_history_are_closed() {
-    let mut past = Past::new(RingLimits { events: 3, ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { events: 3, ..RingLimits::default() });
     let (mut slow, mut quick) = (past.watch(KeyRange::all(), 0), past.watch(KeyRange::all(), 0));
     past.run(&["create a/1 1", "create a/2 1"]);
     assert_eq!(read(&mut quick).len(), 2);
@@ -88,7 +88,7 @@ fn only_watchers_that_fall_behind_history_are_closed() {
 
 #[test]
 fn watches_from_compacted_or_future_revisions_are_rejected() {
-    let mut past = Past::new(RingLimits { events: 2, ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { events: 2, ..RingLimits::default() });
     past.run(&["create a/1 1", "create a/2 1", "create a/3 1"]);
     let refused = |from| past.watch_cache.watch(KeyRange::all(), Revision(from)).err();
     assert_eq!(refused(0), Some(WatchError::Compacted { oldest: Revision(1) }));
@@ -98,7 +98,7 @@ fn watches_from_compacted_or_future_revisions_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn history_expires_without_writes() {
-    let mut past = Past::new(RingLimits { age: Duration::from_secs(300), ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { age: Duration::from_secs(300), ..RingLimits::default() });
     let (metrics, clock) = (Arc::<Metrics>::default(), Arc::new(cluster::TestClock(tokio::time::Instant::now())));
     tokio::spawn(aging::run(past.watch_cache.clone(), metrics.clone(), clock.clone()));
     tokio::task::yield_now().await;
@@ -117,10 +117,11 @@ async fn history_expires_without_writes() {
 
 #[test]
 fn past_revisions_are_readable_until_compacted() {
-    let mut past = Past::new(RingLimits { age: Duration::from_secs(60), ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { age: Duration::from_secs(60), ..RingLimits::default() });
     past.run(&["create a/x 1", "create a/y 1"]);
     past.run(&["update a/x@1 2 & delete a/y@2", "create a/y 3"]);
-    let at = |past: &Past, revision| past.watch_cache.state_at(Revision(revision)).map(|state| show_state(&state));
+    let at =
+        |past: &TestHistory, revision| past.watch_cache.state_at(Revision(revision)).map(|state| show_state(&state));
     assert_eq!(at(&past, 1).unwrap(), "1: pods/a/x@1=1");
     assert_eq!(at(&past, 2).unwrap(), "2: pods/a/x@1=1 pods/a/y@2=1");
     assert_eq!(at(&past, 3).unwrap(), "3: pods/a/x@3=2");
@@ -133,7 +134,7 @@ fn past_revisions_are_readable_until_compacted() {
 
 #[test]
 fn history_is_bounded_by_the_memory_it_holds() {
-    let mut past = Past::new(RingLimits { bytes: 100_000, ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { bytes: 100_000, ..RingLimits::default() });
     past.run(&["create a/x 0"]);
     (0..1_000).for_each(|n| past.run(&[&format!("put a/x {}{n}", "v".repeat(1_000))]));
     let oldest = past.watch_cache.base().revision().0;
@@ -142,7 +143,7 @@ fn history_is_bounded_by_the_memory_it_holds() {
 
 #[test]
 fn the_events_of_one_log_entry_leave_history_together() {
-    let mut past = Past::new(RingLimits { events: 2, ..RingLimits::default() });
+    let mut past = TestHistory::new(RingLimits { events: 2, ..RingLimits::default() });
     past.run(&["create a/1 1 & create a/2 1", "create a/3 1"]);
     assert_eq!(past.watch_cache.base().position().index, 1);
     assert_eq!(show_state(&past.watch_cache.base()), "1: pods/a/1@1=1 pods/a/2@1=1");
@@ -150,7 +151,7 @@ fn the_events_of_one_log_entry_leave_history_together() {
 
 #[tokio::test]
 async fn a_waiting_watcher_is_woken_and_a_closed_store_ends_it() {
-    let mut past = Past::new(RingLimits::default());
+    let mut past = TestHistory::new(RingLimits::default());
     let mut watch = past.watch(KeyRange::all(), 0);
     let (event, ()) = tokio::join!(watch.next(), async { past.run(&["create a/x 1"]) });
     assert_eq!(show_event(&event.unwrap()), "+pods/a/x@1=1");
@@ -161,9 +162,9 @@ async fn a_waiting_watcher_is_woken_and_a_closed_store_ends_it() {
 }
 
 /// Two histories: one that compresses all events, and one that compresses none.
-fn packed_and_not() -> (Past, Past) {
+fn packed_and_not() -> (TestHistory, TestHistory) {
     let limits = RingLimits { fresh: 0, ..RingLimits::default() };
-    (Past::new(limits), Past::new(RingLimits { fresh: usize::MAX, ..limits }))
+    (TestHistory::new(limits), TestHistory::new(RingLimits { fresh: usize::MAX, ..limits }))
 }
 
 #[test]

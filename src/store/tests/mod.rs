@@ -91,14 +91,14 @@ fn show_state(state: &State) -> String {
 }
 
 /// A store in a temporary directory.
-struct Rig {
+struct TestStore {
     dir: TempDir,
     options: Options,
     scope: Scope,
     store: Store,
 }
 
-impl Rig {
+impl TestStore {
     async fn new() -> Self {
         Self::with(|_| ()).await
     }

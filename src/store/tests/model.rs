@@ -110,36 +110,36 @@ impl Model {
 }
 
 async fn run(steps: Vec<Step>) {
-    let mut rig = Rig::with(|options| {
+    let mut fixture = TestStore::with(|options| {
         options.log = LogLimits { bytes: 0, entries: 10 };
         options.history.events = 12;
     })
     .await;
     let mut model = Model::default();
-    let first = rig.store.propose(command(&format!("create {LEASE} 0"))).await.expect("an outcome");
+    let first = fixture.store.propose(command(&format!("create {LEASE} 0"))).await.expect("an outcome");
     model.committed(&first, false);
     for step in steps {
         match step {
             Step::Crash => {
-                rig = rig.crash().await;
-                model.compare(&rig.store.state(), true);
+                fixture = fixture.crash().await;
+                model.compare(&fixture.store.state(), true);
             }
             Step::Restart => {
-                rig = rig.restart().await;
-                model.compare(&rig.store.state(), true);
+                fixture = fixture.restart().await;
+                model.compare(&fixture.store.state(), true);
             }
             step => {
                 let command = Command { volatile: matches!(step, Step::Renew(_)), ..command(&model.line(&step)) };
-                let outcome = rig.store.propose(command).await.expect("an outcome");
+                let outcome = fixture.store.propose(command).await.expect("an outcome");
                 match model.expects(&step) {
                     true => model.committed(&outcome, matches!(step, Step::Remove(_))),
                     false => assert!(matches!(outcome, Outcome::Failed { .. }), "{step:?} {outcome:?}"),
                 }
             }
         }
-        model.compare(&rig.store.state(), false);
+        model.compare(&fixture.store.state(), false);
     }
-    rig.scope.stop(Duration::from_secs(30)).await;
+    fixture.scope.stop(Duration::from_secs(30)).await;
 }
 
 /// Few cases by default, because each reopens real files many times.

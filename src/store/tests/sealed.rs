@@ -66,88 +66,88 @@ fn found(dir: &Path, needle: &str) -> Vec<String> {
     files
 }
 
-async fn fill(rig: &Rig, from: u32) {
+async fn fill(fixture: &TestStore, from: u32) {
     for n in from..from + 60 {
-        rig.run(&format!("put secrets/a/s{n} hunter2-{n} & put pods/a/p{n} readable-{n}")).await;
-        rig.run(&format!("put secrets/a/busy hunter2-again-{n}")).await;
+        fixture.run(&format!("put secrets/a/s{n} hunter2-{n} & put pods/a/p{n} readable-{n}")).await;
+        fixture.run(&format!("put secrets/a/busy hunter2-again-{n}")).await;
     }
 }
 
 #[tokio::test]
 async fn encrypted_objects_leave_no_plaintext_and_survive_a_crash() {
-    let rig = Rig::with(|options| {
+    let fixture = TestStore::with(|options| {
         small_log(options);
         options.seal = Inverter::new(1, &[1]);
     })
     .await;
-    fill(&rig, 0).await;
-    let file = rig.dir.path().join("a.snapshot");
-    rig.store.save(file.clone(), false).await.unwrap();
-    assert!(rig.store.metrics().checkpoints.get() > 0, "a checkpoint was taken");
-    assert_eq!(found(rig.dir.path(), "hunter2"), Vec::<String>::new());
-    assert!(!found(rig.dir.path(), "readable-59").is_empty(), "other resources are not encrypted");
-    let before = rig.shown();
+    fill(&fixture, 0).await;
+    let file = fixture.dir.path().join("a.snapshot");
+    fixture.store.save(file.clone(), false).await.unwrap();
+    assert!(fixture.store.metrics().checkpoints.get() > 0, "a checkpoint was taken");
+    assert_eq!(found(fixture.dir.path(), "hunter2"), Vec::<String>::new());
+    assert!(!found(fixture.dir.path(), "readable-59").is_empty(), "other resources are not encrypted");
+    let before = fixture.shown();
     let seal: SealRef = Inverter::new(1, &[1]);
     assert_eq!(show_state(&read_snapshot(&file, &seal).unwrap()), before);
-    let rig = rig.crash().await;
-    assert_eq!(rig.shown(), before);
-    std::fs::remove_dir_all(rig.options.dir.join("snapshots")).unwrap();
-    assert_eq!(rig.restart().await.shown(), before, "the checkpoint has the same state");
+    let fixture = fixture.crash().await;
+    assert_eq!(fixture.shown(), before);
+    std::fs::remove_dir_all(fixture.options.dir.join("snapshots")).unwrap();
+    assert_eq!(fixture.restart().await.shown(), before, "the checkpoint has the same state");
 }
 
 #[tokio::test]
 async fn a_rewrite_reencrypts_all_files_without_ending_watches() {
     let seal = Inverter::new(0, &[1, 2]);
-    let rig = Rig::with(|options| options.seal = seal.clone()).await;
-    let mut watch = rig.store.watch(KeyRange::all(), rig.store.state().revision()).unwrap();
-    fill(&rig, 0).await;
-    assert!(!found(rig.dir.path(), "hunter2").is_empty());
+    let fixture = TestStore::with(|options| options.seal = seal.clone()).await;
+    let mut watch = fixture.store.watch(KeyRange::all(), fixture.store.state().revision()).unwrap();
+    fill(&fixture, 0).await;
+    assert!(!found(fixture.dir.path(), "hunter2").is_empty());
     for generation in [1, 2] {
         seal.generation.store(generation, Ordering::SeqCst);
-        rig.store.rewrite().await.unwrap();
+        fixture.store.rewrite().await.unwrap();
         let old = format!("key-{}", generation - 1);
-        assert_eq!(found(&rig.options.dir, "hunter2"), Vec::<String>::new(), "generation {generation}");
-        assert_eq!(found(&rig.options.dir, &old), Vec::<String>::new());
-        fill(&rig, 0).await;
-        assert_eq!(found(&rig.options.dir, "hunter2"), Vec::<String>::new());
+        assert_eq!(found(&fixture.options.dir, "hunter2"), Vec::<String>::new(), "generation {generation}");
+        assert_eq!(found(&fixture.options.dir, &old), Vec::<String>::new());
+        fill(&fixture, 0).await;
+        assert_eq!(found(&fixture.options.dir, "hunter2"), Vec::<String>::new());
     }
     assert_eq!(
-        std::fs::read_to_string(rig.options.dir.join("version")).unwrap(),
+        std::fs::read_to_string(fixture.options.dir.join("version")).unwrap(),
         "2\n",
         "older versions refuse the directory"
     );
     let first = watch.next().await.unwrap();
     assert!(show_event(&first).contains("hunter2-0"), "history is still there");
-    let before = rig.shown();
-    let rig = rig.crash().await;
-    assert_eq!(rig.shown(), before);
+    let before = fixture.shown();
+    let fixture = fixture.crash().await;
+    assert_eq!(fixture.shown(), before);
 
     // After a rewrite with encryption disabled, the store opens without keys.
     seal.generation.store(0, Ordering::SeqCst);
-    rig.store.rewrite().await.unwrap();
-    rig.run("create secrets/a/last 1").await;
-    let before = rig.shown();
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
-    let rig = Rig { options: Options { seal: NoSeal::shared(), ..rig.options }, ..rig };
-    assert_eq!(rig.reopen().await.shown(), before);
+    fixture.store.rewrite().await.unwrap();
+    fixture.run("create secrets/a/last 1").await;
+    let before = fixture.shown();
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
+    let fixture = TestStore { options: Options { seal: NoSeal::shared(), ..fixture.options }, ..fixture };
+    assert_eq!(fixture.reopen().await.shown(), before);
 }
 
 #[tokio::test]
 async fn a_missing_key_is_reported_and_no_files_are_quarantined() {
-    let rig = Rig::with(|options| options.seal = Inverter::new(7, &[7])).await;
-    fill(&rig, 0).await;
-    let file = rig.dir.path().join("a.snapshot");
-    rig.store.save(file.clone(), true).await.unwrap();
-    let before = rig.shown();
-    assert!(rig.scope.stop(Duration::from_secs(30)).await);
+    let fixture = TestStore::with(|options| options.seal = Inverter::new(7, &[7])).await;
+    fill(&fixture, 0).await;
+    let file = fixture.dir.path().join("a.snapshot");
+    fixture.store.save(file.clone(), true).await.unwrap();
+    let before = fixture.shown();
+    assert!(fixture.scope.stop(Duration::from_secs(30)).await);
     let error = read_snapshot(&file, &NoSeal::shared()).unwrap_err();
     assert!(
         crate::base::error::ErrorChain(&error).to_string().contains("key \"key-7\", which this server does not have")
     );
-    let without = Options { seal: NoSeal::shared(), ..rig.options.clone() };
+    let without = Options { seal: NoSeal::shared(), ..fixture.options.clone() };
     let error = Store::open(without, &Scope::root("test")).await.err().expect("refused");
     assert!(crate::base::error::ErrorChain(&error).to_string().contains("key \"key-7\""), "{error:?}");
-    assert_eq!(rig.reopen().await.shown(), before, "all data is readable with the key");
+    assert_eq!(fixture.reopen().await.shown(), before, "all data is readable with the key");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ fn space(dir: &Path) -> u64 {
 
 #[tokio::test]
 async fn updates_of_one_key_do_not_fill_the_disk() {
-    let rig = Rig::with(|options| {
+    let fixture = TestStore::with(|options| {
         options.log.bytes /= SCALE;
         options.history.bytes /= SCALE as usize;
     })
@@ -25,15 +25,15 @@ async fn updates_of_one_key_do_not_fill_the_disk() {
     let mut most = 0;
     for n in 0..200 {
         let updates: Vec<String> = (0..50).map(|at| format!("put a/x{} {n}{value}", at % 2)).collect();
-        futures_util::future::join_all(updates.iter().map(|line| rig.run(line))).await;
-        most = most.max(space(&rig.options.dir));
+        futures_util::future::join_all(updates.iter().map(|line| fixture.run(line))).await;
+        most = most.max(space(&fixture.options.dir));
     }
-    let live = rig.store.state().object_bytes();
+    let live = fixture.store.state().object_bytes();
     let written = 200 * 50 * 2_000u64;
     let database = 2 << 20; // sled takes space in segments of 512 KiB
     let allowed = 4 * live + (64 << 20) / SCALE + database;
     assert!(written > 3 * allowed, "the test must write far more than the limit");
     assert!(most <= allowed, "{most} bytes on disk for {live} live bytes");
-    let before = rig.shown();
-    assert_eq!(rig.restart().await.shown(), before);
+    let before = fixture.shown();
+    assert_eq!(fixture.restart().await.shown(), before);
 }

@@ -42,7 +42,7 @@ impl Drain {
         let options = DeleteOptions { grace_period_seconds, ..DeleteOptions::of_uid(pod.uid()) };
         let (kind, key) = (POD.clone(), pod.key().clone());
         if self.disable_eviction {
-            return Step::Delete { kind, key, options, told: None };
+            return Step::Delete { kind, key, options, step_events: None };
         }
         let body = json!({
             "apiVersion": "policy/v1",

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use skiff::sim::check;
-use skiff::sim::check::history::{Answer, Call, Fault, Item, Name, Op, Seen, Session, Told};
+use skiff::sim::check::history::{Answer, Call, Fault, Item, Name, ObservedEvent, Op, Seen, Session};
 
 /// Clones write into the same record.
 #[derive(Clone, Default)]
@@ -147,15 +147,15 @@ impl Record {
         let mut inner = self.lock();
         let Heard { key, revision, value, uid, kind } = heard;
         let told = match kind {
-            Kind::Added => Told { revision, key, value: Some(value), before: 0 },
-            Kind::Modified => Told { revision, key, value: Some(value), before: UNTOLD },
+            Kind::Added => ObservedEvent { revision, key, value: Some(value), before: 0 },
+            Kind::Modified => ObservedEvent { revision, key, value: Some(value), before: UNTOLD },
             Kind::Deleted => {
                 let known = inner.ended.insert(uid.clone(), (revision, key.clone()));
                 if known.is_some_and(|known| known != (revision, key.clone())) {
                     inner.faults.push(format!("{key} of uid {uid} ended twice, at {revision} too"));
                 }
                 // What it held last is told instead; see [`before`].
-                Told { revision, key, value: None, before: UNTOLD + value }
+                ObservedEvent { revision, key, value: None, before: UNTOLD + value }
             }
         };
         inner.sessions[session].items.push((now, Item::Event(told)));
@@ -195,7 +195,7 @@ const UNTOLD: u64 = 1 << 48;
 fn revisions(inner: &Inner) -> BTreeMap<u64, u64> {
     let items = inner.sessions.iter().flat_map(|session| &session.items);
     let told = items.filter_map(|(_, item)| match item {
-        Item::Event(Told { value: Some(value), revision, .. }) => Some((*value, *revision)),
+        Item::Event(ObservedEvent { value: Some(value), revision, .. }) => Some((*value, *revision)),
         Item::Event(_) | Item::Bookmark(_) => None,
     });
     let written = inner.ops.iter().filter_map(|op| match (&op.call, &op.answer) {

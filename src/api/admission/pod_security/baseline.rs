@@ -184,13 +184,13 @@ pub fn se_linux_options(pod: &Subject<'_>, types: &[&str]) -> Option<Violation> 
     let of_pod = is_bad(pod.pod.at("spec.securityContext.seLinuxOptions"));
     let names = pod.bad(|container| is_bad(container.at("securityContext.seLinuxOptions")));
     let who = setters(of_pod, &names)?;
-    let mut told = Vec::new();
+    let mut details = Vec::new();
     if !kinds.is_empty() {
-        told.push(format!("{} {}", plural("type", "types", kinds.len()), quoted(kinds)));
+        details.push(format!("{} {}", plural("type", "types", kinds.len()), quoted(kinds)));
     }
-    told.extend(user.then(|| "user may not be set".to_owned()));
-    told.extend(role.then(|| "role may not be set".to_owned()));
-    found("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", told.join("; ")))
+    details.extend(user.then(|| "user may not be set".to_owned()));
+    details.extend(role.then(|| "role may not be set".to_owned()));
+    found("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", details.join("; ")))
 }
 
 pub fn seccomp_annotations(pod: &Subject<'_>) -> Option<Violation> {

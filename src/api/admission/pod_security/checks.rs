@@ -99,16 +99,16 @@ mod tests {
     use super::*;
     use crate::object::tree::{Tree, json};
 
-    fn told(level: Level, version: Option<u32>, pod: &Tree) -> String {
+    fn violation_details(level: Level, version: Option<u32>, pod: &Tree) -> String {
         violations(&Standard { level, version }, &Subject::of(pod)).map_or(String::new(), |found| found.details)
     }
 
     #[test]
     fn a_minimal_pod_passes_baseline_and_violates_restricted() {
         let pod = json!({"spec": {"containers": [{"name": "c"}]}});
-        assert_eq!(told(Level::Baseline, None, &pod), "");
+        assert_eq!(violation_details(Level::Baseline, None, &pod), "");
         assert_eq!(
-            told(Level::Restricted, None, &pod),
+            violation_details(Level::Restricted, None, &pod),
             "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false), \
              unrestricted capabilities (container \"c\" must set securityContext.capabilities.drop=[\"ALL\"]), \
              runAsNonRoot != true (pod or container \"c\" must set securityContext.runAsNonRoot=true), \
@@ -119,9 +119,9 @@ mod tests {
     #[test]
     fn restricted_checks_override_baseline_checks() {
         let pod = json!({"spec": {"containers": [], "volumes": [{"name": "v", "hostPath": {"path": "/"}}]}});
-        assert_eq!(told(Level::Baseline, None, &pod), "hostPath volumes (volume \"v\")");
+        assert_eq!(violation_details(Level::Baseline, None, &pod), "hostPath volumes (volume \"v\")");
         let restricted = "restricted volume types (volume \"v\" uses restricted volume type \"hostPath\")";
-        assert_eq!(told(Level::Restricted, None, &pod), restricted);
+        assert_eq!(violation_details(Level::Restricted, None, &pod), restricted);
     }
 
     #[test]
@@ -129,8 +129,8 @@ mod tests {
         let security = json!({"runAsUser": 0, "runAsNonRoot": false, "procMount": "Unmasked"});
         let pod = json!({"spec": {"hostUsers": false, "containers": [{"name": "c", "securityContext": security}]}});
         let baseline = "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\")";
-        assert_eq!(told(Level::Baseline, None, &pod), baseline);
-        let restricted = told(Level::Restricted, None, &pod);
+        assert_eq!(violation_details(Level::Baseline, None, &pod), baseline);
+        let restricted = violation_details(Level::Restricted, None, &pod);
         for reason in ["procMount (", "runAsNonRoot != true (", "runAsUser=0 ("] {
             assert!(restricted.contains(reason), "{restricted}");
         }
@@ -141,9 +141,9 @@ mod tests {
         let pod = json!({"spec": {"containers": [], "securityContext": {
             "runAsUser": 0, "sysctls": [{"name": "net.ipv4.tcp_rmem"}],
         }}});
-        assert_eq!(told(Level::Baseline, Some(31), &pod), "forbidden sysctls (net.ipv4.tcp_rmem)");
-        assert_eq!(told(Level::Baseline, Some(32), &pod), "");
-        assert!(told(Level::Restricted, None, &pod).contains("pod must not set runAsUser=0"));
-        assert!(!told(Level::Restricted, Some(22), &pod).contains("runAsUser"));
+        assert_eq!(violation_details(Level::Baseline, Some(31), &pod), "forbidden sysctls (net.ipv4.tcp_rmem)");
+        assert_eq!(violation_details(Level::Baseline, Some(32), &pod), "");
+        assert!(violation_details(Level::Restricted, None, &pod).contains("pod must not set runAsUser=0"));
+        assert!(!violation_details(Level::Restricted, Some(22), &pod).contains("runAsUser"));
     }
 }

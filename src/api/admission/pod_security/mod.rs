@@ -79,8 +79,8 @@ fn check_pod(on: &Attributes<'_>, pod: &Tree, warnings: &mut Vec<String>) -> Res
     }
     audit::annotate("pod-security.kubernetes.io/enforce-policy", || policy.enforce.to_string());
     note(&policy, pod);
-    if let Some(told) = checks::violations(&policy.enforce, &Subject::of(pod)) {
-        return Err(on.forbidden(pod, format!("violates PodSecurity \"{}\": {}", policy.enforce, told.details)));
+    if let Some(violated) = checks::violations(&policy.enforce, &Subject::of(pod)) {
+        return Err(on.forbidden(pod, format!("violates PodSecurity \"{}\": {}", policy.enforce, violated.details)));
     }
     warn(&policy, pod, warnings);
     Ok(())
@@ -91,16 +91,16 @@ fn note(policy: &Policy, pod: &Tree) {
     if policy.audit.level == Level::Privileged {
         return;
     }
-    if let Some(told) = checks::violations(&policy.audit, &Subject::of(pod)) {
+    if let Some(violated) = checks::violations(&policy.audit, &Subject::of(pod)) {
         audit::annotate("pod-security.kubernetes.io/audit-violations", || {
-            format!("would violate PodSecurity \"{}\": {}", policy.audit, told.details)
+            format!("would violate PodSecurity \"{}\": {}", policy.audit, violated.details)
         });
     }
 }
 
 fn warn(policy: &Policy, pod: &Tree, warnings: &mut Vec<String>) {
-    if let Some(told) = checks::violations(&policy.warn, &Subject::of(pod)) {
-        warnings.push(format!("would violate PodSecurity \"{}\": {}", policy.warn, told.details));
+    if let Some(violated) = checks::violations(&policy.warn, &Subject::of(pod)) {
+        warnings.push(format!("would violate PodSecurity \"{}\": {}", policy.warn, violated.details));
     }
 }
 
@@ -146,14 +146,14 @@ fn check_namespace(on: &Attributes<'_>, namespace: &Tree, warnings: &mut Vec<Str
 
 /// Warnings for existing pods that violate the policy. Pods with the same violations share one warning.
 fn violations_of_pods(pods: &[ObjectRef], namespace: &str, policy: &Policy) -> Vec<String> {
-    let mut told: BTreeMap<String, (String, usize)> = BTreeMap::new();
+    let mut violated: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for pod in pods.iter().take(PODS_MAX) {
         if let Some(found) = checks::violations(&policy.enforce, &Subject::of(&pod.tree())) {
-            let entry = told.entry(found.reasons).or_insert_with(|| (pod.key().name().to_owned(), 0));
+            let entry = violated.entry(found.reasons).or_insert_with(|| (pod.key().name().to_owned(), 0));
             entry.1 += 1;
         }
     }
-    let mut lines: Vec<String> = told
+    let mut lines: Vec<String> = violated
         .into_iter()
         .map(|(reasons, (pod, count))| match count {
             1 => format!("{pod}: {reasons}"),

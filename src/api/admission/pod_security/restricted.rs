@@ -37,15 +37,15 @@ pub fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
         added.extend(bad.iter().cloned());
         !bad.is_empty()
     });
-    let mut told = Vec::new();
+    let mut details = Vec::new();
     if !keeping.is_empty() {
-        told.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
+        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
     }
     if !adding.is_empty() {
         let (who, what) = (containers(&adding), quoted(added));
-        told.push(format!("{who} must not include {what} in securityContext.capabilities.add"));
+        details.push(format!("{who} must not include {what} in securityContext.capabilities.add"));
     }
-    if told.is_empty() { None } else { found("unrestricted capabilities", told.join("; ")) }
+    if details.is_empty() { None } else { found("unrestricted capabilities", details.join("; ")) }
 }
 
 pub fn volumes(pod: &Subject<'_>) -> Option<Violation> {

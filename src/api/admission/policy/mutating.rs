@@ -199,8 +199,8 @@ impl Api {
                 "JSONPatch" => trimmed(mutation, "jsonPatch.expression"),
                 _ => trimmed(mutation, "applyConfiguration.expression"),
             };
-            let told = |why: String| if why == OVER_BUDGET { why } else { evaluation_error(expression, &why) };
-            self.evaluate(expression, &env, &budget).map_err(told)?
+            let error_message = |why: String| if why == OVER_BUDGET { why } else { evaluation_error(expression, &why) };
+            self.evaluate(expression, &env, &budget).map_err(error_message)?
         };
         match mutation.text("patchType") {
             "JSONPatch" => json_patched(object, &outcome),

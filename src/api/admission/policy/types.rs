@@ -105,7 +105,7 @@ fn warnings(policy: &Tree, registry: &Registry) -> Vec<Tree> {
                 continue;
             }
             let of_kind = |(gvk, resource): &(Gvk, Arc<Resource>)| {
-                let wrong = complaints(policy, source, gvk, resource, params.as_ref());
+                let wrong = type_errors(policy, source, gvk, resource, params.as_ref());
                 let Gvk { group, version, kind } = gvk;
                 (!wrong.is_empty()).then(|| format!("{group}/{version}, Kind={kind}: {}\n", wrong.join("\n")))
             };
@@ -159,7 +159,7 @@ fn params(policy: &Tree, registry: &Registry) -> Option<(Gvk, Arc<Resource>)> {
 }
 
 /// The type errors of an expression for one kind.
-fn complaints(
+fn type_errors(
     policy: &Tree,
     source: &str,
     gvk: &Gvk,

@@ -267,17 +267,18 @@ impl Api {
 
     /// The message of a failed validation. Fails if computing it exceeds the cost budget.
     fn message_of(&self, validation: &Tree, env: &Env<'_>, budget: &Budget) -> Result<String, String> {
-        let told = match trimmed(validation, "messageExpression") {
+        let error_message = match trimmed(validation, "messageExpression") {
             "" => None,
             expression => match self.evaluate(expression, env, budget) {
                 Err(why) if why == OVER_BUDGET => return Err(why),
-                told => told.ok(),
+                error_message => error_message.ok(),
             },
         };
-        let told = told.as_ref().and_then(Value::str).map(str::trim);
-        let told = told.filter(|text| text.len() <= MESSAGE_BYTES_MAX && !text.is_empty() && !text.contains('\n'));
-        Ok(match (told, trimmed(validation, "message")) {
-            (Some(told), _) => told.to_owned(),
+        let error_message = error_message.as_ref().and_then(Value::str).map(str::trim);
+        let error_message =
+            error_message.filter(|text| text.len() <= MESSAGE_BYTES_MAX && !text.is_empty() && !text.contains('\n'));
+        Ok(match (error_message, trimmed(validation, "message")) {
+            (Some(error_message), _) => error_message.to_owned(),
             (None, "") => format!("failed expression: {}", trimmed(validation, "expression")),
             (None, message) => message.to_owned(),
         })

@@ -125,12 +125,12 @@ fn denial(hook: &str, result: Option<&Tree>) -> Status {
     let empty = json!({});
     let result = result.unwrap_or(&empty);
     let code = result.int("code").and_then(|code| u16::try_from(code).ok()).filter(|code| *code >= 400).unwrap_or(400);
-    let told = match (result.text("message"), result.text("reason")) {
+    let error_message = match (result.text("message"), result.text("reason")) {
         ("", "") => " without explanation".to_owned(),
         ("", reason) => format!(": {reason}"),
         (message, _) => format!(": {message}"),
     };
-    let message = format!("admission webhook {hook:?} denied the request{told}");
+    let message = format!("admission webhook {hook:?} denied the request{error_message}");
     let mut status = Status::new(Reason::parse(result.text("reason"), code), message);
     status.details = result.get("details").and_then(|details| from_tree(details).ok());
     status

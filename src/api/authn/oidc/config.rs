@@ -93,7 +93,7 @@ impl Config {
             }
         }
         let anonymous = anonymous(&tree, &mut errors, &mut unknown);
-        if let Some(why) = strict::complaint(&unknown) {
+        if let Some(why) = strict::unknown_fields_error(&unknown) {
             return Err(why);
         }
         if !errors.is_empty() {
@@ -109,11 +109,11 @@ impl Config {
 }
 
 fn anonymous(tree: &Tree, errors: &mut FieldErrors, unknown: &mut Vec<String>) -> Anonymous {
-    let Some(said) = tree.at("anonymous").filter(|said| said.is_object()) else { return Anonymous::default() };
-    only(said, "anonymous", &["enabled", "conditions"], unknown);
-    let conditions = said.items("conditions");
+    let Some(section) = tree.at("anonymous").filter(|section| section.is_object()) else { return Anonymous::default() };
+    only(section, "anonymous", &["enabled", "conditions"], unknown);
+    let conditions = section.items("conditions");
     conditions.iter().for_each(|one| only(one, "anonymous.conditions", &["path"], unknown));
-    let enabled = said.flag("enabled").unwrap_or(false);
+    let enabled = section.flag("enabled").unwrap_or(false);
     if !enabled && !conditions.is_empty() {
         let why = "enabled should be set to true when conditions are defined";
         errors.invalid("anonymous.conditions", Tree::from(conditions.to_vec()), why);
@@ -130,18 +130,18 @@ fn issuer(
 ) -> Option<IssuerConfig> {
     only(entry, path, &["issuer", "claimValidationRules", "claimMappings", "userValidationRules"], unknown);
     let empty = Tree::Null;
-    let said = entry.get("issuer").unwrap_or(&empty);
+    let section = entry.get("issuer").unwrap_or(&empty);
     let at = format!("{path}.issuer");
     const FIELDS: &[&str] =
         &["url", "discoveryURL", "certificateAuthority", "audiences", "audienceMatchPolicy", "egressSelectorType"];
-    only(said, &at, FIELDS, unknown);
+    only(section, &at, FIELDS, unknown);
     let before = errors.list.len();
-    let url = said.text("url");
+    let url = section.text("url");
     match url {
         "" => errors.required(format!("{at}.url"), ""),
         url => check_url(url, &format!("{at}.url"), own_issuers, errors),
     }
-    let discovery = said.text("discoveryURL");
+    let discovery = section.text("discoveryURL");
     if !discovery.is_empty() {
         let at = format!("{at}.discoveryURL");
         if discovery.trim_end_matches('/') == url.trim_end_matches('/') {
@@ -149,8 +149,8 @@ fn issuer(
         }
         check_url(discovery, &at, &[], errors);
     }
-    let audiences = audiences(said, &at, errors);
-    let authorities = said.text("certificateAuthority");
+    let audiences = audiences(section, &at, errors);
+    let authorities = section.text("certificateAuthority");
     if !authorities.is_empty() && tls::client_config(authorities, None).is_err() {
         errors.invalid(
             format!("{at}.certificateAuthority"),
@@ -193,8 +193,8 @@ pub fn check_url(url: &str, at: &str, disallowed: &[String], errors: &mut FieldE
     }
 }
 
-fn audiences(said: &Tree, at: &str, errors: &mut FieldErrors) -> Vec<String> {
-    let list: Vec<String> = said.items("audiences").iter().filter_map(Tree::as_str).map(str::to_owned).collect();
+fn audiences(section: &Tree, at: &str, errors: &mut FieldErrors) -> Vec<String> {
+    let list: Vec<String> = section.items("audiences").iter().filter_map(Tree::as_str).map(str::to_owned).collect();
     if list.is_empty() {
         errors.required(format!("{at}.audiences"), format!("at least one {at}.audiences is required"));
     }
@@ -208,7 +208,7 @@ fn audiences(said: &Tree, at: &str, errors: &mut FieldErrors) -> Vec<String> {
             errors.duplicate(at.as_str(), audience.as_str());
         }
     }
-    let policy = said.text("audienceMatchPolicy");
+    let policy = section.text("audienceMatchPolicy");
     let at = format!("{at}.audienceMatchPolicy");
     if list.len() > 1 && policy != "MatchAny" {
         errors.invalid(at.as_str(), policy, "audienceMatchPolicy must be MatchAny for multiple audiences");
@@ -255,15 +255,15 @@ fn mapping(entry: &Tree, path: &str, errors: &mut FieldErrors, unknown: &mut Vec
         }
     }
     let empty = Tree::Null;
-    let said = entry.get("claimMappings").unwrap_or(&empty);
+    let section = entry.get("claimMappings").unwrap_or(&empty);
     let at = format!("{path}.claimMappings");
-    only(said, &at, &["username", "groups", "uid", "extra"], unknown);
+    only(section, &at, &["username", "groups", "uid", "extra"], unknown);
     let at_user = format!("{at}.username");
-    mapping.username = prefixed(said.get("username"), &at_user, true, errors, unknown);
-    mapping.groups = prefixed(said.get("groups"), &format!("{at}.groups"), false, errors, unknown);
-    mapping.uid = uid(said.get("uid"), &format!("{at}.uid"), errors, unknown);
+    mapping.username = prefixed(section.get("username"), &at_user, true, errors, unknown);
+    mapping.groups = prefixed(section.get("groups"), &format!("{at}.groups"), false, errors, unknown);
+    mapping.uid = uid(section.get("uid"), &format!("{at}.uid"), errors, unknown);
     let mut keys = BTreeSet::new();
-    for (n, extra) in said.items("extra").iter().enumerate() {
+    for (n, extra) in section.items("extra").iter().enumerate() {
         let at = format!("{at}.extra[{n}]");
         only(extra, &at, &["key", "valueExpression"], unknown);
         let (key, expression) = (extra.text("key"), extra.text("valueExpression"));
@@ -301,17 +301,17 @@ fn mapping(entry: &Tree, path: &str, errors: &mut FieldErrors, unknown: &mut Vec
 }
 
 fn prefixed(
-    said: Option<&Tree>,
+    section: Option<&Tree>,
     at: &str,
     is_required: bool,
     errors: &mut FieldErrors,
     unknown: &mut Vec<String>,
 ) -> Option<Source> {
     let empty = Tree::Null;
-    let said = said.unwrap_or(&empty);
-    only(said, at, &["claim", "prefix", "expression"], unknown);
-    let prefix = said.get("prefix").and_then(Tree::as_str);
-    match (said.text("claim"), said.text("expression")) {
+    let section = section.unwrap_or(&empty);
+    only(section, at, &["claim", "prefix", "expression"], unknown);
+    let prefix = section.get("prefix").and_then(Tree::as_str);
+    match (section.text("claim"), section.text("expression")) {
         ("", "") if is_required => errors.required(at, "claim or expression is required"),
         ("", "") => {
             if let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) {
@@ -336,10 +336,10 @@ fn prefixed(
     None
 }
 
-fn uid(said: Option<&Tree>, at: &str, errors: &mut FieldErrors, unknown: &mut Vec<String>) -> Option<Source> {
-    let said = said?;
-    only(said, at, &["claim", "expression"], unknown);
-    match (said.text("claim"), said.text("expression")) {
+fn uid(section: Option<&Tree>, at: &str, errors: &mut FieldErrors, unknown: &mut Vec<String>) -> Option<Source> {
+    let section = section?;
+    only(section, at, &["claim", "expression"], unknown);
+    match (section.text("claim"), section.text("expression")) {
         ("", "") => None,
         ("", expression) => compile(expression, "claims", &format!("{at}.expression"), errors).map(Source::Expression),
         (claim, "") => Some(Source::Claim { claim: claim.into(), prefix: String::new() }),

@@ -79,7 +79,7 @@ impl TestIssuer {
         )
     }
 
-    async fn believed(&self, mapping: &str) -> Issuers {
+    async fn trusted_issuers(&self, mapping: &str) -> Issuers {
         let issuers = Issuers::new(Config::parse(&self.config(mapping), &[]).unwrap(), &self.scope).unwrap();
         issuers.refresh().await.unwrap();
         issuers
@@ -95,7 +95,7 @@ impl TestIssuer {
 
 const PLAIN: &str = "  claimMappings: {username: {claim: sub, prefix: 'oidc:'}, groups: {claim: groups, prefix: ''}}";
 
-fn told(issuers: &Issuers, token: &str, now: i64) -> String {
+fn outcome(issuers: &Issuers, token: &str, now: i64) -> String {
     match issuers.user(token, now) {
         None => "nobody's".into(),
         Some(Err(why)) => why.to_string(),
@@ -107,24 +107,24 @@ fn told(issuers: &Issuers, token: &str, now: i64) -> String {
 async fn a_token_authenticates_its_user_until_it_expires() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
-    let issuers = issuing.believed(PLAIN).await;
+    let issuers = issuing.trusted_issuers(PLAIN).await;
     let token = signer.sign(&issuing.claims());
     assert_eq!(
-        told(&issuers, &token, NOW),
+        outcome(&issuers, &token, NOW),
         r#"oidc:17 [ops, dev, system:authenticated] {"authentication.kubernetes.io/credential-id": ["JTI=t1"]}"#
     );
     // A cached token expires too.
-    assert_eq!(told(&issuers, &token, NOW + 61), "oidc: token is expired");
-    assert_eq!(told(&issuers, "a.b.c", NOW), "nobody's");
+    assert_eq!(outcome(&issuers, &token, NOW + 61), "oidc: token is expired");
+    assert_eq!(outcome(&issuers, "a.b.c", NOW), "nobody's");
 }
 
 #[tokio::test]
 async fn invalid_signatures_and_claims_are_rejected() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
-    let issuers = issuing.believed(PLAIN).await;
+    let issuers = issuing.trusted_issuers(PLAIN).await;
     let claims = issuing.claims();
-    let of = |token: &str| told(&issuers, token, NOW);
+    let of = |token: &str| outcome(&issuers, token, NOW);
     // Wrong key with the same ID, wrong issuer, wrong audience, no expiry.
     assert_eq!(of(&Signer::new("a").sign(&claims)), "oidc: failed to verify signature");
     let with = |field: &str, value: Tree| {
@@ -154,13 +154,13 @@ async fn invalid_signatures_and_claims_are_rejected() {
 async fn an_unknown_key_id_triggers_a_rate_limited_key_refresh() {
     let old = Signer::new("old");
     let issuing = TestIssuer::start(&old).await;
-    let issuers = issuing.believed(PLAIN).await;
+    let issuers = issuing.trusted_issuers(PLAIN).await;
     let new = Signer::new("new");
     let token = new.sign(&issuing.claims());
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     issuing.keys.lock().unwrap().push(new.jwk());
     issuers.look_for_key_of(&token).await;
-    assert!(told(&issuers, &token, NOW).starts_with("oidc:17 "));
+    assert!(outcome(&issuers, &token, NOW).starts_with("oidc:17 "));
     let before = issuing.asked.load(Ordering::SeqCst);
     for n in 0..20 {
         issuers.look_for_key_of(&Signer::new(&format!("unknown-{n}")).sign(&issuing.claims())).await;
@@ -173,7 +173,7 @@ async fn expressions_map_and_check_claims_and_users() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
     let issuers = issuing
-        .believed(
+        .trusted_issuers(
             "  claimValidationRules:
   - {expression: \"claims.?email_verified.orValue(true) == true\", message: not verified}
   - {claim: hd, requiredValue: example.com}
@@ -187,9 +187,11 @@ async fn expressions_map_and_check_claims_and_users() {
         )
         .await;
     let mut claims = issuing.claims();
-    assert!(told(&issuers, &signer.sign(&claims), NOW).starts_with("oidc: expression 'claims.hd' resulted in error"));
+    assert!(
+        outcome(&issuers, &signer.sign(&claims), NOW).starts_with("oidc: expression 'claims.hd' resulted in error")
+    );
     claims["hd"] = "example.org".into();
-    assert!(told(&issuers, &signer.sign(&claims), NOW).contains("required claim hd value does not match"));
+    assert!(outcome(&issuers, &signer.sign(&claims), NOW).contains("required claim hd value does not match"));
     claims["hd"] = "example.com".into();
     let user = issuers.user(&signer.sign(&claims), NOW).unwrap().unwrap();
     assert_eq!((user.name.as_str(), user.uid.as_str()), ("ann@example.com:17", "17"));
@@ -197,10 +199,10 @@ async fn expressions_map_and_check_claims_and_users() {
     assert_eq!(user.extra["example.org/tenant"], ["example.com"]);
     assert!(!user.extra.contains_key("example.org/none"));
     claims["email_verified"] = false.into();
-    assert!(told(&issuers, &signer.sign(&claims), NOW).contains("not verified"));
+    assert!(outcome(&issuers, &signer.sign(&claims), NOW).contains("not verified"));
     claims["email_verified"] = true.into();
     claims["email"] = "system:admin".into();
-    assert!(told(&issuers, &signer.sign(&claims), NOW).contains("no system users"));
+    assert!(outcome(&issuers, &signer.sign(&claims), NOW).contains("no system users"));
 }
 
 #[test]
@@ -209,7 +211,7 @@ fn an_invalid_configuration_reports_all_errors() {
         let text = format!("apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\n{text}");
         Config::parse(&text, &["https://own".into()]).unwrap_err()
     };
-    let told = parse(
+    let outcome = parse(
         "jwt:
 - issuer: {url: 'http://a', audiences: []}
   claimMappings: {username: {claim: sub}}
@@ -229,7 +231,7 @@ anonymous: {enabled: false, conditions: [{path: /livez}]}",
         "undefined field 'nme'",
         "anonymous.conditions: Invalid value",
     ] {
-        assert!(told.contains(part), "{part} is missing in {told}");
+        assert!(outcome.contains(part), "{part} is missing in {outcome}");
     }
     assert_eq!(parse("jwtt: []"), "strict decoding error: unknown field \"jwtt\"");
 }

@@ -75,11 +75,11 @@ mod tests {
         for subresource in ["exec", "attach", "portforward"] {
             let line = format!("GET {pod}/{subresource}");
             let (code, status) = ask("reader", &line).await;
-            let told = format!(
+            let expected = format!(
                 "pods \"p\" is forbidden: User \"reader\" cannot create resource \"pods/{subresource}\" \
                  in API group \"\" in the namespace \"default\""
             );
-            assert_eq!((code, status.text("message")), (403, told.as_str()));
+            assert_eq!((code, status.text("message")), (403, expected.as_str()));
             assert_eq!(ask("writer", &line).await.0, 404, "there is no such pod");
             assert_eq!(world.send(&format!("PUT {pod}/{subresource}"), Tree::Null).await.0, 405);
         }

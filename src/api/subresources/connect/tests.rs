@@ -43,8 +43,8 @@ impl Dialer for Backend {
 }
 
 async fn make(world: &World, line: &str, object: Tree) {
-    let (code, told) = world.send(line, object).await;
-    assert!(code < 300, "{line}: {told}");
+    let (code, response) = world.send(line, object).await;
+    assert!(code < 300, "{line}: {response}");
 }
 
 /// The node `n` with the pod `p`.
@@ -66,8 +66,8 @@ async fn set_address(world: &World, address: &str) {
     let status = json!({"status": {"podIP": address, "podIPs": [{"ip": address}]}});
     let line = "PATCH /api/v1/namespaces/default/pods/p/status";
     let headers = [("content-type", "application/merge-patch+json")];
-    let (code, told) = world.send_with(line, status, &headers).await;
-    assert_eq!(code, 200, "{told}");
+    let (code, response) = world.send_with(line, status, &headers).await;
+    assert_eq!(code, 200, "{response}");
 }
 
 /// Creates the Service `s` with one endpoint, optionally attributed to the pod `p`.
@@ -107,8 +107,8 @@ async fn credentials_are_not_forwarded_to_proxy_targets() {
         (format!("{namespace}/pods/p/exec?command=sh&stdout=1"), "n"),
         ("/api/v1/nodes/n/proxy/pods".to_owned(), "n"),
     ] {
-        let (code, told) = world.send_with(&format!("GET {path}"), Tree::Null, &headers).await;
-        assert_eq!(code, 200, "{path}: {told}");
+        let (code, response) = world.send_with(&format!("GET {path}"), Tree::Null, &headers).await;
+        assert_eq!(code, 200, "{path}: {response}");
         let (address, head) = backend.0.lock().unwrap().pop().unwrap();
         assert_eq!(address, at);
         let names: Vec<&str> = head.lines().filter_map(|line| Some(line.split_once(": ")?.0)).collect();
@@ -135,8 +135,8 @@ async fn proxies_connect_only_to_pod_addresses() {
 
     for address in ["127.0.0.1", "169.254.1.2"] {
         set_address(&world, address).await;
-        let (code, told) = world.send("GET /api/v1/namespaces/default/pods/p/proxy/x", Tree::Null).await;
-        assert_eq!((code, told.text("message")), (400, "address not allowed"));
+        let (code, response) = world.send("GET /api/v1/namespaces/default/pods/p/proxy/x", Tree::Null).await;
+        assert_eq!((code, response.text("message")), (400, "address not allowed"));
     }
     assert_eq!(backend.0.lock().unwrap().len(), 1);
 }

@@ -109,7 +109,7 @@ pub fn typed(cx: &Context, kind: &str, mut object: Tree) -> Result<Tree> {
 fn normalize(object: &Tree) -> Result<Tree> {
     let schema = object.schema().context("unknown apiVersion or kind")?;
     let mut decoded = decode(object.json().as_bytes(), schema)?;
-    ensure!(decoded.complaints.is_empty(), "{}", decoded.complaints.join(", "));
+    ensure!(decoded.strict_errors.is_empty(), "{}", decoded.strict_errors.join(", "));
     fill_zeroes(&mut decoded.tree, schema);
     Ok(decoded.tree)
 }

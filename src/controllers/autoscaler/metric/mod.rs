@@ -118,7 +118,7 @@ impl<'a> Metric<'a> {
 }
 
 /// The error message as client-go formats it, which appends the request if the resource is not served.
-pub fn told(status: &Status, target: &Target) -> String {
+pub fn error_message(status: &Status, target: &Target) -> String {
     let what = match (status.reason, status.message.as_str()) {
         (Reason::NotFound, NOT_SERVED) | (Reason::Other(404), _) => NOT_SERVED,
         (Reason::ServiceUnavailable | Reason::Other(503), _) => "the server is currently unable to handle the request",

@@ -21,7 +21,7 @@ pub struct Proposal {
 pub struct MetricError {
     pub reason: &'static str,
     pub why: String,
-    pub told: String,
+    pub error_message: String,
 }
 
 impl Metric<'_> {
@@ -36,41 +36,41 @@ impl Metric<'_> {
         match self.kind() {
             "Resource" => self.by_resource(answer, pods, "").map_err(|why| MetricError {
                 reason: "FailedGetResourceMetric",
-                told: format!("failed to get {} resource metric value: {why}", self.source.text("name")),
+                error_message: format!("failed to get {} resource metric value: {why}", self.source.text("name")),
                 why,
             }),
             "ContainerResource" => {
                 let container = self.source.text("container");
                 self.by_resource(answer, pods, container).map_err(|why| MetricError {
                     reason: "FailedGetContainerResourceMetric",
-                    told: format!("failed to get {container} container metric value: {why}"),
+                    error_message: format!("failed to get {container} container metric value: {why}"),
                     why,
                 })
             }
             "Pods" => self.by_pods(answer, pods).map_err(|why| MetricError {
                 reason: "FailedGetPodsMetric",
-                told: format!("failed to get pods metric value: {why}"),
+                error_message: format!("failed to get pods metric value: {why}"),
                 why,
             }),
             "Object" => {
-                let failed = |(why, told): (String, String)| MetricError {
+                let failed = |(why, error_message): (String, String)| MetricError {
                     reason: "FailedGetObjectMetric",
-                    told: format!("failed to get object metric value: {told}"),
+                    error_message: format!("failed to get object metric value: {error_message}"),
                     why,
                 };
                 self.by_object(answer, pods, status_replicas, namespace).map_err(failed)
             }
             "External" => {
-                let failed = |(why, told): (String, String)| MetricError {
+                let failed = |(why, error_message): (String, String)| MetricError {
                     reason: "FailedGetExternalMetric",
-                    told: format!("failed to get {} external metric value: {told}", self.name()),
+                    error_message: format!("failed to get {} external metric value: {error_message}", self.name()),
                     why,
                 };
                 self.by_external(answer, pods, status_replicas, namespace).map_err(failed)
             }
             other => {
                 let why = format!("unknown metric source type {other:?}");
-                Err(MetricError { reason: "InvalidMetricSourceType", told: why.clone(), why })
+                Err(MetricError { reason: "InvalidMetricSourceType", error_message: why.clone(), why })
             }
         }
     }

@@ -35,7 +35,7 @@ pub enum MountError {
 }
 
 /// Inputs of a container's mounts besides its specification.
-pub struct Around<'a> {
+pub struct MountInputs<'a> {
     pub attempt: u32,
     pub volumes: &'a Mounted,
     pub env: &'a BTreeMap<String, String>,
@@ -47,8 +47,8 @@ pub struct Around<'a> {
 }
 
 /// Prepares all mounts of a container. Blocks on file I/O.
-pub fn of_container(pod: &Pod, container: &Container, around: &Around) -> Result<Vec<Mount>, MountError> {
-    let Around { attempt, volumes, env, paths, hosts, recursive_read_only } = *around;
+pub fn of_container(pod: &Pod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
+    let MountInputs { attempt, volumes, env, paths, hosts, recursive_read_only } = *around;
     let no_volume = |name: &str| MountError::NoVolume { volume: name.to_owned(), container: container.name.clone() };
     let dir = paths.pod(pod.uid());
     let mut mounts = Vec::new();
@@ -228,8 +228,14 @@ mod tests {
         let mounted: Mounted = pod.spec.volumes.iter().map(mounted).collect();
         let dir = tempfile::tempdir().unwrap();
         let (env, paths) = (BTreeMap::new(), Paths::of(dir.path()));
-        let around =
-            Around { attempt: 0, volumes: &mounted, env: &env, paths: &paths, hosts: "", recursive_read_only: false };
+        let around = MountInputs {
+            attempt: 0,
+            volumes: &mounted,
+            env: &env,
+            paths: &paths,
+            hosts: "",
+            recursive_read_only: false,
+        };
         let made = of_container(&pod, &pod.spec.containers[0], &around).unwrap();
         let read_only: Vec<&str> =
             made.iter().filter(|mount| mount.readonly).map(|mount| mount.container_path.as_str()).collect();

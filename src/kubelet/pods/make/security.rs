@@ -180,7 +180,7 @@ fn of_profile(profile: &Profile, locate: impl Fn(&str) -> String) -> SecurityPro
 }
 
 /// The error for containers with `runAsNonRoot` that would run as root.
-pub fn root_complaint(pod: &Pod, container: &Container, image: &Image) -> Option<String> {
+pub fn non_root_violation(pod: &Pod, container: &Container, image: &Image) -> Option<String> {
     let own = &container.security_context;
     let of_pod = &pod.spec.security_context;
     if own.run_as_non_root.or(of_pod.run_as_non_root) != Some(true) {
@@ -206,13 +206,13 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn complaint(security: serde_json::Value, image: Image) -> Option<String> {
+    fn error_message(security: serde_json::Value, image: Image) -> Option<String> {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": {"name": "p", "namespace": "ns", "uid": "u"},
             "spec": {"containers": [{"name": "c", "securityContext": security}]}
         }))
         .unwrap();
-        root_complaint(&pod, &pod.spec.containers[0], &image)
+        non_root_violation(&pod, &pod.spec.containers[0], &image)
     }
 
     #[test]
@@ -238,13 +238,13 @@ mod tests {
     #[test]
     fn root_is_refused_where_it_was_ruled_out() {
         let root = || Image { uid: Some(Int64Value { value: 0 }), ..Default::default() };
-        assert_eq!(complaint(json!({}), root()), None);
-        assert_eq!(complaint(json!({"runAsNonRoot": true, "runAsUser": 7}), root()), None);
+        assert_eq!(error_message(json!({}), root()), None);
+        assert_eq!(error_message(json!({"runAsNonRoot": true, "runAsUser": 7}), root()), None);
         assert_eq!(
-            complaint(json!({"runAsNonRoot": true}), root()).unwrap(),
+            error_message(json!({"runAsNonRoot": true}), root()).unwrap(),
             "container has runAsNonRoot and image will run as root (pod: \"p_ns(u)\", container: c)"
         );
         let named = Image { username: "app".into(), ..Default::default() };
-        assert!(complaint(json!({"runAsNonRoot": true}), named).unwrap().contains("non-numeric user (app)"));
+        assert!(error_message(json!({"runAsNonRoot": true}), named).unwrap().contains("non-numeric user (app)"));
     }
 }

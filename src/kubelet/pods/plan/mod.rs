@@ -399,8 +399,8 @@ impl<'a> Planner<'a> {
             return last.attempt + 1;
         }
         let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
-        let mut told = lists.iter().filter_map(|list| self.pod.status.get(list)?.as_array()).flatten();
-        let Some(status) = told.find(|status| status["name"] == container.name.as_str()) else { return 0 };
+        let mut statuses = lists.iter().filter_map(|list| self.pod.status.get(list)?.as_array()).flatten();
+        let Some(status) = statuses.find(|status| status["name"] == container.name.as_str()) else { return 0 };
         let ran = status["containerID"].as_str().is_some_and(|id| !id.is_empty());
         let count = status["restartCount"].as_u64().unwrap_or_default() as u32;
         if ran { count + 1 } else { count }

@@ -43,7 +43,7 @@ impl Condition {
 }
 
 /// All conditions: first those of other controllers, then the kubelet's in upstream's order.
-pub fn conditions(facts: &Facts, told: &[ReportedContainer], phase: Phase, has_sandbox: bool) -> Vec<Tree> {
+pub fn conditions(facts: &Facts, statuses: &[ReportedContainer], phase: Phase, has_sandbox: bool) -> Vec<Tree> {
     let Facts { pod, ending, now, .. } = *facts;
     let old = pod.status.get("conditions").and_then(Tree::as_array).map_or(&[][..], Vec::as_slice);
     let mut list: Vec<Tree> =
@@ -68,9 +68,9 @@ pub fn conditions(facts: &Facts, told: &[ReportedContainer], phase: Phase, has_s
         true => Condition::yes("PodReadyToStartContainers"),
         false => Condition::no("PodReadyToStartContainers", "", String::new()),
     };
-    let containers = containers_ready(told, phase);
+    let containers = containers_ready(statuses, phase);
     let ready = pod_ready(pod, &list, &containers);
-    let initialized = initialized(told, phase, old);
+    let initialized = initialized(statuses, phase, old);
     let ours = [sandbox, initialized, ready, containers, Condition::yes("PodScheduled")];
     for condition in ours.into_iter().chain(all_restarting(facts, phase)) {
         list.push(written(condition, old, pod.metadata.generation, now));
@@ -114,8 +114,8 @@ fn all_restarting(facts: &Facts, phase: Phase) -> Option<Condition> {
 }
 
 /// Initialized stays True when init containers run again.
-fn initialized(told: &[ReportedContainer], phase: Phase, old: &[Tree]) -> Condition {
-    let init = told.iter().filter(|one| one.role == Role::Init);
+fn initialized(statuses: &[ReportedContainer], phase: Phase, old: &[Tree]) -> Condition {
+    let init = statuses.iter().filter(|one| one.role == Role::Init);
     let missing: Vec<&str> = init
         .filter(|one| if one.is_sidecar { !one.is_started } else { !one.is_ready })
         .map(|one| one.name.as_str())
@@ -123,7 +123,8 @@ fn initialized(told: &[ReportedContainer], phase: Phase, old: &[Tree]) -> Condit
     if phase == Phase::Succeeded {
         return Condition { reason: "PodCompleted", ..Condition::yes("Initialized") };
     }
-    let main_began = told.iter().any(|one| one.role == Role::Main && (one.is_running() || one.last_exit().is_some()));
+    let main_began =
+        statuses.iter().any(|one| one.role == Role::Main && (one.is_running() || one.last_exit().is_some()));
     let was = old.iter().any(|one| one["type"] == "Initialized" && one["status"] == "True");
     if missing.is_empty() || main_began || was {
         return Condition::yes("Initialized");
@@ -132,14 +133,14 @@ fn initialized(told: &[ReportedContainer], phase: Phase, old: &[Tree]) -> Condit
     Condition::no("Initialized", "ContainersNotInitialized", message)
 }
 
-fn containers_ready(told: &[ReportedContainer], phase: Phase) -> Condition {
+fn containers_ready(statuses: &[ReportedContainer], phase: Phase) -> Condition {
     const KIND: &str = "ContainersReady";
     match phase {
         Phase::Succeeded => return Condition::no(KIND, "PodCompleted", String::new()),
         Phase::Failed => return Condition::no(KIND, "PodFailed", String::new()),
         Phase::Pending | Phase::Running => (),
     }
-    let counted = told.iter().filter(|one| one.role == Role::Main || one.is_sidecar);
+    let counted = statuses.iter().filter(|one| one.role == Role::Main || one.is_sidecar);
     let unready: Vec<&str> = counted.filter(|one| !one.is_ready).map(|one| one.name.as_str()).collect();
     if unready.is_empty() {
         return Condition::yes(KIND);
@@ -151,7 +152,7 @@ fn pod_ready(pod: &Pod, others: &[Tree], containers: &Condition) -> Condition {
     if !containers.holds {
         return Condition::no("Ready", containers.reason, containers.message.clone());
     }
-    let complaint = |gate: &str| match others.iter().find(|one| one["type"] == gate).map(|one| &one["status"]) {
+    let gate_message = |gate: &str| match others.iter().find(|one| one["type"] == gate).map(|one| &one["status"]) {
         None => Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist.")),
         Some(status) if status == "True" => None,
         Some(status) => {
@@ -160,10 +161,10 @@ fn pod_ready(pod: &Pod, others: &[Tree], containers: &Condition) -> Condition {
         }
     };
     let gates = pod.spec.readiness_gates.iter();
-    let complaints: Vec<String> = gates.filter_map(|gate| complaint(&gate.condition_type)).collect();
-    if complaints.is_empty() {
+    let messages: Vec<String> = gates.filter_map(|gate| gate_message(&gate.condition_type)).collect();
+    if messages.is_empty() {
         Condition::yes("Ready")
     } else {
-        Condition::no("Ready", "ReadinessGatesNotReady", complaints.join(", "))
+        Condition::no("Ready", "ReadinessGatesNotReady", messages.join(", "))
     }
 }

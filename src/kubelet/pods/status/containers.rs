@@ -63,25 +63,25 @@ impl ReportedContainer {
 }
 
 /// The statuses of all containers, in the order of the specification.
-pub fn tell(facts: &Facts) -> Vec<ReportedContainer> {
+pub fn report_containers(facts: &Facts) -> Vec<ReportedContainer> {
     let Facts { pod, seen, steps, .. } = *facts;
     let has_init = !pod.spec.init_containers.is_empty();
-    let tell_one = |(role, container): (Role, &Container)| {
+    let report_one = |(role, container): (Role, &Container)| {
         let first_reason = if has_init && role != Role::Ephemeral { "PodInitializing" } else { "ContainerCreating" };
         one(facts, role, container, first_reason)
     };
     pod.all_containers()
         .filter(|(role, container)| role != &Role::Ephemeral || is_known(seen, steps, container))
-        .map(tell_one)
+        .map(report_one)
         .collect()
 }
 
 /// For terminated pods: containers without a known exit become `ContainerStatusUnknown`. Containers that were never due
 /// stay waiting: main containers of a pod that was not initialized, and init containers after the last started one.
-pub fn close(told: &mut [ReportedContainer]) {
+pub fn close(report: &mut [ReportedContainer]) {
     let began = |one: &ReportedContainer| !matches!(one.now, Shown::Waiting(_)) || one.before.is_some();
-    let inits = told.iter().filter(|one| one.role == Role::Init).count();
-    let (init, others) = told.split_at_mut(inits);
+    let inits = report.iter().filter(|one| one.role == Role::Init).count();
+    let (init, others) = report.split_at_mut(inits);
     let reached = init.iter().rposition(began).unwrap_or(0);
     let main = |one: &ReportedContainer| one.role == Role::Main;
     let is_done = |last: &ReportedContainer| last.last_exit().is_some_and(|exit| exit.code == 0);
@@ -101,7 +101,7 @@ fn is_known(seen: &Seen, steps: &Steps, container: &Container) -> bool {
 
 fn one(facts: &Facts, role: Role, container: &Container, first_reason: &str) -> ReportedContainer {
     let Facts { pod, seen, steps, .. } = *facts;
-    let mut told = ReportedContainer {
+    let mut report = ReportedContainer {
         name: container.name.clone(),
         role,
         is_sidecar: role == Role::Init && container.is_sidecar(),
@@ -119,47 +119,47 @@ fn one(facts: &Facts, role: Role, container: &Container, first_reason: &str) -> 
     };
     match seen.newest(&container.name) {
         Some(instance) => {
-            tell_instance(&mut told, container, instance, facts);
-            recall_removed(&mut told, pod);
+            report_instance(&mut report, container, instance, facts);
+            recall_removed(&mut report, pod);
         }
-        None => recall(&mut told, pod),
+        None => recall(&mut report, pod),
     }
     if let Some(waiting) = steps.waiting.get(&container.name)
-        && !told.is_running()
+        && !report.is_running()
     {
-        if let Shown::Ended(ended) = told.now {
-            told.before = Some(ended);
+        if let Shown::Ended(ended) = report.now {
+            report.before = Some(ended);
         }
-        told.now = Shown::Waiting(waiting.clone());
+        report.now = Shown::Waiting(waiting.clone());
     }
-    told
+    report
 }
 
-fn tell_instance(told: &mut ReportedContainer, container: &Container, instance: &Instance, facts: &Facts) {
+fn report_instance(report: &mut ReportedContainer, container: &Container, instance: &Instance, facts: &Facts) {
     let Facts { seen, memory, runtime, .. } = *facts;
-    told.restarts = instance.attempt;
-    told.image = instance.image.clone();
-    told.image_id = instance.image_id.clone();
-    told.container_id = runtime_id(runtime, &instance.id);
-    told.before = seen.previous(&told.name).and_then(|previous| ended(runtime, previous));
-    told.given = memory.resized.applied.of_container(&instance.id).cloned();
-    told.user = instance.user.clone();
-    told.recursive_read_only = instance.recursive_read_only.clone();
+    report.restarts = instance.attempt;
+    report.image = instance.image.clone();
+    report.image_id = instance.image_id.clone();
+    report.container_id = runtime_id(runtime, &instance.id);
+    report.before = seen.previous(&report.name).and_then(|previous| ended(runtime, previous));
+    report.given = memory.resized.applied.of_container(&instance.id).cloned();
+    report.user = instance.user.clone();
+    report.recursive_read_only = instance.recursive_read_only.clone();
     match &instance.state {
         State::Running { started_at } => {
-            told.now = Shown::Running { since: *started_at };
-            told.is_started = memory.is_started(container, instance);
-            told.is_ready = match (told.role, told.is_sidecar) {
+            report.now = Shown::Running { since: *started_at };
+            report.is_started = memory.is_started(container, instance);
+            report.is_ready = match (report.role, report.is_sidecar) {
                 (Role::Init, false) | (Role::Ephemeral, _) => false,
                 _ => memory.is_ready(container, instance),
             };
         }
         State::Exited(exit) => {
             // Completed init containers are ready.
-            told.is_ready = told.role == Role::Init && !told.is_sidecar && exit.code == 0;
-            told.now = Shown::Ended(Ended { exit: exit.clone(), container_id: told.container_id.clone() });
+            report.is_ready = report.role == Role::Init && !report.is_sidecar && exit.code == 0;
+            report.now = Shown::Ended(Ended { exit: exit.clone(), container_id: report.container_id.clone() });
         }
-        State::Created | State::Unknown => told.now = Shown::Waiting(Waiting::new("", "")),
+        State::Created | State::Unknown => report.now = Shown::Waiting(Waiting::new("", "")),
     }
 }
 
@@ -168,47 +168,47 @@ fn ended(runtime: &str, instance: &Instance) -> Option<Ended> {
 }
 
 /// The container's status in the API.
-fn reported<'a>(told: &ReportedContainer, pod: &'a Pod) -> Option<&'a Tree> {
-    let list = match told.role {
+fn reported<'a>(report: &ReportedContainer, pod: &'a Pod) -> Option<&'a Tree> {
+    let list = match report.role {
         Role::Init => "initContainerStatuses",
         Role::Main => "containerStatuses",
         Role::Ephemeral => "ephemeralContainerStatuses",
     };
-    pod.status.items(list).iter().find(|status| status["name"] == told.name.as_str())
+    pod.status.items(list).iter().find(|status| status["name"] == report.name.as_str())
 }
 
 /// Restores restart count and last state from the API, if the previous container was removed.
-fn recall_removed(told: &mut ReportedContainer, pod: &Pod) {
-    let Some(old) = reported(told, pod) else { return };
-    told.restarts = told.restarts.max(old["restartCount"].as_u64().unwrap_or_default() as u32);
-    if told.before.is_none() {
+fn recall_removed(report: &mut ReportedContainer, pod: &Pod) {
+    let Some(old) = reported(report, pod) else { return };
+    report.restarts = report.restarts.max(old["restartCount"].as_u64().unwrap_or_default() as u32);
+    if report.before.is_none() {
         let ends = ["state", "lastState"].map(|state| read_ended(&old[state]["terminated"]));
-        told.before = ends.into_iter().flatten().find(|ended| ended.container_id != told.container_id);
+        report.before = ends.into_iter().flatten().find(|ended| ended.container_id != report.container_id);
     }
 }
 
 /// Restores the status of a container that the runtime does not have any more.
-fn recall(told: &mut ReportedContainer, pod: &Pod) {
-    let Some(old) = reported(told, pod) else { return };
-    told.restarts = old["restartCount"].as_u64().unwrap_or_default() as u32;
+fn recall(report: &mut ReportedContainer, pod: &Pod) {
+    let Some(old) = reported(report, pod) else { return };
+    report.restarts = old["restartCount"].as_u64().unwrap_or_default() as u32;
     let is_waiting = old["state"]["waiting"].is_object();
-    if restart::has_begun(pod) && !is_waiting && told.role != Role::Ephemeral {
-        told.restarts += 1;
-        told.before = Some(Ended { exit: reset(), container_id: String::new() });
-        told.now = Shown::Waiting(Waiting::new(restart::REASON, RESET));
+    if restart::has_begun(pod) && !is_waiting && report.role != Role::Ephemeral {
+        report.restarts += 1;
+        report.before = Some(Ended { exit: reset(), container_id: String::new() });
+        report.now = Shown::Waiting(Waiting::new(restart::REASON, RESET));
     } else if let Some(end) = read_ended(&old["state"]["terminated"]) {
-        told.is_ready = told.role == Role::Init && !told.is_sidecar && end.exit.code == 0;
-        told.image_id = text(&old["imageID"]);
-        told.container_id = text(&old["containerID"]);
-        told.before = read_ended(&old["lastState"]["terminated"]);
-        told.now = Shown::Ended(end);
+        report.is_ready = report.role == Role::Init && !report.is_sidecar && end.exit.code == 0;
+        report.image_id = text(&old["imageID"]);
+        report.container_id = text(&old["containerID"]);
+        report.before = read_ended(&old["lastState"]["terminated"]);
+        report.now = Shown::Ended(end);
     } else if old["state"]["running"].is_object() {
-        told.before = Some(Ended { exit: lost(), container_id: text(&old["containerID"]) });
+        report.before = Some(Ended { exit: lost(), container_id: text(&old["containerID"]) });
         if pod.metadata.deletion_timestamp.is_none() {
-            told.restarts += 1;
+            report.restarts += 1;
         }
     } else {
-        told.before = read_ended(&old["lastState"]["terminated"]);
+        report.before = read_ended(&old["lastState"]["terminated"]);
     }
 }
 
@@ -249,33 +249,33 @@ fn runtime_id(runtime: &str, id: &str) -> String {
 }
 
 /// Converts the status to JSON.
-pub fn to_tree(told: &ReportedContainer, container: &Container) -> Tree {
+pub fn to_tree(report: &ReportedContainer, container: &Container) -> Tree {
     let mut tree = json!({
-        "name": told.name,
-        "state": shown(&told.now),
-        "lastState": told.before.as_ref().map_or(json!({}), |ended| json!({ "terminated": terminated(ended) })),
-        "ready": told.is_ready,
-        "restartCount": told.restarts,
-        "image": told.image,
-        "imageID": told.image_id,
+        "name": report.name,
+        "state": shown(&report.now),
+        "lastState": report.before.as_ref().map_or(json!({}), |ended| json!({ "terminated": terminated(ended) })),
+        "ready": report.is_ready,
+        "restartCount": report.restarts,
+        "image": report.image,
+        "imageID": report.image_id,
     });
-    if !told.container_id.is_empty() {
-        tree["containerID"] = told.container_id.as_str().into();
+    if !report.container_id.is_empty() {
+        tree["containerID"] = report.container_id.as_str().into();
     }
-    if told.role != Role::Ephemeral || told.is_running() {
-        tree["started"] = told.is_started.into();
+    if report.role != Role::Ephemeral || report.is_running() {
+        tree["started"] = report.is_started.into();
     }
-    let mounts: Vec<Tree> = container.volume_mounts.iter().map(|mount| volume_mount(mount, told)).collect();
+    let mounts: Vec<Tree> = container.volume_mounts.iter().map(|mount| volume_mount(mount, report)).collect();
     if !mounts.is_empty() {
         tree["volumeMounts"] = mounts.into();
     }
-    if !told.container_id.is_empty() && told.role != Role::Ephemeral {
+    if !report.container_id.is_empty() && report.role != Role::Ephemeral {
         if !container.resources.requests.is_empty() {
             tree["allocatedResources"] = json!(container.resources.requests);
         }
-        tree["resources"] = resources(told.given.as_ref().unwrap_or(&container.resources));
+        tree["resources"] = resources(report.given.as_ref().unwrap_or(&container.resources));
     }
-    if let Some(user) = &told.user {
+    if let Some(user) = &report.user {
         let mut linux = json!({ "uid": user.uid, "gid": user.gid });
         if !user.supplemental_groups.is_empty() {
             linux["supplementalGroups"] = json!(user.supplemental_groups);
@@ -296,11 +296,11 @@ pub fn resources(resources: &Resources) -> Tree {
     tree
 }
 
-fn volume_mount(mount: &crate::kubelet::spec::VolumeMount, told: &ReportedContainer) -> Tree {
+fn volume_mount(mount: &crate::kubelet::spec::VolumeMount, report: &ReportedContainer) -> Tree {
     let mut tree = json!({ "name": mount.name, "mountPath": mount.mount_path });
     if mount.read_only {
         tree["readOnly"] = true.into();
-        let is_recursive = told.recursive_read_only.contains(&mount.mount_path);
+        let is_recursive = report.recursive_read_only.contains(&mount.mount_path);
         tree["recursiveReadOnly"] = if is_recursive { "Enabled" } else { "Disabled" }.into();
     }
     tree

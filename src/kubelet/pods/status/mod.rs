@@ -38,20 +38,21 @@ pub struct Facts<'a> {
 
 pub fn status_of(facts: &Facts) -> Tree {
     let pod = facts.pod;
-    let mut told = containers::tell(facts);
+    let mut statuses = containers::report_containers(facts);
     let old = &pod.status;
     let old_phase = old.get("phase").and_then(Tree::as_str).and_then(Phase::parse);
     let is_over = facts.steps.is_over && facts.ending.is_some();
     if is_over && !old_phase.is_some_and(Phase::is_terminal) {
-        containers::close(&mut told);
+        containers::close(&mut statuses);
     }
-    let phase = settle(phase::phase_of(pod, &told, is_over, restart::is_due(pod, facts.seen)), old_phase, facts, &told);
+    let phase =
+        settle(phase::phase_of(pod, &statuses, is_over, restart::is_due(pod, facts.seen)), old_phase, facts, &statuses);
     let has_sandbox = facts.seen.sandboxes.first().is_some_and(|sandbox| sandbox.is_ready);
 
     let mut status = json!({
         "phase": phase.as_str(),
         "observedGeneration": pod.metadata.generation,
-        "conditions": conditions::conditions(facts, &told, phase, has_sandbox),
+        "conditions": conditions::conditions(facts, &statuses, phase, has_sandbox),
         "startTime": facts.start_time,
         "qosClass": old.get("qosClass").and_then(Tree::as_str).unwrap_or(QosClass::of_pod(pod).as_str()),
     });
@@ -63,7 +64,7 @@ pub fn status_of(facts: &Facts) -> Tree {
     reason(&mut status, phase, old_phase, facts);
     addresses(&mut status, facts);
     resources(&mut status, facts, phase);
-    container_lists(&mut status, pod, &told);
+    container_lists(&mut status, pod, &statuses);
     status
 }
 
@@ -81,11 +82,11 @@ fn resources(status: &mut Tree, facts: &Facts, phase: Phase) {
 }
 
 /// Terminal phases are final. A pod is not terminal while containers run.
-fn settle(phase: Phase, old: Option<Phase>, facts: &Facts, told: &[ReportedContainer]) -> Phase {
+fn settle(phase: Phase, old: Option<Phase>, facts: &Facts, statuses: &[ReportedContainer]) -> Phase {
     if let Some(old) = old.filter(|old| old.is_terminal()) {
         return old;
     }
-    let something_runs = told.iter().any(ReportedContainer::is_running);
+    let something_runs = statuses.iter().any(ReportedContainer::is_running);
     let is_over = facts.steps.is_over && facts.ending.is_some();
     let fails = failure(facts.ending).is_some() || (is_over && !phase.is_terminal());
     let phase = if fails { Phase::Failed } else { phase };
@@ -138,14 +139,14 @@ fn addresses(status: &mut Tree, facts: &Facts) {
     }
 }
 
-fn container_lists(status: &mut Tree, pod: &Pod, told: &[ReportedContainer]) {
+fn container_lists(status: &mut Tree, pod: &Pod, statuses: &[ReportedContainer]) {
     let lists = [
         (Role::Init, "initContainerStatuses"),
         (Role::Main, "containerStatuses"),
         (Role::Ephemeral, "ephemeralContainerStatuses"),
     ];
     for (role, key) in lists {
-        let mut of_role: Vec<&ReportedContainer> = told.iter().filter(|one| one.role == role).collect();
+        let mut of_role: Vec<&ReportedContainer> = statuses.iter().filter(|one| one.role == role).collect();
         if role != Role::Init {
             of_role.sort_by(|a, b| a.name.cmp(&b.name));
         }

@@ -37,7 +37,7 @@ impl Phase {
 }
 
 /// Computes the phase from container statuses. `is_over`: nothing is restarted. `is_reset`: everything is.
-pub fn phase_of(pod: &Pod, told: &[ReportedContainer], is_over: bool, is_reset: bool) -> Phase {
+pub fn phase_of(pod: &Pod, statuses: &[ReportedContainer], is_over: bool, is_reset: bool) -> Phase {
     let restarts = |name: &str, exit: &Exit| {
         let (of_pod, code) = (pod.restart_policy(), exit.code);
         is_reset
@@ -46,7 +46,7 @@ pub fn phase_of(pod: &Pod, told: &[ReportedContainer], is_over: bool, is_reset: 
                 .container(name)
                 .map_or_else(|| of_pod.restarts(code), |(_, container)| container.restarts(of_pod, code))
     };
-    let of_role = |role: Role| told.iter().filter(move |one| one.role == role);
+    let of_role = |role: Role| statuses.iter().filter(move |one| one.role == role);
     let init = || of_role(Role::Init).filter(|one| !one.is_sidecar);
     let sidecars = || of_role(Role::Init).filter(|one| one.is_sidecar);
     let main = || of_role(Role::Main);

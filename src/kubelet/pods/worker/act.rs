@@ -64,7 +64,7 @@ impl Worker {
         match step {
             Step::KillPod { grace_seconds } => {
                 if let Err(error) = kill::pod(ctx, pod, seen, *grace_seconds).await {
-                    ctx.tell(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
+                    ctx.record_event(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
                     tokio::time::sleep(FAILURE_PAUSE).await;
                     return false;
                 }
@@ -125,7 +125,7 @@ impl Worker {
         }
         if attempt > 0 {
             let message = "Pod sandbox changed, it will be killed and re-created.".to_owned();
-            self.ctx.tell(pod, None, false, "SandboxChanged", message);
+            self.ctx.record_event(pod, None, false, "SandboxChanged", message);
         }
         self.ctx.counts.add(&STARTED_PODS, &[]);
         match start::sandbox(&self.ctx, &self.calls, pod, attempt).await {
@@ -136,7 +136,7 @@ impl Worker {
             Err(error) => {
                 self.ctx.counts.add(&FAILED_PODS, &[]);
                 let message = format!("Failed to create pod sandbox: {error}");
-                self.ctx.tell(pod, None, true, "FailedCreatePodSandBox", message.clone());
+                self.ctx.record_event(pod, None, true, "FailedCreatePodSandBox", message.clone());
                 let retry_at = self.ctx.now() + RETRY_FIRST * 5;
                 lock(&self.memory).sandbox_failure =
                     Some(Failure { waiting: Waiting::new("ContainerCreating", message), retry_at });

@@ -306,7 +306,7 @@ impl Worker {
         let begun = steps.waiting.iter().filter(|(name, waiting)| before.get(*name) != Some(*waiting));
         for (name, _) in begun.filter(|(_, waiting)| waiting.reason == "CrashLoopBackOff") {
             let message = format!("Back-off restarting failed container {name} in pod {}", pod.display());
-            self.ctx.tell(pod, Some(name), true, "BackOff", message);
+            self.ctx.record_event(pod, Some(name), true, "BackOff", message);
         }
     }
 

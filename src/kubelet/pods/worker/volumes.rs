@@ -46,7 +46,7 @@ impl Worker {
                 true
             }
             Err(error) => {
-                self.ctx.tell(pod, None, true, "FailedMount", error.to_string());
+                self.ctx.record_event(pod, None, true, "FailedMount", error.to_string());
                 let delay = RETRY_FIRST * 2u32.saturating_pow(volumes.failures.min(10));
                 volumes.failures += 1;
                 volumes.retry_at = Some(self.ctx.now() + delay.min(RETRY_LONGEST));

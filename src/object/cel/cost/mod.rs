@@ -139,7 +139,7 @@ impl Estimate<'_> {
 impl Program {
     /// The worst-case cost, with `self` and `oldSelf` declared as `about`.
     pub fn cost_max(&self, about: &Decl) -> u64 {
-        Coster { root: about, locals: Vec::new() }.estimate(&self.root).cost.max
+        CostEstimator { root: about, locals: Vec::new() }.estimate(&self.root).cost.max
     }
 }
 
@@ -152,13 +152,13 @@ struct Local<'d> {
     entries: Option<Range>,
 }
 
-struct Coster<'d> {
+struct CostEstimator<'d> {
     root: &'d Decl,
     /// The innermost last.
     locals: Vec<Local<'d>>,
 }
 
-impl<'d> Coster<'d> {
+impl<'d> CostEstimator<'d> {
     fn estimate(&mut self, node: &Node) -> Estimate<'d> {
         match &node.expr {
             Expr::Literal(value) => self.made(just(0), literal(value), Some(just(literal_size(value)))).counted(value),

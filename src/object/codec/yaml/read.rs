@@ -65,7 +65,7 @@ fn bad(why: impl std::fmt::Display) -> DecodeError {
 }
 
 /// Converts a parser error to upstream's wording.
-fn complaint(error: &Error) -> DecodeError {
+fn decode_error(error: &Error) -> DecodeError {
     let line_of = |mark: Option<libyaml_safer::Mark>| mark.map(|mark| mark.line).filter(|line| *line != 0);
     let is_scanner = error.kind() == ErrorKind::Scanner;
     let problem_line = line_of(error.problem_mark()).map(|line| line + u64::from(is_scanner));
@@ -88,7 +88,7 @@ impl<'r> Reader<'r> {
     fn next(&mut self) -> Read<Event> {
         let parsed = std::panic::catch_unwind(AssertUnwindSafe(|| self.parser.parse()));
         let parsed = parsed.map_err(|_| bad("did not find expected whitespace or line break"))?;
-        parsed.map_err(|error| complaint(&error))
+        parsed.map_err(|error| decode_error(&error))
     }
 
     /// The next document; `None` at the end of the stream.

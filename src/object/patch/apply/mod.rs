@@ -262,7 +262,7 @@ impl FieldManager<'_> {
         let place = TypeRef(self.versions.schema(&self.kind.api_version()));
         let mut errors = Vec::new();
         place.validate(config, "", false, &mut errors);
-        let told = match errors.as_slice() {
+        let error_message = match errors.as_slice() {
             [] => return Ok(place),
             [one] => one.clone(),
             many => format!("errors:\n  {}", many.join("\n  ")),
@@ -270,7 +270,7 @@ impl FieldManager<'_> {
         let (namespace, name) = (config.text("metadata.namespace"), config.text("metadata.name"));
         let Gvk { group, version, kind } = self.kind;
         let what = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
-        Err(Status::new(Reason::Unknown, format!("failed to create typed patch object ({what}): {told}")))
+        Err(Status::new(Reason::Unknown, format!("failed to create typed patch object ({what}): {error_message}")))
     }
 
     fn applied(
@@ -380,9 +380,9 @@ impl Conflicts {
                 format!("Apply failed with 1 conflict: conflict with {manager}: {}", paths[0])
             }
             each => {
-                let told =
+                let error_message =
                     each.iter().map(|(manager, paths)| format!("conflicts with {manager}:\n- {}", paths.join("\n- ")));
-                format!("Apply failed with {count} conflicts: {}", told.collect::<Vec<_>>().join("\n"))
+                format!("Apply failed with {count} conflicts: {}", error_message.collect::<Vec<_>>().join("\n"))
             }
         };
         let causes = each.iter().flat_map(|(manager, paths)| {

@@ -94,38 +94,38 @@ impl Scenario {
 
 #[test]
 fn omitted_fields_are_removed_unless_another_manager_owns_them() {
-    let mut talk = Scenario::about("v1", "ConfigMap");
-    talk.apply("m1", json!({"data": {"a": "1", "b": "1"}}), false).unwrap();
-    talk.apply("m2", json!({"data": {"a": "1"}}), false).unwrap();
+    let mut scenario = Scenario::about("v1", "ConfigMap");
+    scenario.apply("m1", json!({"data": {"a": "1", "b": "1"}}), false).unwrap();
+    scenario.apply("m2", json!({"data": {"a": "1"}}), false).unwrap();
     // The second apply changed nothing, so its entry has no timestamp.
-    assert_eq!(talk.owners(), "m2 Apply - .data.a\nm1 Apply 1 .data.a .data.b\n");
-    talk.apply("m1", json!({"data": {"b": "1"}}), false).unwrap();
-    assert_eq!(talk.at("data"), json!({"a": "1", "b": "1"}));
-    talk.apply("m2", json!({"data": {}}), false).unwrap();
-    assert_eq!(talk.at("data"), json!({"b": "1"}));
-    assert_eq!(talk.owners(), "m1 Apply 1 .data.b\nm2 Apply 4 .data\n");
+    assert_eq!(scenario.owners(), "m2 Apply - .data.a\nm1 Apply 1 .data.a .data.b\n");
+    scenario.apply("m1", json!({"data": {"b": "1"}}), false).unwrap();
+    assert_eq!(scenario.at("data"), json!({"a": "1", "b": "1"}));
+    scenario.apply("m2", json!({"data": {}}), false).unwrap();
+    assert_eq!(scenario.at("data"), json!({"b": "1"}));
+    assert_eq!(scenario.owners(), "m1 Apply 1 .data.b\nm2 Apply 4 .data\n");
 }
 
 #[test]
 fn changing_fields_of_other_managers_conflicts_unless_forced() {
-    let mut talk = Scenario::about("v1", "ConfigMap");
-    talk.update("fidelity", json!({"data": {"a": "1", "b": "2"}}));
-    assert_eq!(talk.owners(), "fidelity Update 1 .data .data.a .data.b\n");
+    let mut scenario = Scenario::about("v1", "ConfigMap");
+    scenario.update("fidelity", json!({"data": {"a": "1", "b": "2"}}));
+    assert_eq!(scenario.owners(), "fidelity Update 1 .data .data.a .data.b\n");
     let config = json!({"data": {"a": "9", "b": "8"}});
     assert_eq!(
-        talk.apply("m1", config.clone(), false).err().unwrap(),
+        scenario.apply("m1", config.clone(), false).err().unwrap(),
         "Apply failed with 2 conflicts: conflicts with \"fidelity\" using v1:\n- .data.a\n- .data.b"
     );
-    talk.apply("m1", config.clone(), true).unwrap();
-    assert_eq!(talk.owners(), "m1 Apply 3 .data.a .data.b\nfidelity Update 1 .data\n");
-    talk.update("fidelity", json!({"data": {"a": "10", "b": "8"}}));
-    assert_eq!(talk.owners(), "m1 Apply 3 .data.b\nfidelity Update 4 .data .data.a\n");
+    scenario.apply("m1", config.clone(), true).unwrap();
+    assert_eq!(scenario.owners(), "m1 Apply 3 .data.a .data.b\nfidelity Update 1 .data\n");
+    scenario.update("fidelity", json!({"data": {"a": "10", "b": "8"}}));
+    assert_eq!(scenario.owners(), "m1 Apply 3 .data.b\nfidelity Update 4 .data .data.a\n");
     assert_eq!(
-        talk.apply("m1", config, false).err().unwrap(),
+        scenario.apply("m1", config, false).err().unwrap(),
         "Apply failed with 1 conflict: conflict with \"fidelity\" using v1: .data.a"
     );
-    talk.apply("m1", json!({"data": {"b": "8"}}), false).unwrap();
-    assert_eq!(talk.owners(), "m1 Apply 3 .data.b\nfidelity Update 4 .data .data.a\n");
+    scenario.apply("m1", json!({"data": {"b": "8"}}), false).unwrap();
+    assert_eq!(scenario.owners(), "m1 Apply 3 .data.b\nfidelity Update 4 .data .data.a\n");
 }
 
 #[test]
@@ -134,33 +134,41 @@ fn lists_with_keys_are_owned_element_by_element() {
         json!({"spec": {"selector": {"matchLabels": {"app": "x"}}, "template": {"metadata": {"labels": {"app": "x"}},
             "spec": {"containers": containers}}}})
     };
-    let mut talk = Scenario::about("apps/v1", "Deployment");
-    talk.apply(
-        "m1",
-        spec(json!([{"name": "a", "image": "a:1", "ports": [{"containerPort": 80}]}, {"name": "b", "image": "b:1"}])),
-        false,
-    )
-    .unwrap();
+    let mut scenario = Scenario::about("apps/v1", "Deployment");
+    scenario
+        .apply(
+            "m1",
+            spec(
+                json!([{"name": "a", "image": "a:1", "ports": [{"containerPort": 80}]}, {"name": "b", "image": "b:1"}]),
+            ),
+            false,
+        )
+        .unwrap();
     let path = ".spec.template.spec.containers";
-    assert!(talk.owners().contains(&format!(
+    assert!(scenario.owners().contains(&format!(
         "{path}[name=\"a\"].ports[containerPort=80,protocol=\"TCP\"] {path}[name=\"a\"].ports[containerPort=80,protocol=\"TCP\"].containerPort"
     )));
     let mine = json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": "c:1"}]}}}});
-    talk.apply("m2", mine, false).unwrap();
-    talk.apply("m1", spec(json!([{"name": "b", "image": "b:2"}])), false).unwrap();
-    let names: Vec<String> =
-        talk.at("spec.template.spec.containers").as_array().unwrap().iter().map(|c| c.text("name").into()).collect();
+    scenario.apply("m2", mine, false).unwrap();
+    scenario.apply("m1", spec(json!([{"name": "b", "image": "b:2"}])), false).unwrap();
+    let names: Vec<String> = scenario
+        .at("spec.template.spec.containers")
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|c| c.text("name").into())
+        .collect();
     assert_eq!(names, ["b", "c"]);
 }
 
 #[test]
 fn a_create_owns_set_fields_but_not_implicit_parents() {
-    let mut talk = Scenario::about("apps/v1", "Deployment");
-    talk.update(
+    let mut scenario = Scenario::about("apps/v1", "Deployment");
+    scenario.update(
         "kubectl-create",
         json!({"metadata": {"labels": {"a": "b"}}, "spec": {"template": {"metadata": {"labels": {"app": "x"}}}}}),
     );
-    let owners = talk.owners();
+    let owners = scenario.owners();
     let owned: Vec<&str> = owners.split_whitespace().skip(3).collect();
     assert!(owned.contains(&".metadata.labels") && owned.contains(&".metadata.labels.a"), "{owned:?}");
     assert!(owned.contains(&".spec.strategy.type") && owned.contains(&".spec.replicas"), "{owned:?}");
@@ -191,21 +199,21 @@ fn kubectl_upgrades_from_client_side_apply_without_conflicts() {
     let last =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"a": "1"}}).to_string();
     let object = json!({"metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": last}}, "data": {"a": "1"}});
-    let mut talk = Scenario::about("v1", "ConfigMap");
-    talk.update("kubectl-client-side-apply", object);
-    assert!(talk.apply("other", json!({"data": {"a": "2"}}), false).is_err());
-    talk.apply("kubectl", json!({"data": {"a": "2"}}), false).unwrap();
-    assert_eq!(talk.at("data.a"), "2");
-    let annotation = talk.at("metadata.annotations")["kubectl.kubernetes.io/last-applied-configuration"].clone();
+    let mut scenario = Scenario::about("v1", "ConfigMap");
+    scenario.update("kubectl-client-side-apply", object);
+    assert!(scenario.apply("other", json!({"data": {"a": "2"}}), false).is_err());
+    scenario.apply("kubectl", json!({"data": {"a": "2"}}), false).unwrap();
+    assert_eq!(scenario.at("data.a"), "2");
+    let annotation = scenario.at("metadata.annotations")["kubectl.kubernetes.io/last-applied-configuration"].clone();
     assert!(annotation.as_str().unwrap().contains(r#""data":{"a":"2"}"#));
 }
 
 #[test]
 fn updates_without_tracked_fields_stay_untracked_until_the_first_apply() {
-    let mut talk = Scenario::about("v1", "ConfigMap");
-    talk.live = Some(talk.normal(talk.object(json!({"data": {"a": "1"}}))));
-    talk.update("m1", json!({"data": {"a": "2"}}));
-    assert_eq!(talk.owners(), "");
-    talk.apply("m2", json!({"data": {"b": "3"}}), false).unwrap();
-    assert_eq!(talk.owners(), "m2 Apply 2 .data.b\nbefore-first-apply Update 2 .data .data.a\n");
+    let mut scenario = Scenario::about("v1", "ConfigMap");
+    scenario.live = Some(scenario.normal(scenario.object(json!({"data": {"a": "1"}}))));
+    scenario.update("m1", json!({"data": {"a": "2"}}));
+    assert_eq!(scenario.owners(), "");
+    scenario.apply("m2", json!({"data": {"b": "3"}}), false).unwrap();
+    assert_eq!(scenario.owners(), "m2 Apply 2 .data.b\nbefore-first-apply Update 2 .data .data.a\n");
 }

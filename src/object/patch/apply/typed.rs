@@ -89,12 +89,12 @@ impl<'t> TypeRef<'t> {
         if value.is_null() {
             return;
         }
-        let mut complain = |why: String| errors.push(if path.is_empty() { why } else { format!("{path}: {why}") });
+        let mut add_error = |why: String| errors.push(if path.is_empty() { why } else { format!("{path}: {why}") });
         match (self.kind(Some(value)), self.0.map(Schema::shape), value) {
             (_, Some(Shape::List { .. }), Tree::Array(list)) => {
                 self.validate_items(list, path, duplicates_allowed, errors);
             }
-            (_, Some(Shape::List { .. }), other) => complain(format!("expected list, got {}", show(other))),
+            (_, Some(Shape::List { .. }), other) => add_error(format!("expected list, got {}", show(other))),
             (_, shape @ Some(Shape::Struct { .. } | Shape::Map { .. }), Tree::Object(map)) => {
                 for (name, value) in map {
                     let here = format!("{path}.{name}");
@@ -108,11 +108,11 @@ impl<'t> TypeRef<'t> {
                 }
             }
             (_, Some(Shape::Struct { .. } | Shape::Map { .. }), other) => {
-                complain(format!("expected map, got {}", show(other)));
+                add_error(format!("expected map, got {}", show(other)));
             }
             (Kind::Scalar, Some(shape), value) => {
                 if let Some(wanted) = wrong_scalar(shape, value) {
-                    complain(format!("expected {wanted}, got {}", show_scalar(value)));
+                    add_error(format!("expected {wanted}, got {}", show_scalar(value)));
                 }
             }
             _ => (),

@@ -15,7 +15,7 @@ const OBJECT_META: &str = "apimachinery.pkg.apis.meta.v1.ObjectMeta";
 #[derive(Debug, Default, PartialEq)]
 pub struct Settled {
     /// Strict decoding errors, such as `unknown field "spec.x"`.
-    pub complaints: Vec<String>,
+    pub strict_errors: Vec<String>,
 }
 
 /// Prunes `object`, drops non-nullable nulls and sets defaults.
@@ -24,9 +24,9 @@ pub struct Settled {
 pub fn settle(object: &mut Tree, schema: &Props) -> Result<Settled, DecodeError> {
     let mut settled = Settled::default();
     if let Some(map) = object.as_object_mut() {
-        coerce_metadata(map, &mut settled.complaints)?;
+        coerce_metadata(map, &mut settled.strict_errors)?;
     }
-    prune_value(object, schema, true, "", &mut settled.complaints);
+    prune_value(object, schema, true, "", &mut settled.strict_errors);
     default_value(object, schema);
     Ok(settled)
 }
@@ -37,15 +37,15 @@ pub fn prune(object: &mut Tree, schema: &Props) {
 }
 
 /// Decodes the metadata as `ObjectMeta`.
-fn coerce_metadata(object: &mut Map, complaints: &mut Vec<String>) -> Result<(), DecodeError> {
+fn coerce_metadata(object: &mut Map, strict_errors: &mut Vec<String>) -> Result<(), DecodeError> {
     let (Some(meta), Some(schema)) = (object.get_mut("metadata"), builtin().named(OBJECT_META)) else { return Ok(()) };
     let decoded = decode(&to_json(meta, None), schema)?;
-    complaints.extend(decoded.complaints.iter().map(|complaint| complaint.replacen('"', "\"metadata.", 1)));
+    strict_errors.extend(decoded.strict_errors.iter().map(|message| message.replacen('"', "\"metadata.", 1)));
     *meta = if decoded.tree.is_object() { decoded.tree } else { Tree::Object(Map::new()) };
     Ok(())
 }
 
-fn prune_value(value: &mut Tree, schema: &Props, is_resource: bool, path: &str, complaints: &mut Vec<String>) {
+fn prune_value(value: &mut Tree, schema: &Props, is_resource: bool, path: &str, strict_errors: &mut Vec<String>) {
     match value {
         Tree::Object(map) => {
             let keeps = schema.preserve || (schema.additional_properties.is_some() && schema.values().is_none());
@@ -57,26 +57,26 @@ fn prune_value(value: &mut Tree, schema: &Props, is_resource: bool, path: &str, 
             map.retain(|key, _| {
                 let known = is_known(key);
                 if !known {
-                    complaints.push(format!("unknown field {:?}", join(path, key)));
+                    strict_errors.push(format!("unknown field {:?}", join(path, key)));
                 }
                 known
             });
             if is_resource && !path.is_empty() {
-                prune_embedded_metadata(map, path, complaints);
+                prune_embedded_metadata(map, path, strict_errors);
             }
             for (key, inner) in map.iter_mut() {
                 if is_resource && matches!(key.as_str(), "apiVersion" | "kind" | "metadata") {
                     continue;
                 }
                 if let Some(child) = schema.child(key) {
-                    prune_value(inner, child, child.embedded, &join(path, key), complaints);
+                    prune_value(inner, child, child.embedded, &join(path, key), strict_errors);
                 }
             }
         }
         Tree::Array(list) => {
             let Some(items) = &schema.items else { return };
             for (at, item) in list.iter_mut().enumerate() {
-                prune_value(item, items, items.embedded, &format!("{path}[{at}]"), complaints);
+                prune_value(item, items, items.embedded, &format!("{path}[{at}]"), strict_errors);
             }
         }
         _ => (),
@@ -84,13 +84,13 @@ fn prune_value(value: &mut Tree, schema: &Props, is_resource: bool, path: &str, 
 }
 
 /// Best effort: validation reports malformed metadata.
-fn prune_embedded_metadata(map: &mut Map, path: &str, complaints: &mut Vec<String>) {
+fn prune_embedded_metadata(map: &mut Map, path: &str, strict_errors: &mut Vec<String>) {
     let (Some(meta), Some(schema)) = (map.get_mut("metadata"), builtin().named(OBJECT_META)) else { return };
     if let Ok(decoded) = decode(&to_json(meta, None), schema)
         && decoded.tree.is_object()
     {
         let prefix = format!("\"{path}.metadata.");
-        complaints.extend(decoded.complaints.iter().map(|complaint| complaint.replacen('"', &prefix, 1)));
+        strict_errors.extend(decoded.strict_errors.iter().map(|message| message.replacen('"', &prefix, 1)));
         *meta = decoded.tree;
     }
 }
@@ -156,7 +156,7 @@ mod tests {
 
     fn settled(schema: Tree, mut object: Tree) -> (Tree, Vec<String>) {
         let settled = settle(&mut object, &Props::read(&schema).unwrap()).unwrap();
-        (object, settled.complaints)
+        (object, settled.strict_errors)
     }
 
     #[test]
@@ -164,7 +164,7 @@ mod tests {
         let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
             "n": {"type": "integer"}, "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
             "list": {"type": "array", "items": {"type": "object", "properties": {"a": {"type": "string"}}}}}}}});
-        let (object, complaints) = settled(
+        let (object, strict_errors) = settled(
             schema,
             json!({"kind": "X", "metadata": {"name": "a", "x": 1}, "more": 1,
                 "spec": {"n": 1, "m": 2, "free": {"any": null}, "list": [{"a": "1", "b": 2}]}}),
@@ -174,7 +174,7 @@ mod tests {
             json!({"kind": "X", "metadata": {"name": "a"}, "spec": {"n": 1, "free": {"any": null}, "list": [{"a": "1"}]}})
         );
         assert_eq!(
-            complaints,
+            strict_errors,
             [
                 r#"unknown field "metadata.x""#,
                 r#"unknown field "more""#,

@@ -6,7 +6,7 @@ use super::change::{correlated, is_unchanged};
 use super::format;
 use super::go_number;
 use super::props::{Additional, Props};
-use crate::object::field::{Complaint, FieldErrors};
+use crate::object::field::{ErrorType, FieldErrors};
 use crate::object::tree::{Map, Tree};
 
 /// Reports everything in `value` that violates `schema`.
@@ -42,7 +42,7 @@ impl ValidationResult {
 
     fn wrong_type(&mut self, path: &str, wanted: &str, got: &str) {
         let message = format!("{path} in body must be of type {wanted}: {got:?}");
-        self.errors.push(Complaint::TypeInvalid, place(path), message, Some(got.into()));
+        self.errors.push(ErrorType::TypeInvalid, place(path), message, Some(got.into()));
     }
 
     fn invalid(&mut self, path: &str, value: impl Into<Tree>, message: impl std::fmt::Display) {
@@ -143,12 +143,12 @@ fn check_combinations(value: &Tree, schema: &Props, path: &str, found: &mut Vali
         let tried = try_each(value, &schema.one_of, path);
         let valid = tried.iter().filter(|one| one.is_valid()).count();
         let best = tried.into_iter().reduce(better);
-        let told = match valid {
+        let details = match valid {
             0 => "Found none valid".to_owned(),
             count => format!("Found {count} valid alternatives"),
         };
         if valid != 1 {
-            found.whole(format!("{} must validate one and only one schema (oneOf). {told}", quoted()));
+            found.whole(format!("{} must validate one and only one schema (oneOf). {details}", quoted()));
         }
         found.merge(best.unwrap_or_default());
     }
@@ -206,8 +206,8 @@ fn check_format(text: &str, schema: &Props, path: &str, found: &mut ValidationRe
 fn check_number(value: &Tree, schema: &Props, path: &str, found: &mut ValidationResult) {
     found.checks += 1;
     let number = value.as_f64().unwrap_or_default();
-    if let Some(complaint) = out_of_range(value, schema) {
-        found.whole(format!("Checked value must be of type {complaint} in {path}"));
+    if let Some(error_message) = out_of_range(value, schema) {
+        found.whole(format!("Checked value must be of type {error_message} in {path}"));
     }
     if let Some(factor) = schema.multiple_of {
         if factor <= 0.0 {
@@ -341,7 +341,7 @@ mod tests {
     use super::*;
     use crate::object::tree::json;
 
-    fn told(schema: Tree, value: Tree, old: Option<Tree>) -> Vec<String> {
+    fn details(schema: Tree, value: Tree, old: Option<Tree>) -> Vec<String> {
         let mut errors = FieldErrors::default();
         validate(&value, old.as_ref(), &Props::read(&schema).unwrap(), &mut errors);
         errors.list.into_iter().map(|error| format!("{}: {}", error.field, error.body)).collect()
@@ -374,7 +374,7 @@ mod tests {
                 r#"spec.x: Invalid value: "boolean": spec.x in body must be of type integer,string: "boolean""#,
             ),
         ] {
-            assert_eq!(told(schema.clone(), json!({ "spec": value }), None), [message]);
+            assert_eq!(details(schema.clone(), json!({ "spec": value }), None), [message]);
         }
     }
 
@@ -382,8 +382,8 @@ mod tests {
     fn ratcheting_allows_unchanged_invalid_values() {
         let schema = spec(json!({"n": {"type": "integer", "minimum": 5}, "m": {"type": "integer"}}));
         let old = json!({"spec": {"n": 1, "m": 1}});
-        assert!(told(schema.clone(), json!({"spec": {"n": 1, "m": 2}}), Some(old.clone())).is_empty());
-        assert_eq!(told(schema, json!({"spec": {"n": 2, "m": 2}}), Some(old)).len(), 1);
+        assert!(details(schema.clone(), json!({"spec": {"n": 1, "m": 2}}), Some(old.clone())).is_empty());
+        assert_eq!(details(schema, json!({"spec": {"n": 2, "m": 2}}), Some(old)).len(), 1);
     }
 
     #[test]
@@ -391,7 +391,7 @@ mod tests {
         let schema = json!({"type": "object", "oneOf": [{"required": ["a"]}, {"required": ["b"]}]});
         let both = json!({"a": 1, "b": 1});
         assert_eq!(
-            told(schema, both, None),
+            details(schema, both, None),
             [
                 r#"<nil>: Invalid value: "": "" must validate one and only one schema (oneOf). Found 2 valid alternatives"#
             ]

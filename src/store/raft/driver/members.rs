@@ -104,7 +104,7 @@ impl Driver {
         }
         self.link.out.keep(&|id| members.contains(id));
         self.heard.retain(|id, _| members.contains(*id));
-        self.shared.members.send_if_modified(|told| std::mem::replace(told, members.clone()) != *members);
+        self.shared.members.send_if_modified(|published| std::mem::replace(published, members.clone()) != *members);
     }
 
     /// On the leader, promotes learners that have caught up. Drops snapshots that nobody fetches.

@@ -567,7 +567,7 @@ impl Driver {
         };
         let leads = matches!(role, Role::Leader { .. });
         self.shared.alone.store(self.is_alone(), Ordering::Release);
-        if self.shared.role.send_if_modified(|told| std::mem::replace(told, role) != role) {
+        if self.shared.role.send_if_modified(|published| std::mem::replace(published, role) != role) {
             self.shared.metrics.leader_changes.add(1);
             self.pending_reads.again(); // the new leader has not received them
         }
