@@ -168,9 +168,12 @@ async fn a_witness_encrypts_its_log() {
     let first = Server::with("it", &[]).await;
     let witness = first.witnessed_by("witness").await;
     let secret = texts_of("seen by a witness");
-    write(&first, "a", "seen by a witness").await;
     let deadline = Instant::now() + Duration::from_secs(60);
+    // The witness does not log entries older than the snapshot with which it joins.
+    let mut written = 0;
     while found(&witness.data(), &secret).is_empty() {
+        write(&first, &format!("a{written}"), "seen by a witness").await;
+        written += 1;
         assert!(Instant::now() < deadline, "timed out waiting for the witness to log the Secret");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
