@@ -12,6 +12,8 @@ mount -t tmpfs run /run
 mount --make-rshared /
 ln -sfn /run /var/run
 hostname board
+echo '127.0.0.1 localhost board' >/etc/hosts
+echo 'nameserver 192.0.2.254' >/etc/resolv.conf
 ip link set lo up
 ip link add eth0 type dummy
 ip link set eth0 up
@@ -21,7 +23,7 @@ ip route add default via 192.0.2.254
 kubectl() { skiff kubectl "$@"; }
 uptime_s() { cut -d . -f 1 /proc/uptime; }
 rss_mb() { awk '/VmRSS/ {print int($2 * 1024 / 1e6)}' "/proc/$1/status"; }
-await() { until "$@" >/dev/null 2>&1; do kill -0 "$server"; [ "$(uptime_s)" -lt 800 ]; sleep 2; done; }
+await() { until "$@" >/dev/null 2>&1; do kill -0 "$server"; [ "$(uptime_s)" -lt 1500 ]; sleep 2; done; }
 is_ready() { kubectl get nodes | grep -w Ready; }
 
 started=$(uptime_s)

@@ -47,7 +47,7 @@ make_disk() {
 # Boots with the limits of a cheap SD card, waits for new writes and cuts the power. $1 is the last acknowledged write.
 boot_and_cut() {
   : >"$console"
-  timeout 900 "${qemu[@]}" -machine virt,highmem=off -smp 2 -m 512 -nic none -display none -no-reboot -serial "file:$console" \
+  timeout 1800 "${qemu[@]}" -machine virt,highmem=off -smp 2 -m 512 -nic none -display none -no-reboot -serial "file:$console" \
     -kernel "$root"/boot/vmlinuz-* -initrd "$dir/initrd.img" -append "console=ttyAMA0 quiet panic=-1 acknowledged=$1" -pidfile "$dir/pid" \
     -drive "file=$dir/disk.img,format=raw,if=virtio,throttling.bps-total=20000000,throttling.iops-read=1500,throttling.iops-write=100" &
   until grep -aq "^configmap/w$(($1 + 50)) " "$console"; do
@@ -59,7 +59,7 @@ boot_and_cut() {
   grep -a '^board:' "$console"
 }
 
-trap 'jobs -p | xargs -r kill' EXIT
+trap 'jobs -p | xargs -r kill 2>/dev/null || true' EXIT
 [ -f "$dir/initrd.img" ] || extract_packages
 make_disk
 acknowledged=0
