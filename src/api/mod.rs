@@ -50,7 +50,6 @@ mod strict;
 pub mod subresources;
 pub mod version;
 
-pub use crate::object::selector;
 pub use pipeline::{Api, Events, Setup};
 pub use settings::Settings;
 

@@ -24,7 +24,7 @@ const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Authorization")]
 pub struct AuthorizationFlags {
-    /// AuthorizationConfig in order of evaluation: Node, RBAC, ABAC, Webhook, AlwaysAllow, AlwaysDeny [default: Node,RBAC]
+    /// Authorizers in order of evaluation: Node, RBAC, ABAC, Webhook, AlwaysAllow, AlwaysDeny [default: Node,RBAC]
     #[arg(long, value_name = "MODE", env = "SKIFF_AUTHORIZATION_MODE", value_delimiter = ',')]
     pub authorization_mode: Vec<String>,
     /// AuthorizationConfiguration (apiserver.config.k8s.io/v1) with the authorizers; reloaded when it changes
