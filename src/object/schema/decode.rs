@@ -198,7 +198,10 @@ impl Decoder<'_, '_> {
             if is_duplicate {
                 self.add_strict_error("duplicate", &here);
             }
-            let value = self.value(values, &here, None)?.unwrap_or_else(|| zero(self.types, values));
+            let value = self.value(values, &here, None)?.unwrap_or_else(|| match self.types.node(values).shape {
+                Shape::Bytes => "".into(), // as after upstream's round trip through protobuf
+                _ => zero(self.types, values),
+            });
             if merging {
                 seen.push(key.clone());
             }
@@ -481,7 +484,7 @@ pub fn is_empty(value: &Tree) -> bool {
 pub fn zero(types: &Types, id: NodeId) -> Tree {
     match types.node(id).shape {
         Shape::Struct { .. } => Tree::Object(Map::new()),
-        Shape::String | Shape::Bytes => Tree::String(String::new()),
+        Shape::String => Tree::String(String::new()),
         Shape::Int32 | Shape::Int64 | Shape::Number | Shape::IntOrString => 0.into(),
         Shape::Bool => false.into(),
         Shape::Quantity => "0".into(),
@@ -623,6 +626,7 @@ mod tests {
 
     #[test]
     fn bytes_may_be_a_list_of_numbers() {
+        assert_eq!(read("v1/Secret", r#"{"data":{"a":null}}"#).unwrap().tree["data"]["a"], "");
         let secret = read("v1/Secret", r#"{"data":{"a":[97,98,null],"b":[]}}"#).unwrap().tree;
         assert_eq!(secret["data"], json!({"a": "YWIA", "b": ""}));
     }
