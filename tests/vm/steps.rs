@@ -149,7 +149,11 @@ fn cgroupfs(m: &Machine) {
     m.wait("kubectl get nodes | grep ' Ready '");
     m.run(&format!("kubectl run plain --image={IMAGE} -- sleep 1000000"));
     m.run("kubectl wait --for=condition=Ready pod/plain --timeout=200s");
-    m.run("ls /sys/fs/cgroup/system.slice/skiff.service/kubepods/besteffort/pod$(kubectl get pod plain -o jsonpath={.metadata.uid})");
+    // Before version 254, systemd cannot delegate a group in a way that survives a restart of the service.
+    let delegates = m.run("systemctl show -p DelegateSubgroup skiff").contains('=');
+    let parent = if delegates { "/system.slice/skiff.service" } else { "" };
+    let uid = m.run("kubectl get pod plain -o jsonpath={.metadata.uid}");
+    m.run(&format!("ls /sys/fs/cgroup{parent}/kubepods/besteffort/pod{uid}"));
     // Pods from before are still there, where they were.
     m.run("kubectl exec client -- true");
     m.run("rm /etc/skiff/config.yaml; systemctl restart skiff");
