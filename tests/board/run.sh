@@ -55,7 +55,7 @@ boot_and_cut() {
     sleep 0.2
   done
   kill -9 "$(cat "$dir/pid")"
-  wait
+  wait 2>/dev/null
   grep -a '^board:' "$console"
 }
 
