@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
     use crate::api::loopback;
-    use crate::api::outgoing::pool::rig;
+    use crate::api::outgoing::pool::test_webhook;
     use crate::api::tests::World;
     use crate::client::{Cache, Client, EventRecorder, WatchSelector};
     use crate::controllers::namespace;
@@ -173,10 +173,10 @@ mod tests {
             (200, json!({"kind": "ThingList", "items": items}).to_string())
         };
         let (place, working) = loopback::serve(answer).await;
-        let world = rig::world().await;
+        let world = test_webhook::world().await;
         world.api.scope.spawn("aggregated server", working);
         let port = place.url.rsplit(':').next().unwrap().parse().unwrap();
-        rig::serve_a_group(&world, port, &place.authority).await;
+        test_webhook::serve_a_group(&world, port, &place.authority).await;
         start_controller(&world).await;
         let service = "/apis/apiregistration.k8s.io/v1/apiservices/v1.wardle.example.com";
         until(&world, service, |_, service| is_true(service, "Available")).await;

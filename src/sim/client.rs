@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::check::history::{Answer, Call, Change, Name, Seen, Want};
-use super::dice::SimRng;
 use super::net::{ServerHandle, SimNet};
 use super::record::{Record, key, payload};
+use super::rng::SimRng;
 use crate::base::service::Scope;
 use crate::object::Revision;
 use crate::store::{Action, Command, Expect, KeyRange, Outcome, ProposeError, State, Store, Write};

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::dice::SimRng;
+use super::rng::SimRng;
 use super::trace::Trace;
 use crate::store::files::{Disk, DiskFile, DiskRef, SystemDisk};
 

@@ -6,7 +6,7 @@ use super::check::history::{Change, Want};
 use super::client;
 use super::disk::Faults;
 use super::record::key;
-use super::rig::{TestCluster, shown};
+use super::test_cluster::{TestCluster, shown};
 use crate::store::{Change as Move, Health};
 
 const BROKEN: Faults = Faults { full: false, fails_to_sync: true, fails_to_read: false, slow: 0 };

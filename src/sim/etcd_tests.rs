@@ -2,12 +2,12 @@
 //!
 //! Each test is named after the number of the issue that describes the bug.
 
-use super::rig::{TestCluster, shown};
+use super::test_cluster::{TestCluster, shown};
 
 use super::check::history::{Change, Item, ObservedEvent, Session, Want};
 use super::check::replicas::Replicas;
-use super::dice::SimRng;
 use super::record::key;
+use super::rng::SimRng;
 use super::server::Server;
 use super::{check, client};
 use crate::object::Revision;

@@ -7,7 +7,6 @@
 pub mod check;
 mod client;
 mod clock;
-mod dice;
 mod disk;
 #[cfg(test)]
 mod disk_tests;
@@ -17,9 +16,10 @@ mod net;
 mod record;
 #[cfg(test)]
 mod refusals_tests;
-#[cfg(test)]
-mod rig;
+mod rng;
 mod server;
+#[cfg(test)]
+mod test_cluster;
 mod trace;
 mod watcher;
 mod world;
@@ -30,8 +30,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use check::history::Fault;
-use dice::SimRng;
 use record::{Record, Written};
+use rng::SimRng;
 use trace::Trace;
 use world::World;
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::dice::SimRng;
+use super::rng::SimRng;
 use super::trace::Trace;
 use crate::base::service::Scope;
 use crate::store::{Network, NetworkError, PeerRequest, Store};

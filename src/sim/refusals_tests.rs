@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::rig::TestCluster;
+use super::test_cluster::TestCluster;
 use crate::api::leader_forwarder::is_not_leader;
 use crate::api::tests::world_on;
 use crate::object::tree::{Tree, json};

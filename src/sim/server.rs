@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::SimClock;
-use super::dice::{Named, SimRng};
 use super::disk::SimDisk;
 use super::net::{ServerHandle, SimNet};
 use super::record::Record;
+use super::rng::{Named, SimRng};
 use super::watcher;
 use crate::base::gate::Gate;
 use crate::base::service::Scope;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::check::history::Item;
-use super::dice::SimRng;
 use super::net::{ServerHandle, SimNet};
 use super::record::Record;
+use super::rng::SimRng;
 use crate::base::service::Scope;
 use crate::object::{GroupResource, Revision};
 use crate::store::{KeyRange, Store, Watch, WatchError};

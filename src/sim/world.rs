@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::check::history::{Answer, Call, Change, Want};
 use super::client::{self, Client};
-use super::dice::SimRng;
 use super::disk::Faults;
 use super::net::{LinkConditions, SimNet};
 use super::record::Record;
+use super::rng::SimRng;
 use super::server::{Server, StartError};
 use super::watcher;
 use crate::base::service::Scope;

@@ -264,14 +264,14 @@ def bad_sources_and_targets_are_refused(work):
     kine.db.close()
     for message in ("KMS plugin", "kubectl replace", "does not serve policy/v1beta1 PodSecurityPolicy"):
         skiff_fails(message, *command)
-    good, dice = database.read_bytes(), random.Random(1)
+    good, rng = database.read_bytes(), random.Random(1)
     for message, content in (("truncated", b""), ("truncated", good[:2000]), ("compressed", b"PK" * 99), ("expected a SQLite", b"<html>" * 9)):
         write(database, content)
         skiff_fails(message, *command)
     for _ in range(30):
         damaged = bytearray(good)
         for _ in range(5):
-            damaged[dice.randrange(0, len(good), 512) + dice.randrange(24)] = dice.randrange(256)
+            damaged[rng.randrange(0, len(good), 512) + rng.randrange(24)] = rng.randrange(256)
         write(database, damaged)
         done = subprocess.run([os.environ["SKIFF_BINARY"], *command, "--dry-run"], capture_output=True)
         assert done.returncode in (0, 1), done

@@ -209,8 +209,8 @@ fn transport_error(error: &Error) -> TransportError {
 }
 
 #[cfg(test)]
-#[path = "rig.rs"]
-pub mod rig;
+#[path = "test_webhook.rs"]
+pub mod test_webhook;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod tests;

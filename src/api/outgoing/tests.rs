@@ -3,7 +3,7 @@
 
 use tokio::time::sleep;
 
-use super::rig::{self, Behavior, Webhook, create, create_twenty, world};
+use super::test_webhook::{self, Behavior, Webhook, create, create_twenty, world};
 use super::*;
 use crate::api::tests::World;
 use crate::object::tree::{Tree, TreePath, json};
@@ -82,7 +82,7 @@ async fn another_api_server_is_there_if_one_of_five_answers_and_gone_if_none_doe
     assert_eq!(availability(&world).await, ("Passed".into(), "all checks passed".into()));
     world.api.scope.cancel();
 
-    let (webhook, world) = (Webhook::start(|_, _| Behavior::Close).await, rig::world().await);
+    let (webhook, world) = (Webhook::start(|_, _| Behavior::Close).await, test_webhook::world().await);
     webhook.serve_a_group(&world).await;
     let place = format!("https://192.0.2.7:{}/apis/wardle.example.com/v1", webhook.port());
     let message = format!("failing or missing response from {place}: Get \"{place}\": EOF");

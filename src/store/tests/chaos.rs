@@ -54,7 +54,7 @@ async fn survive(seed: u64) {
     }
     for _ in 0..ROUNDS {
         harm(&mut cluster).await;
-        tokio::time::sleep(Duration::from_millis(500 + cluster.dice(2_500))).await;
+        tokio::time::sleep(Duration::from_millis(500 + cluster.random_below(2_500))).await;
         heal(&mut cluster).await;
     }
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -107,8 +107,8 @@ async fn write(
 }
 
 async fn harm(cluster: &mut Cluster) {
-    let one = 1 + cluster.dice(SERVERS);
-    match cluster.dice(6) {
+    let one = 1 + cluster.random_below(SERVERS);
+    match cluster.random_below(6) {
         0 => cluster.isolate([one]),
         1 => cluster.losing(30, 40),
         2 => cluster.crash(one).await,

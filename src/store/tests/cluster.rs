@@ -53,14 +53,14 @@ impl Network for Port {
         let (from, net) = (self.from, self.net.clone());
         Box::pin(async move {
             let lost = || NetworkError::Unreachable { id: to, why: "on purpose".into() };
-            let (dice, lost_percent, delay) = net.chance();
+            let (percentile, lost_percent, delay) = net.chance();
             tokio::time::sleep(delay).await;
-            if dice < lost_percent / 2 {
+            if percentile < lost_percent / 2 {
                 return Err(lost());
             }
             let answer = net.connected(from, to).ok_or_else(lost)?.answer(ask, &body);
             tokio::time::sleep(delay).await;
-            net.connected(to, from).filter(|_| dice >= lost_percent).ok_or_else(lost)?;
+            net.connected(to, from).filter(|_| percentile >= lost_percent).ok_or_else(lost)?;
             answer.map_err(|error| NetworkError::Refused { id: to, why: error.to_string() })
         })
     }
@@ -220,8 +220,8 @@ impl Cluster {
         (net.lost_percent, net.delay_ms_max) = (lost_percent, delay_ms_max);
     }
 
-    pub fn dice(&self, sides: u64) -> u64 {
-        self.net.0.lock().unwrap().rand.next_u64() % sides
+    pub fn random_below(&self, bound: u64) -> u64 {
+        self.net.0.lock().unwrap().rand.next_u64() % bound
     }
 
     /// Waits for a leader that is not partitioned.

@@ -4,10 +4,10 @@ use tempfile::TempDir;
 
 use super::check::history::{Change, Want};
 use super::client;
-use super::dice::SimRng;
 use super::disk;
 use super::net::SimNet;
 use super::record::Record;
+use super::rng::SimRng;
 use super::server::Server;
 use super::trace::Trace;
 use crate::base::service::Scope;
