@@ -24,7 +24,7 @@ pub fn render(api: &Api, page: &mut String) {
     let (id, bytes) = (format!("{:016x}", api.store.id()), api.store.metrics().object_bytes.get());
     Samples::new(page, "apiserver_storage_size_bytes", "gauge", "Size of all stored objects, in bytes.")
         .add(&[("storage_cluster_id", &id)], bytes);
-    let platform = format!("linux/{}", std::env::consts::ARCH);
+    let platform = crate::base::platform::name();
     let build = [
         ("git_version", crate::VERSION),
         ("major", version::MAJOR),

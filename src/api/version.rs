@@ -20,15 +20,6 @@ pub fn document() -> Tree {
         "buildDate": option_env!("SKIFF_BUILD_DATE").unwrap_or("1970-01-01T00:00:00Z"),
         "goVersion": "rust",
         "compiler": "rustc",
-        "platform": platform(),
+        "platform": crate::base::platform::name(),
     })
-}
-
-fn platform() -> String {
-    let arch = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
-    format!("{}/{arch}", std::env::consts::OS)
 }

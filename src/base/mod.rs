@@ -13,6 +13,7 @@ pub mod hex;
 pub mod http1;
 pub mod metrics;
 pub mod nft;
+pub mod platform;
 pub mod rand;
 pub mod seal;
 pub mod service;

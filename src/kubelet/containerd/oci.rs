@@ -60,8 +60,7 @@ impl Descriptor {
 
 impl Platform {
     pub fn is_native(&self) -> bool {
-        let own = super::pause::Arch::current().map_or(std::env::consts::ARCH, |arch| arch.name());
-        self.architecture.is_empty() || (self.os == "linux" && self.architecture == own)
+        self.architecture.is_empty() || (self.os == "linux" && self.architecture == crate::base::platform::arch())
     }
 }
 

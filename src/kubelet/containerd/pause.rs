@@ -19,12 +19,7 @@ pub enum Arch {
 impl Arch {
     /// The architecture of this build, if it is supported.
     pub fn current() -> Option<Self> {
-        match std::env::consts::ARCH {
-            "x86_64" => Some(Self::Amd64),
-            "aarch64" => Some(Self::Arm64),
-            "arm" => Some(Self::Arm),
-            _ => None,
-        }
+        [Self::Amd64, Self::Arm64, Self::Arm].into_iter().find(|arch| arch.name() == crate::base::platform::arch())
     }
 
     /// The name in OCI and in the label `kubernetes.io/arch`.

@@ -74,7 +74,7 @@ pub fn node_info(runtime: &str, version: &str) -> Tree {
         "kubeletVersion": version,
         "kubeProxyVersion": "",
         "operatingSystem": "linux",
-        "architecture": arch(),
+        "architecture": crate::base::platform::arch(),
     });
     if let Some(swap) = meminfo("SwapTotal").filter(|kib| *kib > 0) {
         info["swap"] = json!({ "capacity": swap * 1024 });
@@ -97,13 +97,4 @@ fn os_name() -> String {
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let pretty = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
     pretty.map_or("Linux".into(), |name| name.trim_matches('"').to_owned())
-}
-
-/// The architecture as in the label `kubernetes.io/arch`.
-pub fn arch() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }

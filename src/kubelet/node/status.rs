@@ -1,6 +1,6 @@
 //! The Node object for registration, and its status. Pure.
 
-use super::facts::arch;
+use crate::base::platform::arch;
 use crate::kubelet::config::Config;
 use crate::object::tree::json;
 use crate::object::{Timestamp, Tree, TreePath};
