@@ -17,6 +17,7 @@ pub struct Settings {
     /// The `iss` of service account tokens.
     pub issuer: String,
     pub limits: Limits,
+    pub admission: super::admission::Config,
 }
 
 /// Concurrency limits and timeouts.

@@ -61,15 +61,20 @@ pub async fn world_on(store: Store) -> World {
 
 /// Like [`world_on`], with a dialer.
 pub async fn world_of(store: Store, dialer: Arc<dyn Dialer>) -> World {
-    make(store, dialer, "10.43.0.0/16").await
+    make(store, dialer, "10.43.0.0/16", Default::default()).await
 }
 
 /// As [`world`], with services in another network.
 pub async fn world_in(service_cidr: &str) -> World {
-    make(Store::temporary().await, Arc::new(Nowhere), service_cidr).await
+    make(Store::temporary().await, Arc::new(Nowhere), service_cidr, Default::default()).await
 }
 
-async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str) -> World {
+/// Like [`world`], with other admission settings.
+pub async fn world_admitting(admission: super::admission::Config) -> World {
+    make(Store::temporary().await, Arc::new(Nowhere), "10.43.0.0/16", admission).await
+}
+
+async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str, admission: super::admission::Config) -> World {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let authority = Authority::open(&at("ca"), &at("ca.key"), "ca", NOW).unwrap();
@@ -93,6 +98,7 @@ async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str) -> Worl
             port: 6443,
             issuer,
             limits: Default::default(),
+            admission,
         },
         registry: Arc::new(Registry::built_in()),
         authn: Authn::new(trust, Arc::new(store.clone()), clock.clone()).unwrap(),
@@ -156,7 +162,7 @@ impl World {
         (code, serde_json::from_slice(&bytes).unwrap_or_else(|_| text()))
     }
 
-    async fn ok(&self, line: &str, body: Tree) -> Tree {
+    pub async fn ok(&self, line: &str, body: Tree) -> Tree {
         let (code, body) = self.send(line, body).await;
         assert!((200..300).contains(&code), "{line}: {code} {body}");
         body

@@ -463,6 +463,7 @@ fn api(
             port: config.port,
             issuer: config.tokens.issuers[0].clone(),
             limits: config.limits,
+            admission: config.admission.clone(),
         },
         registry: Arc::new(Registry::built_in()),
         store,

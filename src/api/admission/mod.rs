@@ -3,11 +3,14 @@
 //! [`PLUGINS`] defines the order. All plugins mutate the object first, and validate it once it is complete and valid.
 //! Plugins read one state of the store and write nothing.
 
+mod always_pull;
 mod certificates;
 mod claim_resize;
+mod config;
 mod default_class;
 mod default_tolerations;
 pub mod device_access;
+mod external_ips;
 mod limit_ranger;
 pub mod mutation;
 mod namespace;
@@ -40,6 +43,7 @@ use super::authz::{AuthorizationAttributes, Authz};
 use super::metrics::Metrics;
 use super::pipeline::Api;
 use super::pipeline::resolved_request::ResolvedRequest;
+pub use config::Config;
 use timing::{Step, Timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +83,7 @@ pub struct Attributes<'a> {
     pub now: Timestamp,
     state: &'a State,
     authz: &'a Authz,
+    config: &'a Config,
     pub rand: &'a dyn Rand,
 }
 
@@ -105,6 +110,7 @@ impl<'a> Attributes<'a> {
             now: api.now(),
             state,
             authz: &api.authz,
+            config: &api.settings.admission,
             rand: &*api.rand,
         }
     }
@@ -270,6 +276,12 @@ static PLUGINS: &[PluginEntry] = {
         row("ServiceAccount", &service_account::ServiceAccount, on(&[Create], PODS), NEVER),
         row("NodeRestriction", &node_restriction::NodeRestriction, on(&[Create, Update], ALL), on(&[Delete], ALL)),
         row("TaintNodesByCondition", &taint_nodes::TaintNodesByCondition, on(&[Create], &["nodes"]), NEVER),
+        row(
+            "AlwaysPullImages",
+            &always_pull::AlwaysPullImages,
+            on(&[Create, Update], PODS),
+            on(&[Create, Update], PODS),
+        ),
         row("PodSecurity", &pod_security::PodSecurity, NEVER, on(&[Create, Update], pod_security::CHECKED_RESOURCES)),
         row(
             "Priority",
@@ -306,6 +318,12 @@ static PLUGINS: &[PluginEntry] = {
             on(&[Create], &["ingresses.networking.k8s.io"]),
             NEVER,
         ),
+        row(
+            "DenyServiceExternalIPs",
+            &external_ips::DenyServiceExternalIps,
+            NEVER,
+            on(&[Create, Update], &["services"]),
+        ),
         row("", &signing_requests::SigningRequests, on(&[Create, Update], REQUESTS), NEVER),
         row("PodTopologyLabels", &topology_labels::PodTopologyLabels, on(&[Create], PODS), NEVER),
         row("PodResizeValidator", &pod_resize::PodResizeValidator, NEVER, on(&[Update], PODS)),
@@ -328,12 +346,15 @@ static PLUGINS: &[PluginEntry] = {
 
 /// Runs the plugins and records their latency.
 pub struct Admission {
+    /// The enabled plugins.
+    plugins: Vec<&'static PluginEntry>,
     timing: Timing,
 }
 
 impl Admission {
-    pub fn new(metrics: Arc<Metrics>, clock: ClockRef) -> Self {
-        Self { timing: Timing::new(metrics, clock, PLUGINS.len()) }
+    pub fn new(config: &Config, metrics: Arc<Metrics>, clock: ClockRef) -> Self {
+        let plugins: Vec<_> = PLUGINS.iter().filter(|row| !config.disabled.contains(&row.name)).collect();
+        Self { timing: Timing::new(metrics, clock, plugins.len()), plugins }
     }
 
     pub fn admit(&self, on: &Attributes<'_>, object: &mut Tree, warnings: &mut Vec<String>) -> Result<(), Status> {
@@ -362,7 +383,7 @@ impl Admission {
         let begin = self.timing.now();
         let mut since = begin;
         let mut outcome = Ok(());
-        for (at, row) in PLUGINS.iter().enumerate().filter(|(_, row)| is_asked(row)) {
+        for (at, row) in self.plugins.iter().enumerate().filter(|(_, row)| is_asked(row)) {
             outcome = ask(row.plugin);
             let now = self.timing.now();
             if !row.name.is_empty() {

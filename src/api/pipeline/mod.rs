@@ -131,7 +131,7 @@ impl Api {
             dialer,
             scope,
             authz: Arc::new(Authz::new(Arc::new(StoredPolicies::new(store.clone())), &metrics)),
-            admission: Admission::new(metrics.clone(), clock.clone()),
+            admission: Admission::new(&settings.admission, metrics.clone(), clock.clone()),
             allocator: Allocator::new(&settings, store.clone()),
             health,
             started: PostStartHooks::default(),

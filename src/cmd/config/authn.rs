@@ -12,6 +12,9 @@ use crate::base::text;
 use crate::object::FieldErrors;
 use crate::security::tokens;
 
+/// What the default RBAC policy lets anonymous clients read.
+const PUBLIC_PATHS: [&str; 5] = ["/healthz", "/livez", "/readyz", "/version", "/version/"];
+
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Authentication")]
 pub struct AuthenticationFlags {
@@ -28,7 +31,7 @@ pub struct AuthenticationFlags {
     /// Cache TTL for responses of the token webhook; 0s disables caching
     #[arg(long, value_name = "DURATION", env = "SKIFF_AUTHENTICATION_TOKEN_WEBHOOK_CACHE_TTL", default_value = "2m")]
     pub authentication_token_webhook_cache_ttl: DurationValue,
-    /// Allow anonymous requests [default: true]
+    /// Allow anonymous requests [default: true; with the authorizer AlwaysAllow, only health checks]
     #[arg(long, value_name = "BOOL", env = "SKIFF_ANONYMOUS_AUTH")]
     pub anonymous_auth: Option<bool>,
     /// Issuer of service account tokens. If set several times, the first issues tokens and all are accepted [default:
@@ -95,8 +98,12 @@ pub struct AuthenticationConfig {
     pub file: Option<(PathBuf, String)>,
 }
 
-/// Validates the flags. The default issuer contains `cluster_domain`.
-pub fn read(flags: AuthenticationFlags, cluster_domain: &str) -> Result<(TokenConfig, AuthenticationConfig)> {
+/// Validates the flags. The default issuer contains `cluster_domain`. `allows_all`: AlwaysAllow is an authorizer.
+pub fn read(
+    flags: AuthenticationFlags,
+    cluster_domain: &str,
+    allows_all: bool,
+) -> Result<(TokenConfig, AuthenticationConfig)> {
     let issuers = match flags.service_account_issuer.as_slice() {
         [] => vec![tokens::issuer(cluster_domain)],
         given => given.to_vec(),
@@ -111,6 +118,8 @@ pub fn read(flags: AuthenticationFlags, cluster_domain: &str) -> Result<(TokenCo
     };
     if let Some(enabled) = flags.anonymous_auth {
         authentication.config.anonymous = Anonymous { enabled, ..Anonymous::default() };
+    } else if allows_all && authentication.file.is_none() {
+        authentication.config.anonymous.paths = PUBLIC_PATHS.map(String::from).into();
     }
     Ok((TokenConfig { issuers, audiences }, authentication))
 }

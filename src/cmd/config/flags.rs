@@ -86,6 +86,8 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub authorization: super::authz::AuthorizationFlags,
     #[command(flatten)]
+    pub admission: super::admission::AdmissionFlags,
+    #[command(flatten)]
     pub audit: super::audit::AuditFlags,
     #[command(flatten)]
     pub encryption: EncryptionFlags,

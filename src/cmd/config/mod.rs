@@ -3,6 +3,7 @@
 //! Flags override variables, variables override files. An invalid value is rejected here, with an error that names the
 //! flag, the value and what is expected.
 
+mod admission;
 mod audit;
 mod authn;
 mod authz;
@@ -114,6 +115,7 @@ pub struct ServerConfig {
     pub token_webhook: Option<TokenWebhookConfig>,
     /// Taken when the API starts.
     pub authorization: AuthorizationConfig,
+    pub admission: crate::api::admission::Config,
     pub audit: Option<AuditConfig>,
 }
 
@@ -235,7 +237,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Task> {
     })
 }
 
-fn server(flags: ServerFlags, warnings: Vec<String>) -> Result<ServerConfig> {
+fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig> {
     let data_dir = data_dir(&flags.common)?;
     let net = flags.networking;
     one_of_each_family("--cluster-cidr", &net.cluster_cidr)?;
@@ -255,7 +257,15 @@ fn server(flags: ServerFlags, warnings: Vec<String>) -> Result<ServerConfig> {
     let audit = audit::read(flags.audit)?;
     let (authorization, token_webhook) =
         (authz::read(&flags.authorization)?, authz::token_webhook(&flags.authentication)?);
-    let (tokens, authentication) = authn::read(flags.authentication, &net.cluster_domain.0)?;
+    let allows_all = authorization.config.authorizers.iter().any(|entry| entry.kind == "AlwaysAllow");
+    let (tokens, authentication) = authn::read(flags.authentication, &net.cluster_domain.0, allows_all)?;
+    if allows_all && authentication.config.anonymous.allows("/api") {
+        warnings.push(
+            "with the authorizer AlwaysAllow, anonymous clients have full access: disable anonymous authentication"
+                .into(),
+        );
+    }
+    let admission = flags.admission.read(&mut warnings)?;
     let dns = match net.cluster_dns.as_slice() {
         [] => net.service_cidr.iter().map(|cidr| nth_address(cidr, 10)).collect(),
         given => given.to_vec(),
@@ -324,6 +334,7 @@ fn server(flags: ServerFlags, warnings: Vec<String>) -> Result<ServerConfig> {
         authentication,
         token_webhook,
         authorization,
+        admission,
         audit,
         data_dir,
     })

@@ -208,3 +208,27 @@ fn abac_requires_its_policy_file() {
     std::fs::write(&file, "{").unwrap();
     assert!(server_of(&format!("--authorization-mode ABAC {given}")).unwrap_err().to_string().contains("line 1"));
 }
+
+#[test]
+fn always_allow_limits_anonymous_requests_to_health_checks() {
+    let allows = |more: &str, path: &str| {
+        let config = server_of(&format!("--authorization-mode AlwaysAllow {more}")).unwrap();
+        config.authentication.config.anonymous.allows(path)
+    };
+    assert!(allows("", "/readyz") && !allows("", "/api/v1/secrets"));
+    assert!(allows("--anonymous-auth true", "/api/v1/secrets"));
+    assert!(!allows("--anonymous-auth false", "/readyz"));
+}
+
+#[test]
+fn admission_plugins_without_effect_are_named() {
+    let args = "--kube-apiserver-arg enable-admission-plugins=NodeRestriction,EventRateLimit";
+    let warnings = server_of(&format!("{args} --disable-admission-plugins ResourceQuota")).unwrap().log.warnings;
+    assert!(
+        matches!(&warnings[..], [a, b] if a.contains("EventRateLimit") && b.contains("ResourceQuota")),
+        "{warnings:?}"
+    );
+    let message = |args: &str| server_of(args).unwrap_err().to_string();
+    assert!(message("--enable-admission-plugins Typo").contains("invalid value 'Typo'"));
+    assert!(message(&format!("{args} --disable-admission-plugins NodeRestriction")).contains("in both"));
+}

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod checks;
+mod config;
 mod policy;
 mod restricted;
 mod subject;
@@ -12,8 +13,9 @@ use super::{Attributes, Operation, Plugin};
 use crate::api::audit;
 use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
-use crate::object::{ObjectRef, Status};
+use crate::object::{ObjectRef, Status, StringMap};
 
+pub use config::Config;
 use policy::{Level, Policy};
 use subject::Subject;
 
@@ -53,10 +55,12 @@ impl Plugin for PodSecurity {
         };
         let template = TEMPLATES.iter().find(|(resource, _)| *resource == on.resource.name.as_str());
         match (on.resource.name.as_str(), template) {
-            ("pods", _) if !IGNORED.contains(&on.subresource) => check_pod(on, object, warnings),
+            ("pods", _) if !IGNORED.contains(&on.subresource) && !is_exempt(on, object) => {
+                check_pod(on, object, warnings)
+            }
             ("namespaces", _) if on.subresource.is_empty() => check_namespace(on, object, warnings),
             (_, Some((_, path))) if on.subresource.is_empty() => {
-                if let Some(template) = object.at(path) {
+                if let Some(template) = object.at(path).filter(|template| !is_exempt(on, template)) {
                     let policy = policy_of(on);
                     note(&policy, template);
                     warn(&policy, template, warnings);
@@ -69,7 +73,15 @@ impl Plugin for PodSecurity {
 }
 
 fn policy_of(on: &Attributes<'_>) -> Policy {
-    on.get("namespaces", "", on.namespace).map(|namespace| Policy::of(&namespace.meta().labels).0).unwrap_or_default()
+    let defaults = &on.config.pod_security.defaults;
+    on.get("namespaces", "", on.namespace)
+        .map_or(*defaults, |namespace| Policy::of(&namespace.meta().labels, defaults).0)
+}
+
+/// Also records the exemption in the audit log.
+fn is_exempt(on: &Attributes<'_>, pod: &Tree) -> bool {
+    let exemption = on.config.pod_security.exemption(on.namespace, &on.user.name, pod.text("spec.runtimeClassName"));
+    exemption.inspect(|reason| audit::annotate("pod-security.kubernetes.io/exempt", || reason.to_string())).is_some()
 }
 
 fn check_pod(on: &Attributes<'_>, pod: &Tree, warnings: &mut Vec<String>) -> Result<(), Status> {
@@ -119,10 +131,12 @@ fn is_significant(new: &Tree, old: &Tree) -> bool {
 }
 
 fn check_namespace(on: &Attributes<'_>, namespace: &Tree, warnings: &mut Vec<String>) -> Result<(), Status> {
-    let policy = |tree: &Tree| {
+    let (config, name) = (&on.config.pod_security, namespace.text("metadata.name"));
+    let labels = |tree: &Tree| -> StringMap {
         let labels = tree.map("metadata.labels").into_iter().flatten();
-        Policy::of(&labels.filter_map(|(key, value)| Some((key.to_string(), value.as_str()?.to_owned()))).collect())
+        labels.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))).collect()
     };
+    let policy = |tree: &Tree| Policy::of(&labels(tree), &config.defaults);
     let (new, wrong) = policy(namespace);
     let (old, wrong_before) = on.old.map(policy).unwrap_or_default();
     if !wrong.is_empty() && wrong != wrong_before {
@@ -130,25 +144,31 @@ fn check_namespace(on: &Attributes<'_>, namespace: &Tree, warnings: &mut Vec<Str
         for (label, value, why) in wrong {
             errors.invalid(format!("metadata.labels[{label}]"), value, why);
         }
-        return Err(errors.into_status(&on.kind(), namespace.text("metadata.name")));
+        return Err(errors.into_status(&on.kind(), name));
     }
     let relaxed = new.enforce.version == old.enforce.version && new.enforce.level <= old.enforce.level;
-    if on.operation == Operation::Update
-        && new.enforce != old.enforce
-        && new.enforce.level != Level::Privileged
-        && !relaxed
-    {
-        let name = namespace.text("metadata.name");
-        warnings.extend(violations_of_pods(&on.list("pods", name), name, &new));
+    let is_tightened = on.old.is_some() && new.enforce.level != Level::Privileged && !relaxed;
+    if config.exemption(name, "", "").is_some() {
+        let ignored = new.labelled_modes(&labels(namespace)).join(", ");
+        if (on.old.is_none() || is_tightened) && new != config.defaults && !ignored.is_empty() {
+            warnings.push(format!(
+                "namespace {name:?} is exempt from Pod Security, and the policy ({ignored}) will be ignored"
+            ));
+        }
+    } else if is_tightened {
+        warnings.extend(violations_of_pods(&on.list("pods", name), name, &new, config));
     }
     Ok(())
 }
 
 /// Warnings for existing pods that violate the policy. Pods with the same violations share one warning.
-fn violations_of_pods(pods: &[ObjectRef], namespace: &str, policy: &Policy) -> Vec<String> {
+fn violations_of_pods(pods: &[ObjectRef], namespace: &str, policy: &Policy, config: &Config) -> Vec<String> {
     let mut violated: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for pod in pods.iter().take(PODS_MAX) {
-        if let Some(found) = checks::violations(&policy.enforce, &Subject::of(&pod.tree())) {
+        let tree = pod.tree();
+        if config.exemption("", "", tree.text("spec.runtimeClassName")).is_none()
+            && let Some(found) = checks::violations(&policy.enforce, &Subject::of(&tree))
+        {
             let entry = violated.entry(found.reasons).or_insert_with(|| (pod.key().name().to_owned(), 0));
             entry.1 += 1;
         }

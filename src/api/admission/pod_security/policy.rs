@@ -5,6 +5,8 @@ use std::fmt;
 use crate::object::StringMap;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
+const INVALID_LEVEL: &str = "must be one of privileged, baseline, restricted";
+const INVALID_VERSION: &str = "must be \"latest\" or \"v1.x\"";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -46,12 +48,12 @@ impl fmt::Display for Standard {
 }
 
 impl Policy {
-    /// Parses the labels. Also returns the invalid ones.
-    pub fn of(labels: &StringMap) -> (Self, Vec<InvalidLabel>) {
+    /// Parses the labels, which override `defaults`. Also returns the invalid ones.
+    pub fn of(labels: &StringMap, defaults: &Self) -> (Self, Vec<InvalidLabel>) {
         let mut wrong = Vec::new();
-        let enforce = read(labels, "enforce", Level::Restricted, &mut wrong);
-        let audit = read(labels, "audit", Level::Privileged, &mut wrong);
-        let mut warn = read(labels, "warn", Level::Privileged, &mut wrong);
+        let enforce = read(labels, "enforce", defaults.enforce, Level::Restricted, &mut wrong);
+        let audit = read(labels, "audit", defaults.audit, Level::Privileged, &mut wrong);
+        let mut warn = read(labels, "warn", defaults.warn, Level::Privileged, &mut wrong);
         let has = |name: &str| labels.contains_key(&format!("{PREFIX}{name}"));
         let is_sound = labels.get(&format!("{PREFIX}enforce")).is_some_and(|level| level_of(level).is_some());
         // `warn` defaults to `enforce`, so that a template whose pods would be rejected causes a warning.
@@ -63,22 +65,54 @@ impl Policy {
         }
         (Self { enforce, audit, warn }, wrong)
     }
+
+    /// Sets the level of `MODE`, or its version for `MODE-version`.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
+        let versioned = key.strip_suffix("-version");
+        let standard = match versioned.unwrap_or(key) {
+            "enforce" => &mut self.enforce,
+            "audit" => &mut self.audit,
+            "warn" => &mut self.warn,
+            _ => return Err("unknown field"),
+        };
+        match versioned {
+            Some(_) => standard.version = version_of(value).ok_or(INVALID_VERSION)?,
+            None => standard.level = level_of(value).ok_or(INVALID_LEVEL)?,
+        }
+        Ok(())
+    }
+
+    /// The restricting modes that `labels` set, as `MODE=LEVEL:VERSION`.
+    pub fn labelled_modes(&self, labels: &StringMap) -> Vec<String> {
+        let is_set =
+            |mode: &str| ["", "-version"].iter().any(|end| labels.contains_key(&format!("{PREFIX}{mode}{end}")));
+        [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]
+            .iter()
+            .filter(|(mode, standard)| standard.level != Level::Privileged && is_set(mode))
+            .map(|(mode, standard)| format!("{mode}={standard}"))
+            .collect()
+    }
 }
 
 /// Parses one mode. An unknown level counts as `fallback`.
-fn read(labels: &StringMap, mode: &str, fallback: Level, wrong: &mut Vec<InvalidLabel>) -> Standard {
-    let mut standard = Standard::default();
+fn read(
+    labels: &StringMap,
+    mode: &str,
+    mut standard: Standard,
+    fallback: Level,
+    wrong: &mut Vec<InvalidLabel>,
+) -> Standard {
     let (level, version) = (format!("{PREFIX}{mode}"), format!("{PREFIX}{mode}-version"));
     if let Some(text) = labels.get(&level) {
         standard.level = level_of(text).unwrap_or_else(|| {
-            wrong.push((level, text.to_owned(), "must be one of privileged, baseline, restricted"));
+            wrong.push((level, text.to_owned(), INVALID_LEVEL));
             fallback
         });
     }
     if let Some(text) = labels.get(&version) {
         match version_of(text) {
             Some(version) => standard.version = version,
-            None => wrong.push((version, text.to_owned(), "must be \"latest\" or \"v1.x\"")),
+            None => wrong.push((version, text.to_owned(), INVALID_VERSION)),
         }
     }
     standard
@@ -103,7 +137,7 @@ mod tests {
 
     fn policy(labels: &[(&str, &str)]) -> (String, String, usize) {
         let labels = labels.iter().map(|(name, value)| (format!("{PREFIX}{name}"), (*value).to_owned())).collect();
-        let (policy, wrong) = Policy::of(&labels);
+        let (policy, wrong) = Policy::of(&labels, &Policy::default());
         (policy.enforce.to_string(), policy.warn.to_string(), wrong.len())
     }
 

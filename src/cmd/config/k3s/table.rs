@@ -138,12 +138,15 @@ pub static OPTIONS: &[(&str, Rule)] = &[
 ];
 
 const API_SERVER: &[&str] = &[
+    "admission-control-config-file",
     "advertise-address",
     "anonymous-auth",
     "api-audiences",
     "audit-",
     "authentication-",
     "authorization-",
+    "disable-admission-plugins",
+    "enable-admission-plugins",
     "encryption-provider-config",
     "event-ttl",
     "max-mutating-requests-inflight",
