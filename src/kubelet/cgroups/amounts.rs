@@ -188,10 +188,12 @@ pub fn of_pod(spec: &PodSpec) -> ResourceConfig {
 }
 
 impl CgroupFeatures {
-    /// Those of this machine.
-    pub fn read(is_unified: bool, limits_swap: bool) -> Self {
-        let huge_page_sizes = HugePages::read().iter().map(|pages| pages.page_bytes).collect();
-        Self { is_unified, limits_swap, huge_page_sizes }
+    /// Those of this machine. `own` is the cgroup of this process.
+    pub fn read(hierarchy: &super::hierarchy::Hierarchy, own: &str) -> Self {
+        // runc refuses to start a container with limits for a missing controller.
+        let pages = if hierarchy.has_controller("hugetlb") { HugePages::read() } else { Vec::new() };
+        let huge_page_sizes = pages.iter().map(|pages| pages.page_bytes).collect();
+        Self { is_unified: hierarchy.is_unified(), limits_swap: hierarchy.limits_swap(own), huge_page_sizes }
     }
 }
 

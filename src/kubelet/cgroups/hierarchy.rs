@@ -75,6 +75,14 @@ impl Hierarchy {
         Some(mount.join(path.trim_start_matches('/')))
     }
 
+    pub fn has_controller(&self, controller: &str) -> bool {
+        match self {
+            Self::Split(mounts) => mounts.iter().any(|(name, _)| name == controller),
+            Self::Unified(mount) => fs::read_to_string(mount.join("cgroup.controllers"))
+                .is_ok_and(|names| names.split_whitespace().any(|name| name == controller)),
+        }
+    }
+
     /// Whether swap accounting is enabled. `own` is the cgroup of this process, since the root has no limit files.
     pub fn limits_swap(&self, own: &str) -> bool {
         let file = if self.is_unified() { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" };
@@ -220,5 +228,15 @@ mod tests {
         let unlimited = of(&ResourceConfig::default(), false);
         assert!(unlimited.contains(&"hugetlb.2MB.limit_in_bytes=-1".into()), "{unlimited:?}");
         assert!(!unlimited.iter().any(|line| line.starts_with("cpu.shares")), "{unlimited:?}");
+    }
+
+    #[test]
+    fn missing_controllers_are_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("cgroup.controllers"), "cpu memory\n").unwrap();
+        let split = Hierarchy::from_mounts("cgroup /m cgroup rw,memory 0 0").unwrap();
+        for hierarchy in [Hierarchy::Unified(dir.path().into()), split] {
+            assert!(hierarchy.has_controller("memory") && !hierarchy.has_controller("hugetlb"));
+        }
     }
 }

@@ -42,7 +42,7 @@ impl Cgroups {
         let own = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default().to_owned();
         let base = driver::delegated(&own).filter(|_| hierarchy.is_unified() && driver == CgroupDriver::Cgroupfs);
         Some(Self {
-            features: CgroupFeatures::read(hierarchy.is_unified(), hierarchy.limits_swap(&own)),
+            features: CgroupFeatures::read(&hierarchy, &own),
             base: base.unwrap_or_default().to_owned(),
             hierarchy,
             driver,
@@ -88,9 +88,14 @@ impl Cgroups {
         [Some(self.root.as_str()), class_name(class), Some(pod)].into_iter().flatten().collect()
     }
 
-    /// The container's cgroup, as containerd names it.
-    pub fn container_path(&self, pod: &str, id: &str) -> String {
-        if is_slice(pod) { format!("{pod}/cri-containerd-{id}.scope") } else { format!("{pod}/{id}") }
+    /// The container's cgroup, as `runtime` names it.
+    pub fn container_path(&self, runtime: &str, pod: &str, id: &str) -> String {
+        match (runtime, is_slice(pod)) {
+            ("cri-o", true) => format!("{pod}/crio-{id}.scope"),
+            ("cri-o", false) => format!("{pod}/crio-{id}"),
+            (_, true) => format!("{pod}/cri-containerd-{id}.scope"),
+            (_, false) => format!("{pod}/{id}"),
+        }
     }
 
     fn path(&self, below: &[&str]) -> String {
@@ -209,13 +214,14 @@ mod tests {
         let plain = cgroups(CgroupDriver::Cgroupfs, "/".as_ref());
         assert_eq!(plain.pod_path("1-2", QosClass::Guaranteed), "/kubepods/pod1-2");
         assert_eq!(
-            plain.container_path(&plain.pod_path("1", QosClass::BestEffort), "a"),
+            plain.container_path("containerd", &plain.pod_path("1", QosClass::BestEffort), "a"),
             "/kubepods/besteffort/pod1/a"
         );
         let systemd = cgroups(CgroupDriver::Systemd, "/".as_ref());
         let burstable = systemd.pod_path("1-2", QosClass::Burstable);
         assert_eq!(slice(&burstable), "kubepods-burstable-pod1_2.slice");
-        assert!(systemd.container_path(&burstable, "a").ends_with(".slice/cri-containerd-a.scope"));
+        assert!(systemd.container_path("containerd", &burstable, "a").ends_with(".slice/cri-containerd-a.scope"));
+        assert!(systemd.container_path("cri-o", &burstable, "a").ends_with(".slice/crio-a.scope"));
     }
 
     #[tokio::test]

@@ -83,8 +83,9 @@ impl Collector {
         if let Err(error) = ctx.pull_records.prune(&present, began) {
             tracing::warn!(error = %ErrorChain(&error), "cannot remove the records of deleted images");
         }
-        let mut used: HashSet<String> =
-            ctx.cri.containers(&StringMap::new()).await?.into_iter().map(|container| container.image_ref).collect();
+        // Older runtimes have the ID in `image_ref`; CRI-O has a name with a digest there.
+        let containers = ctx.cri.containers(&StringMap::new()).await?;
+        let mut used: HashSet<String> = containers.into_iter().flat_map(|it| [it.image_id, it.image_ref]).collect();
         for volume in pods.evictable().iter().flat_map(|pod| &pod.spec.volumes) {
             let names = |image: &&Image| {
                 volume.image.as_ref().is_some_and(|source| image.repo_tags.contains(&source.reference))

@@ -22,7 +22,7 @@ use crate::kubelet::containerd::events::{self, RuntimeEvent};
 use crate::kubelet::context::ContextRef;
 use crate::kubelet::images::Images;
 use crate::kubelet::spec::Pod;
-use crate::kubelet::volumes;
+use crate::kubelet::{until_stopped, volumes};
 use crate::object::kind::{CONFIG_MAP, NODE, POD, SECRET};
 use crate::object::{Key, ObjectRef, StringMap, Timestamp, Tree, TreePath, view};
 
@@ -48,7 +48,7 @@ struct WorkerEntry {
     key: Key,
     wanted: Wanted,
     /// The pod as in the API. Its worker may run it with other resources: see [`allocate`].
-    asked: Arc<Pod>,
+    desired: Arc<Pod>,
 }
 
 impl Pods {
@@ -61,70 +61,47 @@ impl Pods {
             workers: Mutex::default(),
             changed: Notify::new(),
         });
-        let following = pods.clone();
-        scope.spawn("pods", async move {
-            tokio::select! {
-                () = following.follow() => (),
-                () = following.scope.stopping() => (),
-            }
-        });
-        let listening = pods.clone();
-        scope.spawn("runtime events", async move {
-            tokio::select! {
-                () = listening.listen() => (),
-                () = listening.scope.stopping() => (),
-            }
-        });
-        let sharing = pods.clone();
-        scope.spawn("pod cpu shares", async move {
-            tokio::select! {
-                () = sharing.share_cpu() => (),
-                () = sharing.scope.stopping() => (),
-            }
-        });
-        let sweeping = pods.clone();
-        scope.spawn("pod sweep", async move {
-            tokio::select! {
-                () = sweeping.sweep() => (),
-                () = sweeping.scope.stopping() => (),
-            }
-        });
+        let [following, listening, sharing, sweeping] = [(); 4].map(|()| pods.clone());
+        until_stopped(scope, "pods", async move { following.follow().await });
+        until_stopped(scope, "runtime events", async move { listening.listen().await });
+        until_stopped(scope, "pod cpu shares", async move { sharing.share_cpu().await });
+        until_stopped(scope, "pod sweep", async move { sweeping.sweep().await });
         pods
     }
 
     /// Finds a pod and its state in the runtime.
     pub fn find(&self, namespace: &str, name: &str) -> Option<(Arc<Pod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
-        let worked = workers.values().find(|worked| {
-            let pod = &worked.handle.orders.borrow().pod;
+        let worker = workers.values().find(|worker| {
+            let pod = &worker.handle.updates.borrow().pod;
             pod.namespace() == namespace && pod.name() == name
         })?;
-        let pod = worked.handle.orders.borrow().pod.clone();
-        Some((pod, worked.handle.signals.seen()))
+        let pod = worker.handle.updates.borrow().pod.clone();
+        Some((pod, worker.handle.signals.seen()))
     }
 
     /// All pods with a worker.
     pub fn all(&self) -> Vec<(Arc<Pod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
-        let read = |worked: &WorkerEntry| (worked.handle.orders.borrow().pod.clone(), worked.handle.signals.seen());
+        let read = |worker: &WorkerEntry| (worker.handle.updates.borrow().pod.clone(), worker.handle.signals.seen());
         workers.values().map(read).collect()
     }
 
     /// Pods that can be evicted.
     pub fn evictable(&self) -> Vec<Arc<Pod>> {
         let workers = self.lock();
-        let orders = workers.values().map(|worked| worked.handle.orders.borrow().clone());
-        let stays = |order: &PodUpdate| {
-            !order.is_gone && order.rejected.is_none() && order.evicted.is_none() && !order.pod.is_terminal()
+        let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
+        let stays = |update: &PodUpdate| {
+            !update.is_gone && update.rejected.is_none() && update.evicted.is_none() && !update.pod.is_terminal()
         };
-        orders.filter(stays).map(|order| order.pod).collect()
+        updates.filter(stays).map(|update| update.pod).collect()
     }
 
     /// Evicts a pod. Its object is kept with phase Failed.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
         self.ctx.record_event(pod, None, true, "Evicted", eviction.message.clone());
-        if let Some(worked) = self.lock().get(pod.uid()) {
-            worked.handle.orders.send_modify(|order| order.evicted = Some(eviction));
+        if let Some(worker) = self.lock().get(pod.uid()) {
+            worker.handle.updates.send_modify(|update| update.evicted = Some(eviction));
         }
     }
 
@@ -173,7 +150,7 @@ impl Pods {
 
     fn burstable_cpu_millis(&self) -> i64 {
         let workers = self.lock();
-        let updates = workers.values().map(|worked| worked.handle.orders.borrow().clone());
+        let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         let pods: Vec<Arc<Pod>> = updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect();
         let burstable = pods.iter().map(|pod| &**pod).filter(|pod| QosClass::of_pod(pod) == QosClass::Burstable);
         admit::count(&admit::requests_of(&burstable.collect::<Vec<&Pod>>()), "cpu")
@@ -181,20 +158,20 @@ impl Pods {
 
     async fn pod_changed(self: &Arc<Self>, key: &Key, change: &Change) {
         if let Some(object) = &change.after
-            && let Some(pod) = self.mine(object)
+            && let Some(pod) = self.own_pod(object)
         {
-            let replaced = self.lock().values().any(|worked| worked.key == *key && uid_of(worked) != pod.uid());
+            let replaced = self.lock().values().any(|worker| worker.key == *key && uid_of(worker) != pod.uid());
             if replaced {
                 self.gone(key, Some(pod.uid()));
             }
-            self.order(key, pod).await;
+            self.dispatch(key, pod).await;
             return;
         }
         self.gone(key, None);
     }
 
     /// Parses a pod that is bound to this node.
-    fn mine(&self, object: &ObjectRef) -> Option<Pod> {
+    fn own_pod(&self, object: &ObjectRef) -> Option<Pod> {
         let view = object.view::<crate::object::view::Pod>();
         if view.spec.node_name != self.ctx.config.node_name {
             return None;
@@ -208,62 +185,63 @@ impl Pods {
         }
     }
 
-    async fn order(self: &Arc<Self>, key: &Key, pod: Pod) {
+    async fn dispatch(self: &Arc<Self>, key: &Key, pod: Pod) {
         let uid = pod.uid().to_owned();
         let wanted = Wanted::by_pod(&pod);
-        let asked = Arc::new(pod);
-        if self.update(&uid, &asked, &wanted) {
+        let desired = Arc::new(pod);
+        if self.update(&uid, &desired, &wanted) {
             return;
         }
-        let rejected = self.judge(&asked).await;
+        let rejected = self.check_admission(&desired).await;
         if let Some(why) = &rejected {
-            self.ctx.record_event(&asked, None, true, &why.reason, why.message.clone());
+            self.ctx.record_event(&desired, None, true, &why.reason, why.message.clone());
         }
-        let held = Arc::new(allocate::held_by_status(&asked));
-        let order = PodUpdate { pod: held, is_gone: false, rejected, evicted: None, pending: None };
+        let held = Arc::new(allocate::held_by_status(&desired));
+        let update = PodUpdate { pod: held, is_gone: false, rejected, evicted: None, pending: None };
         let mut workers = self.lock();
-        self.spawn(&mut workers, &uid, key, wanted, asked, order);
+        self.spawn(&mut workers, &uid, key, wanted, desired, update);
         self.allocate(&workers, &uid);
     }
 
     /// Updates the pod's worker; `false` if it has none.
-    fn update(&self, uid: &str, asked: &Arc<Pod>, wanted: &Wanted) -> bool {
+    fn update(&self, uid: &str, desired: &Arc<Pod>, wanted: &Wanted) -> bool {
         let mut workers = self.lock();
-        let Some(worked) = workers.get_mut(uid) else { return false };
-        worked.wanted = wanted.clone();
-        worked.asked = asked.clone();
+        let Some(worker) = workers.get_mut(uid) else { return false };
+        worker.wanted = wanted.clone();
+        worker.desired = desired.clone();
         self.allocate(&workers, uid);
         true
     }
 
     /// Allocates the pod's resources, if they fit.
     fn allocate(&self, workers: &HashMap<String, WorkerEntry>, uid: &str) {
-        let Some(worked) = workers.get(uid) else { return };
-        let before = worked.handle.orders.borrow().clone();
+        let Some(worker) = workers.get(uid) else { return };
+        let before = worker.handle.updates.borrow().clone();
         let others: Vec<Arc<Pod>> = workers
             .iter()
             .filter(|(other, _)| *other != uid)
-            .map(|(_, other)| other.handle.orders.borrow().clone())
-            .filter(|order| order.takes_room())
-            .map(|order| order.pod)
+            .map(|(_, other)| other.handle.updates.borrow().clone())
+            .filter(|update| update.takes_room())
+            .map(|update| update.pod)
             .collect();
         let others: Vec<&Pod> = others.iter().map(AsRef::as_ref).collect();
-        let (pod, pending) = allocate::allocate(Pod::clone(&worked.asked), &before.pod, &others, &self.ctx.allocatable);
+        let (pod, pending) =
+            allocate::allocate(Pod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable);
         if let Some(pending) = pending.as_ref().filter(|pending| before.pending.as_ref() != Some(pending)) {
             let reason = format!("Resize{}", pending.reason);
             self.ctx.record_event(&pod, None, true, &reason, pending.message.clone());
         }
-        worked.handle.orders.send_modify(|order| {
-            order.pod = Arc::new(pod);
-            order.pending = pending;
+        worker.handle.updates.send_modify(|update| {
+            update.pod = Arc::new(pod);
+            update.pending = pending;
         });
     }
 
     /// Retries pending resizes.
     fn allocate_deferred(&self) {
         let workers = self.lock();
-        let is_waiting = |worked: &WorkerEntry| worked.handle.orders.borrow().pending.is_some();
-        for (uid, _) in workers.iter().filter(|(_, worked)| is_waiting(worked)) {
+        let is_waiting = |worker: &WorkerEntry| worker.handle.updates.borrow().pending.is_some();
+        for (uid, _) in workers.iter().filter(|(_, worker)| is_waiting(worker)) {
             self.allocate(&workers, uid);
         }
     }
@@ -274,10 +252,10 @@ impl Pods {
         uid: &str,
         key: &Key,
         wanted: Wanted,
-        asked: Arc<Pod>,
-        order: PodUpdate,
+        desired: Arc<Pod>,
+        update: PodUpdate,
     ) {
-        let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, order);
+        let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
         let (pods, own_uid) = (self.clone(), uid.to_owned());
         self.scope.spawn("pod", async move {
             tokio::select! {
@@ -285,11 +263,11 @@ impl Pods {
                 () = pods.scope.stopping() => (),
             }
         });
-        workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, asked });
+        workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, desired });
     }
 
     /// Pod admission. Pods that were started before a restart of the kubelet are not checked again.
-    async fn judge(&self, pod: &Pod) -> Option<Waiting> {
+    async fn check_admission(&self, pod: &Pod) -> Option<Waiting> {
         if pod.start_time().is_some() || pod.is_terminal() || pod.metadata.is_deleting() {
             return None;
         }
@@ -316,9 +294,9 @@ impl Pods {
         let others: Vec<Arc<Pod>> = self
             .lock()
             .values()
-            .map(|worked| worked.handle.orders.borrow().clone())
+            .map(|worker| worker.handle.updates.borrow().clone())
             .filter(PodUpdate::takes_room)
-            .map(|order| order.pod)
+            .map(|update| update.pod)
             .collect();
         let others: Vec<&Pod> = others.iter().map(AsRef::as_ref).collect();
         let has_strict_groups = tree.at("status.features.supplementalGroupsPolicy").and_then(Tree::as_bool);
@@ -338,9 +316,9 @@ impl Pods {
 
     /// Terminates the pods called `key`, except the one with `kept_uid`.
     fn gone(&self, key: &Key, kept_uid: Option<&str>) {
-        for worked in self.lock().values() {
-            if worked.key == *key && kept_uid != Some(uid_of(worked).as_str()) {
-                worked.handle.orders.send_modify(|order| order.is_gone = true);
+        for worker in self.lock().values() {
+            if worker.key == *key && kept_uid != Some(uid_of(worker).as_str()) {
+                worker.handle.updates.send_modify(|update| update.is_gone = true);
             }
         }
     }
@@ -350,19 +328,19 @@ impl Pods {
         if self.ctx.cache.snapshot().kinds().any(|kind| *kind == SECRET) {
             return;
         }
-        for worked in self.lock().values() {
-            if !worked.wanted.secrets.is_empty() || !worked.wanted.config_maps.is_empty() {
-                worked.handle.signals.source_changed();
+        for worker in self.lock().values() {
+            if !worker.wanted.secrets.is_empty() || !worker.wanted.config_maps.is_empty() {
+                worker.handle.signals.source_changed();
             }
         }
     }
 
     fn source_changed(&self, key: &Key) {
         let is_config_map = key.resource() == "configmaps";
-        for worked in self.lock().values() {
-            let names = if is_config_map { &worked.wanted.config_maps } else { &worked.wanted.secrets };
-            if worked.key.namespace() == key.namespace() && names.iter().any(|name| name == key.name()) {
-                worked.handle.signals.source_changed();
+        for worker in self.lock().values() {
+            let names = if is_config_map { &worker.wanted.config_maps } else { &worker.wanted.secrets };
+            if worker.key.namespace() == key.namespace() && names.iter().any(|name| name == key.name()) {
+                worker.handle.signals.source_changed();
             }
         }
     }
@@ -373,11 +351,16 @@ impl Pods {
             match events::subscribe(self.ctx.cri.channel()).await {
                 Ok(mut stream) => {
                     // Events may have been missed while disconnected.
-                    self.ring_all();
+                    self.wake_all();
                     while let Some(event) = stream.next().await {
-                        self.heard(&event);
+                        if let RuntimeEvent::Exited { container_id } = event {
+                            self.container_exited(&container_id);
+                        }
                     }
                     tracing::debug!("the stream of container events ended");
+                }
+                Err(error) if error.code() == tonic::Code::Unimplemented => {
+                    super::relist::run(&self.ctx.cri, |id| self.container_exited(id)).await
                 }
                 Err(error) => tracing::debug!(%error, "cannot subscribe to container events"),
             }
@@ -385,18 +368,17 @@ impl Pods {
         }
     }
 
-    fn heard(&self, event: &RuntimeEvent) {
-        let RuntimeEvent::Exited { container_id } = event else { return };
+    fn container_exited(&self, container_id: &str) {
         let workers = self.lock();
-        match workers.values().find(|worked| worked.handle.signals.knows(container_id)) {
-            Some(worked) => worked.handle.signals.container_ended(container_id),
+        match workers.values().find(|worker| worker.handle.signals.knows(container_id)) {
+            Some(worker) => worker.handle.signals.container_ended(container_id),
             // The container may be so new that its worker does not know the ID yet.
-            None => workers.values().for_each(|worked| worked.handle.signals.container_ended(container_id)),
+            None => workers.values().for_each(|worker| worker.handle.signals.container_ended(container_id)),
         }
     }
 
-    fn ring_all(&self) {
-        self.lock().values().for_each(|worked| worked.handle.signals.bell.notify_one());
+    fn wake_all(&self) {
+        self.lock().values().for_each(|worker| worker.handle.signals.wake.notify_one());
     }
 
     /// Terminates orphaned pods and removes orphaned directories.
@@ -435,9 +417,10 @@ impl Pods {
             }
             tracing::info!(pod = %pod.display(), "terminating an orphaned pod");
             let key = POD.key(pod.namespace(), pod.name());
-            let asked = Arc::new(pod);
-            let order = PodUpdate { pod: asked.clone(), is_gone: true, rejected: None, evicted: None, pending: None };
-            self.spawn(&mut workers, &uid, &key, Wanted::default(), asked, order);
+            let desired = Arc::new(pod);
+            let update =
+                PodUpdate { pod: desired.clone(), is_gone: true, rejected: None, evicted: None, pending: None };
+            self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);
         }
         Ok(())
     }
@@ -466,8 +449,8 @@ impl Pods {
     }
 }
 
-fn uid_of(worked: &WorkerEntry) -> String {
-    worked.handle.orders.borrow().pod.uid().to_owned()
+fn uid_of(worker: &WorkerEntry) -> String {
+    worker.handle.updates.borrow().pod.uid().to_owned()
 }
 
 fn created(object: Option<&ObjectRef>) -> Timestamp {

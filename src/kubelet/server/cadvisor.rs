@@ -84,7 +84,7 @@ fn read(ctx: &Context, pod: &PodStats, container: Option<&Used>) -> Group {
     let (mut found, mut path) = (Group::default(), pod.group_path(ctx));
     if let Some(cgroups) = &ctx.cgroups {
         if let Some(container) = container {
-            path = cgroups.container_path(&path, &container.id);
+            path = cgroups.container_path(&ctx.runtime_name, &path, &container.id);
         }
         let hierarchy = cgroups.hierarchy();
         let file = |name: &str| fs::read_to_string(hierarchy.dir(name.split('.').next()?, &path)?.join(name)).ok();

@@ -15,12 +15,12 @@ use crate::kubelet::spec::Pod;
 
 impl Worker {
     /// Executes the actions, until the pod must terminate or its grace period is shortened.
-    pub(super) async fn carry_out(&self, order: &PodUpdate, steps: &Steps, seen: &Arc<Seen>, probes: &mut Probes) {
-        let mut orders = self.orders.clone();
-        orders.mark_unchanged();
+    pub(super) async fn carry_out(&self, update: &PodUpdate, steps: &Steps, seen: &Arc<Seen>, probes: &mut Probes) {
+        let mut updates = self.updates.clone();
+        updates.mark_unchanged();
         let work = async {
             for step in &steps.steps {
-                if !self.step(&order.pod, step, seen).await {
+                if !self.step(&update.pod, step, seen).await {
                     break;
                 }
             }
@@ -33,10 +33,10 @@ impl Worker {
         loop {
             tokio::select! {
                 () = &mut work => return,
-                changed = orders.changed() => {
-                    let new = orders.borrow_and_update().clone();
+                changed = updates.changed() => {
+                    let new = updates.borrow_and_update().clone();
                     let ends = new.is_gone || new.pod.metadata.is_deleting() || new.evicted.is_some();
-                    let is_sooner = new.pod.grace_seconds() < order.pod.grace_seconds();
+                    let is_sooner = new.pod.grace_seconds() < update.pod.grace_seconds();
                     if changed.is_err() || (ends && (!is_killing || is_sooner)) {
                         tokio::select! {
                             () = &mut work => (),
@@ -45,14 +45,14 @@ impl Worker {
                         return;
                     }
                 }
-                () = self.signals.bell.notified() => {
-                    let Ok(fresh) = self.look(order.pod.uid(), &now_seen).await else { continue };
+                () = self.signals.wake.notified() => {
+                    let Ok(fresh) = self.look(update.pod.uid(), &now_seen).await else { continue };
                     now_seen = fresh;
-                    probes.follow(&order.pod, &now_seen);
+                    probes.follow(&update.pod, &now_seen);
                     lock(&self.memory).health = probes.health();
                     let told = Steps { waiting: steps.waiting.clone(), ..Steps::default() };
-                    let ending = self.ending(order);
-                    self.publish(order, &now_seen, &told, ending.as_ref()).await;
+                    let ending = self.ending(update);
+                    self.publish(update, &now_seen, &told, ending.as_ref()).await;
                 }
             }
         }
@@ -150,7 +150,7 @@ impl Worker {
         let old = seen.instances.iter().filter(|one| one.name == name && !one.is_running()).skip(1);
         for instance in old {
             if self.ctx.cri.remove_container(&instance.id).await.is_ok() && !instance.log_path.is_empty() {
-                let pod = history::id_of(&self.orders.borrow().pod);
+                let pod = history::id_of(&self.updates.borrow().pod);
                 let (name, restart) = (instance.name.clone(), instance.attempt);
                 history::retire(&self.ctx, pod, move |file| file.container == name && file.restart == restart).await;
             }

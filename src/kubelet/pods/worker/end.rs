@@ -10,8 +10,8 @@ use crate::kubelet::volumes::{self, mounts};
 
 impl Worker {
     /// Unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
-    pub(super) async fn clean(&self, order: &PodUpdate) -> bool {
-        let pod = &order.pod;
+    pub(super) async fn clean(&self, update: &PodUpdate) -> bool {
+        let pod = &update.pod;
         self.volumes.lock().await.mounted = None;
         self.ctx.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {
@@ -24,8 +24,8 @@ impl Worker {
         true
     }
 
-    pub(super) async fn delete(&self, order: &PodUpdate, seen: &Seen) {
-        let pod = &order.pod;
+    pub(super) async fn delete(&self, update: &PodUpdate, seen: &Seen) {
+        let pod = &update.pod;
         self.remove_remains(seen).await;
         if let Err(error) = report::delete(&self.ctx.client, pod).await {
             tracing::warn!(pod = %pod.display(), %error, "cannot delete a pod that has ended");

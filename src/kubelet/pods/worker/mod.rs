@@ -64,14 +64,14 @@ impl PodUpdate {
 
 /// A handle to a worker.
 pub struct Handle {
-    pub orders: watch::Sender<PodUpdate>,
+    pub updates: watch::Sender<PodUpdate>,
     pub signals: Arc<Signals>,
 }
 
 /// Notifications for a worker.
 #[derive(Default)]
 pub struct Signals {
-    pub bell: Arc<Notify>,
+    pub wake: Arc<Notify>,
     /// IDs of exited containers that CRI may still report as running.
     ended: Mutex<HashSet<String>>,
     /// IDs of all sandboxes and containers of the pod.
@@ -83,7 +83,7 @@ pub struct Signals {
 impl Signals {
     pub fn container_ended(&self, id: &str) {
         lock(&self.ended).insert(id.to_owned());
-        self.bell.notify_one();
+        self.wake.notify_one();
     }
 
     pub fn knows(&self, id: &str) -> bool {
@@ -93,7 +93,7 @@ impl Signals {
     /// A referenced ConfigMap or Secret has changed.
     pub fn source_changed(&self) {
         self.sources_changed.store(true, std::sync::atomic::Ordering::Relaxed);
-        self.bell.notify_one();
+        self.wake.notify_one();
     }
 
     /// The last known state in the runtime.
@@ -110,7 +110,7 @@ pub struct Worker {
     ctx: ContextRef,
     images: Arc<Images>,
     scope: Scope,
-    orders: watch::Receiver<PodUpdate>,
+    updates: watch::Receiver<PodUpdate>,
     signals: Arc<Signals>,
     memory: Mutex<Memory>,
     report: tokio::sync::Mutex<Report>,
@@ -122,15 +122,15 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(ctx: ContextRef, images: Arc<Images>, scope: &Scope, order: PodUpdate) -> (Self, Handle) {
-        let start_time = order.pod.start_time().unwrap_or_else(|| ctx.now());
-        let (sender, orders) = watch::channel(order);
+    pub fn new(ctx: ContextRef, images: Arc<Images>, scope: &Scope, update: PodUpdate) -> (Self, Handle) {
+        let start_time = update.pod.start_time().unwrap_or_else(|| ctx.now());
+        let (sender, updates) = watch::channel(update);
         let signals = Arc::new(Signals::default());
         let worker = Self {
             ctx,
             images,
             scope: scope.clone(),
-            orders,
+            updates,
             signals: signals.clone(),
             memory: Mutex::default(),
             report: tokio::sync::Mutex::default(),
@@ -138,98 +138,98 @@ impl Worker {
             calls: tokio::sync::Mutex::default(),
             start_time,
         };
-        (worker, Handle { orders: sender, signals })
+        (worker, Handle { updates: sender, signals })
     }
 
     /// Runs until the pod is terminated and deleted from the API.
     pub async fn run(mut self) {
-        let mut probes = Probes::new(self.ctx.clone(), &self.scope, self.signals.bell.clone());
+        let mut probes = Probes::new(self.ctx.clone(), &self.scope, self.signals.wake.clone());
         let mut seen = Arc::new(Seen::default());
         let mut is_cleaned = false;
         let mut kill_began: Option<Duration> = None;
         let mut told_waits = std::collections::BTreeMap::new();
         let mut applied = resize::Applied::default();
         let mut log_record = Default::default();
-        let mut starting_since = self.orders.borrow().pod.start_time().is_none().then(|| self.ctx.clock.elapsed());
+        let mut starting_since = self.updates.borrow().pod.start_time().is_none().then(|| self.ctx.clock.elapsed());
         let mut period = LOOK_PERIOD_MIN;
         loop {
-            let order = self.orders.borrow_and_update().clone();
-            seen = match self.look(order.pod.uid(), &seen).await {
+            let update = self.updates.borrow_and_update().clone();
+            seen = match self.look(update.pod.uid(), &seen).await {
                 Ok(now) => {
                     period = if now == seen { (period * 2).min(LOOK_PERIOD_MAX) } else { LOOK_PERIOD_MIN };
                     now
                 }
                 Err(error) => {
-                    tracing::warn!(pod = %order.pod.display(), %error, "cannot read the state of a pod from the container runtime");
+                    tracing::warn!(pod = %update.pod.display(), %error, "cannot read the state of a pod from the container runtime");
                     tokio::time::sleep(FAILURE_PAUSE).await;
                     continue;
                 }
             };
-            if !order.is_gone && order.rejected.is_none() {
-                Box::pin(history::record(&self.ctx, &order.pod, &mut log_record)).await;
+            if !update.is_gone && update.rejected.is_none() {
+                Box::pin(history::record(&self.ctx, &update.pod, &mut log_record)).await;
             }
             if let Some(since) = starting_since.take_if(|_| !seen.instances.is_empty()) {
                 POD_START_SECONDS.with(&[]).observe(self.ctx.clock.elapsed() - since);
             }
-            let ending = self.ending(&order);
-            if order.pod.metadata.is_deleting() && seen.is_quiet() {
+            let ending = self.ending(&update);
+            if update.pod.metadata.is_deleting() && seen.is_quiet() {
                 probes.stop();
             }
-            probes.follow(&order.pod, &seen);
+            probes.follow(&update.pod, &seen);
             lock(&self.memory).health = probes.health();
             let resizes = match ending {
-                None => resize::wanted(&order.pod, &seen, &mut applied),
+                None => resize::wanted(&update.pod, &seen, &mut applied),
                 Some(_) => resize::Resizes::default(),
             };
             lock(&self.memory).resized =
                 resize::ResizeReport { in_progress: !resizes.is_empty(), applied: applied.clone() };
             if !resizes.is_empty() {
-                self.publish(&order, &seen, &Steps::default(), None).await;
-                self.resize(&order.pod, &resizes, &mut applied).await;
-                let left = resize::wanted(&order.pod, &seen, &mut applied);
+                self.publish(&update, &seen, &Steps::default(), None).await;
+                self.resize(&update.pod, &resizes, &mut applied).await;
+                let left = resize::wanted(&update.pod, &seen, &mut applied);
                 lock(&self.memory).resized =
                     resize::ResizeReport { in_progress: !left.is_empty(), applied: applied.clone() };
             }
-            if order.pod.metadata.is_deleting() {
+            if update.pod.metadata.is_deleting() {
                 // Probe failures do not matter during termination.
                 lock(&self.memory).health.values_mut().for_each(|health| health.failed = None);
             }
             let steps = {
                 let memory = lock(&self.memory);
-                next_steps(&order.pod, ending.as_ref(), &seen, &memory, self.ctx.now())
+                next_steps(&update.pod, ending.as_ref(), &seen, &memory, self.ctx.now())
             };
-            self.tell_waits(&order.pod, &steps, &told_waits);
+            self.tell_waits(&update.pod, &steps, &told_waits);
             told_waits.clone_from(&steps.waiting);
-            self.publish(&order, &seen, &steps, ending.as_ref()).await;
+            self.publish(&update, &seen, &steps, ending.as_ref()).await;
 
             if steps.is_over && !is_cleaned {
-                is_cleaned = self.clean(&order).await;
+                is_cleaned = self.clean(&update).await;
                 kill_began = None;
                 if !is_cleaned {
                     tokio::time::sleep(FAILURE_PAUSE).await;
                     continue;
                 }
             }
-            if steps.is_over && order.pod.metadata.is_deleting() && !order.is_gone {
-                self.delete(&order, &seen).await;
+            if steps.is_over && update.pod.metadata.is_deleting() && !update.is_gone {
+                self.delete(&update, &seen).await;
             }
-            if steps.is_over && (order.is_gone || self.orders.has_changed().is_err()) {
-                self.forget(&order.pod, &seen).await;
+            if steps.is_over && (update.is_gone || self.updates.has_changed().is_err()) {
+                self.forget(&update.pod, &seen).await;
                 return;
             }
             if steps.steps.is_empty() {
                 if self.sources_changed() {
                     // A missing ConfigMap or Secret may exist now.
-                    self.refresh_volumes(&order.pod, &seen, &steps, true).await;
+                    self.refresh_volumes(&update.pod, &seen, &steps, true).await;
                     continue;
                 }
-                self.refresh_volumes(&order.pod, &seen, &steps, false).await;
-                self.wait(&order, &steps, period).await;
+                self.refresh_volumes(&update.pod, &seen, &steps, false).await;
+                self.wait(&update, &steps, period).await;
                 continue;
             }
             is_cleaned = false;
             let steps = shorten(steps, &mut kill_began, self.ctx.clock.elapsed());
-            self.carry_out(&order, &steps, &seen, &mut probes).await;
+            self.carry_out(&update, &steps, &seen, &mut probes).await;
         }
     }
 
@@ -272,7 +272,7 @@ impl Worker {
 
     /// Updates the metrics of exited containers.
     fn count_ends(&self, before: &Seen, now: &Seen) {
-        let pod = &self.orders.borrow().pod;
+        let pod = &self.updates.borrow().pod;
         let ran = |one: &&Instance| before.instance(&one.id).is_some_and(|old| old.exit().is_none());
         for instance in now.instances.iter().filter(ran) {
             let Some(exit) = instance.exit() else { continue };
@@ -281,15 +281,15 @@ impl Worker {
         }
     }
 
-    fn ending(&self, order: &PodUpdate) -> Option<Ending> {
-        let pod = &order.pod;
-        if order.is_gone || pod.metadata.is_deleting() {
+    fn ending(&self, update: &PodUpdate) -> Option<Ending> {
+        let pod = &update.pod;
+        if update.is_gone || pod.metadata.is_deleting() {
             return Some(Ending::Deleted);
         }
-        if order.rejected.is_some() || pod.is_terminal() {
+        if update.rejected.is_some() || pod.is_terminal() {
             return Some(Ending::Terminal);
         }
-        if let Some(eviction) = &order.evicted {
+        if let Some(eviction) = &update.evicted {
             return Some(Ending::Evicted(eviction.clone()));
         }
         let deadline = self.deadline(pod)?;
@@ -310,15 +310,15 @@ impl Worker {
         }
     }
 
-    async fn publish(&self, order: &PodUpdate, seen: &Seen, steps: &Steps, ending: Option<&Ending>) {
-        if order.is_gone {
+    async fn publish(&self, update: &PodUpdate, seen: &Seen, steps: &Steps, ending: Option<&Ending>) {
+        if update.is_gone {
             return;
         }
         let mut report = self.report.lock().await;
-        let mut pod = Pod::clone(&order.pod);
-        pod.status = report.base(&order.pod.status);
-        let status = match &order.rejected {
-            Some(why) if !order.pod.is_terminal() => status::rejected(&pod, why, self.start_time),
+        let mut pod = Pod::clone(&update.pod);
+        pod.status = report.base(&update.pod.status);
+        let status = match &update.rejected {
+            Some(why) if !update.pod.is_terminal() => status::rejected(&pod, why, self.start_time),
             _ => {
                 let memory = lock(&self.memory).clone();
                 let facts = Facts {
@@ -327,7 +327,7 @@ impl Worker {
                     memory: &memory,
                     steps,
                     ending,
-                    pending: order.pending.as_ref(),
+                    pending: update.pending.as_ref(),
                     host_ips: &self.ctx.config.node_ips(),
                     runtime: &self.ctx.runtime_name,
                     start_time: self.start_time,
@@ -336,7 +336,7 @@ impl Worker {
                 status::status_of(&facts)
             }
         };
-        self.send(&mut report, &order.pod, status).await;
+        self.send(&mut report, &update.pod, status).await;
     }
 
     async fn send(&self, report: &mut Report, pod: &Pod, status: Tree) {
@@ -346,11 +346,11 @@ impl Worker {
     }
 
     /// Waits for an update, a notification or the retry time, at most `period`.
-    async fn wait(&mut self, order: &PodUpdate, steps: &Steps, period: Duration) {
+    async fn wait(&mut self, update: &PodUpdate, steps: &Steps, period: Duration) {
         let now = self.ctx.now();
         let until = |at: Timestamp| at.since(now).max(Duration::from_millis(1));
         let mut limit = steps.ask_again_at.map_or(period, until).min(period);
-        if let Some(deadline) = self.deadline(&order.pod).filter(|_| !steps.is_over) {
+        if let Some(deadline) = self.deadline(&update.pod).filter(|_| !steps.is_over) {
             limit = limit.min(until(deadline));
         }
         let volumes = self.volumes.lock().await;
@@ -362,8 +362,8 @@ impl Worker {
             limit = limit.min(LAG_PERIOD);
         }
         tokio::select! {
-            _ = self.orders.changed() => (),
-            () = self.signals.bell.notified() => (),
+            _ = self.updates.changed() => (),
+            () = self.signals.wake.notified() => (),
             () = tokio::time::sleep(limit) => (),
         }
     }
