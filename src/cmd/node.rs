@@ -253,6 +253,8 @@ impl NetworkPlan {
 
     /// Waits until the cluster has assigned pod CIDRs to the node.
     async fn pod_cidrs(&self, cache: &Cache, failure: &watch::Sender<Option<String>>) -> Vec<IpNet> {
+        // Registration can take long on a slow machine, and says nothing about free CIDRs.
+        cache.until(|snap| snap.find::<Node>("", &self.overlay.node).map(drop)).await;
         let given = cache.until(|snap| {
             let node = snap.find::<Node>("", &self.overlay.node)?;
             let cidrs = overlay::pod_cidrs(&node);

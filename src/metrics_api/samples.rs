@@ -23,7 +23,8 @@ pub struct Samples {
 struct Node {
     /// When it was read last, on the monotonic clock.
     read_at: Duration,
-    is_failing: bool,
+    /// Failed scrapes in a row.
+    failures: u32,
     own: Option<Pair>,
     history: History,
     pods: HashMap<String, Pod>,
@@ -39,7 +40,7 @@ impl Samples {
     /// Stores a node's scrape result.
     pub fn add(&mut self, name: &str, reading: NodeReading, now: Duration) {
         let node = self.nodes.entry(name.to_owned()).or_default();
-        (node.read_at, node.is_failing) = (now, false);
+        (node.read_at, node.failures) = (now, 0);
         node.own = reading.node.map(|new| Pair::next(node.own.as_ref(), new));
         if let Some(usage) = node.own.and_then(|pair| pair.usage()) {
             node.history.add(&usage);
@@ -64,10 +65,11 @@ impl Samples {
         self.histories -= before.values().filter(|pod| pod.history.is_some()).count();
     }
 
-    /// Records a failed scrape. Returns whether the node was not failing before.
+    /// Records a failed scrape. Returns whether to report it: a single failure is usual while a kubelet starts.
     pub fn failed(&mut self, name: &str) -> bool {
         let node = self.nodes.entry(name.to_owned()).or_default();
-        !std::mem::replace(&mut node.is_failing, true)
+        node.failures = node.failures.saturating_add(1);
+        node.failures == 2
     }
 
     /// Forgets nodes that are gone.
@@ -80,7 +82,7 @@ impl Samples {
 
     /// Whether a responsive node still needs its second reading.
     pub fn waits_for_second_reading(&self) -> bool {
-        let waits = |node: &Node| !node.is_failing && node.own.is_some_and(|pair| !pair.has_before());
+        let waits = |node: &Node| node.failures == 0 && node.own.is_some_and(|pair| !pair.has_before());
         self.nodes.values().any(waits)
     }
 
@@ -134,7 +136,7 @@ mod tests {
         samples.add("n", reading(115, &["a/x"]), secs(15));
         assert_eq!(samples.pod("n", "a/x", secs(20)).unwrap().total().cpu_nanos, 250_000_000);
         assert_eq!((samples.pod("n", "a/y", secs(20)), samples.histories), (None, 1));
-        assert!(samples.failed("n") && !samples.failed("n"));
+        assert_eq!([(); 3].map(|()| samples.failed("n")), [false, true, false]);
         assert!(samples.node("n", secs(70)).is_some() && samples.node("n", secs(80)).is_none());
         assert_eq!(samples.pod_history("n", "a/x").len(), 1);
         samples.keep_only(&[]);
