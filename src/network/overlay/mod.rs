@@ -44,6 +44,9 @@ use crate::object::{Key, Status};
 
 /// Debounce interval: many nodes may join at once.
 const DEBOUNCE: Duration = Duration::from_millis(50);
+/// A sync reads the routes to all nodes, so larger clusters pause longer between syncs.
+const PAUSE_PER_NODE: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Retry interval after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 /// Resync interval.
@@ -93,10 +96,10 @@ pub fn is_private(cidr: &IpNet) -> bool {
 /// Connects this node's pods with those of all others until the scope stops.
 pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips: watch::Receiver<Vec<IpAddr>>) {
     let stopping = scope.clone();
-    let kernel_news = monitor::start(scope);
-    let (targets, asked) = watch::channel(Vec::new());
+    let kernel_changes = monitor::start(scope);
+    let (targets, probe_targets) = watch::channel(Vec::new());
     let (unreachable, found) = watch::channel(Vec::new());
-    let (mtu, told_mtu) = watch::channel(pods.mtu());
+    let (mtu, probe_mtu) = watch::channel(pods.mtu());
     let backend = config.backend;
     let overlay = Overlay {
         kernel: Kernel {
@@ -116,8 +119,8 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
     };
     scope.spawn("pod network between nodes", async move {
         tokio::select! {
-            () = overlay.run(kernel_news, node_ips, found) => (),
-            () = check::run(backend, told_mtu, asked, unreachable) => (),
+            () = overlay.run(kernel_changes, node_ips, found) => (),
+            () = check::run(backend, probe_mtu, probe_targets, unreachable) => (),
             () = stopping.stopping() => (),
         }
     });
@@ -138,7 +141,7 @@ pub async fn withdraw(api: &Api, config: &Config) {
     let own = api.cache.until(|snap| snap.find::<Node>("", &config.node)).await;
     let reporter = Reporter::new(config.node.clone(), api.client.clone(), api.recorder.clone());
     if let Err(error) = reporter.withdraw(&own, api.cache.now()).await {
-        tracing::warn!(%error, "cannot take back that the pod network is down");
+        tracing::warn!(%error, "cannot clear the condition NetworkUnavailable");
     }
 }
 
@@ -165,14 +168,14 @@ enum OverlayError {
     Apply(#[from] apply::ApplyError),
     #[error(transparent)]
     Pods(#[from] super::SetUpError),
-    #[error("cannot tell the other nodes how to reach this one's pods: {0}")]
+    #[error("cannot publish this node's network annotations: {0}")]
     Publish(Status),
 }
 
 impl Overlay {
     async fn run(
         mut self,
-        mut kernel_news: watch::Receiver<u64>,
+        mut kernel_changes: watch::Receiver<u64>,
         mut node_ips: watch::Receiver<Vec<IpAddr>>,
         mut unreachable: watch::Receiver<Vec<Problem>>,
     ) {
@@ -181,15 +184,16 @@ impl Overlay {
         loop {
             sleep(DEBOUNCE).await;
             self.update_peers(nodes.take());
-            kernel_news.mark_unchanged();
+            kernel_changes.mark_unchanged();
             let (ips, blocked) = (node_ips.borrow_and_update().clone(), unreachable.borrow_and_update().clone());
             let is_done = self.reconcile(&ips, blocked).await;
             let again = Instant::now() + if is_done { RESYNC_INTERVAL } else { RETRY };
-            let mut has_news = false;
-            while !has_news {
-                has_news = tokio::select! {
+            sleep(PAUSE_MAX.min(PAUSE_PER_NODE * self.peers.len() as u32)).await;
+            let mut has_changed = false;
+            while !has_changed {
+                has_changed = tokio::select! {
                     changes = nodes.next() => self.update_peers(changes),
-                    Ok(()) = kernel_news.changed() => true,
+                    Ok(()) = kernel_changes.changed() => true,
                     Ok(()) = node_ips.changed() => true,
                     Ok(()) = unreachable.changed() => true,
                     () = sleep_until(again) => true,
@@ -232,24 +236,24 @@ impl Overlay {
             problems.push(Problem::new("PodNetworkIsDown", why.clone()));
         }
         self.reporter.report_problems(problems);
-        let told = match &self.own {
+        let written = match &self.own {
             Some(own) => {
                 let now = self.cache.now();
                 self.reporter.set_condition(own, self.config.backend, failure.as_deref(), now).await
             }
             None => Ok(()), // its registration triggers another sync
         };
-        if let Err(error) = &told {
+        if let Err(error) = &written {
             tracing::debug!(%error, "cannot write the condition of the pod network");
         }
-        failure.is_none() && told.is_ok()
+        failure.is_none() && written.is_ok()
     }
 
     async fn connect(&mut self, node_ips: &[IpAddr], problems: &mut Vec<Problem>) -> Result<(), OverlayError> {
         let underlay = Underlay::find(&self.config, node_ips).await?;
         let mtu = underlay.pod_mtu(self.config.backend);
         if mtu != self.pods.mtu() {
-            tracing::info!(mtu, "the largest packet between nodes has changed");
+            tracing::info!(mtu, "the MTU of the pod network has changed");
             self.pods.set_mtu(mtu).await?;
         }
         self.mtu.send_if_modified(|known| std::mem::replace(known, mtu) != mtu);
