@@ -169,11 +169,19 @@ def round_trip_micros(client, server):
     return statistics.median(map(float, times)) * 1000
 
 
+def relative_throughput(nodes, pair):
+    rounds = [(gigabits(*nodes), gigabits(*pair)) for _ in range(scaled(3))]
+    of_nodes, of_pair = map(statistics.median, zip(*rounds))
+    return f"{of_pair / of_nodes:.0%} of {of_nodes:.1f} Gbit/s"
+
+
 def measure_backend(backend, target, nodes, pods):
     until("the pod network", lambda: pods[0].reaches(pods[1].ip, 1))
-    rounds = [(gigabits(*nodes), gigabits(*pods)) for _ in range(scaled(3))]
-    of_nodes, of_pods = map(statistics.median, zip(*rounds))
-    row(f"{backend}: throughput of pods relative to nodes", f"{of_pods / of_nodes:.0%} of {of_nodes:.1f} Gbit/s", target)
+    row(f"{backend}: throughput of pods relative to nodes", relative_throughput(nodes, pods), target)
+    for rate in (1, 10):
+        nodes[0].run(f"tc qdisc add dev eth0 root tbf rate {rate}gbit burst 1mb latency 20ms")
+        row(f"{backend}: the same on a link of {rate} Gbit/s", relative_throughput(nodes, pods), target)
+        nodes[0].run("tc qdisc delete dev eth0 root")
     row(f"{backend}: added round-trip time", f"{round_trip_micros(*pods) - round_trip_micros(*nodes):.0f} µs", "30 µs")
 
 
@@ -246,6 +254,8 @@ def main(cleanup):
     row("what", "measured", "target")
     row("---", "---", "---")
     measure_backend("vxlan", "75%", agents, pods)
+    tunnel_end = Host(agents[1].namespace, re.sub(r"\d+$", "0", pods[1].ip))
+    row("vxlan: the kernel's tunnel alone, without pods", relative_throughput(agents, (agents[0], tunnel_end)))
     row(f"RSS of an agent with {len(servers)} pods", agents[1].rss(), "25 MiB")
     cluster.start("host-gw")
     until("host-gw", lambda: not any(machine.run("ip link show type vxlan") for machine in cluster.machines))

@@ -1,6 +1,6 @@
 #!/bin/sh
-# train.sh BINARY: runs a server under what clients of a busy cluster ask, so that an instrumented build
-# learns which of its code is hot. Needs curl with HTTP/2. Nothing is measured; all it makes is gone afterwards.
+# train.sh BINARY - puts a server under the typical load of a busy cluster, for profile-guided optimization.
+# Needs curl with HTTP/2. Measures nothing and leaves nothing behind.
 set -eu
 
 binary=$1
@@ -90,3 +90,5 @@ while kill -0 $server 2>/dev/null; do
     sleep 0.2
 done
 server=''
+
+sh "$(dirname "$0")/train_ingress.sh" "$binary"

@@ -1,0 +1,46 @@
+#!/bin/sh
+# train_ingress.sh BINARY - the part of train.sh that sends requests through the ingress proxy.
+#
+# The proxy is part of a node. This node has its own user and network namespaces and no container runtime, so it
+# changes nothing on the machine. Without unshare, ip or user namespaces, the proxy stays untrained.
+set -eu
+binary=$1
+if [ "${2:-}" != isolated ]; then
+    unshare -rn ip link set lo up 2>/dev/null && exec unshare -rn sh "$0" "$binary" isolated
+    echo "not training the ingress proxy: 'unshare -rn ip link set lo up' fails" >&2
+    exit 0
+fi
+dir=$(mktemp -d) address=192.0.2.1 pids=''
+trap 'kill $pids 2>/dev/null; wait; rm -rf "$dir"' EXIT
+trap 'exit 1' INT TERM
+export KUBECONFIG="$dir/kubeconfig" no_proxy='*' NO_PROXY='*'
+
+await() {
+    for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.2; done
+    tail "$dir/log" >&2
+    exit 1
+}
+
+ip link set lo up
+ip address add $address/32 dev lo
+"$binary" server --config /dev/null --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-name train --node-ip $address \
+    --container-runtime-endpoint "$dir/absent.sock" --flannel-backend none >"$dir/log" 2>&1 &
+pids=$!
+# Only the server's profile counts.
+export LLVM_PROFILE_FILE=/dev/null
+await "$binary" kubectl get ingressclass skiff
+"$binary" kubectl proxy --address $address --port 8000 >/dev/null &
+pids="$pids $!"
+"$binary" kubectl create -f - >/dev/null <<END
+apiVersion: v1
+kind: List
+items:
+- {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
+- {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web, labels: {kubernetes.io/service-name: web}},
+   addressType: IPv4, ports: [{port: 8000}], endpoints: [{addresses: [$address]}]}
+END
+"$binary" kubectl create ingress web --rule 'localhost/*=web:80,tls' >/dev/null
+await curl -fk https://localhost/version
+for protocol in --http1.1 --http2; do
+    curl -fk --fail-early --no-progress-meter --max-time 60 --parallel $protocol 'https://localhost/version?[1-20000]' >/dev/null
+done
