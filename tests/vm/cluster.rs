@@ -1,7 +1,7 @@
 //! A cluster of three machines: the server of the previous steps and two agents.
 
 use super::machine::Machine;
-use super::steps::{IMAGE, install_with};
+use super::steps::{IMAGE, install_with, uninstall};
 
 /// The only address of the load balancer pool.
 const POOL: &str = "10.77.0.200";
@@ -70,6 +70,14 @@ pub fn wireguard(server: &Machine) {
     }
     all_pods_answer(server, 3);
     assert_ne!(server.run("cat /sys/class/net/skiff-wg/statistics/rx_packets"), "0");
+}
+
+/// Uninstalls the agents and switches them off, so that later steps boot new machines.
+pub fn leave(server: &Machine) {
+    for agent in [2, 4].map(|number| server.other(number)) {
+        uninstall(&agent);
+        agent.cut_power();
+    }
 }
 
 fn configure(server: &Machine, more: &str) {

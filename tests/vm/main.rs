@@ -9,6 +9,7 @@ mod cluster;
 #[path = "../e2e/image.rs"]
 mod image;
 mod machine;
+mod offline;
 mod release;
 mod steps;
 

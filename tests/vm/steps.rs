@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, image, release};
+use super::{cluster, image, offline, release};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -25,12 +25,15 @@ pub const STEPS: &[(&str, Step)] = &[
     ("policy", cluster::policy),
     ("replace", cluster::replace),
     ("wireguard", cluster::wireguard),
+    ("leave", cluster::leave),
     ("uninstall", uninstall),
     ("download", release::download),
     ("plan", release::plan),
     ("failed_plan", release::failed_plan),
     ("downgrade", release::downgrade),
     ("uninstall_release", uninstall),
+    ("offline", offline::install),
+    ("uninstall_offline", uninstall),
 ];
 
 fn install(m: &Machine) {
@@ -161,7 +164,7 @@ fn cgroupfs(m: &Machine) {
     m.wait("kubectl exec plain -- true");
 }
 
-fn uninstall(m: &Machine) {
+pub fn uninstall(m: &Machine) {
     m.run("skiff-uninstall.sh");
     let left =
         m.run("ls -d /var/lib/skiff /etc/skiff /run/skiff 2>/dev/null; ip -o link show skiff0 2>/dev/null; true");
