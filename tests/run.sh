@@ -4,7 +4,7 @@
 #   tests/run.sh          everything
 #   tests/run.sh quick    what needs neither root nor containerd
 #   tests/run.sh lint     rustfmt and clippy
-#   tests/run.sh vm       the installation on emulated Debian machines, which takes a quarter of an hour
+#   tests/run.sh vm       the installation on emulated Debian machines, which takes about half an hour
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it:
 # SKIFF_REFERENCE, SKIFF_FIDELITY, SKIFF_DIFFERENTIAL and SKIFF_MANIFESTS name its location.
