@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::machine::Machine;
-use super::steps::{IMAGE, binary};
+use super::steps::{IMAGE, binary, nothing_is_left};
 use super::{cluster, image};
 
 /// Makes a bundle with the container runtime of this machine, and keeps the files that an offline installation needs.
@@ -56,6 +56,14 @@ pub fn install(server: &Machine) {
     }
     server.run(&format!("kubectl run client --image={IMAGE} -- sleep 1000000"));
     cluster::spread(server);
+}
+
+/// The bundle's programs are removed too, so the check unpacks nft again.
+pub fn uninstall(server: &Machine) {
+    let agent = server.other(2);
+    agent.run("skiff-uninstall.sh");
+    agent.run("tar -xf offline/skiff-bundle-* runtime && ln -s /root/runtime/bin/nft /usr/sbin");
+    nothing_is_left(&agent);
 }
 
 fn install_bundle(m: &Machine, files: &Path, variables: &str) {

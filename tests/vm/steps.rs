@@ -33,7 +33,7 @@ pub const STEPS: &[(&str, Step)] = &[
     ("downgrade", release::downgrade),
     ("uninstall_release", uninstall),
     ("offline", offline::install),
-    ("uninstall_offline", uninstall),
+    ("uninstall_offline", offline::uninstall),
 ];
 
 fn install(m: &Machine) {
@@ -166,6 +166,10 @@ fn cgroupfs(m: &Machine) {
 
 pub fn uninstall(m: &Machine) {
     m.run("skiff-uninstall.sh");
+    nothing_is_left(m);
+}
+
+pub fn nothing_is_left(m: &Machine) {
     let left =
         m.run("ls -d /var/lib/skiff /etc/skiff /run/skiff 2>/dev/null; ip -o link show skiff0 2>/dev/null; true");
     assert_eq!(left, "");
