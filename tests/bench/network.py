@@ -51,6 +51,13 @@ def until(what, probe, pause=0.05):
     sys.exit(f"timed out waiting for {what}")
 
 
+def connect_as_admin(data, ip, port, timeout):
+    tls = f"{data}/server/tls"
+    context = ssl.create_default_context(cafile=f"{tls}/server-ca.crt")
+    context.load_cert_chain(f"{tls}/client-admin.crt", f"{tls}/client-admin.key")
+    return http.client.HTTPSConnection(ip, port, context=context, timeout=timeout)
+
+
 def enter(descriptor):
     if LIBC.setns(descriptor, 0) != 0:
         sys.exit(f"setns: {os.strerror(ctypes.get_errno())}")
@@ -127,10 +134,7 @@ class Cluster:
             agent.start(f"agent --server https://{server.ip}:6443 --token-file {server.data}/server/token")
 
     def connect(self):
-        tls = f"{self.machines[0].data}/server/tls"
-        context = ssl.create_default_context(cafile=f"{tls}/server-ca.crt")
-        context.load_cert_chain(f"{tls}/client-admin.crt", f"{tls}/client-admin.key")
-        self.api = http.client.HTTPSConnection(self.machines[0].ip, 6443, context=context, timeout=30)
+        self.api = connect_as_admin(self.machines[0].data, self.machines[0].ip, 6443, timeout=30)
         return self.call("GET", "/api/v1/namespaces/default/serviceaccounts/default")
 
     def call(self, method, path, body=None):

@@ -6,20 +6,18 @@ Unlike `cargo bench --bench store`, this needs only the binaries, so it compares
 
 import base64
 import concurrent.futures
-import http.client
 import json
 import pathlib
 import random
 import re
 import socket
-import ssl
 import subprocess
 import sys
 import tempfile
 import time
 
 sys.dont_write_bytecode = True
-from network import run, until
+from network import connect_as_admin, run, until
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 CLIENTS = 8
@@ -44,10 +42,7 @@ class Server:
         self.process.wait()
 
     def connect(self):
-        tls = f"{self.data}/server/tls"
-        context = ssl.create_default_context(cafile=f"{tls}/server-ca.crt")
-        context.load_cert_chain(f"{tls}/client-admin.crt", f"{tls}/client-admin.key")
-        return http.client.HTTPSConnection("127.0.0.1", self.port, context=context, timeout=60)
+        return connect_as_admin(self.data, "127.0.0.1", self.port, timeout=60)
 
     def wait(self):
         until("the server", lambda: call(self.connect(), "GET", "/readyz"), pause=0.01)
