@@ -19,7 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
 use tokio::net::UnixListener;
 
-use crate::encryption::{found, read, texts_of, write};
+use crate::encryption::{found, read, value_of, write};
 use crate::server::Server;
 
 /// The response of the Status call.
@@ -151,17 +151,17 @@ async fn kms_encryption_handles_key_rotation_and_plugin_outages() {
     let flag = format!("--encryption-provider-config={}", rules.display());
     let plugin = Plugin::start(&socket);
     let mut server = Server::start_with(&[&flag]).await;
-    let secrets = texts_of("kept by somebody else");
-    write(&server, "a", "kept by somebody else").await;
-    assert_eq!(found(&server.data(), &secrets), Vec::<PathBuf>::new());
+    let secret = "kept by somebody else";
+    write(&server, "a", secret).await;
+    assert_eq!(found(&server.data(), secret), Vec::<PathBuf>::new());
     assert!(is_well(&server).await);
 
     // A hanging plugin fails the health check but does not block writes.
     plugin.hangs.store(true, Ordering::SeqCst);
     std::fs::write(&rules, format!("{text}# look at it\n")).expect("a file");
     until_well(&server, false).await;
-    write(&server, "b", "kept by somebody else").await;
-    assert_eq!(found(&server.data(), &secrets), Vec::<PathBuf>::new());
+    write(&server, "b", secret).await;
+    assert_eq!(found(&server.data(), secret), Vec::<PathBuf>::new());
     plugin.hangs.store(false, Ordering::SeqCst);
     until_well(&server, true).await;
 
@@ -189,7 +189,7 @@ async fn kms_encryption_handles_key_rotation_and_plugin_outages() {
     let _plugin = Plugin::start(&socket);
     server.launch().await;
     for name in ["a", "b"] {
-        assert_eq!(read(&server, name).await, "kept by somebody else");
+        assert_eq!(read(&server, name).await, value_of(secret));
     }
 }
 
