@@ -125,7 +125,7 @@ mod tests {
     fn modules_import_only_what_is_served() {
         for (name, content_type, text) in ASSETS.iter().filter(|(_, content_type, _)| *content_type == SCRIPT) {
             let text = std::str::from_utf8(text).unwrap();
-            let imports = text.lines().filter_map(|line| line.split_once(" from \"./")?.1.strip_suffix("\";"));
+            let imports = text.split("\"./").skip(1).filter_map(|rest| rest.split('"').next());
             for import in imports {
                 assert!(ASSETS.iter().any(|(known, ..)| *known == import), "{name} ({content_type}) imports {import}");
             }

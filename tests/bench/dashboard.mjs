@@ -1,4 +1,4 @@
-// Measures the dashboard's first meaningful paint, and scrolling through a list of pods.
+// Measures the dashboard's first meaningful paint with an empty cache, and scrolling through a list of pods.
 //
 //   SKIFF_BINARY=… [PODS=5000] [RUNS=7] node tests/bench/dashboard.mjs FOLDER_WITH_NODE_MODULES
 //
@@ -42,15 +42,19 @@ async function scroll(count) {
 }
 
 await withDashboard(async ({ kubectl, newPage, url }) => {
-  const paints = [];
-  for (let run = 0; run < RUNS; run += 1) {
-    const page = await newPage();
-    await page.addInitScript(observePaint);
-    await page.goto(url);
-    paints.push(await page.evaluate(() => window.painted));
-    await page.close();
+  // A new window keeps the browser busy for a moment.
+  for (const [where, pauseMs] of [["a new window", 0], ["an open window", 1_500]]) {
+    const paints = [];
+    for (let run = 0; run < RUNS; run += 1) {
+      const page = await newPage();
+      await page.addInitScript(observePaint);
+      await page.waitForTimeout(pauseMs);
+      await page.goto(url);
+      paints.push(await page.evaluate(() => window.painted));
+      await page.close();
+    }
+    row(`first meaningful paint in ${where}, median of ${RUNS}`, quantile(paints, 0.5));
   }
-  row(`first meaningful paint, empty cache, median of ${RUNS}`, quantile(paints, 0.5));
 
   kubectl(["create", "-f", "-"], pods(PODS));
   const page = await newPage();

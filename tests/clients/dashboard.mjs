@@ -42,6 +42,11 @@ await withDashboard(async ({ kubectl, newPage, url }) => {
     await page.waitForSelector("h1:has-text('Overview')");
     if (page.url().includes("token")) throw new Error("the token stays in the address");
   });
+  await check("a link to a list opens it directly", async () => {
+    await page.goto("about:blank");
+    await at("#/r/core/v1/namespaces");
+    await page.waitForSelector("td:has-text('kube-system')");
+  });
   await check("lists are live, and names are text", async () => {
     await at("#/r/core/v1/configmaps");
     await page.waitForSelector("td:has-text('notes')");

@@ -35,4 +35,7 @@ export const rate = (value) => `${scaled(value, 1000, ["B", "kB", "MB", "GB"])}/
 export const cores = (value) => (value < 1 ? `${Math.round(value * 1000)}m` : value.toPrecision(value < 10 ? 2 : 3));
 export const percent = (part, whole) => (whole > 0 ? `${Math.round((100 * part) / whole)} %` : "–");
 export const count = (number, noun, plural = `${noun}s`) => `${number} ${number === 1 ? noun : plural}`;
-export const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit" }).format;
+
+// Created on first use: loading the locale data would delay the first paint.
+let clockFormat;
+export const clock = (time) => (clockFormat ||= new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit" })).format(time);

@@ -39,7 +39,7 @@ class Collection {
     this.listeners = new Set();
   }
 
-  /** Calls `listener` after changes, at most once for each frame. Returns what ends it. */
+  /** Calls `listener` after each change. Returns what ends it. */
   subscribe(listener) {
     clearTimeout(this.idle);
     this.listeners.add(listener);
@@ -60,12 +60,7 @@ class Collection {
   get all() { return [...this.items.values()]; }
 
   changed() {
-    if (this.isTelling) return;
-    this.isTelling = true;
-    requestAnimationFrame(() => {
-      this.isTelling = false;
-      for (const listener of [...this.listeners]) listener();
-    });
+    for (const listener of [...this.listeners]) listener();
   }
 
   async run() {

@@ -7,25 +7,32 @@ import { MENU, NAMESPACE, discover, keyOf, rediscover } from "./kinds.js";
 import { button, linkToAll, message, namesOf } from "./parts.js";
 import { settings } from "./settings.js";
 import { signIn } from "./signin.js";
-import { openSearch } from "./search.js";
 import { overview } from "./overview.js";
-import { topology } from "./topology.js";
-import { logSearch } from "./logsearch.js";
-import { openCreate } from "./create.js";
-import { list } from "./list.js";
-import { detail } from "./detail.js";
 
 const root = document.getElementById("app");
 const shell = { user: null, resources: new Map(), error: null, isMenuOpen: false, view: null, address: "" };
 
-/** Addresses and their views. A view is `{title, render(), stop?()}`; it calls `update` when it has changed. */
+const DEFERRED_MS = 1_000;
+let loading;
+/** The exports of the modules that the overview does not need. They load on first use, or soon after it is shown. */
+function deferred() {
+  loading ||= Promise.all([import("./create.js"), import("./detail.js"), import("./list.js"), import("./logsearch.js"), import("./search.js"), import("./topology.js")]);
+  return loading.then((modules) => Object.assign({}, ...modules), (error) => {
+    shell.error = new Error("A part of the dashboard could not be loaded. Reload the page.");
+    update();
+    throw error;
+  });
+}
+const openSearch = async () => (await deferred()).openSearch(shell.resources);
+const openCreate = async () => (await deferred()).openCreate();
+
+/** Addresses and their views; all others show the overview. A view is `{title, render(), stop?()}`; it calls `update` when it has changed. */
 const ROUTES = [
-  [/^#\/topology$/, () => topology(update)],
-  [/^#\/logs(?:\?|$)/, () => logSearch(update)],
-  [/^#\/r\/([^/]+)\/([^/]+)\/([^/]+)$/, ([group, version, plural]) => list(resourceAt(group, version, plural), update)],
-  [/^#\/o\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)(?:\/(\w+))?$/, ([group, version, plural, namespace, name, tab]) =>
+  [/^#\/topology$/, ({ topology }) => topology(update)],
+  [/^#\/logs(?:\?|$)/, ({ logSearch }) => logSearch(update)],
+  [/^#\/r\/([^/]+)\/([^/]+)\/([^/]+)$/, ({ list }, [group, version, plural]) => list(resourceAt(group, version, plural), update)],
+  [/^#\/o\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)(?:\/(\w+))?$/, ({ detail }, [group, version, plural, namespace, name, tab]) =>
     detail(resourceAt(group, version, plural), namespace === "-" ? "" : namespace, name, tab, update)],
-  [/^/, () => overview(update)],
 ];
 
 function resourceAt(group, version, plural) {
@@ -52,9 +59,9 @@ function page() {
       button("☰", () => { shell.isMenuOpen = !shell.isMenuOpen; update(); }, "menu-button"),
       h("a", { href: "#/", className: "brand" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "skiff"),
       namespaces(),
-      h("button", { type: "button", className: "search-button", onclick: () => openSearch(shell.resources) }, "Search", h("kbd", null, "/")),
+      h("button", { type: "button", className: "search-button", onclick: openSearch }, "Search", h("kbd", null, "/")),
       button("Create", openCreate),
-      button(settings.theme === "dark" ? "☀" : "☾", switchTheme, "icon-button"),
+      h("button", { type: "button", className: "theme-button", title: "Switch the theme", onclick: switchTheme }),
       h("details", { className: "account" }, h("summary", null, shell.user.username), h("div", null,
         h("p", { className: "quiet" }, (shell.user.groups || []).join(", ")), button("Sign out", leave)))),
     h("nav", { onclick: (event) => { shell.isMenuOpen &&= !event.target.href; update(); } }, menu()),
@@ -103,15 +110,14 @@ function switchTheme() {
 }
 
 /** Shows the view that the address names. */
-function open() {
+async function open() {
+  const { hash } = location;
+  const [pattern, make] = ROUTES.find((route) => route[0].test(hash)) || [];
+  const views = make && await deferred();
+  if (hash !== location.hash || !shell.user) return;
   shell.view?.stop?.();
-  shell.address = `${location.hash} ${settings.namespace}`;
-  for (const [pattern, make] of ROUTES) {
-    const match = pattern.exec(location.hash);
-    if (!match) continue;
-    shell.view = make(match.slice(1).map((step) => step && decodeURIComponent(step)));
-    break;
-  }
+  shell.address = `${hash} ${settings.namespace}`;
+  shell.view = make ? make(views, pattern.exec(hash).slice(1).map((step) => step && decodeURIComponent(step))) : overview(update);
   window.scrollTo(0, 0);
   update();
 }
@@ -148,10 +154,11 @@ addEventListener("keydown", (event) => {
   const isSearch = (event.key === "/" && !isTyping) || (event.key === "k" && (event.ctrlKey || event.metaKey));
   if (!isSearch || !shell.user) return;
   event.preventDefault();
-  openSearch(shell.resources);
+  openSearch();
 });
 
 settings.apply();
+setTimeout(deferred, DEFERRED_MS);
 // `skiff ui` hands over its token in the part of the address that browsers do not send.
 const handed = /^#token=([\w.~-]+)$/.exec(location.hash);
 if (handed) history.replaceState(null, "", `${location.pathname}#/`);
