@@ -100,6 +100,16 @@ await withDashboard(async ({ kubectl, newPage, url }) => {
     await act("Roll back");
     await until("the first image", () => get(".spec.template.spec.containers[0].image") === "web:1");
   });
+  await check("a warning links to its object, and a role lists what it allows", async () => {
+    kubectl(["create", "role", "reader", "--verb=get", "--resource=deployments", "--resource-name=web"]);
+    kubectl(["create", "-f", "-"], JSON.stringify({
+      apiVersion: "v1", kind: "Event", metadata: { name: "unused" }, type: "Warning",
+      involvedObject: { apiVersion: "rbac.authorization.k8s.io/v1", kind: "Role", namespace: "default", name: "reader" },
+    }));
+    await at("#/");
+    await page.click("a:text-is('Role reader')");
+    await page.waitForSelector("li:has-text('deployments.apps named web')");
+  });
   await check("a long list scrolls to its end with few rows in the document", async () => {
     kubectl(["create", "-f", "-"], pods(200));
     await at("#/r/core/v1/pods");

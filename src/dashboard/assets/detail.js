@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { pathOf, request, watch, ApiError } from "./api.js";
 import { objects } from "./live.js";
-import { AUTOSCALER, DAEMON_SET, DEPLOYMENT, EVENT, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET, resourceOf } from "./kinds.js";
+import { AUTOSCALER, DAEMON_SET, DEPLOYMENT, EVENT, JOB, NODE, POD, RBAC, REPLICA_SET, SERVICE, STATEFUL_SET, keyOf, resourceOf } from "./kinds.js";
 import { levelOf, nodeHealth, podHealth, workloadHealth } from "./health.js";
 import { age, bytes, cores, count, quantity } from "./format.js";
 import { badge, button, card, chips, facts, linkTo, linkToAll, linkToLogs, message, meter, namesOf } from "./parts.js";
@@ -169,10 +169,11 @@ function summary({ object, owners }, resource, related) {
     ])),
     resource.kind === "Node" && status.allocatable && card("Requested by containers", requested(status.allocatable, related.pods(object))),
     status.conditions?.length > 0 && card("Conditions", h("ul", { className: "rows" }, status.conditions.map((one) => h("li", { key: one.type },
-      badge({ level: conditionLevel(one), word: one.type }), h("span", { className: "quiet" }, [one.reason, one.message].filter(Boolean).join(": ") || one.status))))),
+      badge({ level: conditionLevel(one), word: one.status === "True" ? one.type : `${one.type}: ${one.status}` }), h("span", { className: "quiet" }, [one.reason, one.message].filter(Boolean).join(": ")))))),
     spec.containers && card("Containers", [...(spec.initContainers || []), ...spec.containers].map((one) => container(one, status))),
     object.data && card("Data", h("ul", { className: "rows" }, Object.entries(object.data).map(([key, value]) => h("li", { key }, h("code", null, key),
       h("span", { className: "quiet" }, resource.kind === "Secret" ? bytes(atob(value).length) : bytes(new Blob([value]).size)))))),
+    resource.group === RBAC && card("Permissions", permissions(object)),
     related.hasPods && card("Pods", pods(related.pods(object))),
     card("Events", events(related.events())));
 }
@@ -194,6 +195,15 @@ function autoscaler(found) {
 
 const rules = ({ metadata, spec }) => spec.rules?.map(({ host = "*", http }) => http?.paths.map(({ path = "", backend: { service } }) =>
   h("div", null, `${host}${path} → `, service && h("a", { href: linkTo(SERVICE, metadata.namespace, service.name) }, `${service.name}:${service.port.name || service.port.number}`))));
+
+/** What a role allows, or to whom a binding grants which role. */
+function permissions({ rules: allowed, roleRef, subjects }) {
+  if (roleRef) return facts([roleRef, ...(subjects || [])].map(({ kind, namespace, name }) => [kind, namespace ? `${namespace}/${name}` : name]));
+  return h("ul", { className: "rows" }, allowed?.map(({ verbs, apiGroups, resources, resourceNames, nonResourceURLs }) => h("li", null,
+    h("strong", null, verbs.join(", ")),
+    (nonResourceURLs || apiGroups.flatMap((group) => resources.map((plural) => keyOf({ group, plural })))).join(", "),
+    resourceNames && ` named ${resourceNames.join(", ")}`)));
+}
 
 function podUsage({ metadata }) {
   const used = usage.pods.get(`${metadata.namespace}/${metadata.name}`);

@@ -5,6 +5,7 @@ import { request } from "./api.js";
 const core = (kind, plural, namespaced = true) => ({ group: "", version: "v1", kind, plural, namespaced });
 const of = (group, kind, plural, namespaced = true, version = "v1") => ({ group, version, kind, plural, namespaced });
 
+export const RBAC = "rbac.authorization.k8s.io";
 export const POD = core("Pod", "pods");
 export const NODE = core("Node", "nodes", false);
 export const SERVICE = core("Service", "services");
@@ -30,8 +31,9 @@ export const MENU = [
     of("networking.k8s.io", "NetworkPolicy", "networkpolicies")]],
   ["Storage", [CLAIM, core("PersistentVolume", "persistentvolumes", false),
     of("storage.k8s.io", "StorageClass", "storageclasses", false)]],
-  ["Configuration", [core("ConfigMap", "configmaps"), core("Secret", "secrets"),
-    core("ServiceAccount", "serviceaccounts")]],
+  ["Configuration", [core("ConfigMap", "configmaps"), core("Secret", "secrets")]],
+  ["Access", [core("ServiceAccount", "serviceaccounts"), of(RBAC, "Role", "roles"), of(RBAC, "RoleBinding", "rolebindings"),
+    of(RBAC, "ClusterRole", "clusterroles", false), of(RBAC, "ClusterRoleBinding", "clusterrolebindings", false)]],
 ];
 
 let discovered;
@@ -70,8 +72,10 @@ async function load() {
 
 export const keyOf = ({ group, plural }) => (group ? `${plural}.${group}` : plural);
 
-/** The resource of a reference such as an owner's. */
-export async function resourceOf(apiVersion, kind) {
+/** The one of the discovered `resources` that a reference such as an owner's names. */
+export function resourceIn(resources, { apiVersion = "v1", kind }) {
   const [group] = apiVersion.includes("/") ? apiVersion.split("/") : [""];
-  return [...(await discover()).values()].find((one) => one.group === group && one.kind === kind);
+  return [...resources.values()].find((one) => one.group === group && one.kind === kind);
 }
+
+export const resourceOf = async (apiVersion, kind) => resourceIn(await discover(), { apiVersion, kind });

@@ -117,7 +117,7 @@ async function open() {
   if (hash !== location.hash || !shell.user) return;
   shell.view?.stop?.();
   shell.address = `${hash} ${settings.namespace}`;
-  shell.view = make ? make(views, pattern.exec(hash).slice(1).map((step) => step && decodeURIComponent(step))) : overview(update);
+  shell.view = make ? make(views, pattern.exec(hash).slice(1).map((step) => step && decodeURIComponent(step))) : overview(shell.resources, update);
   window.scrollTo(0, 0);
   update();
 }

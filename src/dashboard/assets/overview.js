@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { objects } from "./live.js";
-import { CLAIM, DAEMON_SET, DEPLOYMENT, EVENT, NODE, POD, STATEFUL_SET } from "./kinds.js";
+import { CLAIM, DAEMON_SET, DEPLOYMENT, EVENT, NODE, POD, STATEFUL_SET, resourceIn } from "./kinds.js";
 import { BAD, GOOD, DONE, nodeHealth, podHealth, workloadHealth } from "./health.js";
 import { age, bytes, cores, quantity, rate } from "./format.js";
 import { badge, card, dot, linkTo, linkToAll, message, meter } from "./parts.js";
@@ -16,7 +16,7 @@ const ROWS_MAX = 6;
 const PROBLEMS_MAX = 20;
 const CHECKED = [[NODE, nodeHealth], [DEPLOYMENT, workloadHealth], [STATEFUL_SET, workloadHealth], [DAEMON_SET, workloadHealth], [POD, podHealth]];
 
-export function overview(update) {
+export function overview(resources, update) {
   const { namespace } = settings;
   const live = new Map([...CHECKED.map(([resource]) => resource), CLAIM, EVENT].map((resource) =>
     [resource, objects(resource, resource.namespaced ? namespace : "")]));
@@ -53,13 +53,18 @@ export function overview(update) {
     })), all.length > PROBLEMS_MAX && h("p", { className: "quiet" }, `and ${all.length - PROBLEMS_MAX} more`)];
   };
 
+  const reference = (target) => {
+    const resource = resourceIn(resources, target);
+    return h("a", { href: resource && linkTo(resource, target.namespace, target.name) }, `${target.kind} ${target.name}`);
+  };
+
   const events = () => {
     const time = (event) => event.series?.lastObservedTime || event.lastTimestamp || event.eventTime || event.metadata.creationTimestamp;
     const warnings = live.get(EVENT).all.filter((one) => one.type === "Warning").sort((a, b) => time(b).localeCompare(time(a)));
     if (!warnings.length) return h("p", { className: "quiet" }, "No warnings in the last hour.");
     return h("ul", { className: "rows" }, warnings.slice(0, EVENTS_MAX).map((event) => h("li", { key: event.metadata.uid },
       h("time", { className: "quiet" }, age(time(event))), h("strong", null, event.reason),
-      h("span", { className: "quiet" }, `${event.involvedObject.kind} ${event.involvedObject.name}`), h("span", { className: "clip", title: event.message }, event.message))));
+      reference(event.involvedObject), h("span", { className: "clip", title: event.message }, event.message))));
   };
 
   const capacity = (name) => live.get(NODE).all.reduce((sum, node) => sum + quantity(node.status?.allocatable?.[name]), 0);
