@@ -2,6 +2,7 @@
 
 use super::{Attributes, Plugin};
 use crate::object::Status;
+use crate::object::field::FieldErrors;
 use crate::object::tree::{Tree, TreePath};
 
 /// Lists of a pod, with the image and the pull policy of their items.
@@ -32,8 +33,9 @@ impl Plugin for AlwaysPullImages {
         for (list, image, policy) in IMAGES {
             let mut items = pod.items(list).iter().enumerate();
             if let Some((index, item)) = items.find(|(_, item)| item.has(image) && item.text(policy) != "Always") {
-                let why = format!("Unsupported value: {:?}: supported values: \"Always\"", item.text(policy));
-                return Err(on.forbidden(pod, format!("{list}[{index}].{policy}: {why}")));
+                let mut errors = FieldErrors::default();
+                errors.not_supported(format!("{list}[{index}].{policy}"), item.text(policy), &["Always"]);
+                return Err(on.forbidden(pod, errors.message()));
             }
         }
         Ok(())

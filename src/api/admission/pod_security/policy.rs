@@ -34,6 +34,16 @@ pub struct Policy {
 /// An invalid label: its name, its value and the expected values.
 pub type InvalidLabel = (String, String, &'static str);
 
+/// The labels after the prefix, and what an invalid value counts as.
+const LABELS: &[(&str, &str)] = &[
+    ("enforce", "restricted"),
+    ("enforce-version", "latest"),
+    ("audit", "privileged"),
+    ("audit-version", "latest"),
+    ("warn", "privileged"),
+    ("warn-version", "latest"),
+];
+
 const LEVELS: &[(&str, Level)] =
     &[("privileged", Level::Privileged), ("baseline", Level::Baseline), ("restricted", Level::Restricted)];
 
@@ -50,10 +60,16 @@ impl fmt::Display for Standard {
 impl Policy {
     /// Parses the labels, which override `defaults`. Also returns the invalid ones.
     pub fn of(labels: &StringMap, defaults: &Self) -> (Self, Vec<InvalidLabel>) {
-        let mut wrong = Vec::new();
-        let enforce = read(labels, "enforce", defaults.enforce, Level::Restricted, &mut wrong);
-        let audit = read(labels, "audit", defaults.audit, Level::Privileged, &mut wrong);
-        let mut warn = read(labels, "warn", defaults.warn, Level::Privileged, &mut wrong);
+        let (mut policy, mut wrong) = (*defaults, Vec::new());
+        for (key, fallback) in LABELS {
+            let label = format!("{PREFIX}{key}");
+            let Some(value) = labels.get(&label) else { continue };
+            if let Err(expected) = policy.set(key, value) {
+                wrong.push((label, value.to_owned(), expected));
+                _ = policy.set(key, fallback);
+            }
+        }
+        let Self { enforce, audit, mut warn } = policy;
         let has = |name: &str| labels.contains_key(&format!("{PREFIX}{name}"));
         let is_sound = labels.get(&format!("{PREFIX}enforce")).is_some_and(|level| level_of(level).is_some());
         // `warn` defaults to `enforce`, so that a template whose pods would be rejected causes a warning.
@@ -94,30 +110,6 @@ impl Policy {
     }
 }
 
-/// Parses one mode. An unknown level counts as `fallback`.
-fn read(
-    labels: &StringMap,
-    mode: &str,
-    mut standard: Standard,
-    fallback: Level,
-    wrong: &mut Vec<InvalidLabel>,
-) -> Standard {
-    let (level, version) = (format!("{PREFIX}{mode}"), format!("{PREFIX}{mode}-version"));
-    if let Some(text) = labels.get(&level) {
-        standard.level = level_of(text).unwrap_or_else(|| {
-            wrong.push((level, text.to_owned(), INVALID_LEVEL));
-            fallback
-        });
-    }
-    if let Some(text) = labels.get(&version) {
-        match version_of(text) {
-            Some(version) => standard.version = version,
-            None => wrong.push((version, text.to_owned(), INVALID_VERSION)),
-        }
-    }
-    standard
-}
-
 fn level_of(text: &str) -> Option<Level> {
     LEVELS.iter().find(|(name, _)| *name == text).map(|(_, level)| *level)
 }
@@ -152,6 +144,7 @@ mod tests {
 
     #[test]
     fn unknown_levels_and_versions_are_reported() {
-        assert_eq!(policy(&[("enforce", "x"), ("warn-version", "v2.0"), ("audit-version", "v1.01")]).2, 3);
+        let invalid = [("enforce", "x"), ("warn-version", "v2.0"), ("audit-version", "v1.01")];
+        assert_eq!(policy(&invalid), ("restricted:latest".into(), "privileged:latest".into(), 3));
     }
 }
