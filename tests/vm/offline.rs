@@ -2,15 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use super::machine::Machine;
-use super::steps::{IMAGE, binary, nothing_is_left};
-use super::{cluster, image};
+use super::steps::{IMAGE, nothing_is_left};
+use super::{cluster, image, release};
 
 /// Makes a bundle with the container runtime of this machine, and keeps the files that an offline installation needs.
-const PACKAGE: &str = r#"set -e
-openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key
+const PACKAGE: &str = r#"
 release=$("$SOURCES/release.sh" --binary x86_64="$BINARY" --runtime x86_64=/ --images x86_64=images --key key --out site)
 mkdir offline
 cp "$release/install.sh" "$release"/skiff-bundle-* "$release"/sha256sum.txt* offline
@@ -39,10 +37,7 @@ pub fn install(server: &Machine) {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("images")).unwrap();
     image::write_busybox(&dir.path().join("images/busybox.tar"), &[IMAGE]);
-    let mut package = Command::new("sh");
-    package.args(["-c", PACKAGE]).current_dir(&dir).env("BINARY", fs::canonicalize(binary()).unwrap());
-    let output = package.env("SOURCES", env!("CARGO_MANIFEST_DIR")).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    release::publish(dir.path(), PACKAGE);
     let files = dir.path().join("offline");
 
     server.boot_up_to(3);

@@ -13,8 +13,7 @@ const VERSION: &str = "kubectl get node vm1 -o jsonpath={.status.nodeInfo.kubele
 const STATUS: &str = "kubectl -n kube-system get plan all --no-headers";
 
 /// Publishes three channels: the binary, a copy with a higher version, and a program that never becomes ready.
-const PUBLISH: &str = r#"set -e
-openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key
+const PUBLISH: &str = r#"
 cp "$BINARY" stable
 LC_ALL=C sed 's/+skiff[0-7]/+skiff8/g' stable >latest
 cat >broken <<'END'
@@ -26,13 +25,19 @@ for channel in stable latest broken; do
 done
 "#;
 
+/// Runs a `script` that makes releases in `dir`, which has a new signing key.
+pub fn publish(dir: &Path, script: &str) {
+    let script = format!("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key\n{script}");
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &script]).current_dir(dir).env("BINARY", fs::canonicalize(binary()).unwrap());
+    let output = shell.env("SOURCES", env!("CARGO_MANIFEST_DIR")).env("URL", URL).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// The two lines of the README.
 pub fn download(m: &Machine) {
     let dir = tempfile::tempdir().unwrap();
-    let mut publish = Command::new("sh");
-    publish.args(["-c", PUBLISH]).current_dir(&dir).env("BINARY", fs::canonicalize(binary()).unwrap());
-    let output = publish.env("SOURCES", env!("CARGO_MANIFEST_DIR")).env("URL", URL).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    publish(dir.path(), PUBLISH);
     m.put(&[&dir.path().join("site"), Path::new("/bin/busybox")], "/srv");
     m.run(&format!("systemd-run /srv/busybox httpd -f -h /srv/site -p {}", URL.trim_start_matches("http://")));
     m.wait(&format!("curl -sf {URL}/channels/stable"));
