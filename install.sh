@@ -35,6 +35,7 @@
 #   SKIFF_INSTALL_SKIP_PACKAGES "true": do not install packages of the distribution
 #   SKIFF_INSTALL_WAIT_SECS     seconds to wait for the node to become Ready (default: 120)
 #   SKIFF_BUILD_UNTRAINED       "true": build without profile-guided optimization, in half the time
+#   SKIFF_BUILD_PROFILE         absolute path of a profile to optimize with; it is recorded first if it does not exist
 #   SKIFF_BUILD_TARGET          Rust target to build for (default: this machine)
 #   SKIFF_BUILD_RUSTFLAGS       additional compiler flags
 # The service's environment file, readable by root only, contains all other SKIFF_* variables, HTTP_PROXY, HTTPS_PROXY,
@@ -483,7 +484,7 @@ build() {
         malloc="narenas:1,tcache_max:1024,tcache_nslots_small_min:2,tcache_nslots_small_max:8"
         malloc="$malloc,slab_sizes:4097-6144:15|6145-7168:14|7169-8192:16|97-512:2|896-1024:2"
         export JEMALLOC_SYS_WITH_MALLOC_CONF="$malloc,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true"
-        if profile=$(train); then
+        if profile=$(find_profile); then
             # With a profile, the compiler optimizes hot code for speed and cold code for size.
             export CARGO_PROFILE_RELEASE_OPT_LEVEL=2
             RUSTFLAGS="$RUSTFLAGS -C profile-use=$profile"
@@ -493,17 +494,25 @@ build() {
     binary=${CARGO_TARGET_DIR:-$here/target}/$target/release/skiff
 }
 
-# Builds an instrumented binary, runs it under load and prints the path of the profile. Profile-guided optimization saves a
-# third of the CPU time of requests. Fails if the tools are missing.
-train() {
+# Prints the path of the profile for profile-guided optimization, which saves a third of the CPU time of requests.
+find_profile() {
     if is_true "${SKIFF_BUILD_UNTRAINED:-}" || [ "$target" != "$host" ]; then return 1; fi
+    trained=${CARGO_TARGET_DIR:-$here/target}/trained
+    recorded=${SKIFF_BUILD_PROFILE:-$trained/new.profdata}
+    [ -f "${SKIFF_BUILD_PROFILE:-}" ] || train "$recorded" || return 1
+    # Named after its content: cargo rebuilds when the profile changes.
+    profile=$trained/$(cksum <"$recorded" | cut -d ' ' -f 1).profdata
+    mkdir -p "$trained" && cp "$recorded" "$profile" && printf '%s\n' "$profile"
+}
+
+# Builds an instrumented binary, runs it under load and writes the profile to $1. Fails if the tools are missing.
+train() {
     have curl && merger=$(profile_merger) || {
         say "building without profile-guided optimization: curl or llvm-profdata is missing" >&2
         say "install them with your package manager and 'rustup component add llvm-tools'" >&2
         return 1
     }
     say "building twice, for profile-guided optimization" >&2
-    trained=${CARGO_TARGET_DIR:-$here/target}/trained
     rm -rf "$trained/raw"
     (
         export CARGO_PROFILE_RELEASE_OPT_LEVEL=2
@@ -511,12 +520,8 @@ train() {
         RUSTFLAGS="-C profile-generate=$trained/raw" \
             cargo build --release --locked --target "$target" --target-dir "$trained" --bin skiff &&
             LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh tests/bench/train.sh "$trained/$target/release/skiff" &&
-            "$merger" merge -o "$trained/new.profdata" "$trained"/raw/*.profraw
+            "$merger" merge -o "$1" "$trained"/raw/*.profraw
     ) >&2 || { say "profiling failed; building without profile-guided optimization" >&2; return 1; }
-    # Named after its content: cargo rebuilds when the profile changes.
-    profile=$trained/$(cksum <"$trained/new.profdata" | cut -d ' ' -f 1).profdata
-    mv "$trained/new.profdata" "$profile"
-    printf '%s\n' "$profile"
 }
 
 # Prints the llvm-profdata of the compiler's LLVM version, which its profiles require.

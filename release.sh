@@ -5,6 +5,7 @@
 #
 #   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: all three)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
+#   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
 #   --runtime ARCH=DIR    make an offline bundle with containerd, runc and nft from the root file system in DIR
 #   --images ARCH=DIR     add the image archives in DIR to the bundle
 #   --url URL             address at which the directory will be published; written into install.sh
@@ -23,7 +24,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 binary_bytes_max=36000000
 declare -A rust_target=([x86_64]=x86_64-unknown-linux-gnu [aarch64]=aarch64-unknown-linux-gnu [armv7]=armv7-unknown-linux-gnueabihf)
 declare -A gnu_target=([x86_64]=x86_64-linux-gnu [aarch64]=aarch64-linux-gnu [armv7]=arm-linux-gnueabihf)
-declare -A binaries=() runtimes=() images=()
+declare -A binaries=() profiles=() runtimes=() images=()
 channels=() url='' key='' out=$here/target/dist version=''
 
 read_options() {
@@ -32,13 +33,14 @@ read_options() {
     case $1 in -h | --help) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; exit ;; esac
     [ $# -ge 2 ] || fail "$1 requires a value; see --help"
     arch=${2%%=*}
-    case $1 in --arch | --binary | --runtime | --images)
+    case $1 in --arch | --binary | --profile | --runtime | --images)
       [[ $arch && ${rust_target[$arch]:-} ]] || fail "$1: expected x86_64, aarch64 or armv7, not '$arch'"
       [[ $1 = --arch || -e ${2#*=} ]] || fail "$1: ${2#*=} does not exist" ;;
     esac
     case $1 in
     --arch) binaries[$arch]='' ;;
     --binary) binaries[$arch]=${2#*=} ;;
+    --profile) profiles[$arch]=${2#*=} ;;
     --runtime) runtimes[$arch]=${2#*=} ;;
     --images) images[$arch]=${2#*=} ;;
     --url) url=${2%/} ;;
@@ -67,7 +69,8 @@ build() (
   # jemalloc refuses to start with larger pages than it was built for, and aarch64 kernels use up to 64 KiB.
   [ "$1" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=${JEMALLOC_SYS_WITH_LG_PAGE:-16}
   export SKIFF_BUILD_RUSTFLAGS="--remap-path-prefix=$here=/skiff --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-  SKIFF_BUILD_TARGET=$target "$here/install.sh" build
+  SKIFF_GIT_COMMIT=$(git -C "$here" rev-parse HEAD) SKIFF_BUILD_DATE=$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ) \
+    SKIFF_BUILD_PROFILE=$work/release/skiff-$1.profdata SKIFF_BUILD_TARGET=$target "$here/install.sh" build
 )
 
 # Prints the shared libraries that the file $1 needs directly.
@@ -145,9 +148,11 @@ read_options "$@"
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$here" log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
 mkdir -p "$out/channels"
-work=$(mktemp -d "$out/.work.XXXXXX")
+work=$(mktemp -d "$(realpath "$out")/.work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
+mkdir "$work/release"
 for arch in "${!binaries[@]}"; do
+  [ -z "${profiles[$arch]:-}" ] || cp "${profiles[$arch]}" "$work/release/skiff-$arch.profdata"
   binary=${binaries[$arch]:-$(build "$arch")}
   install -D "$binary" "$work/release/skiff-$arch"
   check_binary "$arch"

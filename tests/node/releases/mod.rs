@@ -84,10 +84,11 @@ fn only_missing_tools_that_the_binary_has_are_linked() {
 fn a_bundle_is_reproducible_and_installs_without_a_network() {
     let m = Machine::start();
     m.run(
-        r#"mkdir -p root/bin root/lib images; echo layers >images/app.tar
+        r#"mkdir -p root/bin root/lib images; echo layers >images/app.tar; echo 1 >counts
         for name in containerd containerd-shim-runc-v2 runc; do echo '#!/bin/sh' >root/bin/$name; done
         cp $(command -v nft) root/bin; cp $(ldd root/bin/nft | grep -o '/[^ ]*') root/lib
-        for out in site again; do release v1 --runtime $arch=root --images $arch=images --out $out; done
+        for out in site again; do release v1 --runtime $arch=root --images $arch=images --profile $arch=counts --out $out; done
+        grep -q skiff-$arch.profdata site/v1/sha256sum.txt
         cmp site/v1/sha256sum.txt again/v1/sha256sum.txt
         bare site/v1/install.sh; bin/nft --version; bin/runc"#,
     );
