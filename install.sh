@@ -471,6 +471,10 @@ build() {
     (
         cd "$here"
         export RUSTFLAGS="-C target-feature=+crt-static${SKIFF_BUILD_RUSTFLAGS:+ $SKIFF_BUILD_RUSTFLAGS}"
+        # Above 16 MB of code, GNU ld drops the Thumb bit of glibc's IFUNC resolvers, and the binary crashes at its start.
+        case $target in
+        arm*) RUSTFLAGS="$RUSTFLAGS -C link-arg=-B$(rustc --print sysroot)/lib/rustlib/$host/bin/gcc-ld -C link-arg=-fuse-ld=lld" ;;
+        esac
         # Identical code folding and packed relocations, if the linker supports them: a tenth smaller.
         probe=$(mktemp -d)
         smaller="-C link-arg=-Wl,--icf=all,-z,pack-relative-relocs"

@@ -82,7 +82,8 @@ check_binary() {
   [ -z "$(needed "$file")" ] || fail "the binary for $1 is not static; build it with './install.sh build'"
   [ "$(stat -c %s "$file")" -le $binary_bytes_max ] || fail "the binary for $1 is larger than $binary_bytes_max bytes"
   [ "$1" = "$(uname -m)" ] || emulator=("qemu-${gnu_target[$1]%%-*}")
-  found=$("${emulator[@]}" "$file" --version) || fail "the binary for $1 does not run; other architectures require qemu-user"
+  [ ${#emulator[@]} = 0 ] || command -v "${emulator[0]}" >/dev/null || fail "checking the binary for $1 requires ${emulator[0]}; install qemu-user"
+  found=$("${emulator[@]}" "$file" --version) || fail "the binary for $1 does not run"
   [[ $found =~ ^skiff\ v[A-Za-z0-9.+-]+$ ]] || fail "the binary for $1 is not skiff: its version is '$found'"
   [[ -z $version || $found = "skiff $version" ]] || fail "the binary for $1 is $found, but another is $version"
   version=${found#skiff }
