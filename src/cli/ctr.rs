@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
 use crate::kubelet::config::{DEFAULT_DATA_DIR, Paths};
-use crate::kubelet::containerd::{find_program, import};
+use crate::kubelet::containerd::{find_program, store};
 
 /// Returns only if `ctr` cannot be started.
 pub fn run(args: &[OsString]) -> u8 {
@@ -15,7 +15,7 @@ pub fn run(args: &[OsString]) -> u8 {
         return 1;
     };
     let mut command = std::process::Command::new(&program);
-    for (name, default) in [("CONTAINERD_ADDRESS", socket().into()), ("CONTAINERD_NAMESPACE", import::NAMESPACE.into())]
+    for (name, default) in [("CONTAINERD_ADDRESS", socket().into()), ("CONTAINERD_NAMESPACE", store::NAMESPACE.into())]
     {
         command.env(name, std::env::var_os(name).unwrap_or(default));
     }

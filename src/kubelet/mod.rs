@@ -32,6 +32,7 @@ use crate::base::clock::ClockRef;
 use crate::base::error::ErrorChain;
 use crate::base::service::Scope;
 use crate::client::{Cache, Client, EventRecorder};
+use crate::object::Timestamp;
 use cgroups::driver::CgroupDriver;
 use cgroups::tree::Cgroups;
 use context::{Context, ContextRef};
@@ -75,7 +76,7 @@ pub fn start(
                 if let Some(settled) = settled {
                     settled.await;
                 }
-                let cri = connect(&config).await;
+                let cri = connect(&config, &clock).await;
                 let _ = runtime.set(cri.clone());
                 let ctx = context(config, &facts, cri, client, cache, recorder, clock, pressures).await;
                 if !node::enforce::allocatable(&ctx, &facts).await {
@@ -124,30 +125,21 @@ fn existing(path: &Path) -> &Path {
 }
 
 /// Waits for the container runtime and imports the pause image.
-async fn connect(config: &Config) -> Cri {
+async fn connect(config: &Config, clock: &ClockRef) -> Cri {
     let socket = config.runtime_socket();
     loop {
         if let Ok(cri) = Cri::connect(socket.clone()).await
             && cri.version("v1").await.is_ok()
         {
-            if config.runtime_endpoint.is_none() && config.pause_image.is_none() {
-                bring_pause_image(&cri).await;
+            if config.runtime_endpoint.is_some() || config.pause_image.is_some() {
+                return cri;
+            }
+            if let Err(error) = containerd::image::import(&cri, Timestamp::from_nanos(clock.wall_nanos())).await {
+                tracing::error!(%error, "cannot import the pause image; check the disk and restart skiff");
             }
             return cri;
         }
         tokio::time::sleep(CONNECT_PAUSE).await;
-    }
-}
-
-async fn bring_pause_image(cri: &Cri) {
-    let Some(arch) = containerd::pause::Arch::current() else { return };
-    let image = match containerd::image::pause(arch) {
-        Ok(image) => image,
-        Err(error) => return tracing::error!(%error, "cannot build the pause image"),
-    };
-    let name = containerd::image::PAUSE_IMAGE;
-    if let Err(error) = containerd::import::import(cri.channel(), name, &image).await {
-        tracing::error!(error = %ErrorChain(&error), "cannot import the pause image");
     }
 }
 
@@ -180,7 +172,7 @@ async fn context(
     let cgroups = Cgroups::detect(&paths.cgroup, cgroup_driver(&config, &cri).await);
     let runtime_name = cri.version("v1").await.map_or_else(|_| "containerd".to_owned(), |version| version.runtime_name);
     let pull_records = PullRecords::new(&paths.kubelet);
-    let now = crate::object::Timestamp::from_nanos(clock.wall_nanos());
+    let now = Timestamp::from_nanos(clock.wall_nanos());
     if let Err(error) = pull_records.recover(&cri.images().await.unwrap_or_default(), now) {
         tracing::warn!(error = %ErrorChain(&error), "cannot recover the image pull records");
     }

@@ -11,6 +11,8 @@ mount -t devtmpfs dev /dev
 mount -t tmpfs run /run
 mount --make-rshared /
 ln -sfn /run /var/run
+# Only what is synced survives the power cut.
+sysctl -qw vm.dirty_writeback_centisecs=0
 hostname board
 echo '127.0.0.1 localhost board' >/etc/hosts
 echo 'nameserver 192.0.2.254' >/etc/resolv.conf

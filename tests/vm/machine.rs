@@ -43,6 +43,10 @@ impl Machine {
         self.script(&["cut", &self.number]);
     }
 
+    pub fn boot(&self) {
+        self.script(&["boot", &self.number]);
+    }
+
     fn script(&self, args: &[&str]) -> Output {
         let output = Command::new(&self.script).args(args).output().unwrap();
         assert!(output.status.success(), "{} {args:?}: {}", self.script.display(), said(&output));

@@ -39,15 +39,34 @@ pub fn download(m: &Machine) {
     let dir = tempfile::tempdir().unwrap();
     publish(dir.path(), PUBLISH);
     m.put(&[&dir.path().join("site"), Path::new("/bin/busybox")], "/srv");
-    m.run(&format!("systemd-run /srv/busybox httpd -f -h /srv/site -p {}", URL.trim_start_matches("http://")));
-    m.wait(&format!("curl -sf {URL}/channels/stable"));
+    serve(m);
     let archive = dir.path().join("busybox.tar");
     image::write_busybox(&archive, &[IMAGE]);
     m.put(&[&archive], "/var/lib/skiff/agent/images");
 
+    // Only what is synced from now on survives `power_cut`.
+    m.run("sync; sysctl vm.dirty_writeback_centisecs=0 vm.dirty_background_ratio=50 vm.dirty_ratio=60");
     m.run(&format!("curl -sfL {URL}/install.sh | sh -"));
     m.run(&format!("kubectl create deployment kept --image={IMAGE} -- sleep 777777"));
     m.wait("kubectl get pods | grep Running");
+}
+
+fn serve(m: &Machine) {
+    m.run(&format!("systemd-run /srv/busybox httpd -f -h /srv/site -p {}", URL.trim_start_matches("http://")));
+    m.wait(&format!("curl -sf {URL}/channels/stable"));
+}
+
+/// The installation and the images are whole, and dead sandboxes do not accumulate.
+pub fn power_cut(m: &Machine) {
+    m.cut_power();
+    m.boot();
+    serve(m);
+    for _ in 0..4 {
+        let process = m.wait("pgrep -xf 'sleep 777777'");
+        m.run(&format!("kill -9 $(pidof pause) {process}"));
+    }
+    m.wait("kubectl exec deployment/kept -- true");
+    m.run("[ $(skiff crictl pods -q | wc -l) -le 3 ]");
 }
 
 pub fn plan(m: &Machine) {

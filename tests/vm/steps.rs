@@ -28,6 +28,7 @@ pub const STEPS: &[(&str, Step)] = &[
     ("leave", cluster::leave),
     ("uninstall", uninstall),
     ("download", release::download),
+    ("power_cut", release::power_cut),
     ("plan", release::plan),
     ("failed_plan", release::failed_plan),
     ("downgrade", release::downgrade),

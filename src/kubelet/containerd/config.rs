@@ -46,6 +46,7 @@ disabled_plugins = [
   sandbox_image = "{pause_image}"
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
+  image_pull_with_sync_fs = true
   enable_unprivileged_ports = true
   enable_unprivileged_icmp = true
   restrict_oom_score_adj = {restrict_oom}

@@ -1,9 +1,15 @@
 //! The pause image: an OCI image with one static program.
 
+use futures_util::{StreamExt, stream};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use super::oci::Descriptor;
 use super::pause::{self, Arch};
+use super::store::{ImageError, Store};
+use super::view;
+use crate::kubelet::cri::Cri;
+use crate::object::Timestamp;
 
 /// Name of the pause image. Increase the tag when its content changes.
 pub const PAUSE_IMAGE: &str = "skiff.local/pause:1";
@@ -14,9 +20,9 @@ pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Content and its digest.
 #[derive(Clone, Debug)]
-pub struct Blob {
-    pub digest: String,
-    pub bytes: Vec<u8>,
+struct Blob {
+    digest: String,
+    bytes: Vec<u8>,
 }
 
 impl Blob {
@@ -27,14 +33,36 @@ impl Blob {
 }
 
 #[derive(Clone, Debug)]
-pub struct Image {
-    pub layer: Blob,
-    pub config: Blob,
-    pub manifest: Blob,
+struct Image {
+    layer: Blob,
+    config: Blob,
+    manifest: Blob,
+}
+
+/// Stores and unpacks the pause image, unless containerd has it.
+pub async fn import(cri: &Cri, now: Timestamp) -> Result<(), ImageError> {
+    let Some(arch) = Arch::current() else { return Ok(()) };
+    let Image { layer, config, manifest } = pause(arch).map_err(ImageError::of)?;
+    if Store::new(cri.channel()).target(PAUSE_IMAGE).await?.is_some_and(|known| known.digest == manifest.digest) {
+        return Ok(());
+    }
+    let snapshotter = view::snapshotter(cri).await.ok_or_else(|| ImageError::of("containerd names no snapshotter"))?;
+    let store = Store::leased(cri.channel(), now).await?;
+    let write = |blob: Blob| store.write(stream::iter([Ok(blob.bytes.into())]).boxed());
+    let importing = async {
+        write(layer).await?;
+        write(config).await?;
+        let target = Descriptor { media_type: MANIFEST_TYPE.into(), ..write(manifest).await? };
+        store.unpack(cri, &target, &snapshotter).await?;
+        store.tag(PAUSE_IMAGE, &target).await
+    };
+    let imported = importing.await;
+    store.release().await;
+    imported
 }
 
 /// Builds the pause image reproducibly.
-pub fn pause(arch: Arch) -> std::io::Result<Image> {
+fn pause(arch: Arch) -> std::io::Result<Image> {
     let layer = Blob::of(tar_of("pause", &pause::elf(arch))?);
     let config = Blob::of(to_bytes(&json!({
         "architecture": arch.name(),

@@ -7,11 +7,10 @@ pub mod config;
 mod environment;
 pub mod events;
 pub mod image;
-pub mod import;
 pub mod oci;
 pub mod pause;
 pub mod store;
-mod unpack;
+pub mod unpack;
 pub mod view;
 
 use std::fs;

@@ -16,10 +16,12 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::import::in_namespace;
 use super::oci::{DOCUMENT_BYTES_MAX, Descriptor};
 use crate::base::hex::hex;
 use crate::object::Timestamp;
+
+/// The containerd namespace of CRI.
+pub const NAMESPACE: &str = "k8s.io";
 
 /// After this time containerd removes what a killed process left.
 const LEASE_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -176,6 +178,13 @@ impl Store {
         let request = self.request(api::DeleteImageRequest { name: name.into(), ..Default::default() });
         unless(Code::NotFound, self.images().delete(request).await).map(drop)
     }
+}
+
+/// A request in CRI's namespace.
+pub(super) fn in_namespace<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("containerd-namespace", tonic::metadata::MetadataValue::from_static(NAMESPACE));
+    request
 }
 
 /// Parses a JSON document of at most [`DOCUMENT_BYTES_MAX`].

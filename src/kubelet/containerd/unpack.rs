@@ -3,14 +3,29 @@
 use containerd_client::services::v1::snapshots::{self, snapshots_client::SnapshotsClient};
 use containerd_client::services::v1::{ApplyRequest, diff_client::DiffClient};
 use sha2::{Digest, Sha256};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::oci::{Descriptor, ImageConfig, Manifest};
 use super::store::{ImageError, Store, unless};
 use crate::base::hex::hex;
+use crate::base::service::Scope;
+use crate::kubelet::cri::Cri;
 
 /// Maximum number of blobs in an image.
 const BLOBS_MAX: usize = 1024;
+
+/// Writes unpacked layers to the disk. containerd syncs only its record of them, so a power cut would leave an image
+/// that is present but has empty files.
+pub async fn sync_layers(cri: &Cri) -> Result<(), ImageError> {
+    let found = cri.image_filesystems().await.map_err(|error| Status::unavailable(error.message()))?;
+    for dir in found.image_filesystems.into_iter().filter_map(|usage| usage.fs_id) {
+        // An external runtime may have a mount namespace of its own.
+        let Ok(opened) = std::fs::File::open(&dir.mountpoint) else { continue };
+        let synced = Scope::blocking(move || rustix::fs::syncfs(opened)).await;
+        synced.map_err(|error| Status::data_loss(format!("cannot sync {}: {error}", dir.mountpoint)))?;
+    }
+    Ok(())
+}
 
 impl Store {
     /// `target` and the stored blobs below it that this machine needs.
@@ -32,7 +47,7 @@ impl Store {
     }
 
     /// Prepares `target` for containers. Returns `false` if it has nothing for this machine's platform.
-    pub async fn unpack(&self, target: &Descriptor, snapshotter: &str) -> Result<bool, ImageError> {
+    pub async fn unpack(&self, cri: &Cri, target: &Descriptor, snapshotter: &str) -> Result<bool, ImageError> {
         let mut is_usable = false;
         for blob in self.blobs(target).await?.into_iter().filter(Descriptor::has_children) {
             let manifest: Manifest = self.read_json(&blob).await?;
@@ -55,7 +70,7 @@ impl Store {
             }
             let mut chain = String::new();
             for (layer, diff_id) in manifest.layers.iter().zip(&rootfs.diff_ids) {
-                chain = self.apply(snapshotter, chain, layer, diff_id).await?;
+                chain = self.apply(cri, snapshotter, chain, layer, diff_id).await?;
             }
             self.label(&config.digest, [(format!("containerd.io/gc.ref.snapshot.{snapshotter}"), chain)].into())
                 .await?;
@@ -67,6 +82,7 @@ impl Store {
     /// Unpacks a layer onto the snapshot `parent`, and returns the name of the result, its chain ID.
     async fn apply(
         &self,
+        cri: &Cri,
         snapshotter: &str,
         parent: String,
         layer: &Descriptor,
@@ -94,6 +110,7 @@ impl Store {
         if applied.is_none_or(|applied| applied.digest != diff_id) {
             return Err(ImageError::of(format!("the layer {diff_id} is corrupted")));
         }
+        sync_layers(cri).await?;
         let commit = snapshots::CommitSnapshotRequest {
             snapshotter: snapshotter.into(),
             name: name.clone(),

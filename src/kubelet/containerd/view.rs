@@ -11,7 +11,7 @@ use nix::mount::{MsFlags, mount};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::import::in_namespace;
+use super::store::in_namespace;
 use crate::kubelet::cri::Cri;
 use crate::object::TreePath;
 

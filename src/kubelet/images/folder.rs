@@ -144,7 +144,7 @@ async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
     let importing = async {
         let mut names = Vec::new();
         for (name, target) in archive::load(&store, path).await? {
-            if !target.is_native() || !store.unpack(&target, snapshotter).await? {
+            if !target.is_native() || !store.unpack(&ctx.cri, &target, snapshotter).await? {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());
                 continue;
             }

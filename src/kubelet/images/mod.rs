@@ -20,6 +20,7 @@ use k8s_cri::v1::{Image, PodSandboxConfig};
 
 use self::auth::Credential;
 use self::records::{Access, Known, SecretRef};
+use super::containerd::unpack::sync_layers;
 use super::context::Context;
 use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
 use super::pods::backoff::{BackOff, go_duration};
@@ -263,11 +264,16 @@ impl Images {
             attempts.push(None);
         }
         let mut last = String::new();
+        let before = ctx.cri.image(name).await.ok().flatten().map(|image| image.id);
         for credential in attempts {
             match Box::pin(naming::pull(ctx, name, credential.map(|one| one.config.clone()), sandbox)).await {
                 Ok(reference) => {
                     let image = ctx.cri.image(&reference).await.map_err(|error| error.message())?;
                     let image = image.ok_or_else(|| format!("{reference} is gone right after it was pulled"))?;
+                    // Older and external runtimes do not sync what they pull.
+                    if before.as_ref() != Some(&image.id) {
+                        sync_layers(&ctx.cri).await.map_err(|error| error.to_string())?;
+                    }
                     return Ok((image, Access::of(credential.map(|one| &one.secret))));
                 }
                 Err(error) => last = error,

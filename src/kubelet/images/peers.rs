@@ -127,7 +127,9 @@ impl Peer {
             }
         }
         match blobs.first() {
-            Some(target) if store.unpack(target, snapshotter).await? => naming::publish(ctx, store, name, target).await,
+            Some(target) if store.unpack(&ctx.cri, target, snapshotter).await? => {
+                naming::publish(ctx, store, name, target).await
+            }
             _ => Err(ImageError::of("the image is built for another platform")),
         }
     }
