@@ -71,7 +71,10 @@ impl Worker {
                 true
             }
             Step::Reset { ids } => self.reset(pod, ids, seen).await,
-            Step::MakeSandbox { attempt } => self.make_sandbox(pod, *attempt).await,
+            Step::MakeSandbox { attempt } => {
+                self.prune_sandboxes(pod, seen).await;
+                self.make_sandbox(pod, *attempt).await
+            }
             Step::Kill { id, why, grace_seconds } => {
                 if let Some(instance) = seen.instance(id) {
                     let grace = grace_seconds.unwrap_or_else(|| pod.grace_seconds());
@@ -141,6 +144,20 @@ impl Worker {
                 lock(&self.memory).sandbox_failure =
                     Some(Failure { waiting: Waiting::new("ContainerCreating", message), retry_at });
                 false
+            }
+        }
+    }
+
+    /// Frees the addresses of sandboxes that have died, as all do in a reboot, and removes those without containers.
+    /// The newest stays, because it counts the attempts.
+    async fn prune_sandboxes(&self, pod: &Pod, seen: &Seen) {
+        for (age, sandbox) in seen.sandboxes.iter().enumerate().filter(|(_, sandbox)| !sandbox.is_ready) {
+            let mut pruned = self.ctx.cri.stop_sandbox(&sandbox.id).await;
+            if pruned.is_ok() && age > 0 && seen.instances.iter().all(|one| one.sandbox_id != sandbox.id) {
+                pruned = self.ctx.cri.remove_sandbox(&sandbox.id).await;
+            }
+            if let Err(error) = pruned {
+                tracing::warn!(pod = %pod.display(), %error, "cannot clean up an old sandbox");
             }
         }
     }
