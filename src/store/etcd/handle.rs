@@ -69,11 +69,14 @@ impl Handle {
         let term = if stands_in { 0 } else { term };
         let ask = async |room| self.etcd().txn(txn::request(self.etcd().layout(), &command, term, room)).await;
         let lacks_headroom = self.lacks_headroom.load(Ordering::Relaxed);
+        let was_full = *self.health.borrow() == Health::DiskFull;
         let mut response = match (stands_in, lacks_headroom) {
             (true, _) => ask(Room::None).await,
             (false, true) => ask(Room::Regained).await,
             (false, false) => ask(Room::Enough).await,
         };
+        // etcd may apply the write that exceeds its quota, and answers it like those that its alarm refuses afterwards.
+        let is_uncertain = !was_full && response.as_ref().is_err_and(|error| error.kind == EtcdErrorKind::Full);
         match &response {
             Ok(_) if stands_in => (),
             Ok(response) => {
@@ -82,14 +85,19 @@ impl Handle {
                     self.lacks_headroom.store(false, Ordering::Relaxed);
                 }
             }
-            Err(error) if error.kind == EtcdErrorKind::Full && txn::can_delete_alone(&command) => {
+            Err(error) if error.kind == EtcdErrorKind::Full => {
                 report_full(&self.health, error);
-                self.lacks_headroom.store(true, Ordering::Relaxed);
-                response = ask(Room::None).await;
+                if txn::can_delete_alone(&command) {
+                    self.lacks_headroom.store(true, Ordering::Relaxed);
+                    response = ask(Room::None).await;
+                }
             }
             Err(_) => (),
         }
-        let response = response.map_err(|error| self.refused(&error, &command))?;
+        if is_uncertain && !response.as_ref().is_ok_and(|response| response.succeeded) {
+            return Err(ProposeError::Unknown);
+        }
+        let response = response.map_err(|error| refused(&error, &command))?;
         if response.succeeded {
             let revision = Revision(super::proto::revision(response.header.as_ref()));
             self.reach(revision).await?;
@@ -120,7 +128,7 @@ impl Handle {
         self.readers.send(reply).await.map_err(|_| ProposeError::Closed)?;
         match tokio::time::timeout(BARRIER_MAX, answer).await {
             Ok(answered) => answered.unwrap_or(Err(ProposeError::Closed)),
-            Err(_) => Err(ProposeError::Unreachable { reason: "etcd does not say how new its state is".into() }),
+            Err(_) => Err(ProposeError::Unreachable { reason: "timed out reading the revision of etcd".into() }),
         }
     }
 
@@ -168,20 +176,17 @@ impl Handle {
     fn etcd(&self) -> &Etcd {
         &self.lease_keeper.etcd
     }
+}
 
-    fn refused(&self, error: &EtcdError, command: &Command) -> ProposeError {
-        match error.kind {
-            EtcdErrorKind::Full => {
-                report_full(&self.health, error);
-                ProposeError::DiskFull
-            }
-            EtcdErrorKind::TooLarge => too_large(command),
-            EtcdErrorKind::Lost => {
-                tracing::debug!(%error, "nobody knows whether a write has happened");
-                ProposeError::Unknown
-            }
-            _ => ProposeError::Unreachable { reason: error.to_string().into() },
+fn refused(error: &EtcdError, command: &Command) -> ProposeError {
+    match error.kind {
+        EtcdErrorKind::Full => ProposeError::DiskFull,
+        EtcdErrorKind::TooLarge => too_large(command),
+        EtcdErrorKind::Lost => {
+            tracing::debug!(%error, "the outcome of a write is unknown");
+            ProposeError::Unknown
         }
+        _ => ProposeError::Unreachable { reason: error.to_string().into() },
     }
 }
 
@@ -225,7 +230,7 @@ pub(super) async fn answer_readers(etcd: Etcd, watch_cache: Arc<WatchCache>, mut
                 let is_new = |now: &Revision| *now >= revision && watch_cache.state().len() <= objects_max;
                 match tokio::time::timeout(BARRIER_MAX, advanced.wait_for(is_new)).await {
                     Ok(Ok(_)) => Ok(()),
-                    _ => Err(ProposeError::Unreachable { reason: "etcd does not send its events".into() }),
+                    _ => Err(ProposeError::Unreachable { reason: "timed out waiting for events from etcd".into() }),
                 }
             }
             Err(error) => Err(ProposeError::Unreachable { reason: error.to_string().into() }),

@@ -33,8 +33,12 @@ async fn a_full_etcd_allows_deletes_and_recovers_when_space_is_freed() {
             Err(error) => break error,
         }
     };
-    assert_eq!((refused, one.health().borrow().clone()), (ProposeError::DiskFull, Health::DiskFull));
+    assert_eq!((refused, one.health().borrow().clone()), (ProposeError::Unknown, Health::DiskFull));
     assert!(count > 3, "{count}");
+    assert_eq!(one.propose(command("create a/x 1")).await.unwrap_err(), ProposeError::DiskFull);
+    // Whether etcd applied the write that exceeded its quota depends on when it committed the previous ones.
+    one.read_barrier().await.unwrap();
+    count += usize::from(one.state().get(&key(&format!("a/{count}"))).is_some());
 
     for n in 0..count - 1 {
         run(&one, &format!("remove a/{n}")).await;
