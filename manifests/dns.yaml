@@ -1,4 +1,4 @@
-# The cluster's DNS address. Every node answers at it itself, so the service needs no endpoints.
+# The cluster's DNS address. Every node answers at it itself.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,6 +13,23 @@ spec:
   ports:
   - {name: dns, port: 53, protocol: UDP}
   - {name: dns-tcp, port: 53, protocol: TCP}
+---
+# Other service proxies reject traffic to a Service without endpoints.
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata:
+  name: kube-dns
+  namespace: kube-system
+  labels:
+    kubernetes.io/service-name: kube-dns
+    endpointslice.kubernetes.io/managed-by: skiff
+addressType: "%{CLUSTER_DNS_FAMILY}%"
+endpoints:
+- addresses: ["%{CLUSTER_DNS}%"]
+  conditions: {ready: true}
+ports:
+- {name: dns, port: 53, protocol: UDP}
+- {name: dns-tcp, port: 53, protocol: TCP}
 ---
 # Every node reads the ConfigMap that changes its DNS server.
 apiVersion: rbac.authorization.k8s.io/v1

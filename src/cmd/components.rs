@@ -44,6 +44,8 @@ pub static HELM_CONTROLLER: Component = Component {
     manifest: Some(Manifest { file: "skiff-helm.yaml", template: include_str!("../../manifests/skiff-helm.yaml") }),
     ..Component::named("helm-controller")
 };
+/// The service proxy.
+pub static KUBE_PROXY: Component = Component::named("kube-proxy");
 /// Addresses for services of type LoadBalancer.
 pub static SERVICELB: Component = Component::named("servicelb");
 /// Volumes on the nodes' disks.
@@ -81,6 +83,7 @@ pub static COMPONENTS: &[&Component] = &[
     &DASHBOARD,
     &GATEWAY_API,
     &HELM_CONTROLLER,
+    &KUBE_PROXY,
     &LOCAL_STORAGE,
     &LOGGING,
     &METRICS_SERVER,

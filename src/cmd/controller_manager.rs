@@ -168,10 +168,10 @@ pub fn write_manifests(config: &ServerConfig) -> Result<(), FileError> {
     for name in config.components.unknown() {
         tracing::warn!(name, known = components::names(), "--disable: unknown component");
     }
-    let network = &config.network;
+    let dns = config.network.cluster_dns.first();
     let values = [
-        ("CLUSTER_DNS", network.cluster_dns.first().map_or_else(String::new, ToString::to_string)),
-        ("CLUSTER_DOMAIN", network.cluster_domain.clone()),
+        ("CLUSTER_DNS", dns.map_or_else(String::new, ToString::to_string)),
+        ("CLUSTER_DNS_FAMILY", if dns.is_some_and(|ip| ip.is_ipv6()) { "IPv6" } else { "IPv4" }.into()),
     ];
     let manifests = COMPONENTS.iter().filter_map(|component| Some((component.manifest.as_ref()?, *component)));
     let manifests = manifests.map(|(manifest, component)| (manifest, config.components.has(component)));

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::components::{COREDNS, Components, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
+use super::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use super::config::{self, NetworkConfig, NodeConfig};
 use crate::base::clock::ClockRef;
 use crate::base::error::ErrorChain;
@@ -167,6 +167,8 @@ struct NetworkPlan {
     dns_config: Arc<Cache>,
     bridge: String,
     table: String,
+    proxies_services: bool,
+    node_port_addresses: Vec<proxy::model::NodePortAddress>,
     paths: Paths,
     state_dir: PathBuf,
     overlay: overlay::Config,
@@ -181,6 +183,8 @@ impl NetworkPlan {
             dns_config: setup.config_maps.clone(),
             bridge: if suffix.is_empty() { "skiff0".into() } else { format!("skiff{suffix}") },
             table: if suffix.is_empty() { "skiff".into() } else { format!("skiff-{suffix}") },
+            proxies_services: setup.components.has(&KUBE_PROXY),
+            node_port_addresses: setup.node.node_port_addresses.clone(),
             paths: Paths::of(&setup.data_dir),
             state_dir: setup.data_dir.join("agent/network"),
             overlay: overlay::Config {
@@ -210,6 +214,8 @@ impl NetworkPlan {
                 service_cidr: *services,
                 cluster_dns: dns.ips.iter().copied().find(|ip| dns.is_own && is_alike(*ip)),
                 masquerades_pods: overlay::is_private(&cluster_cidr),
+                proxies_services: self.proxies_services,
+                node_port_addresses: self.node_port_addresses.clone(),
             })
         };
         network.service_cidrs.iter().filter_map(node).collect()

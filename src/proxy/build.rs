@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::model::{Endpoint, Endpoints, Health, HostPort, LoadBalancer, Model, Node, Protocol, ServicePort};
+use super::model::{
+    Endpoint, Endpoints, Health, HostPort, LoadBalancer, Model, Node, NodePortAddress, Protocol, ServicePort,
+};
 use crate::base::nft::Family;
 use crate::client::{ObjectView, Snapshot};
 use crate::object::view::{self, EndpointHints, EndpointSlice, Named, Pod, Service, servicelb};
@@ -29,6 +31,13 @@ struct Location {
 /// family.
 pub fn model(snap: &Snapshot, node: &Node) -> Model {
     let family = node.family();
+    // An external CNI plugin implements host ports itself.
+    let pods = node.bridge.as_ref().map(|_| snap.pods_on_node(&node.name)).unwrap_or_default();
+    let mut host_ports: Vec<HostPort> = pods.iter().flat_map(|pod| pod_host_ports(pod, family)).collect();
+    host_ports.sort_by(|a, b| (&a.pod, a.port).cmp(&(&b.pod, b.port)));
+    if !node.proxies_services {
+        return Model { host_ports, ..Model::default() };
+    }
     let address_type = if family == Family::V4 { "IPv4" } else { "IPv6" };
     let mut slices: HashMap<(String, String), Vec<ObjectView<EndpointSlice>>> = HashMap::new();
     for slice in snap.list::<EndpointSlice>("") {
@@ -61,11 +70,15 @@ pub fn model(snap: &Snapshot, node: &Node) -> Model {
             (0..service.spec.ports.len()).filter_map(|port| service_port(&service, port, slices, node, &location)),
         );
     }
-    // An external CNI plugin implements host ports itself.
-    let pods = node.bridge.as_ref().map(|_| snap.pods_on_node(&node.name)).unwrap_or_default();
-    let mut host_ports: Vec<HostPort> = pods.iter().flat_map(|pod| pod_host_ports(pod, family)).collect();
-    host_ports.sort_by(|a, b| (&a.pod, a.port).cmp(&(&b.pod, b.port)));
-    Model { services, host_ports, health }
+    Model { services, host_ports, node_port_networks: node_port_networks(node, &location), health }
+}
+
+fn node_port_networks(node: &Node, location: &Location) -> Vec<IpNet> {
+    let networks = node.node_port_addresses.iter().map(|address| match address {
+        NodePortAddress::Primary => IpNet::from(*location.ips.first().unwrap_or(&node.ip)),
+        NodePortAddress::Within(network) => *network,
+    });
+    IpNet::aggregate(&networks.filter(|network| Family::of_network(network) == node.family()).collect())
 }
 
 /// Counts each endpoint address once, across all ports.

@@ -15,6 +15,8 @@ fn node() -> Node {
         service_cidr: "10.43.0.0/16".parse().unwrap(),
         cluster_dns: Some("10.43.0.10".parse().unwrap()),
         masquerades_pods: true,
+        proxies_services: true,
+        node_port_addresses: Vec::new(),
     }
 }
 
@@ -84,6 +86,26 @@ fn only_ready_endpoints_count() {
 fn draining_endpoints_serve_when_nobody_else_does() {
     check(&["10.42.0.2@n1 draining", "10.42.1.3@n2 down"], "10.42.0.2:8080", "10.42.0.2:8080");
     check(&["10.42.0.2@n1 draining", "10.42.1.3@n2 ready"], "10.42.1.3:8080", "10.42.0.2:8080");
+}
+
+#[test]
+fn services_are_left_to_another_proxy() {
+    let snap = Snapshot::of([service(json!({})), slice(&["10.42.0.2@n1 ready"])], Timestamp::UNIX_EPOCH);
+    assert_eq!(model(&snap, &Node { proxies_services: false, ..node() }), Model::default());
+}
+
+#[test]
+fn node_port_addresses_follow_the_node_and_apply_to_their_family() {
+    let networks = |addresses: &[&str]| {
+        let status = json!({"metadata": {"name": "n1"}, "status": {"addresses": [{"address": "192.0.2.9"}]}});
+        let own = Object::new(Key::of("nodes", "", "n1"), Revision(1), status.to_string().into());
+        let node_port_addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
+        let model = model(&Snapshot::of([own], Timestamp::UNIX_EPOCH), &Node { node_port_addresses, ..node() });
+        format!("{:?}", model.node_port_networks)
+    };
+    assert_eq!(networks(&["primary"]), "[192.0.2.9/32]");
+    assert_eq!(networks(&["10.1.2.3/8", "10.1.0.0/16", "fd00::/8"]), "[10.0.0.0/8]");
+    assert_eq!(networks(&["fd00::/8"]), "[]");
 }
 
 #[test]

@@ -30,13 +30,10 @@ pub struct SyncStatus {
     pub updated: Timestamp,
 }
 
-/// Serves until the scope stops. Returns the sender for progress updates.
-pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) -> watch::Sender<SyncStatus> {
-    let now = cache.snapshot().now();
-    let (progress, seen) = watch::channel(SyncStatus { pending_since: None, updated: now });
-    let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *seen.borrow());
+/// Serves until the scope stops.
+pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, progress: watch::Receiver<SyncStatus>) {
+    let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *progress.borrow());
     scope.spawn("proxy health", health::serve(scope.clone(), PORT, Arc::new(answer)));
-    progress
 }
 
 fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Response<Full<Bytes>> {

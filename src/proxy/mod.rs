@@ -14,6 +14,7 @@ pub mod ruleset;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::healthz::SyncStatus;
@@ -62,7 +63,10 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
     let Some(main) = nodes.first() else { return };
     let mut next_check = Instant::now() + CHECK_EVERY;
     let mut health = health::Servers::new(scope);
-    let progress = healthz::start(scope, cache.clone(), main.name.clone());
+    let progress = watch::Sender::new(SyncStatus { pending_since: None, updated: cache.snapshot().now() });
+    if main.proxies_services {
+        healthz::start(scope, cache.clone(), main.name.clone(), progress.subscribe());
+    }
     let name = main.name.clone();
     let mut tables: Vec<FamilyRules> = nodes.into_iter().map(FamilyRules::new).collect();
     let mut changed_at: Option<Instant> = None;

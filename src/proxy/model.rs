@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::str::FromStr;
 
 use ipnet::IpNet;
 
@@ -25,6 +26,10 @@ pub struct Node {
     pub cluster_dns: Option<IpAddr>,
     /// Whether pod traffic that leaves the cluster is masqueraded.
     pub masquerades_pods: bool,
+    /// False if another program implements Services. Host ports and masquerading remain.
+    pub proxies_services: bool,
+    /// Where node ports are open. Without an entry for this family, they are open on all of its addresses.
+    pub node_port_addresses: Vec<NodePortAddress>,
 }
 
 impl Node {
@@ -34,11 +39,32 @@ impl Node {
     }
 }
 
+/// A value of `--nodeport-addresses`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodePortAddress {
+    /// The first address of each family in the node's status.
+    Primary,
+    Within(IpNet),
+}
+
+impl FromStr for NodePortAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.trim() {
+            text if text.eq_ignore_ascii_case("primary") => Ok(Self::Primary),
+            text => text.parse().map(Self::Within).or(Err("expected primary, or a CIDR range such as 192.168.1.0/24")),
+        }
+    }
+}
+
 /// All Service ports and host ports that this node proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Model {
     pub services: Vec<ServicePort>,
     pub host_ports: Vec<HostPort>,
+    /// Node ports are open on the node's addresses in these disjoint networks; on all if empty.
+    pub node_port_networks: Vec<IpNet>,
     /// The Service and its local endpoint count, by health check node port.
     pub health: BTreeMap<u16, Health>,
 }

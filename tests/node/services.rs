@@ -170,6 +170,8 @@ fn node() -> Node {
         service_cidr: "10.99.0.0/16".parse().unwrap(),
         cluster_dns: Some(DNS.into()),
         masquerades_pods: true,
+        proxies_services: true,
+        node_port_addresses: Vec::new(),
     }
 }
 
@@ -245,6 +247,23 @@ fn a_host_port_with_an_address_is_published_there_alone() {
     };
     lan.apply(Model { host_ports: vec![port], ..Model::default() });
     assert_eq!((lan.connect("outside", first, 80), lan.connect("outside", second, 80)), (String::new(), "pod0".into()));
+}
+
+#[test]
+fn node_ports_are_open_only_on_the_selected_addresses() {
+    let lan = Lan::new();
+    lan.serve("pod0", Ipv4Addr::UNSPECIFIED, 8080);
+    lan.serve("pod1", Ipv4Addr::UNSPECIFIED, 8080);
+    ip(&["-n", &lan.space("node"), "address", "add", "192.0.2.3/24", "dev", "eth0"]);
+    let is_open = |networks: &[&str]| {
+        let node_port_networks = networks.iter().map(|network| network.parse().unwrap()).collect();
+        lan.apply(Model { services: vec![web()], node_port_networks, ..Model::default() });
+        [1, 3].map(|host| !lan.connect("outside", Ipv4Addr::new(192, 0, 2, host), 30080).is_empty())
+    };
+    assert_eq!(is_open(&["192.0.2.0/31"]), [true, false]);
+    assert_eq!(is_open(&["192.0.2.3/32"]), [false, true]);
+    assert_eq!(is_open(&[]), [true, true]);
+    assert_eq!(is_open(&["192.0.2.1/32"]), [true, false]);
 }
 
 #[test]

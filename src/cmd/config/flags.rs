@@ -19,6 +19,7 @@ use super::values::{
 use crate::base::telemetry::{LogFormat, LogLevel};
 use crate::cmd::components;
 use crate::network::overlay::Backend;
+use crate::proxy::model::NodePortAddress;
 
 /// Kubernetes in one binary
 #[derive(Debug, Parser)]
@@ -548,6 +549,9 @@ pub struct ComponentFlags {
     /// Same as --disable helm-controller
     #[arg(long, env = "SKIFF_DISABLE_HELM_CONTROLLER")]
     pub disable_helm_controller: bool,
+    /// Same as --disable kube-proxy: leave Services to another proxy, such as Cilium's
+    #[arg(long, env = "SKIFF_DISABLE_KUBE_PROXY")]
+    pub disable_kube_proxy: bool,
     /// Run no node: the server then needs neither root nor containerd
     #[arg(long, env = "SKIFF_DISABLE_AGENT")]
     pub disable_agent: bool,
@@ -565,7 +569,8 @@ pub struct ComponentFlags {
 impl ComponentFlags {
     pub fn enabled(&self) -> components::Components {
         let helm = self.disable_helm_controller.then_some(components::HELM_CONTROLLER.name);
-        components::Components::without(self.disable.iter().map(String::as_str).chain(helm))
+        let proxy = self.disable_kube_proxy.then_some(components::KUBE_PROXY.name);
+        components::Components::without(self.disable.iter().map(String::as_str).chain(helm).chain(proxy))
     }
 }
 
@@ -595,6 +600,9 @@ pub struct NodeFlags {
     /// Interface to the other nodes [default: the one with --node-ip]
     #[arg(long, value_name = "NAME", env = "SKIFF_FLANNEL_IFACE")]
     pub flannel_iface: Option<String>,
+    /// CIDR ranges of the node's addresses on which node ports are open, or `primary` [default: all addresses]
+    #[arg(long, value_name = "CIDR", env = "SKIFF_NODEPORT_ADDRESSES", value_delimiter = ',')]
+    pub nodeport_addresses: Vec<NodePortAddress>,
     /// Labels to register the node with, as KEY=VALUE
     #[arg(long, value_name = "KEY=VALUE", env = "SKIFF_NODE_LABEL", value_delimiter = ',')]
     pub node_label: Vec<NodeLabel>,

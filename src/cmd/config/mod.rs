@@ -185,6 +185,7 @@ pub struct NodeConfig {
     pub iface: Option<String>,
     /// External addresses.
     pub external_ips: Vec<IpAddr>,
+    pub node_port_addresses: Vec<crate::proxy::model::NodePortAddress>,
     pub cloud: crate::kubelet::node::cloud::Cloud,
     pub labels: Vec<NodeLabel>,
     pub taints: Vec<NodeTaint>,
@@ -410,6 +411,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         },
         iface: flags.flannel_iface,
         external_ips: flags.node_external_ip,
+        node_port_addresses: flags.nodeport_addresses,
         labels: flags.node_label,
         taints: flags.node_taint,
         resources: resources::read(&flags.resources),

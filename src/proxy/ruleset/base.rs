@@ -8,7 +8,7 @@ use nftables::stmt::{Reject, RejectType, Statement};
 use nftables::types::{NfChainType, NfHook, RejectCode};
 
 use super::expr::{look_up, masquerade_marked};
-use super::{CLUSTER, DISCARD, HAIRPINS, PortMap, REFUSE, SERVICES};
+use super::{CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, PortMap, REFUSE, SERVICES};
 use crate::base::nft::expr::{
     address, concat, destination, goto, is, is_connection, is_local, is_not, is_not_local, jump, meta, named, network,
     range, source, text,
@@ -34,6 +34,7 @@ pub fn write<'a>(node: &'a Node, to: &mut Transaction<'a>) {
     let mut services = vec![network(node.service_cidr)];
     services.extend(node.cluster_dns.filter(|dns| !node.service_cidr.contains(dns)).map(address));
     to.add_networks(SERVICE_ADDRESSES, super::address_types(family), services);
+    to.add_networks(NODE_PORT_ADDRESSES, super::address_types(family), Vec::new());
     to.add_set(HAIRPINS, super::pair_types(family));
     for map in PortMap::ALL {
         to.add_verdict_map(map.name(), map.key_types(family));
@@ -71,7 +72,7 @@ fn write_services(family: Family, to: &mut Transaction) {
         // The kernel does not route packets for the loopback address to other hosts.
         to.add_rule(PUBLISHED, vec![is(destination(family), loopback(family)), Statement::Return(None)]);
         to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
-        to.add_rule(PUBLISHED, vec![look_up(family, PortMap::NodePorts)]);
+        to.add_rule(PUBLISHED, vec![has_node_ports(family), look_up(family, PortMap::NodePorts)]);
         return;
     }
     // The host's own resolver may listen at 127.0.0.53.
@@ -79,7 +80,12 @@ fn write_services(family: Family, to: &mut Transaction) {
     to.add_rule(PUBLISHED, vec![is(destination(family), range(first, last)), Statement::Return(None)]);
     to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
     let localhost = address(Ipv4Addr::LOCALHOST.into());
-    to.add_rule(PUBLISHED, vec![is_not(destination(family), localhost), look_up(family, PortMap::NodePorts)]);
+    let is_not_localhost = is_not(destination(family), localhost);
+    to.add_rule(PUBLISHED, vec![is_not_localhost, has_node_ports(family), look_up(family, PortMap::NodePorts)]);
+}
+
+fn has_node_ports(family: Family) -> Statement<'static> {
+    is(destination(family), named(NODE_PORT_ADDRESSES))
 }
 
 fn is_not_service(family: Family) -> Statement<'static> {
@@ -91,9 +97,12 @@ fn write_unserved(node: &Node, to: &mut Transaction) {
     let family = node.family();
     to.add_rule(UNSERVED, vec![look_up(family, PortMap::UnservedIps)]);
     let local = [is_not(destination(family), loopback(family)), is_not_service(family), is_local(FibFlag::Daddr)];
-    to.add_rule(UNSERVED, local.into_iter().chain([look_up(family, PortMap::UnservedNodePorts)]).collect());
-    let is_service = is(destination(family), network(node.service_cidr));
-    to.add_rule(UNSERVED, vec![is_service, is_not_local(FibFlag::Daddr), goto(REFUSE)]);
+    let node_ports = [has_node_ports(family), look_up(family, PortMap::UnservedNodePorts)];
+    to.add_rule(UNSERVED, local.into_iter().chain(node_ports).collect());
+    if node.proxies_services {
+        let is_service = is(destination(family), network(node.service_cidr));
+        to.add_rule(UNSERVED, vec![is_service, is_not_local(FibFlag::Daddr), goto(REFUSE)]);
+    }
 }
 
 fn write_hooks<'a>(node: &'a Node, to: &mut Transaction<'a>) {

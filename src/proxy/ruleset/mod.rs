@@ -11,18 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use nftables::expr::Expression;
 use nftables::schema::SetType;
 
 use self::rule::Rule;
 use super::model::{Endpoint, HostPort, Model, Node, Protocol, ServicePort};
-use crate::base::nft::expr::{address, concat, goto_verdict, number, text};
+use crate::base::nft::expr::{address, concat, goto_verdict, network, number, text};
 use crate::base::nft::{Family, Rules, Table, Transaction};
 
 /// The set of all pods' addresses.
 const CLUSTER: &str = "cluster";
 /// The set of endpoints, each as source and destination: a packet from an endpoint to itself must be masqueraded.
 const HAIRPINS: &str = "hairpins";
+/// The set of addresses on which node ports are open, if they are the node's.
+const NODE_PORT_ADDRESSES: &str = "node-port-addresses";
 /// The chain that refuses connections.
 const REFUSE: &str = "refuse";
 /// The chain that drops traffic without local endpoints.
@@ -46,6 +49,7 @@ struct ServiceRules {
     /// The chain for packets to a port, by map.
     ports: BTreeMap<PortMap, BTreeMap<Port, String>>,
     hairpins: BTreeSet<IpAddr>,
+    node_port_networks: BTreeSet<IpNet>,
     /// The session affinity sets, with their timeout in seconds.
     affinity: BTreeMap<String, u32>,
 }
@@ -54,6 +58,7 @@ static EMPTY: ServiceRules = ServiceRules {
     chains: BTreeMap::new(),
     ports: BTreeMap::new(),
     hairpins: BTreeSet::new(),
+    node_port_networks: BTreeSet::new(),
     affinity: BTreeMap::new(),
 };
 
@@ -131,7 +136,11 @@ pub fn table(node: &Node) -> Table<Ruleset> {
 
 /// Builds the ruleset for `model`.
 pub fn ruleset(node: &Arc<Node>, model: &Model) -> Ruleset {
-    let mut services = ServiceRules::default();
+    let node_port_networks = match model.node_port_networks.as_slice() {
+        [] => [IpNet::new_assert(node.service_cidr.addr(), 0).trunc()].into(),
+        networks => networks.iter().copied().collect(),
+    };
+    let mut services = ServiceRules { node_port_networks, ..ServiceRules::default() };
     for port in &model.services {
         services.add_service(port);
     }
@@ -301,6 +310,9 @@ fn write_difference<'a>(family: Family, old: &'a ServiceRules, new: &'a ServiceR
     let pair = |ip: &IpAddr| concat(vec![address(*ip), address(*ip)]);
     to.delete_elements(HAIRPINS, old.hairpins.difference(&new.hairpins).map(pair).collect());
     to.add_elements(HAIRPINS, new.hairpins.difference(&old.hairpins).map(pair).collect());
+    let [before, after] = [old, new].map(|ruleset| &ruleset.node_port_networks);
+    to.delete_elements(NODE_PORT_ADDRESSES, before.difference(after).copied().map(network).collect());
+    to.add_elements(NODE_PORT_ADDRESSES, after.difference(before).copied().map(network).collect());
     static NO_PORTS: BTreeMap<Port, String> = BTreeMap::new();
     for map in PortMap::ALL {
         let [before, after] = [old, new].map(|ruleset| ruleset.ports.get(&map).unwrap_or(&NO_PORTS));

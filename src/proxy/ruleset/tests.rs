@@ -16,6 +16,8 @@ fn node() -> Node {
         service_cidr: "10.43.0.0/16".parse().unwrap(),
         cluster_dns: Some("10.43.0.10".parse().unwrap()),
         masquerades_pods: true,
+        proxies_services: true,
+        node_port_addresses: Vec::new(),
     }
 }
 
@@ -51,6 +53,7 @@ fn the_table_of_a_node_without_services() {
         add table t
         add set cluster elem=10.42.0.0/16 flags=interval type=ipv4_addr
         add set service-addresses elem=10.43.0.0/16 flags=interval type=ipv4_addr
+        add set node-port-addresses flags=interval type=ipv4_addr
         add set hairpins type=ipv4_addr,ipv4_addr
         add map service-ips map=verdict type=ipv4_addr,inet_proto,inet_service
         add map node-ports map=verdict type=inet_proto,inet_service
@@ -72,9 +75,9 @@ fn the_table_of_a_node_without_services() {
         add rule published ip daddr . meta l4proto . th dport vmap @host-ip-ports
         add rule published ip daddr 127.0.0.2-127.255.255.255 return
         add rule published meta l4proto . th dport vmap @host-ports
-        add rule published ip daddr != 127.0.0.1 meta l4proto . th dport vmap @node-ports
+        add rule published ip daddr != 127.0.0.1 ip daddr @node-port-addresses meta l4proto . th dport vmap @node-ports
         add rule unserved ip daddr . meta l4proto . th dport vmap @unserved-ips
-        add rule unserved ip daddr != 127.0.0.0/8 ip daddr != @service-addresses fib daddr type local meta l4proto . th dport vmap @unserved-node-ports
+        add rule unserved ip daddr != 127.0.0.0/8 ip daddr != @service-addresses fib daddr type local ip daddr @node-port-addresses meta l4proto . th dport vmap @unserved-node-ports
         add rule unserved ip daddr 10.43.0.0/16 fib daddr type != local goto refuse
         add chain martians hook=prerouting policy=accept prio=-300 type=filter
         add rule martians meta iifname br0 ip daddr 127.0.0.0/8 drop
@@ -97,6 +100,7 @@ fn the_table_of_a_node_without_services() {
         add rule output-unserved ct state new jump unserved
         add chain input-unserved hook=input policy=accept prio=-1 type=filter
         add rule input-unserved ct state new jump unserved
+        add element node-port-addresses { 0.0.0.0/0 }
     "#]].assert_eq(&written(&ruleset(&Arc::new(node()), &Model::default()).replacement()));
 }
 

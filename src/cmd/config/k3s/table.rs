@@ -49,7 +49,6 @@ pub static SWITCHES: &[(&str, Rule)] = &[
         Ignored("skiff has none; for an external one, set --cloud-provider external on all nodes"),
     ),
     ("disable-etcd", Ignored("every server stores the state, unless --datastore-endpoint is set")),
-    ("disable-kube-proxy", Ignored("the service proxy always runs; turn off its replacement in your CNI plugin")),
     ("disable-selinux", Implied),
     ("docker", Ignored("run cri-dockerd and set --container-runtime-endpoint")),
     ("enable-pprof", Ignored("skiff is not a Go program; use perf")),
@@ -115,7 +114,7 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("kube-cloud-controller-manager-arg", NO_CLOUD),
     ("kube-controller-arg", CONTROLLERS),
     ("kube-controller-manager-arg", CONTROLLERS),
-    ("kube-proxy-arg", Arguments(&[])),
+    ("kube-proxy-arg", Arguments(&["nodeport-addresses"])),
     ("kube-scheduler-arg", Arguments(&[])),
     ("kubelet-arg", Arguments(KUBELET)),
     ("lb-server-port", Ignored("agents need no local port to reach the servers; remove it")),
@@ -175,7 +174,7 @@ const KUBELET: &[&str] = &[
 pub const ANY: &str = "*";
 const PROXY: &str = "kube-proxy-arg";
 const SCHEDULER: &str = "kube-scheduler-arg";
-const CONNTRACK: Rule = Ignored("skiff leaves the limits of conntrack alone; set net.netfilter.* in /etc/sysctl.d");
+const CONNTRACK: Rule = Ignored("skiff keeps higher limits and custom timeouts; set net.netfilter.* in /etc/sysctl.d");
 const NFTABLES: Rule = Ignored("the service proxy always uses nftables");
 
 /// Arguments of components that are no flags of skiff: flag of k3s, start of `NAME=VALUE`, rule. The first match applies.
@@ -193,7 +192,6 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     ("kubelet-arg", "port=", Renamed("kubelet-port")),
     ("kubelet-arg", "register-with-taints=", Renamed("node-taint")),
     (PROXY, "cluster-cidr=", Ignored("the service proxy uses --cluster-cidr of the servers")),
-    (PROXY, "conntrack-max-per-core=0", Implied),
     (PROXY, "conntrack-", CONNTRACK),
     (PROXY, "detect-local-mode=ClusterCIDR", Implied),
     (PROXY, "healthz-bind-address=", Ignored("the service proxy answers on port 10256 of all addresses")),
@@ -201,8 +199,7 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     (PROXY, "iptables-", NFTABLES),
     (PROXY, "ipvs-", NFTABLES),
     (PROXY, "masquerade-all=false", Implied),
-    (PROXY, "metrics-bind-address=", Ignored("the service proxy has no metrics port; remove its scrape target")),
-    (PROXY, "nodeport-addresses=", Ignored("node ports are open on all addresses but loopback; use a firewall")),
+    (PROXY, "metrics-bind-address=", Ignored("the metrics of the service proxy are at /metrics of the kubelet")),
     (PROXY, "proxy-mode=nftables", Implied),
     (PROXY, "proxy-mode=", NFTABLES),
     (SCHEDULER, "bind-address=", METRICS),

@@ -60,6 +60,7 @@ fn settings_are_translated_and_the_command_line_wins() {
         ("--kube-proxy-arg v=4 --log-level warn", "", "--log-level warn"),
         ("", "kube-proxy-arg: [proxy-mode=nftables, logging-format=json]", "--log-format=json"),
         ("", "kube-controller-manager-arg: [leader-elect=false, node-eviction-rate=1]", "--node-eviction-rate=1"),
+        ("", "kube-proxy-arg: [nodeport-addresses=primary]", "--nodeport-addresses=primary"),
         ("--secrets-encryption=false", "secrets-encryption: true", ""),
         (
             "",
@@ -100,6 +101,7 @@ fn invalid_settings_are_refused() {
         ("--kubelet-arg max-pods=many", "--max-pods"),
         ("--selinux=maybe", "true or false"),
         ("--etcd-s3-timeout 5", "a duration"),
+        ("--kube-proxy-arg nodeport-addresses=eth0", "expected primary, or a CIDR range"),
         ("--cluster-inti", "unexpected argument"),
         (&format!("-d {}", dir.path().display()), "belongs to k3s"),
     ] {
