@@ -88,6 +88,7 @@ async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str, admissi
         token_key: token_key.clone(),
         issuers: vec![issuer.clone()],
         audiences: vec![issuer.clone()],
+        static_tokens: Default::default(),
     };
     let api = Api::new(Setup {
         proxy_identity: None,

@@ -15,6 +15,7 @@ use crate::security::pki::Pki;
 pub struct Kubeconfig {
     pub path: PathBuf,
     pub mode: u32,
+    pub group: Option<u32>,
     /// URL of the server.
     pub url: String,
 }
@@ -27,7 +28,7 @@ impl Kubeconfig {
             address => address.to_string(),
         };
         let url = format!("https://{host}:{}", config.port);
-        Self { path: config.kubeconfig.clone(), mode: config.kubeconfig_mode, url }
+        Self { path: config.kubeconfig.clone(), mode: config.kubeconfig_mode, group: config.kubeconfig_group, url }
     }
 
     /// Writes the kubeconfig with the current certificate of the administrator.
@@ -38,6 +39,9 @@ impl Kubeconfig {
                 format!("cannot create the directory of --write-kubeconfig {}", self.path.display())
             })?;
         }
-        fs::write_atomic(&self.path, text.as_bytes(), self.mode).context("--write-kubeconfig")
+        fs::write_atomic(&self.path, text.as_bytes(), self.mode).context("--write-kubeconfig")?;
+        let Some(group) = self.group else { return Ok(()) };
+        std::os::unix::fs::chown(&self.path, None, Some(group))
+            .with_context(|| format!("cannot set --write-kubeconfig-group on {}", self.path.display()))
     }
 }

@@ -138,6 +138,7 @@ impl Setup {
             cluster_dns: self.network.cluster_dns.clone(),
             cluster_domain: self.network.cluster_domain.clone(),
             runtime_endpoint: node.runtime_endpoint.as_deref().map(socket_path),
+            default_runtime: node.default_runtime,
             pause_image: node.pause_image.clone(),
             images: node.images.clone(),
             logging: self.logging(),

@@ -441,6 +441,7 @@ pub(super) fn authn(config: &ServerConfig, pki: &Pki, store: &Store, clock: Cloc
         token_key: pki.token_key.clone(),
         issuers: config.tokens.issuers.clone(),
         audiences: config.tokens.audiences.clone(),
+        static_tokens: config.tokens.static_tokens.clone(),
     };
     Ok(Authn::new(trust, Arc::new(store.clone()), clock)?)
 }

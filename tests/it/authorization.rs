@@ -1,6 +1,7 @@
-//! Webhook and ABAC authorization in a server process, and reloading of the configuration.
+//! Access to a server process: webhook and ABAC authorization, reloading, static tokens and the kubeconfig.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -124,4 +125,32 @@ async fn abac_policies_grant_access_in_addition_to_rbac() {
         Server::start_with(&["--authorization-mode=Node,RBAC,ABAC", "--authorization-policy-file", &file]).await;
     lists(&server, "ann").await.unwrap();
     assert!(lists(&server, "bob").await.unwrap_err().ends_with(": No policy matched."));
+}
+
+#[tokio::test]
+async fn static_tokens_authenticate_their_users() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}sesame,ann,1,\"dev,system:masters\"\r\nplain,bob,2\r\n").unwrap();
+    let argument = format!("token-auth-file={}", file.path().display());
+    let server = Server::start_with(&["--kube-apiserver-arg", &argument]).await;
+    for (token, expected) in [("sesame", 200), ("plain", 403), ("other", 401)] {
+        let auth_info = kube::config::AuthInfo { token: Some(token.to_owned().into()), ..Default::default() };
+        let client = server.client(|config| config.auth_info = auth_info).await;
+        let code = match Api::<ConfigMap>::namespaced(client, "default").list(&ListParams::default()).await {
+            Ok(_) => 200,
+            Err(Error::Api(status)) => status.code,
+            Err(other) => panic!("{token}: {other}"),
+        };
+        assert_eq!(code, expected, "{token}");
+    }
+}
+
+#[tokio::test]
+async fn a_group_may_read_the_kubeconfig() {
+    // Users other than root can choose only a group of their own.
+    let group = if nix::unistd::geteuid().is_root() { 4321 } else { nix::unistd::getegid().as_raw() };
+    let flags = ["--write-kubeconfig-mode=640", "--write-kubeconfig-group", &group.to_string()];
+    let server = Server::start_with(&flags).await;
+    let file = std::fs::metadata(server.kubeconfig_path()).unwrap();
+    assert_eq!((file.gid(), file.mode() & 0o777), (group, 0o640));
 }

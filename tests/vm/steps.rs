@@ -19,6 +19,7 @@ pub const STEPS: &[(&str, Step)] = &[
     ("out_of_memory", out_of_memory),
     ("restart", restart),
     ("cgroupfs", cgroupfs),
+    ("runtimes", runtimes),
     ("join", cluster::join),
     ("spread", cluster::spread),
     ("from_outside", cluster::from_outside),
@@ -163,6 +164,33 @@ fn cgroupfs(m: &Machine) {
     m.run("rm /etc/skiff/config.yaml; systemctl restart skiff");
     m.wait("kubectl get nodes | grep ' Ready '");
     m.wait("kubectl exec plain -- true");
+}
+
+/// A runtime that is installed later serves a RuntimeClass, or all pods. Like NVIDIA's, this one wraps runc.
+fn runtimes(m: &Machine) {
+    const WRAPPER: &str = "/usr/bin/nvidia-container-runtime";
+    m.run("skiff check server --default-runtime nvidia | grep 'nvidia-container-runtime is not installed'");
+    m.run(&format!(r#"printf '#!/bin/sh\necho "$@" >>/tmp/calls\nexec runc "$@"' >{WRAPPER}; chmod +x {WRAPPER}"#));
+    let class =
+        r#"{"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", "metadata": {"name": "gpu"}, "handler": "nvidia"}"#;
+    m.run(&format!("echo '{class}' | kubectl apply -f -"));
+    let with_class = r#"{"spec": {"runtimeClassName": "gpu"}}"#;
+    for (config, overrides, is_wrapped) in
+        [("", with_class, true), ("", "{}", false), ("default-runtime: nvidia", "{}", true)]
+    {
+        m.run(&format!("echo '{config}' >/etc/skiff/config.yaml; systemctl restart skiff"));
+        m.run(&format!("kubectl run gpu --image={IMAGE} --overrides='{overrides}' -- sleep 1000000"));
+        m.run("kubectl wait --for=condition=Ready pod/gpu --timeout=200s");
+        let id = m.run("kubectl get pod gpu -o jsonpath={.status.containerStatuses[0].containerID}");
+        assert_eq!(
+            m.run("cat /tmp/calls").contains(id.trim_start_matches("containerd://")),
+            is_wrapped,
+            "{config} {overrides}"
+        );
+        m.run("kubectl delete pod gpu --grace-period=1");
+    }
+    m.run(&format!("rm /etc/skiff/config.yaml {WRAPPER}; systemctl restart skiff"));
+    m.wait("kubectl exec client -- true");
 }
 
 pub fn uninstall(m: &Machine) {

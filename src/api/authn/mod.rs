@@ -1,8 +1,8 @@
 //! Authentication: derives the user from client certificates and request headers.
 //!
-//! The order is upstream's: front proxy, client certificate, bearer token (bootstrap, OIDC, service account, webhook).
-//! A request without credentials is `system:anonymous`. Invalid credentials get 401; the reason is only logged, at
-//! debug level.
+//! The order is upstream's: front proxy, client certificate, bearer token (token file, bootstrap, OIDC, service account,
+//! webhook). A request without credentials is `system:anonymous`. Invalid credentials get 401; the reason is only
+//! logged, at debug level.
 
 mod certificate;
 mod credentials;
@@ -11,6 +11,7 @@ pub mod legacy;
 pub mod oidc;
 mod service_account;
 pub mod session;
+mod token_file;
 
 use std::sync::{Arc, OnceLock};
 
@@ -29,6 +30,7 @@ use crate::store::Store;
 
 pub use credentials::remove as remove_credentials;
 pub use impersonate::impersonate;
+pub use token_file::StaticTokens;
 
 use certificate::Certificates;
 use credentials::{bearer, proxied};
@@ -62,9 +64,11 @@ pub struct Trust<'a> {
     pub issuers: Vec<String>,
     /// The API server's audiences.
     pub audiences: Vec<String>,
+    pub static_tokens: StaticTokens,
 }
 
 pub struct Authn {
+    static_tokens: StaticTokens,
     token_key: Arc<TokenKey>,
     users: Certificates,
     proxies: Certificates,
@@ -104,6 +108,7 @@ impl Authn {
             proxies: Certificates::of(trust.request_header_ca)?,
             accounts: ServiceAccounts::new(trust.token_key.clone(), trust.issuers, trust.audiences),
             token_key: trust.token_key,
+            static_tokens: trust.static_tokens,
             others: ArcSwap::default(),
             webhook: OnceLock::new(),
             used: LegacyUse::default(),
@@ -204,6 +209,9 @@ impl Authn {
 
     /// Authenticates a bearer token for one of `audiences` (the API server's if empty).
     pub fn token_user(&self, token: &str, audiences: &[String]) -> Result<TokenUser, Refused> {
+        if let Some(user) = self.static_tokens.user(token) {
+            return self.for_this_api(user, audiences);
+        }
         if let Some((id, secret)) = bootstrap_token(token) {
             let user = self.bootstrap_user(id, secret)?;
             return self.for_this_api(user, audiences);

@@ -63,6 +63,7 @@ fn world() -> World {
         token_key: key.clone(),
         issuers: vec![tokens::issuer("cluster.local"), "https://before".into()],
         audiences: vec![tokens::issuer("cluster.local")],
+        static_tokens: Default::default(),
     };
     let authn = Authn::new(trust, test_objects.clone(), clock.clone()).unwrap();
     World { _folder: folder, clients, proxies, key, test_objects, clock, authn }

@@ -108,7 +108,7 @@ fn server(folder: &Path, now_secs: i64) -> (Arc<Pki>, PeerClient) {
 }
 
 fn kubeconfig(folder: &Path) -> Kubeconfig {
-    Kubeconfig { path: folder.join("kubeconfig"), mode: 0o600, url: "https://127.0.0.1:1".into() }
+    Kubeconfig { path: folder.join("kubeconfig"), mode: 0o600, group: None, url: "https://127.0.0.1:1".into() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Finding;
-use crate::kubelet::containerd::find_program;
+use crate::kubelet::containerd::{find_program, runtimes};
 use crate::kubelet::images::collect::HIGH_PERCENT;
 use crate::kubelet::usage::disk::Disk;
 use crate::object::Timestamp;
@@ -42,6 +42,13 @@ pub fn program(name: &str, package: &str) -> Finding {
     match find_program(name) {
         Some(path) => Finding::Ok(format!("{name} is {}", path.display())),
         None => Finding::Error(format!("{name} is not installed; install the package {package}")),
+    }
+}
+
+pub fn default_runtime(handler: &'static str) -> Finding {
+    match runtimes::require(handler) {
+        Ok(path) => Finding::Ok(format!("the default runtime is {}", path.display())),
+        Err(error) => Finding::Error(error.to_string()),
     }
 }
 

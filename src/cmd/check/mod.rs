@@ -16,6 +16,7 @@ use anyhow::{Result, ensure};
 use super::config::{self, NodeConfig, Task};
 use crate::base::clock::SystemClock;
 use crate::base::telemetry::LogSettings;
+use crate::kubelet::containerd::runtimes::RUNC;
 use crate::kubelet::usage::disk::Disk;
 use crate::object::Timestamp;
 
@@ -99,6 +100,7 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
     findings.push(machine::program("nft", "nftables"));
     if config.runtime_endpoint.is_none() {
         findings.extend(["containerd", "runc"].map(|name| machine::program(name, name)));
+        findings.extend((config.default_runtime != RUNC).then(|| machine::default_runtime(config.default_runtime)));
     }
     findings
 }

@@ -1,4 +1,4 @@
-//! Flags for authentication: OpenID Connect issuers, anonymous requests, and service account tokens.
+//! Flags for authentication: OpenID Connect issuers, anonymous requests, static and service account tokens.
 
 use std::path::{Path, PathBuf};
 
@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use super::values::DurationValue;
+use crate::api::authn::StaticTokens;
 use crate::api::authn::oidc::config::{ALGORITHMS, check_url};
 use crate::api::authn::oidc::{Anonymous, Config, IssuerConfig, Mapping, Source};
 use crate::base::text;
@@ -31,6 +32,9 @@ pub struct AuthenticationFlags {
     /// Cache TTL for responses of the token webhook; 0s disables caching
     #[arg(long, value_name = "DURATION", env = "SKIFF_AUTHENTICATION_TOKEN_WEBHOOK_CACHE_TTL", default_value = "2m")]
     pub authentication_token_webhook_cache_ttl: DurationValue,
+    /// CSV file with static bearer tokens, read at start: TOKEN,USER,UID,"GROUP,GROUP"
+    #[arg(long, value_name = "FILE", env = "SKIFF_TOKEN_AUTH_FILE")]
+    pub token_auth_file: Option<PathBuf>,
     /// Allow anonymous requests [default: true; with the authorizer AlwaysAllow, only health checks]
     #[arg(long, value_name = "BOOL", env = "SKIFF_ANONYMOUS_AUTH")]
     pub anonymous_auth: Option<bool>,
@@ -82,12 +86,13 @@ impl AuthenticationFlags {
     }
 }
 
-/// Service account tokens.
+/// Service account tokens and static tokens.
 #[derive(Debug)]
 pub struct TokenConfig {
     /// At least one. The first issues tokens, all are accepted.
     pub issuers: Vec<String>,
     pub audiences: Vec<String>,
+    pub static_tokens: StaticTokens,
 }
 
 /// OpenID Connect issuers and anonymous access.
@@ -121,7 +126,14 @@ pub fn read(
     } else if allows_all && authentication.file.is_none() {
         authentication.config.anonymous.paths = PUBLIC_PATHS.map(String::from).into();
     }
-    Ok((TokenConfig { issuers, audiences }, authentication))
+    let static_tokens = flags.token_auth_file.as_deref().map(static_tokens).transpose()?.unwrap_or_default();
+    Ok((TokenConfig { issuers, audiences, static_tokens }, authentication))
+}
+
+fn static_tokens(path: &Path) -> Result<StaticTokens> {
+    let text = super::file::read_limited(path);
+    let text = text.with_context(|| format!("cannot read --token-auth-file {}", path.display()))?;
+    StaticTokens::parse(&text).with_context(|| format!("invalid --token-auth-file {}", path.display()))
 }
 
 fn is_no_url(issuer: &str) -> bool {

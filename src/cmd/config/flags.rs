@@ -13,8 +13,8 @@ use ipnet::IpNet;
 use super::EncryptionConfig;
 use super::snapshots::{BackupFlags, S3Flags, SnapshotDirFlag};
 use super::values::{
-    BootstrapGroup, BootstrapToken, DnsName, DurationValue, EtcdPrefix, EtcdUrl, FileMode, NodeLabel, NodeTaint,
-    PortRange, SecretText, ServerUrl, Ttl,
+    BootstrapGroup, BootstrapToken, DnsName, DurationValue, EtcdPrefix, EtcdUrl, FileMode, GroupId, NodeLabel,
+    NodeTaint, PortRange, RuntimeHandler, SecretText, ServerUrl, Ttl,
 };
 use crate::base::telemetry::{LogFormat, LogLevel};
 use crate::cmd::components;
@@ -532,6 +532,9 @@ pub struct KubeconfigFlags {
     /// Permissions of the kubeconfig
     #[arg(long, value_name = "MODE", env = "SKIFF_WRITE_KUBECONFIG_MODE", default_value = "600")]
     pub write_kubeconfig_mode: FileMode,
+    /// Group that owns the kubeconfig; it can read the file with --write-kubeconfig-mode 640
+    #[arg(long, value_name = "GROUP", env = "SKIFF_WRITE_KUBECONFIG_GROUP")]
+    pub write_kubeconfig_group: Option<GroupId>,
 }
 
 #[derive(Debug, Args)]
@@ -629,6 +632,9 @@ pub struct NodeFlags {
     /// CRI socket of an existing container runtime [default: skiff runs containerd]
     #[arg(long, value_name = "SOCKET", env = "SKIFF_CONTAINER_RUNTIME_ENDPOINT")]
     pub container_runtime_endpoint: Option<String>,
+    /// Runtime of pods without a RuntimeClass, such as crun or nvidia. Ignored with --container-runtime-endpoint
+    #[arg(long, value_name = "HANDLER", env = "SKIFF_DEFAULT_RUNTIME", default_value = "runc")]
+    pub default_runtime: RuntimeHandler,
     /// Directory for the volumes of pods. That of a previous kubelet keeps them for its containers
     /// [default: agent/kubelet in the data directory]
     #[arg(long, value_name = "DIR", env = "SKIFF_KUBELET_ROOT_DIR")]

@@ -99,6 +99,7 @@ pub struct ServerConfig {
     pub limits: Limits,
     pub kubeconfig: PathBuf,
     pub kubeconfig_mode: u32,
+    pub kubeconfig_group: Option<u32>,
     pub components: Components,
     /// Where volumes of storage class `local-path` lie on nodes.
     pub local_storage_path: PathBuf,
@@ -108,7 +109,6 @@ pub struct ServerConfig {
     /// Run a node in this process.
     pub run_node: bool,
     pub node: NodeConfig,
-    /// Of service-account tokens.
     pub tokens: TokenConfig,
     /// Taken when the API starts.
     pub authentication: AuthenticationConfig,
@@ -200,6 +200,7 @@ pub struct NodeConfig {
     pub upgrade_command: crate::upgrade::UpgradeCommand,
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<String>,
+    pub default_runtime: &'static str,
     pub pause_image: Option<String>,
     pub images: crate::kubelet::config::ImageSources,
     pub logging: crate::kubelet::logs::history::Config,
@@ -321,6 +322,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
         backend: net.flannel_backend,
         kubeconfig,
         kubeconfig_mode: flags.kubeconfig.write_kubeconfig_mode.0,
+        kubeconfig_group: flags.kubeconfig.write_kubeconfig_group.map(|group| group.0),
         components: flags.components.enabled(),
         helm_job_image: flags.components.helm_job_image,
         local_storage_path: match flags.components.default_local_storage_path {
@@ -424,6 +426,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         logging: flags.container_logs.read()?,
         images: flags.images.read(flags.container_runtime_endpoint.is_none())?,
         runtime_endpoint: flags.container_runtime_endpoint,
+        default_runtime: flags.default_runtime.0,
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),
     })
 }

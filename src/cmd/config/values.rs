@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::kubelet::containerd::runtimes::RUNTIMES;
 use crate::store::Endpoint;
 
 /// A lower-case DNS name such as `node-1` or `*.example.com`, or an IP address.
@@ -72,6 +73,39 @@ impl FromStr for FileMode {
             Ok(mode) if mode & 0o400 != 0 && mode <= 0o777 => Ok(Self(mode)),
             _ => Err("expected octal permissions that let the owner read, such as 600 or 644".into()),
         }
+    }
+}
+
+/// A group of this machine, by its number or by its name in `/etc/group`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupId(pub u32);
+
+impl FromStr for GroupId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // A static binary cannot load the modules of NSS.
+        let by_name = || {
+            let groups = std::fs::read("/etc/group").ok()?;
+            let groups = String::from_utf8_lossy(&groups);
+            groups.lines().find(|line| line.split(':').next() == Some(text))?.split(':').nth(2)?.parse().ok()
+        };
+        let id = text.parse().ok().or_else(by_name);
+        id.map(Self).ok_or_else(|| "expected a group ID, or the name of a group in /etc/group".into())
+    }
+}
+
+/// The name of a runtime handler that skiff configures in containerd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuntimeHandler(pub &'static str);
+
+impl FromStr for RuntimeHandler {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let handlers = || RUNTIMES.iter().map(|(handler, _)| *handler);
+        let found = handlers().find(|handler| handler.eq_ignore_ascii_case(text));
+        found.map(Self).ok_or_else(|| format!("expected one of {}", handlers().collect::<Vec<_>>().join(", ")))
     }
 }
 

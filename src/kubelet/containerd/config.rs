@@ -1,23 +1,25 @@
 //! Generates containerd's configuration file.
 
+use super::runtimes::{RUNC, Runtime};
 use crate::kubelet::cgroups::driver::CgroupDriver;
 use crate::kubelet::config::Paths;
 
 /// Capabilities of the machine that the configuration depends on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
     /// Whether `oom_score_adj` may be lowered (CAP_SYS_RESOURCE).
     pub can_lower_oom_score: bool,
     /// Whether overlayfs can be mounted in the data directory.
     pub has_overlayfs: bool,
     pub cgroup_driver: CgroupDriver,
+    pub runtimes: Vec<Runtime>,
 }
 
 /// Configuration version 2, which containerd 1.6, 1.7 and 2.x support.
 ///
 /// Snapshot annotations make containerd 2.1 and later pull images with the CRI plugin. The default, the transfer
 /// service, unpacks images for overlayfs only.
-pub fn render(paths: &Paths, pause_image: &str, machine: Machine) -> String {
+pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: &Machine) -> String {
     let root = quoted(&paths.containerd);
     let state = quoted(paths.run.join("containerd"));
     let socket = quoted(paths.containerd_socket());
@@ -26,7 +28,7 @@ pub fn render(paths: &Paths, pause_image: &str, machine: Machine) -> String {
     let registries = quoted(&paths.registries);
     let snapshotter = if machine.has_overlayfs { "overlayfs" } else { "native" };
     let restrict_oom = !machine.can_lower_oom_score;
-    let systemd_cgroup = machine.cgroup_driver == CgroupDriver::Systemd;
+    let runtimes: String = machine.runtimes.iter().map(|runtime| handler(runtime, machine.cgroup_driver)).collect();
     format!(
         r#"# Written by skiff at each start; changes made here are lost.
 version = 2
@@ -63,17 +65,24 @@ disabled_plugins = [
 
 [plugins."io.containerd.grpc.v1.cri".containerd]
   snapshotter = "{snapshotter}"
-  default_runtime_name = "runc"
+  default_runtime_name = "{default_runtime}"
   discard_unpacked_layers = false
   disable_snapshot_annotations = false
-
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-  runtime_type = "io.containerd.runc.v2"
-
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-  SystemdCgroup = {systemd_cgroup}
-"#
+{runtimes}"#
     )
+}
+
+fn handler(runtime: &Runtime, cgroup_driver: CgroupDriver) -> String {
+    let table = format!(r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes.{}"#, runtime.handler);
+    let mut text = format!("\n[{table}]\n  runtime_type = \"{}\"\n", runtime.runtime_type);
+    if let Some(binary) = &runtime.binary {
+        text += &format!("\n[{table}.options]\n  SystemdCgroup = {}\n", cgroup_driver == CgroupDriver::Systemd);
+        // runc is the shim's default. Without its path, the file stays the same when runc moves.
+        if runtime.handler != RUNC {
+            text += &format!("  BinaryName = {}\n", quoted(binary));
+        }
+    }
+    text
 }
 
 /// A path or text as a TOML basic string.
@@ -94,17 +103,53 @@ pub fn quoted(text: impl AsRef<std::ffi::OsStr>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::path::Path;
+
+    use expect_test::expect;
+
+    use super::*;
+
+    fn rendered(default_runtime: &str, runtimes: &[(&'static str, &str)]) -> String {
+        let runtimes = runtimes.iter().map(|(handler, program)| Runtime::new(handler, program.into())).collect();
+        let cgroup_driver = CgroupDriver::Systemd;
+        let machine = Machine { can_lower_oom_score: false, has_overlayfs: false, cgroup_driver, runtimes };
+        render(&Paths::of(Path::new("/data/a \"b\"")), "skiff.local/pause:1", default_runtime, &machine)
+    }
 
     #[test]
     fn the_file_says_what_the_machine_lacks() {
-        let cgroup_driver = CgroupDriver::Systemd;
-        let machine = Machine { can_lower_oom_score: false, has_overlayfs: false, cgroup_driver };
-        let file = render(&Paths::of(Path::new("/data/a \"b\"")), "skiff.local/pause:1", machine);
+        let file = rendered(RUNC, &[(RUNC, "/sbin/runc")]);
         assert!(file.contains("snapshotter = \"native\""));
         assert!(file.contains("restrict_oom_score_adj = true"));
         assert!(file.contains("SystemdCgroup = true"));
         assert!(file.contains(r#"root = "/data/a \"b\"/agent/containerd""#));
+    }
+
+    #[test]
+    fn each_installed_runtime_is_a_handler() {
+        let runtimes = [(RUNC, "/sbin/runc"), ("crun", "/bin/crun"), ("spin", "/bin/containerd-shim-spin-v2")];
+        let file = rendered("crun", &runtimes);
+        expect![[r#"
+            default_runtime_name = "crun"
+              discard_unpacked_layers = false
+              disable_snapshot_annotations = false
+
+            [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+              runtime_type = "io.containerd.runc.v2"
+
+            [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+              SystemdCgroup = true
+
+            [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun]
+              runtime_type = "io.containerd.runc.v2"
+
+            [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun.options]
+              SystemdCgroup = true
+              BinaryName = "/bin/crun"
+
+            [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.spin]
+              runtime_type = "io.containerd.spin.v2"
+        "#]]
+        .assert_eq(&file[file.find("default_runtime_name").unwrap()..]);
     }
 }

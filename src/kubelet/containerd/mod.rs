@@ -9,6 +9,7 @@ pub mod events;
 pub mod image;
 pub mod oci;
 pub mod pause;
+pub mod runtimes;
 pub mod store;
 pub mod unpack;
 pub mod view;
@@ -32,12 +33,11 @@ use crate::base::fs::{FileError, write_atomic};
 use crate::base::service::Scope;
 use crate::kubelet::cgroups::driver::CgroupDriver;
 use crate::kubelet::config::{Config, Paths};
-use crate::kubelet::registries::Registries;
 
 /// Appended to `PATH`.
 const PROGRAM_DIRS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// How often to check an adopted containerd, which is no child process.
+/// How often to check an adopted containerd, which is not a child process.
 const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 /// Time between SIGTERM and giving up.
@@ -46,9 +46,11 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(
-        "{program} is not installed: install the packages containerd and runc, or name a running runtime with --container-runtime-endpoint"
+        "containerd is not installed: install the packages containerd and runc, or name a running runtime with --container-runtime-endpoint"
     )]
-    Missing { program: &'static str },
+    Missing,
+    #[error(transparent)]
+    Runtime(#[from] runtimes::MissingRuntime),
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
@@ -72,40 +74,26 @@ pub async fn dial(socket: &Path) -> Result<tonic::transport::Channel, tonic::tra
 pub fn supervise(scope: &Scope, config: &Config) -> impl Future<Output = ()> + use<> {
     let settled = CancellationToken::new();
     let waiting = settled.clone().cancelled_owned();
-    let paths = config.paths();
-    let pause_image = config.pause_image.clone().unwrap_or_else(|| image::PAUSE_IMAGE.to_owned());
-    let driver = config.own_cgroup_driver();
-    let registries = config.images.registries.clone();
+    let config = config.clone();
     scope.supervise("containerd", move || {
-        let paths = paths.clone();
-        let pause_image = pause_image.clone();
-        let registries = registries.clone();
-        let unsettled = settled.clone().drop_guard();
-        async move {
-            run(&paths, &pause_image, &registries, driver, unsettled)
-                .await
-                .map_err(|error| ErrorChain(&error).to_string())
-        }
+        let (config, unsettled) = (config.clone(), settled.clone().drop_guard());
+        async move { run(&config, unsettled).await.map_err(|error| ErrorChain(&error).to_string()) }
     });
     waiting
 }
 
 /// Adopts or starts containerd, and returns when it exits.
-async fn run(
-    paths: &Paths,
-    pause_image: &str,
-    registries: &Registries,
-    driver: CgroupDriver,
-    unsettled: DropGuard,
-) -> Result<(), StartError> {
-    let program = find_program("containerd").ok_or(StartError::Missing { program: "containerd" })?;
-    find_program("runc").ok_or(StartError::Missing { program: "runc" })?;
+async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
+    let (paths, registries, driver) = (&config.paths(), &config.images.registries, config.own_cgroup_driver());
+    let program = find_program("containerd").ok_or(StartError::Missing)?;
+    runtimes::require(config.default_runtime)?;
     let config_path = paths.run.join("containerd/config.toml");
     let log = paths.containerd.join("containerd.log");
 
     let for_probe = paths.clone();
     let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
-    let rendered = config::render(paths, pause_image, machine) + &registries.credentials();
+    let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
+    let rendered = config::render(paths, pause_image, config.default_runtime, &machine) + &registries.credentials();
     registries.write_hosts(&paths.registries)?;
     let unchanged = fs::read_to_string(&config_path).is_ok_and(|old| old == rendered);
     let environment = Environment::wanted();
@@ -206,7 +194,7 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
 
 fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver) -> Machine {
     let (can_lower_oom_score, has_overlayfs) = (can_lower_oom_score(), has_overlayfs(&paths.containerd));
-    Machine { can_lower_oom_score, has_overlayfs, cgroup_driver }
+    Machine { can_lower_oom_score, has_overlayfs, cgroup_driver, runtimes: runtimes::installed() }
 }
 
 /// Whether this process holds CAP_SYS_RESOURCE.

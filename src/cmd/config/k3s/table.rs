@@ -82,7 +82,6 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("bind-address", Ignored("the kubelet listens on all addresses; restrict --kubelet-port with a firewall")),
     ("cluster-reset-restore-path", Renamed("from")),
     ("cluster-secret", Renamed("token")),
-    ("default-runtime", OWN_RUNTIME),
     ("egress-selector-mode", Ignored("agents always open a tunnel to the servers; remove it")),
     ("etcd-arg", Ignored("the embedded datastore is not etcd; use --datastore-endpoint for an etcd of your own")),
     ("etcd-s3-access-key", Renamed("s3-access-key")),
@@ -132,7 +131,6 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("vmodule", STDERR),
     ("vpn-auth", VPN),
     ("vpn-auth-file", VPN),
-    ("write-kubeconfig-group", Ignored("use --write-kubeconfig with a setgid directory of that group")),
     ("write-kubeconfig-name", Ignored("use `kubectl config rename-context` on a copy of the kubeconfig")),
 ];
 
@@ -155,6 +153,7 @@ const API_SERVER: &[&str] = &[
     "request-timeout",
     "service-",
     "shutdown-delay-duration",
+    "token-auth-file",
 ];
 
 const KUBELET: &[&str] = &[
@@ -182,6 +181,8 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     (ANY, "leader-elect", Implied),
     (ANY, "logging-format=", Renamed("log-format")),
     (ANY, "profiling=false", Implied),
+    (ANY, "tls-cipher-suites=", Ignored("skiff offers only ECDHE suites with AES-GCM or ChaCha20-Poly1305")),
+    (ANY, "tls-min-version=VersionTLS12", Implied),
     (ANY, "v=", Verbosity),
     ("helm-controller-arg", "default-job-image=", Renamed("helm-job-image")),
     ("kube-apiserver-arg", "service-cluster-ip-range=", Renamed("service-cidr")),

@@ -61,6 +61,7 @@ fn settings_are_translated_and_the_command_line_wins() {
         ("", "kube-proxy-arg: [proxy-mode=nftables, logging-format=json]", "--log-format=json"),
         ("", "kube-controller-manager-arg: [leader-elect=false, node-eviction-rate=1]", "--node-eviction-rate=1"),
         ("", "kube-proxy-arg: [nodeport-addresses=primary]", "--nodeport-addresses=primary"),
+        ("", "kubelet-arg: [tls-min-version=VersionTLS12]\ndefault-runtime: nvidia", "--default-runtime=nvidia"),
         ("--secrets-encryption=false", "secrets-encryption: true", ""),
         (
             "",
@@ -102,6 +103,8 @@ fn invalid_settings_are_refused() {
         ("--selinux=maybe", "true or false"),
         ("--etcd-s3-timeout 5", "a duration"),
         ("--kube-proxy-arg nodeport-addresses=eth0", "expected primary, or a CIDR range"),
+        ("--default-runtime docker", "expected one of runc, crun"),
+        ("--write-kubeconfig-group no-such-group", "/etc/group"),
         ("--cluster-inti", "unexpected argument"),
         (&format!("-d {}", dir.path().display()), "belongs to k3s"),
     ] {
