@@ -28,7 +28,7 @@ use crate::store::{Etcd, EtcdError, EtcdErrorKind, EtcdOptions, External, Extern
 
 /// Timeout of the connection at startup. The service manager restarts the server afterwards.
 const START_MAX: Duration = Duration::from_secs(15);
-/// Key in etcd of what the servers share.
+/// Key of the shared data in etcd.
 const SHARED: &str = "bootstrap";
 
 /// Data that all servers need. It is encrypted with the join token.
@@ -80,7 +80,7 @@ pub async fn open(
     };
     let store = Store::external(external, scope).await.map_err(|error| match error {
         ExternalError::Etcd(error) => explain(error.into(), datastore),
-        namesake @ ExternalError::Namesake => namesake.into(),
+        duplicate @ ExternalError::DuplicateName => duplicate.into(),
     })?;
     Ok(OpenedDatastore { store, pki, token, etcd, lock })
 }
@@ -163,7 +163,7 @@ async fn identities(
     let shared = SharedData { files: pki.shared()?, network: (&config.network).into() };
     let (secret, text) = (token.secret().to_owned(), serde_json::to_vec(&shared)?);
     let note = Scope::blocking(move || sealed::seal(&secret, &text)).await?;
-    if etcd.leave_note(SHARED, note.into()).await? {
+    if etcd.create_note(SHARED, note.into()).await? {
         return Ok((pki, token));
     }
     // Another server stored its keys first.
@@ -200,14 +200,14 @@ async fn adopt(
     open_identities(config, folder, clock.clone()).await
 }
 
-/// Encrypts what the servers share in etcd with the secret that takes the place of `old`.
+/// Re-encrypts the shared data in etcd with the secret that replaces `old`.
 pub async fn reseal(etcd: &Etcd, old: String, new: String) -> Result<()> {
-    let note = etcd.note(SHARED).await?.context("what the servers share is gone from etcd")?;
+    let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
     let sealed = Scope::blocking(move || match sealed::open(&old, &note)? {
         Some(text) => sealed::seal(&new, &text).map(Some),
         None => Ok(None),
     });
-    let sealed = sealed.await?.context("this server's token is not that of the cluster in etcd")?;
+    let sealed = sealed.await?.context("this server's token does not match the cluster in etcd")?;
     Ok(etcd.replace_note(SHARED, sealed.into()).await?)
 }
 
@@ -215,7 +215,7 @@ pub async fn reseal(etcd: &Etcd, old: String, new: String) -> Result<()> {
 pub async fn replace_files(etcd: &Etcd, secret: String, files: SharedFiles) -> Result<()> {
     let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
     let sealed = Scope::blocking(move || -> Result<Vec<u8>> {
-        let text = sealed::open(&secret, &note)?.context("this server's token is not that of the cluster in etcd")?;
+        let text = sealed::open(&secret, &note)?.context("this server's token does not match the cluster in etcd")?;
         let shared = SharedData { files, ..serde_json::from_slice(&text)? };
         Ok(sealed::seal(&secret, &serde_json::to_vec(&shared)?)?)
     });

@@ -18,15 +18,15 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::connect::{ANSWER_BYTES_MAX, Endpoint, channel};
+use super::connect::{Endpoint, RESPONSE_BYTES_MAX, channel};
 use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{Layout, created, put};
 use super::proto::*;
 
 /// Timeout of a call. A write that times out may still be applied.
-const CALL_MAX: Duration = Duration::from_secs(7);
+const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of reading a key before another endpoint is tried.
-const LOOK_MAX: Duration = Duration::from_secs(2);
+const SMALL_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connection settings and key prefix.
 #[derive(Clone)]
@@ -72,7 +72,9 @@ impl Etcd {
         loop {
             match self.read(self.0.layout.head()).await {
                 Ok(_) => return Ok(()),
-                Err(error) if !error.kind.may_pass() || tokio::time::Instant::now() > deadline => return Err(error),
+                Err(error) if !error.kind.is_retriable() || tokio::time::Instant::now() > deadline => {
+                    return Err(error);
+                }
                 Err(error) if !std::mem::replace(&mut has_logged, true) => tracing::warn!(%error, "waiting for etcd"),
                 Err(_) => (),
             }
@@ -86,7 +88,7 @@ impl Etcd {
     }
 
     /// Stores a value for the other servers under `name` unless one exists; returns whether it was stored.
-    pub async fn leave_note(&self, name: &str, value: Bytes) -> Result<bool, EtcdError> {
+    pub async fn create_note(&self, name: &str, value: Bytes) -> Result<bool, EtcdError> {
         let key = self.0.layout.note(name);
         let compare = vec![created(key.clone(), Relation::Equal, 0)];
         let request = TxnRequest { compare, success: vec![put(key, value, 0)], failure: Vec::new() };
@@ -108,36 +110,36 @@ impl Etcd {
         self.0.newest.load(Ordering::Relaxed)
     }
 
-    pub(super) fn saw(&self, header: Option<&Header>) {
+    pub(super) fn observe_revision(&self, header: Option<&Header>) {
         self.0.newest.fetch_max(revision(header), Ordering::Relaxed);
     }
 
     /// Reads a key, linearizably.
     pub(super) async fn read(&self, key: Bytes) -> Result<Option<KeyValue>, EtcdError> {
-        let answer = self.look(RangeRequest { key, ..RangeRequest::default() }).await?;
-        Ok(answer.kvs.into_iter().next())
+        let response = self.read_small(RangeRequest { key, ..RangeRequest::default() }).await?;
+        Ok(response.kvs.into_iter().next())
     }
 
     /// Reads a few small keys.
-    pub(super) async fn look(&self, request: RangeRequest) -> Result<RangeResponse, EtcdError> {
-        let limit = if self.0.endpoints.len() > 1 { LOOK_MAX } else { CALL_MAX };
+    pub(super) async fn read_small(&self, request: RangeRequest) -> Result<RangeResponse, EtcdError> {
+        let limit = if self.0.endpoints.len() > 1 { SMALL_READ_TIMEOUT } else { CALL_TIMEOUT };
         self.read_within(limit, "/etcdserverpb.KV/Range", request).await
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, EtcdError> {
-        self.read_within(CALL_MAX, "/etcdserverpb.KV/Range", request).await
+        self.read_within(CALL_TIMEOUT, "/etcdserverpb.KV/Range", request).await
     }
 
     /// Reads several ranges at one revision.
     pub(super) async fn read_together(&self, reads: Vec<RequestOp>) -> Result<TxnResponse, EtcdError> {
         let request = TxnRequest { success: reads, ..TxnRequest::default() };
-        self.read_within(CALL_MAX, "/etcdserverpb.KV/Txn", request).await
+        self.read_within(CALL_TIMEOUT, "/etcdserverpb.KV/Txn", request).await
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, EtcdError> {
-        let answer: TxnResponse = self.write("/etcdserverpb.KV/Txn", request).await?;
-        self.saw(answer.header.as_ref());
-        Ok(answer)
+        let response: TxnResponse = self.write("/etcdserverpb.KV/Txn", request).await?;
+        self.observe_revision(response.header.as_ref());
+        Ok(response)
     }
 
     pub(super) async fn compact(&self, to: u64) -> Result<(), EtcdError> {
@@ -146,10 +148,10 @@ impl Etcd {
     }
 
     /// Whether `revision` has been compacted.
-    pub(super) async fn has_forgotten(&self, revision: u64) -> bool {
+    pub(super) async fn is_compacted(&self, revision: u64) -> bool {
         let revision = super::layout::signed(revision);
         let request = RangeRequest { key: self.0.layout.head(), revision, ..RangeRequest::default() };
-        self.look(request).await.is_err_and(|error| error.kind == EtcdErrorKind::Compacted)
+        self.read_small(request).await.is_err_and(|error| error.kind == EtcdErrorKind::Compacted)
     }
 
     pub(super) async fn grant(&self, ttl: Duration) -> Result<GrantResponse, EtcdError> {
@@ -161,47 +163,47 @@ impl Etcd {
     }
 
     /// Watches everything below `state/` from `revision` on.
-    pub(super) async fn watch(&self, revision: u64) -> Result<Answers<WatchResponse>, EtcdError> {
+    pub(super) async fn watch(&self, revision: u64) -> Result<ResponseStream<WatchResponse>, EtcdError> {
         let (key, range_end) = self.0.layout.state();
         let start_revision = super::layout::signed(revision);
         let create = WatchCreate { key, range_end, start_revision, fragment: true };
-        let questions = futures_util::stream::once(async { WatchRequest { create: Some(create) } });
+        let requests = futures_util::stream::once(async { WatchRequest { create: Some(create) } });
         // The request stream stays open, because etcd ends the watch with it.
-        let questions = futures_util::StreamExt::chain(questions, futures_util::stream::pending());
-        self.stream("/etcdserverpb.Watch/Watch", questions).await
+        let requests = futures_util::StreamExt::chain(requests, futures_util::stream::pending());
+        self.stream("/etcdserverpb.Watch/Watch", requests).await
     }
 
-    /// Opens a bidirectional stream that sends `questions`.
+    /// Opens a bidirectional stream that sends `requests`.
     pub(super) async fn keep_alive(
         &self,
-        questions: impl Stream<Item = KeepAliveRequest> + Send + 'static,
-    ) -> Result<Answers<KeepAliveResponse>, EtcdError> {
-        self.stream("/etcdserverpb.Lease/LeaseKeepAlive", questions).await
+        requests: impl Stream<Item = KeepAliveRequest> + Send + 'static,
+    ) -> Result<ResponseStream<KeepAliveResponse>, EtcdError> {
+        self.stream("/etcdserverpb.Lease/LeaseKeepAlive", requests).await
     }
 
-    async fn read_within<Q, A>(&self, limit: Duration, path: &'static str, question: Q) -> Result<A, EtcdError>
+    async fn read_within<Q, A>(&self, limit: Duration, path: &'static str, request: Q) -> Result<A, EtcdError>
     where
         Q: Message + Clone + 'static,
-        A: Answer + Default + 'static,
+        A: HasHeader + Default + 'static,
     {
-        let answer: A = self.call(path, question, limit, EtcdErrorKind::is_of_endpoint).await?;
-        self.saw(answer.header());
-        Ok(answer)
+        let response: A = self.call(path, request, limit, EtcdErrorKind::is_endpoint_failure).await?;
+        self.observe_revision(response.header());
+        Ok(response)
     }
 
-    pub(super) async fn write<Q, A>(&self, path: &'static str, question: Q) -> Result<A, EtcdError>
+    pub(super) async fn write<Q, A>(&self, path: &'static str, request: Q) -> Result<A, EtcdError>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        self.call(path, question, CALL_MAX, EtcdErrorKind::is_untouched).await
+        self.call(path, request, CALL_TIMEOUT, EtcdErrorKind::is_undelivered).await
     }
 
     /// Calls one endpoint after the other while `may_repeat` allows repeating after the error.
     async fn call<Q, A>(
         &self,
         path: &'static str,
-        question: Q,
+        request: Q,
         limit: Duration,
         may_repeat: fn(EtcdErrorKind) -> bool,
     ) -> Result<A, EtcdError>
@@ -212,17 +214,18 @@ impl Etcd {
         let mut tries = self.0.endpoints.len();
         loop {
             let (at, endpoint, mut grpc) = self.pick();
-            let asking = async {
+            let pending_call = async {
                 grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-                grpc.unary(led(question.clone()), PathAndQuery::from_static(path), ProstCodec::default()).await
+                grpc.unary(require_leader(request.clone()), PathAndQuery::from_static(path), ProstCodec::default())
+                    .await
             };
-            let status = match tokio::time::timeout(limit, asking).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            let status = match tokio::time::timeout(limit, pending_call).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded(format!("nothing heard in {limit:?}")),
+                Err(_) => Status::deadline_exceeded(format!("no response within {limit:?}")),
             };
             let error = EtcdError::of(&status, &endpoint);
-            self.leave(at, error.kind);
+            self.fail_over(at, error.kind);
             tries -= 1;
             if tries == 0 || !may_repeat(error.kind) {
                 return Err(error);
@@ -233,27 +236,27 @@ impl Etcd {
     async fn stream<Q, A>(
         &self,
         path: &'static str,
-        questions: impl Stream<Item = Q> + Send + 'static,
-    ) -> Result<Answers<A>, EtcdError>
+        requests: impl Stream<Item = Q> + Send + 'static,
+    ) -> Result<ResponseStream<A>, EtcdError>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
         let (at, endpoint, mut grpc) = self.pick();
-        let asking = async {
+        let pending_call = async {
             grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            grpc.streaming(led(questions), PathAndQuery::from_static(path), ProstCodec::default()).await
+            grpc.streaming(require_leader(requests), PathAndQuery::from_static(path), ProstCodec::default()).await
         };
-        let answers = tokio::time::timeout(CALL_MAX, asking).await;
-        let answers = answers.unwrap_or_else(|_| Err(Status::deadline_exceeded("nothing heard")));
-        match answers {
-            Ok(answers) => {
+        let responses = tokio::time::timeout(CALL_TIMEOUT, pending_call).await;
+        let responses = responses.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+        match responses {
+            Ok(responses) => {
                 let current = self.0.current.subscribe();
-                Ok(Answers { answers: answers.into_inner(), at, current, endpoint, etcd: self.clone() })
+                Ok(ResponseStream { responses: responses.into_inner(), at, current, endpoint, etcd: self.clone() })
             }
             Err(status) => {
                 let error = EtcdError::of(&status, &endpoint);
-                self.leave(at, error.kind);
+                self.fail_over(at, error.kind);
                 Err(error)
             }
         }
@@ -262,12 +265,12 @@ impl Etcd {
     fn pick(&self) -> (usize, Arc<str>, Grpc<Channel>) {
         let at = *self.0.current.borrow();
         let (endpoint, channel) = &self.0.endpoints[at % self.0.endpoints.len()];
-        (at, endpoint.clone(), Grpc::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX))
+        (at, endpoint.clone(), Grpc::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Switches to the next endpoint, unless another call has done so already.
-    fn leave(&self, at: usize, why: EtcdErrorKind) {
-        if why.is_of_endpoint() && self.0.endpoints.len() > 1 {
+    fn fail_over(&self, at: usize, why: EtcdErrorKind) {
+        if why.is_endpoint_failure() && self.0.endpoints.len() > 1 {
             self.0.current.send_if_modified(|now| {
                 let is_in_use = *now == at;
                 *now = now.wrapping_add(is_in_use.into());
@@ -278,51 +281,51 @@ impl Etcd {
 }
 
 /// A request that etcd rejects while it has no leader, instead of not responding.
-fn led<T>(message: T) -> Request<T> {
+fn require_leader<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     request
 }
 
 /// A response with a header that contains the revision.
-trait Answer: Message {
+trait HasHeader: Message {
     fn header(&self) -> Option<&Header>;
 }
 
-impl Answer for RangeResponse {
+impl HasHeader for RangeResponse {
     fn header(&self) -> Option<&Header> {
         self.header.as_ref()
     }
 }
 
-impl Answer for TxnResponse {
+impl HasHeader for TxnResponse {
     fn header(&self) -> Option<&Header> {
         self.header.as_ref()
     }
 }
 
 /// The responses of a stream, until it breaks or the client switches endpoints.
-pub(super) struct Answers<A> {
-    answers: Streaming<A>,
+pub(super) struct ResponseStream<A> {
+    responses: Streaming<A>,
     at: usize,
     current: watch::Receiver<usize>,
     endpoint: Arc<str>,
     etcd: Etcd,
 }
 
-impl<A> Answers<A> {
+impl<A> ResponseStream<A> {
     pub async fn next(&mut self) -> Result<A, EtcdError> {
         let at = self.at;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.answers.message() => answer,
+            response = self.responses.message() => response,
             // A connection to a machine that is gone may stay silent for a long time.
             Ok(()) = async { self.current.wait_for(|now| *now != at).await.map(drop) } => {
-                return Err(self.nonsense("the endpoint was left"));
+                return Err(self.lost("the client switched endpoints"));
             }
         };
-        match answer {
-            Ok(Some(answer)) => Ok(answer),
+        match response {
+            Ok(Some(response)) => Ok(response),
             Ok(None) => Err(self.broken(&Status::unavailable("the stream ended"))),
             Err(status) => Err(self.broken(&status)),
         }
@@ -330,12 +333,12 @@ impl<A> Answers<A> {
 
     fn broken(&self, status: &Status) -> EtcdError {
         let error = EtcdError::of(status, &self.endpoint);
-        self.etcd.leave(self.at, error.kind);
+        self.etcd.fail_over(self.at, error.kind);
         error
     }
 
-    /// The error for a response that etcd would not send.
-    pub fn nonsense(&self, why: impl ToString) -> EtcdError {
+    /// The error for a stream that cannot continue, for example after an unexpected response.
+    pub fn lost(&self, why: impl ToString) -> EtcdError {
         EtcdError::new(EtcdErrorKind::Lost, &self.endpoint, why)
     }
 }

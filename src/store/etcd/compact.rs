@@ -51,7 +51,7 @@ pub(super) async fn run(etcd: Etcd, role: watch::Receiver<Role>, mut health: wat
 /// Also succeeds if the revision was compacted already, by another cluster or by etcd itself.
 pub(super) async fn compact(etcd: &Etcd, to: u64) -> Result<(), EtcdError> {
     match etcd.compact(to).await {
-        Err(error) if !etcd.has_forgotten(to).await => Err(error),
+        Err(error) if !etcd.is_compacted(to).await => Err(error),
         _ => Ok(()),
     }
 }

@@ -16,12 +16,12 @@ use tonic::transport::{Channel, Endpoint as Settings};
 use super::error::EtcdErrorKind;
 use crate::base::address;
 
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd closes connections that send keepalives more often than every 5 s.
-const LIFE_SIGN_EVERY: Duration = Duration::from_secs(10);
-const LIFE_SIGN_MAX: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Sufficient for a page of objects of maximum size and for the events of the largest command.
-pub(super) const ANSWER_BYTES_MAX: usize = 512 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// An address at which etcd listens for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +56,8 @@ pub(super) fn channel(endpoint: &Endpoint, tls: Option<&rustls::ClientConfig>) -
     let connector = Connector { endpoint: Arc::new(endpoint.clone()), tls };
     // The connector does TLS, so the channel only sees plain connections. The name is not resolved.
     Settings::from_static("http://etcd")
-        .http2_keep_alive_interval(LIFE_SIGN_EVERY)
-        .keep_alive_timeout(LIFE_SIGN_MAX)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .http2_adaptive_window(true)
         .connect_with_connector_lazy(connector)
 }
@@ -85,9 +85,13 @@ impl Connector {
             let stream = tls.connect(name, plain).await.map_err(|error| handshake_error(&error))?;
             Ok(TokioIo::new(Box::new(stream) as Box<dyn Stream>))
         };
-        let late =
-            |_| Err(ConnectError { kind: EtcdErrorKind::Unreachable, why: format!("no answer in {CONNECT_MAX:?}") });
-        tokio::time::timeout(CONNECT_MAX, connecting).await.unwrap_or_else(late)
+        let late = |_| {
+            Err(ConnectError {
+                kind: EtcdErrorKind::Unreachable,
+                why: format!("no response within {CONNECT_TIMEOUT:?}"),
+            })
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(late)
     }
 }
 

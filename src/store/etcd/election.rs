@@ -38,26 +38,26 @@ impl LeaderKey {
 /// The inputs of the role. Every change updates the role immediately.
 #[derive(Clone)]
 pub(super) struct LeaderElection {
-    known: Arc<Mutex<Known>>,
+    state: Arc<Mutex<ElectionState>>,
     role: watch::Sender<Role>,
     /// Counts changes, for tasks that wait for one.
     changes: watch::Sender<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct ElectionState {
     pub leader: Option<LeaderKey>,
     /// This server's lease, while it certainly has not expired.
     pub lease: Option<i64>,
-    /// While etcd is out of space for leases: the term in which this server may delete as long as nobody leads. Others
-    /// may too.
-    pub stand_in: Option<u64>,
+    /// While etcd is out of space for leases: the term in which this server may delete while there is no leader. Other
+    /// servers may delete too.
+    pub delete_only_term: Option<u64>,
 }
 
-impl Known {
+impl ElectionState {
     /// Whether this server may only delete.
-    pub fn stands_in(&self) -> bool {
-        self.leader.is_none() && self.stand_in.is_some()
+    pub fn is_delete_only(&self) -> bool {
+        self.leader.is_none() && self.delete_only_term.is_some()
     }
 
     pub fn leads(&self) -> bool {
@@ -69,7 +69,7 @@ impl Known {
         match &self.leader {
             Some(key) if self.leads() => Role::Leader { term: key.term },
             Some(key) => Role::Follower { term: key.term, leader: Some(key.id) },
-            None => match self.stand_in {
+            None => match self.delete_only_term {
                 Some(term) => Role::Leader { term },
                 None => Role::Follower { term: before.term(), leader: None },
             },
@@ -79,10 +79,10 @@ impl Known {
 
 impl LeaderElection {
     pub fn new(role: watch::Sender<Role>) -> Self {
-        Self { known: Arc::default(), role, changes: watch::Sender::new(0) }
+        Self { state: Arc::default(), role, changes: watch::Sender::new(0) }
     }
 
-    pub fn known(&self) -> Known {
+    pub fn state(&self) -> ElectionState {
         self.lock().clone()
     }
 
@@ -92,39 +92,39 @@ impl LeaderElection {
 
     /// Updates the leader key. All earlier writes must have been published.
     pub fn set_leader(&self, leader: Option<LeaderKey>) {
-        self.change(|known| {
+        self.change(|state| {
             if leader.is_some() {
-                known.stand_in = None;
+                state.delete_only_term = None;
             }
-            known.leader = leader;
+            state.leader = leader;
         });
     }
 
     pub fn set_lease(&self, lease: Option<i64>) {
-        self.change(|known| known.lease = lease);
+        self.change(|state| state.lease = lease);
     }
 
-    pub fn set_stand_in(&self, term: Option<u64>) {
-        self.change(|known| known.stand_in = term);
+    pub fn set_delete_only_term(&self, term: Option<u64>) {
+        self.change(|state| state.delete_only_term = term);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Known)) {
-        let mut known = self.lock();
-        let before = known.clone();
-        change(&mut known);
-        if *known == before {
+    fn change(&self, change: impl FnOnce(&mut ElectionState)) {
+        let mut state = self.lock();
+        let before = state.clone();
+        change(&mut state);
+        if *state == before {
             return;
         }
         self.role.send_if_modified(|role| {
-            let now = known.role(*role);
+            let now = state.role(*role);
             std::mem::replace(role, now) != now
         });
-        drop(known);
+        drop(state);
         self.changes.send_modify(|count| *count += 1);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, ElectionState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(now(), Role::Follower { term: 50, leader: Some(1) });
         election.set_leader(None);
         assert_eq!(now(), Role::Follower { term: 50, leader: None });
-        election.set_stand_in(Some(60));
+        election.set_delete_only_term(Some(60));
         assert_eq!(now(), Role::Leader { term: 60 });
         election.set_leader(key(8, 70));
         assert_eq!(now(), Role::Follower { term: 70, leader: Some(1) });

@@ -24,7 +24,7 @@ pub enum EtcdErrorKind {
     #[error("cannot reach etcd")]
     Unreachable,
     /// The endpoint does not use TLS, or closed the connection during the handshake.
-    #[error("no TLS with etcd")]
+    #[error("TLS handshake with etcd failed")]
     Tls,
     /// The certificate is not signed by a trusted CA. Retrying does not help.
     #[error("cannot trust the certificate of etcd")]
@@ -33,10 +33,10 @@ pub enum EtcdErrorKind {
     #[error("our certificate is not accepted by etcd")]
     Certificate,
     /// Authentication or authorization failed.
-    #[error("etcd refuses this client")]
+    #[error("access denied by etcd")]
     Denied,
     /// The endpoint is not an etcd server.
-    #[error("no etcd")]
+    #[error("no etcd server")]
     Foreign,
     /// etcd is temporarily unavailable: no leader, or too many requests. Nothing has happened.
     #[error("etcd is not available")]
@@ -47,34 +47,34 @@ pub enum EtcdErrorKind {
     #[error("too large for etcd")]
     TooLarge,
     /// The requested revision has been compacted.
-    #[error("history is gone")]
+    #[error("the revision has been compacted")]
     Compacted,
-    #[error("the lease is gone")]
+    #[error("lease not found")]
     LeaseGone,
     /// The connection broke or the call timed out: the outcome is unknown.
-    #[error("no answer from etcd")]
+    #[error("no response from etcd")]
     Lost,
 }
 
 impl EtcdErrorKind {
     /// Whether retrying may help.
-    pub fn may_pass(self) -> bool {
+    pub fn is_retriable(self) -> bool {
         matches!(self, Self::Unreachable | Self::Tls | Self::Unavailable | Self::Lost | Self::Full)
     }
 
     /// Whether another endpoint may succeed.
-    pub(super) fn is_of_endpoint(self) -> bool {
+    pub(super) fn is_endpoint_failure(self) -> bool {
         matches!(self, Self::Unreachable | Self::Unavailable | Self::Lost | Self::Tls | Self::Untrusted)
     }
 
     /// Whether etcd certainly did not receive the request.
-    pub(super) fn is_untouched(self) -> bool {
+    pub(super) fn is_undelivered(self) -> bool {
         matches!(self, Self::Unreachable | Self::Tls | Self::Untrusted)
     }
 }
 
 /// Messages of etcd and their meaning. The first match applies.
-const WORDS: &[(&str, EtcdErrorKind)] = &[
+const ERROR_MESSAGES: &[(&str, EtcdErrorKind)] = &[
     ("etcdserver: mvcc: database space exceeded", EtcdErrorKind::Full),
     ("etcdserver: no space", EtcdErrorKind::Full),
     ("etcdserver: request is too large", EtcdErrorKind::TooLarge),
@@ -116,7 +116,7 @@ impl EtcdError {
             return Self::new(EtcdErrorKind::Certificate, endpoint, alert);
         }
         let message = status.message();
-        if let Some((_, kind)) = WORDS.iter().find(|(words, _)| message.contains(words)) {
+        if let Some((_, kind)) = ERROR_MESSAGES.iter().find(|(words, _)| message.contains(words)) {
             return Self::new(*kind, endpoint, message);
         }
         let kind = match status.code() {
@@ -145,11 +145,11 @@ mod tests {
         let endpoint: Arc<str> = "https://e:2379".into();
         let kind = |code, message: &str| EtcdError::of(&Status::new(code, message), &endpoint).kind;
         let full = kind(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-        assert_eq!((full, full.may_pass()), (EtcdErrorKind::Full, true));
+        assert_eq!((full, full.is_retriable()), (EtcdErrorKind::Full, true));
         assert_eq!(kind(Code::Unavailable, "etcdserver: request timed out"), EtcdErrorKind::Lost);
         assert_eq!(kind(Code::Unavailable, "etcdserver: no leader"), EtcdErrorKind::Unavailable);
         let denied = kind(Code::PermissionDenied, "etcdserver: permission denied");
-        assert!(denied == EtcdErrorKind::Denied && !denied.may_pass());
+        assert!(denied == EtcdErrorKind::Denied && !denied.is_retriable());
         assert_eq!(kind(Code::Unimplemented, ""), EtcdErrorKind::Foreign);
     }
 }

@@ -1,14 +1,14 @@
 //! Mirrors etcd: reads everything once, then watches all changes.
 //!
-//! After a broken connection the watch resumes. If etcd has compacted that revision, everything is read again: if it
-//! is unchanged, nobody notices; otherwise the watch history starts over and watches end.
+//! After a broken connection the watch resumes. If etcd has compacted that revision, everything is read again: if it is
+//! unchanged, watches continue; otherwise the watch history is reset and watches end.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::client::{Answers, Etcd};
+use super::client::{Etcd, ResponseStream};
 use super::election::LeaderElection;
 use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{modified, signed};
@@ -34,12 +34,12 @@ pub(super) async fn read_all(etcd: &Etcd) -> Result<EtcdMirror, EtcdError> {
     loop {
         let request =
             RangeRequest { key, range_end: range_end.clone(), limit: PAGE_LEN, revision: at, count_only: false };
-        let answer = etcd.range(request).await?;
+        let response = etcd.range(request).await?;
         if at == 0 {
-            at = signed(revision(answer.header.as_ref()));
+            at = signed(revision(response.header.as_ref()));
         }
-        mirror.read(etcd.layout(), &answer.kvs);
-        match answer.kvs.last().filter(|_| answer.more) {
+        mirror.read(etcd.layout(), &response.kvs);
+        match response.kvs.last().filter(|_| response.more) {
             Some(last) => key = [&last.key[..], &[0]].concat().into(),
             None => break,
         }
@@ -68,15 +68,15 @@ impl Follower {
         loop {
             let error = match self.follow(&mut retry).await {
                 Ok(never) => match never {},
-                Err(error) if error.kind == EtcdErrorKind::Compacted => match self.read_again().await {
+                Err(error) if error.kind == EtcdErrorKind::Compacted => match self.relist().await {
                     Ok(()) => continue,
                     Err(error) => error,
                 },
                 Err(error) => error,
             };
-            tracing::debug!(%error, "etcd is not followed for now");
+            tracing::debug!(%error, "the etcd watch failed; retrying");
             if !retry.is_zero() {
-                self.unwell(&error);
+                self.report_unreachable(&error);
             }
             retry = (retry * 2).clamp(RETRY_MIN, RETRY_MAX);
             tokio::time::sleep(retry).await;
@@ -84,46 +84,46 @@ impl Follower {
     }
 
     async fn follow(&mut self, retry: &mut Duration) -> Result<std::convert::Infallible, EtcdError> {
-        let mut answers = self.etcd.watch(self.mirror.state.revision().0 + 1).await?;
+        let mut responses = self.etcd.watch(self.mirror.state.revision().0 + 1).await?;
         let mut part = Vec::new();
         loop {
-            let answer = self.next(&mut answers).await?;
-            self.etcd.saw(answer.header.as_ref());
-            if answer.created {
-                if self.went_back(revision(answer.header.as_ref())).await? {
-                    let error = answers.nonsense("etcd went back in time");
+            let response = self.next(&mut responses).await?;
+            self.etcd.observe_revision(response.header.as_ref());
+            if response.created {
+                if self.rolled_back(revision(response.header.as_ref())).await? {
+                    let error = responses.lost("etcd's revision decreased");
                     return Err(EtcdError { kind: EtcdErrorKind::Compacted, ..error });
                 }
                 *retry = Duration::ZERO;
-                self.well();
+                self.report_reachable();
             }
-            part.extend(answer.events);
-            let rest = match answer.fragment {
-                true => part.split_off(whole(&part)),
+            part.extend(response.events);
+            let rest = match response.fragment {
+                true => part.split_off(complete_len(&part)),
                 false => Vec::new(),
             };
-            self.take_in(&part);
+            self.apply_events(&part);
             part = rest;
         }
     }
 
-    async fn next(&self, answers: &mut Answers<WatchResponse>) -> Result<WatchResponse, EtcdError> {
-        let answer = answers.next().await?;
-        if answer.compact_revision > 0 {
+    async fn next(&self, responses: &mut ResponseStream<WatchResponse>) -> Result<WatchResponse, EtcdError> {
+        let response = responses.next().await?;
+        if response.compact_revision > 0 {
             return Err(EtcdError {
                 kind: EtcdErrorKind::Compacted,
-                ..answers.nonsense("the watch is behind a compaction")
+                ..responses.lost("the watch revision has been compacted")
             });
         }
-        match answer.canceled {
-            true => Err(answers.nonsense(format!("the watch was cancelled: {}", answer.cancel_reason))),
-            false => Ok(answer),
+        match response.canceled {
+            true => Err(responses.lost(format!("the watch was cancelled: {}", response.cancel_reason))),
+            false => Ok(response),
         }
     }
 
     /// Whether etcd's revision is older than the last one seen. A watch from a future revision would wait silently, as
     /// after a restore from a snapshot. A member may only lag slightly.
-    async fn went_back(&self, seen: u64) -> Result<bool, EtcdError> {
+    async fn rolled_back(&self, seen: u64) -> Result<bool, EtcdError> {
         let ours = self.mirror.state.revision().0;
         if seen >= ours {
             return Ok(false);
@@ -132,7 +132,7 @@ impl Follower {
         Ok(revision(self.etcd.range(head).await?.header.as_ref()) < ours)
     }
 
-    fn take_in(&mut self, events: &[WatchEvent]) {
+    fn apply_events(&mut self, events: &[WatchEvent]) {
         if events.is_empty() {
             return;
         }
@@ -142,26 +142,26 @@ impl Follower {
         self.metrics.keeps(kept);
         self.publish_status();
         // The leader receives it with its own writes.
-        if events.iter().any(|event| event.r#type == i32::from(EventType::Put)) && !self.election.known().leads() {
+        if events.iter().any(|event| event.r#type == i32::from(EventType::Put)) && !self.election.state().leads() {
             report_writable(&self.health);
         }
     }
 
-    async fn read_again(&mut self) -> Result<(), EtcdError> {
+    async fn relist(&mut self) -> Result<(), EtcdError> {
         let mut mirror = read_all(&self.etcd).await?;
-        let went_back = mirror.state.revision() < self.mirror.state.revision();
-        if went_back {
+        let rolled_back = mirror.state.revision() < self.mirror.state.revision();
+        if rolled_back {
             tracing::error!(
                 had = %self.mirror.state.revision(), now = %mirror.state.revision(),
-                "etcd went back in time: was it restored from a snapshot? clients must list again"
+                "etcd's revision decreased: was it restored from a snapshot? clients must list again"
             );
         }
-        match mirror.is_same_as(&self.mirror) && !went_back {
+        match mirror.is_same_as(&self.mirror) && !rolled_back {
             true => {
                 self.watch_cache.publish(mirror.state.clone(), Vec::new(), self.clock.elapsed());
             }
             false => {
-                tracing::warn!("etcd compacted what this server had not seen yet: watches begin anew");
+                tracing::warn!("etcd compacted events that this server had not received: closing all watches");
                 self.watch_cache.reset(mirror.state.clone());
             }
         }
@@ -187,7 +187,7 @@ impl Follower {
         self.election.set_leader(self.mirror.leader.clone());
     }
 
-    fn well(&self) {
+    fn report_reachable(&self) {
         let recovers = |health: &mut Health| match health {
             Health::Unreachable { .. } => {
                 *health = Health::Good;
@@ -196,20 +196,20 @@ impl Follower {
             _ => false,
         };
         if self.health.send_if_modified(recovers) {
-            tracing::info!("etcd answers again");
+            tracing::info!("etcd is reachable again");
         }
     }
 
-    fn unwell(&self, error: &EtcdError) {
+    fn report_unreachable(&self, error: &EtcdError) {
         let before = self.health.send_replace(Health::Unreachable { reason: error.to_string().into() });
         if before == Health::Good {
-            tracing::warn!(%error, "etcd does not answer: what is in memory can be read, nothing can be written");
+            tracing::warn!(%error, "etcd is unreachable: serving reads from memory, rejecting writes");
         }
     }
 }
 
 /// The number of `events` before the last revision, which may be incomplete.
-fn whole(events: &[WatchEvent]) -> usize {
+fn complete_len(events: &[WatchEvent]) -> usize {
     let at = |event: &WatchEvent| event.kv.as_ref().map(modified);
     let last = events.last().and_then(at);
     events.iter().position(|event| at(event) == last).unwrap_or(0)

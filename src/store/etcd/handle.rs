@@ -11,7 +11,7 @@ use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{modified, read};
 use super::lease::{LeaseKeeper, report_full, report_writable};
 use super::proto::Response;
-use super::txn::{self, Answer, Room};
+use super::txn::{self, Space, TxnResult};
 use crate::base::clock::ClockRef;
 use crate::object::Revision;
 use crate::store::command::{Command, CommandError, Outcome, Write};
@@ -21,9 +21,9 @@ use crate::store::watch_cache::WatchCache;
 use crate::store::{BARRIER_MAX, Health, ProposeError, Role};
 
 /// Maximum number of concurrent transactions; further ones wait.
-const UNDER_WAY_MAX: usize = 512;
+const IN_FLIGHT_MAX: usize = 512;
 /// Timeout for the event of a completed write.
-const EVENT_MAX: Duration = Duration::from_secs(10);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long this server does not campaign after it has resigned.
 pub(super) const ELECTION_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of waiting readers.
@@ -41,15 +41,15 @@ pub(in crate::store) struct Handle {
     pub(super) members: watch::Receiver<Members>,
     pub(super) health: watch::Sender<Health>,
     pub(super) readers: mpsc::Sender<Reader>,
-    pub(super) under_way: Arc<Semaphore>,
-    /// Commands that deleted without space for `head`; see [`Room`].
+    pub(super) in_flight: Arc<Semaphore>,
+    /// Set once a command has deleted without space to write `head`; see [`Space`].
     pub(super) lacks_headroom: Arc<AtomicBool>,
     pub(super) election_backoff: ElectionBackoff,
 }
 
 impl Handle {
     pub fn slots() -> Arc<Semaphore> {
-        Arc::new(Semaphore::new(UNDER_WAY_MAX))
+        Arc::new(Semaphore::new(IN_FLIGHT_MAX))
     }
 
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
@@ -57,28 +57,29 @@ impl Handle {
             Role::Leader { term } => term,
             Role::Follower { leader, .. } => return Err(ProposeError::NotLeader { leader }),
         };
-        if command.term.is_some_and(|meant| meant != term) {
+        if command.term.is_some_and(|expected| expected != term) {
             return Ok(Outcome::Deposed { term });
         }
-        let _slot = self.under_way.acquire().await.map_err(|_| ProposeError::Closed)?;
+        let _slot = self.in_flight.acquire().await.map_err(|_| ProposeError::Closed)?;
         self.metrics.proposals.add(1);
-        let stands_in = self.lease_keeper.election.known().stands_in();
-        if stands_in && !txn::can_delete_alone(&command) {
+        let is_delete_only = self.lease_keeper.election.state().is_delete_only();
+        if is_delete_only && !txn::only_deletes(&command) {
             return Err(ProposeError::DiskFull);
         }
-        let term = if stands_in { 0 } else { term };
-        let ask = async |room| self.etcd().txn(txn::request(self.etcd().layout(), &command, term, room)).await;
+        let term = if is_delete_only { 0 } else { term };
+        let commit = async |space| self.etcd().txn(txn::request(self.etcd().layout(), &command, term, space)).await;
         let lacks_headroom = self.lacks_headroom.load(Ordering::Relaxed);
         let was_full = *self.health.borrow() == Health::DiskFull;
-        let mut response = match (stands_in, lacks_headroom) {
-            (true, _) => ask(Room::None).await,
-            (false, true) => ask(Room::Regained).await,
-            (false, false) => ask(Room::Enough).await,
+        let mut response = match (is_delete_only, lacks_headroom) {
+            (true, _) => commit(Space::Exhausted).await,
+            (false, true) => commit(Space::Recovered).await,
+            (false, false) => commit(Space::Available).await,
         };
-        // etcd may apply the write that exceeds its quota, and answers it like those that its alarm refuses afterwards.
+        // etcd may apply the write that exceeds its quota, yet returns the same error as for those that its alarm
+        // rejects afterwards.
         let is_uncertain = !was_full && response.as_ref().is_err_and(|error| error.kind == EtcdErrorKind::Full);
         match &response {
-            Ok(_) if stands_in => (),
+            Ok(_) if is_delete_only => (),
             Ok(response) => {
                 report_writable(&self.health);
                 if lacks_headroom && response.succeeded {
@@ -87,9 +88,9 @@ impl Handle {
             }
             Err(error) if error.kind == EtcdErrorKind::Full => {
                 report_full(&self.health, error);
-                if txn::can_delete_alone(&command) {
+                if txn::only_deletes(&command) {
                     self.lacks_headroom.store(true, Ordering::Relaxed);
-                    response = ask(Room::None).await;
+                    response = commit(Space::Exhausted).await;
                 }
             }
             Err(_) => (),
@@ -103,9 +104,9 @@ impl Handle {
             self.reach(revision).await?;
         }
         match txn::answer(&command, term, response, &self.watch_cache.state()) {
-            Answer::Outcome(outcome) => Ok(outcome),
-            Answer::Deposed => Err(ProposeError::NotLeader { leader: None }),
-            Answer::Nonsense => Err(ProposeError::Unknown),
+            TxnResult::Outcome(outcome) => Ok(outcome),
+            TxnResult::Deposed => Err(ProposeError::NotLeader { leader: None }),
+            TxnResult::Malformed => Err(ProposeError::Unknown),
         }
     }
 
@@ -115,7 +116,7 @@ impl Handle {
         let arrived = advanced.wait_for(|now| *now >= revision);
         tokio::select! {
             biased;
-            arrived = tokio::time::timeout(EVENT_MAX, arrived) => match arrived {
+            arrived = tokio::time::timeout(EVENT_TIMEOUT, arrived) => match arrived {
                 Ok(Ok(_)) => Ok(()),
                 _ => Err(ProposeError::Unknown),
             },
@@ -142,7 +143,7 @@ impl Handle {
 
     pub fn status(&self) -> Status {
         let role = *self.role.borrow();
-        let id = self.lease_keeper.who.id;
+        let id = self.lease_keeper.identity.id;
         let member = |id: &u64| MemberStatus {
             id: *id,
             is_voter: true,
@@ -165,7 +166,7 @@ impl Handle {
 
     pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         self.election_backoff.begin();
-        self.lease_keeper.give_up().await;
+        self.lease_keeper.resign().await;
         Ok(())
     }
 
@@ -215,13 +216,13 @@ impl ElectionBackoff {
         self.until_ms.store((self.clock.elapsed() + ELECTION_BACKOFF).as_millis() as u64, Ordering::Release);
     }
 
-    pub fn is_now(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.clock.elapsed().as_millis() < u128::from(self.until_ms.load(Ordering::Acquire))
     }
 }
 
 /// Completes consistent reads with one etcd request for all waiting readers. Ends with the store.
-pub(super) async fn answer_readers(etcd: Etcd, watch_cache: Arc<WatchCache>, mut readers: mpsc::Receiver<Reader>) {
+pub(super) async fn serve_read_barriers(etcd: Etcd, watch_cache: Arc<WatchCache>, mut readers: mpsc::Receiver<Reader>) {
     let mut waiting = Vec::new();
     while readers.recv_many(&mut waiting, READERS_MAX).await > 0 {
         let answer = match newest(&etcd).await {
@@ -245,7 +246,7 @@ pub(super) async fn answer_readers(etcd: Etcd, watch_cache: Arc<WatchCache>, mut
 async fn newest(etcd: &Etcd) -> Result<(Revision, usize), EtcdError> {
     let layout = etcd.layout();
     // Every command writes `head`, so `head` was last written by the last command,
-    let heads = etcd.look(layout.heads()).await?.kvs;
+    let heads = etcd.read_small(layout.heads()).await?.kvs;
     if let [] | [_, _] = heads.as_slice() {
         return Ok((heads.first().map_or(Revision::ZERO, modified), usize::MAX));
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::client::{Answers, Etcd};
+use super::client::{Etcd, ResponseStream};
 use super::election::{LeaderElection, LeaderKey};
 use super::error::{EtcdError, EtcdErrorKind};
 use super::layout::{Layout, created, delete, put};
@@ -12,8 +12,8 @@ use super::proto::{KeepAliveRequest, KeepAliveResponse, Relation, TxnRequest};
 use crate::base::clock::ClockRef;
 use crate::store::Health;
 
-/// How long others wait for a server that is gone. etcd does not allow less than its election timeout.
-pub(super) const LIFE: Duration = Duration::from_secs(4);
+/// The lease TTL: how long others wait for a failed server. etcd does not allow less than its election timeout.
+pub(super) const LEASE_TTL: Duration = Duration::from_secs(4);
 /// Safety margin before the lease expires in etcd, because clocks may differ.
 const MARGIN: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(250);
@@ -28,7 +28,7 @@ pub(super) struct Identity {
 #[derive(Clone)]
 pub(super) struct LeaseKeeper {
     pub etcd: Etcd,
-    pub who: Identity,
+    pub identity: Identity,
     pub election: LeaderElection,
     pub health: watch::Sender<Health>,
     pub clock: ClockRef,
@@ -39,9 +39,9 @@ impl LeaseKeeper {
     pub async fn run(self) {
         loop {
             match self.hold().await {
-                Ok(()) => tracing::warn!("the lease in etcd ran out; taking a new one"),
-                Err(error) if error.kind == EtcdErrorKind::Full => self.stand_in(&error),
-                Err(error) => tracing::debug!(%error, "no lease in etcd"),
+                Ok(()) => tracing::warn!("the etcd lease expired; requesting a new one"),
+                Err(error) if error.kind == EtcdErrorKind::Full => self.enter_delete_only(&error),
+                Err(error) => tracing::debug!(%error, "cannot acquire an etcd lease"),
             }
             self.election.set_lease(None);
             tokio::time::sleep(RETRY).await;
@@ -51,22 +51,22 @@ impl LeaseKeeper {
     /// Returns when the lease has expired.
     async fn hold(&self) -> Result<(), EtcdError> {
         let asked = self.clock.elapsed();
-        let lease = self.etcd.grant(LIFE).await?;
-        self.election.set_stand_in(None);
-        let life = Duration::from_secs(u64::try_from(lease.ttl).unwrap_or(0));
+        let lease = self.etcd.grant(LEASE_TTL).await?;
+        self.election.set_delete_only_term(None);
+        let ttl = Duration::from_secs(u64::try_from(lease.ttl).unwrap_or(0));
         let layout = self.etcd.layout();
-        let show = vec![put(layout.server(self.who.id), self.who.instance.clone().into(), lease.id)];
-        self.etcd.txn(TxnRequest { success: show, ..TxnRequest::default() }).await?;
-        let mut ends = asked + life.saturating_sub(MARGIN);
+        let register = vec![put(layout.server(self.identity.id), self.identity.instance.clone().into(), lease.id)];
+        self.etcd.txn(TxnRequest { success: register, ..TxnRequest::default() }).await?;
+        let mut expiry = asked + ttl.saturating_sub(MARGIN);
         self.election.set_lease(Some(lease.id));
         loop {
             // Until it has certainly expired the lease may still exist: then the term continues.
-            match self.prolong(lease.id, life, &mut ends).await {
+            match self.renew(lease.id, ttl, &mut expiry).await {
                 Ok(()) => return Ok(()),
                 Err(error) if error.kind == EtcdErrorKind::LeaseGone => return Ok(()),
-                Err(error) => tracing::debug!(%error, "cannot prolong the lease; trying again"),
+                Err(error) => tracing::debug!(%error, "cannot renew the lease; retrying"),
             }
-            let left = ends.saturating_sub(self.clock.elapsed());
+            let left = expiry.saturating_sub(self.clock.elapsed());
             if left.is_zero() {
                 self.election.set_lease(None);
             }
@@ -75,37 +75,37 @@ impl LeaseKeeper {
     }
 
     /// Renews the lease on one stream until the stream breaks or the lease expires.
-    async fn prolong(&self, id: i64, life: Duration, ends: &mut Duration) -> Result<(), EtcdError> {
+    async fn renew(&self, id: i64, ttl: Duration, expiry: &mut Duration) -> Result<(), EtcdError> {
         let (ask, mut asked) = mpsc::channel(1);
         let mut sent = self.clock.elapsed();
         let _ = ask.try_send(KeepAliveRequest { id });
-        let questions = futures_util::stream::poll_fn(move |cx| asked.poll_recv(cx));
-        let mut answers = self.in_time(*ends, self.etcd.keep_alive(questions)).await?;
+        let requests = futures_util::stream::poll_fn(move |cx| asked.poll_recv(cx));
+        let mut responses = self.step_down_if_late(*expiry, self.etcd.keep_alive(requests)).await?;
         loop {
-            let answer: KeepAliveResponse = self.in_time(*ends, next(&mut answers)).await?;
-            self.etcd.saw(answer.header.as_ref());
-            if answer.ttl <= 0 {
+            let response: KeepAliveResponse = self.step_down_if_late(*expiry, next(&mut responses)).await?;
+            self.etcd.observe_revision(response.header.as_ref());
+            if response.ttl <= 0 {
                 return Ok(());
             }
-            *ends = sent + life.saturating_sub(MARGIN);
+            *expiry = sent + ttl.saturating_sub(MARGIN);
             self.election.set_lease(Some(id));
-            tokio::time::sleep(life / 3).await;
+            tokio::time::sleep(ttl / 3).await;
             sent = self.clock.elapsed();
             if ask.send(KeepAliveRequest { id }).await.is_err() {
-                return Err(answers.nonsense("the stream ended"));
+                return Err(responses.lost("the stream ended"));
             }
         }
     }
 
-    /// Steps down when `asking` takes longer than the lease is valid, and continues waiting.
-    async fn in_time<T>(&self, ends: Duration, asking: impl Future<Output = T>) -> T {
-        tokio::pin!(asking);
-        let left = ends.saturating_sub(self.clock.elapsed());
-        if let Ok(done) = tokio::time::timeout(left, &mut asking).await {
+    /// Steps down when `pending_call` takes longer than the lease is valid, and continues waiting.
+    async fn step_down_if_late<T>(&self, expiry: Duration, pending_call: impl Future<Output = T>) -> T {
+        tokio::pin!(pending_call);
+        let left = expiry.saturating_sub(self.clock.elapsed());
+        if let Ok(done) = tokio::time::timeout(left, &mut pending_call).await {
             return done;
         }
         self.election.set_lease(None);
-        asking.await
+        pending_call.await
     }
 
     /// Becomes leader when there is none. Never returns; `is_backing_off` leaves the leadership to others for now.
@@ -113,14 +113,14 @@ impl LeaseKeeper {
         let mut changes = self.election.changes();
         loop {
             changes.borrow_and_update();
-            let known = self.election.known();
-            let wait = match (known.leader, known.lease) {
+            let state = self.election.state();
+            let wait = match (state.leader, state.lease) {
                 (None, Some(_)) if is_backing_off() => Some(RETRY),
                 (None, Some(lease)) => {
-                    match self.etcd.txn(claim(self.etcd.layout(), &self.who, lease)).await {
+                    match self.etcd.txn(claim(self.etcd.layout(), &self.identity, lease)).await {
                         Ok(_) => (),
-                        Err(error) if error.kind == EtcdErrorKind::Full => self.stand_in(&error),
-                        Err(error) => tracing::debug!(%error, "cannot take the lead"),
+                        Err(error) if error.kind == EtcdErrorKind::Full => self.enter_delete_only(&error),
+                        Err(error) => tracing::debug!(%error, "cannot acquire leadership"),
                     }
                     Some(RETRY) // by then the leader is known
                 }
@@ -133,43 +133,43 @@ impl LeaseKeeper {
         }
     }
 
-    /// Without space in etcd nobody can become leader, but deleting must remain possible.
-    fn stand_in(&self, error: &EtcdError) {
+    /// Without space in etcd no server can become leader, but deleting must remain possible.
+    fn enter_delete_only(&self, error: &EtcdError) {
         report_full(&self.health, error);
-        let term = self.election.known().stand_in.unwrap_or_else(|| self.etcd.newest());
-        self.election.set_stand_in(Some(term));
+        let term = self.election.state().delete_only_term.unwrap_or_else(|| self.etcd.newest());
+        self.election.set_delete_only_term(Some(term));
     }
 
     /// Revokes the lease of an earlier process of this server.
-    pub async fn take_over(&self, lease: i64) {
+    pub async fn revoke_previous(&self, lease: i64) {
         match self.etcd.revoke(lease).await {
-            Ok(()) => tracing::debug!("ended the lease of this server's last run"),
-            Err(error) => tracing::debug!(%error, "cannot end the lease of this server's last run"),
+            Ok(()) => tracing::debug!("revoked the lease of this server's previous process"),
+            Err(error) => tracing::debug!(%error, "cannot revoke the lease of this server's previous process"),
         }
     }
 
     /// Gives up leadership, if this server is the leader.
-    pub async fn give_up(&self) {
-        let known = self.election.known();
-        let Some(key) = known.leader.filter(|key| known.lease == Some(key.lease)) else { return };
+    pub async fn resign(&self) {
+        let state = self.election.state();
+        let Some(key) = state.leader.filter(|key| state.lease == Some(key.lease)) else { return };
         let leader = self.etcd.layout().leader();
         let compare = vec![created(leader.clone(), Relation::Equal, key.term)];
         let request = TxnRequest { compare, success: vec![delete(leader)], failure: Vec::new() };
         if let Err(error) = self.etcd.txn(request).await {
-            tracing::debug!(%error, "cannot give the lead back");
+            tracing::debug!(%error, "cannot release leadership");
         }
     }
 
     /// Revokes the lease when the server stops, so that others need not wait.
     pub async fn end(&self) {
-        if let Some(lease) = self.election.known().lease {
+        if let Some(lease) = self.election.state().lease {
             let _ = self.etcd.revoke(lease).await; // otherwise it expires
         }
     }
 }
 
-async fn next(answers: &mut Answers<KeepAliveResponse>) -> Result<KeepAliveResponse, EtcdError> {
-    answers.next().await
+async fn next(responses: &mut ResponseStream<KeepAliveResponse>) -> Result<KeepAliveResponse, EtcdError> {
+    responses.next().await
 }
 
 /// Logs once what the operator has to do.
@@ -195,8 +195,8 @@ pub(super) fn report_writable(health: &watch::Sender<Health>) {
     });
 }
 
-fn claim(layout: &Layout, who: &Identity, lease: i64) -> TxnRequest {
-    let value = LeaderKey::value(who.id, &who.instance);
+fn claim(layout: &Layout, identity: &Identity, lease: i64) -> TxnRequest {
+    let value = LeaderKey::value(identity.id, &identity.instance);
     let compare = vec![created(layout.leader(), Relation::Equal, 0)];
     let success = vec![put(layout.leader(), value.into(), lease), put(layout.headroom(), Default::default(), 0)];
     TxnRequest { compare, success, failure: Vec::new() }

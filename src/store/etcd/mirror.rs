@@ -35,7 +35,7 @@ impl EtcdMirror {
                     return Some(self.record(Event::put(object, previous), modified(kv), at));
                 }
                 Err(error) => {
-                    tracing::warn!(key = %kv.key.escape_ascii(), %error, "left out: nothing that skiff wrote")
+                    tracing::warn!(key = %kv.key.escape_ascii(), %error, "skipping a value that skiff did not write")
                 }
             },
         }

@@ -1,12 +1,12 @@
 //! The state in an external etcd, instead of the built-in Raft log.
 //!
 //! ```text
-//! propose ─► one transaction: what is expected, and that this server leads ─► etcd ─► answer
+//! propose ─► one transaction: preconditions and this server's leader term ──► etcd ─► response
 //!                                                                              │
 //! state and events published ◄── everything below PREFIX/state, in order ◄─────┘
 //! ```
 //!
-//! The state is in memory, updated by a watch. A write is answered when etcd has committed it and its event has
+//! The state is in memory, updated by a watch. A write returns when etcd has committed it and its event has
 //! arrived. One server is the leader, which holds a key on its lease; the others forward writes to it as with Raft.
 //! Only this module uses etcd's API. See `docs/design/etcd.md`.
 
@@ -48,12 +48,12 @@ use crate::base::seal::NoSeal;
 use crate::base::service::Scope;
 use election::LeaderElection;
 use follow::{Follower, read_all};
-use handle::{ElectionBackoff, READERS_MAX, answer_readers};
-use lease::{Identity, LIFE, LeaseKeeper};
+use handle::{ElectionBackoff, READERS_MAX, serve_read_barriers};
+use lease::{Identity, LEASE_TTL, LeaseKeeper};
 use tokio::sync::{mpsc, watch};
 
 /// How long a server waits for another one with the same name to disappear.
-const NAMESAKE_MAX: Duration = Duration::from_secs(LIFE.as_secs() + 3);
+const DUPLICATE_NAME_TIMEOUT: Duration = Duration::from_secs(LEASE_TTL.as_secs() + 3);
 /// Timeout for revoking the lease when the server stops.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -77,7 +77,7 @@ pub enum ExternalError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
     #[error("another server of this name uses this etcd: choose another --node-name")]
-    Namesake,
+    DuplicateName,
 }
 
 impl Store {
@@ -86,11 +86,11 @@ impl Store {
     pub async fn external(external: External, scope: &Scope) -> Result<Self, ExternalError> {
         let External { etcd, id, dir, instance, clock, history } = external;
         let roles = watch::Sender::new(Role::Follower { term: 0, leader: None });
-        let who = Identity { id, instance };
+        let identity = Identity { id, instance };
         let health = watch::Sender::new(Health::Good);
         let election = LeaderElection::new(roles.clone());
         let lease_keeper =
-            LeaseKeeper { etcd: etcd.clone(), who, election, health: health.clone(), clock: clock.clone() };
+            LeaseKeeper { etcd: etcd.clone(), identity, election, health: health.clone(), clock: clock.clone() };
         let mirror = wait_for_unique_name(&lease_keeper).await?;
         let watch_cache = WatchCache::new(mirror.state.clone(), history);
         let metrics = Arc::<Metrics>::default();
@@ -104,7 +104,7 @@ impl Store {
             members: members.subscribe(),
             health: health.clone(),
             readers,
-            under_way: Handle::slots(),
+            in_flight: Handle::slots(),
             lacks_headroom: Arc::default(),
             election_backoff: ElectionBackoff::new(clock.clone()),
         };
@@ -120,21 +120,22 @@ impl Store {
         };
         follower.publish_status();
         let time = follower.clock.clone();
-        let (running, shy) = (scope.clone(), handle.election_backoff.clone());
-        let (role, well, kept, counts) = (roles.subscribe(), health.subscribe(), watch_cache.clone(), metrics.clone());
+        let (running, backoff) = (scope.clone(), handle.election_backoff.clone());
+        let (role, health_changes, cache, counts) =
+            (roles.subscribe(), health.subscribe(), watch_cache.clone(), metrics.clone());
         scope.spawn("etcd", async move {
             tokio::select! {
                 () = follower.run() => (),
                 () = lease_keeper.clone().run() => (),
-                () = lease_keeper.clone().campaign(|| shy.is_now()) => (),
-                () = answer_readers(etcd.clone(), kept.clone(), waiting) => (),
-                () = compact::run(etcd.clone(), role, well, history.age) => (),
-                () = aging::run(kept.clone(), counts, time) => (),
+                () = lease_keeper.clone().campaign(|| backoff.is_active()) => (),
+                () = serve_read_barriers(etcd.clone(), cache.clone(), waiting) => (),
+                () = compact::run(etcd.clone(), role, health_changes, history.age) => (),
+                () = aging::run(cache.clone(), counts, time) => (),
                 () = running.stopping() => (),
             }
             let _ = tokio::time::timeout(REVOKE_TIMEOUT, lease_keeper.end()).await;
             lease_keeper.election.set_lease(None);
-            kept.close();
+            cache.close();
         });
         Ok(Self {
             watch_cache,
@@ -156,14 +157,14 @@ impl Store {
 
 /// Reads etcd once no other server with this name is running. Removes what an earlier process of this server has left.
 async fn wait_for_unique_name(lease_keeper: &LeaseKeeper) -> Result<mirror::EtcdMirror, ExternalError> {
-    let deadline = tokio::time::Instant::now() + NAMESAKE_MAX;
+    let deadline = tokio::time::Instant::now() + DUPLICATE_NAME_TIMEOUT;
     loop {
         let mirror = read_all(&lease_keeper.etcd).await?;
-        let Some((instance, lease)) = mirror.servers.get(&lease_keeper.who.id) else { return Ok(mirror) };
-        if *instance == lease_keeper.who.instance {
-            lease_keeper.take_over(*lease).await;
+        let Some((instance, lease)) = mirror.servers.get(&lease_keeper.identity.id) else { return Ok(mirror) };
+        if *instance == lease_keeper.identity.instance {
+            lease_keeper.revoke_previous(*lease).await;
         } else if tokio::time::Instant::now() > deadline {
-            return Err(ExternalError::Namesake);
+            return Err(ExternalError::DuplicateName);
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

@@ -4,13 +4,13 @@ use super::client::Etcd;
 use super::error::EtcdErrorKind;
 use super::layout::put;
 use super::proto::TxnRequest;
-use super::txn::{self, Room};
+use super::txn::{self, Space};
 use crate::object::Revision;
 use crate::store::command::Command;
 
 /// Writes as the leader of `term`; returns whether the write succeeded.
 pub(in crate::store) async fn write_in_term(etcd: &Etcd, command: &Command, term: u64) -> bool {
-    let answer = etcd.txn(txn::request(etcd.layout(), command, term, Room::Enough)).await.expect("a response");
+    let answer = etcd.txn(txn::request(etcd.layout(), command, term, Space::Available)).await.expect("a response");
     answer.succeeded
 }
 
@@ -30,7 +30,7 @@ pub(in crate::store) async fn compact(etcd: &Etcd, to: Revision) -> Result<(), E
 }
 
 /// Defragments a full etcd and disarms its alarm, as its operator does.
-pub(in crate::store) async fn make_room(etcd: &Etcd) {
+pub(in crate::store) async fn defragment_and_disarm(etcd: &Etcd) {
     etcd.read(etcd.layout().head()).await.expect("a response");
     super::compact::compact(etcd, etcd.newest()).await.expect("a compaction");
     etcd.write::<_, Nothing>("/etcdserverpb.Maintenance/Defragment", Nothing {}).await.expect("a defragmentation");

@@ -149,7 +149,7 @@ async fn duplicate_server_names_are_rejected() {
     let etcd = Etcd::new(&options(server.port));
     let (id, clock, history) = (u64::from(b'a') + u64::from(b'b'), SystemClock::shared(), RingLimits::default());
     let external = External { etcd, id, dir: "/none".into(), instance: "other".into(), clock, history };
-    assert!(matches!(Store::external(external, &scope).await, Err(ExternalError::Namesake)));
+    assert!(matches!(Store::external(external, &scope).await, Err(ExternalError::DuplicateName)));
 }
 
 #[tokio::test]

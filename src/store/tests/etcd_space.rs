@@ -61,7 +61,7 @@ async fn a_full_etcd_allows_deletes_and_recovers_when_space_is_freed() {
     assert_eq!(one.propose(command("create a/x 1")).await.unwrap_err(), ProposeError::DiskFull);
 
     let full_at = Revision(one.role().borrow().term().max(one.state().revision().0));
-    testing::make_room(&Etcd::new(&options(server.port))).await;
+    testing::defragment_and_disarm(&Etcd::new(&options(server.port))).await;
     let leader = tokio::select! {
         () = leads_after(&one, full_at) => &one,
         () = leads_after(&two, full_at) => &two,
