@@ -82,9 +82,9 @@ pub async fn reset(data_dir: &Path, encryption: &EncryptionConfig, from: Option<
     let (disk, rand) = (SystemDisk::shared(), SystemRand::shared());
     let keyring = encryption::open(&data_dir.join("server"), encryption).await?;
     let may_differ = from.is_none_or(|(_, other)| other);
-    let is_meant = |here: &State, given: &State| may_differ || is_same_cluster(here, given);
+    let may_replace = |here: &State, given: &State| may_differ || is_same_cluster(here, given);
     let (dir, path) = (data_dir.join("server/db"), from.map(|(path, _)| path));
-    let done = store::reset(&dir, path, &disk, &keyring.seal(), SystemClock::shared(), &*rand, &is_meant);
+    let done = store::reset(&dir, path, &disk, &keyring.seal(), SystemClock::shared(), &*rand, &may_replace);
     let done = match done {
         Err(error @ ResetError::Other) => Err(error).context(
             "set --other-cluster to restore it anyway: certificates and tokens remain those of this data directory",

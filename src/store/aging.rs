@@ -1,4 +1,4 @@
-//! Drops expired watch history while nobody writes.
+//! Drops expired watch history while there are no writes.
 
 use std::sync::Arc;
 use std::time::Duration;

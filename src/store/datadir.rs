@@ -113,8 +113,8 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), member, is_joining, is_witness: witness, replaces, _lock: lock })
     }
 
-    /// Moves the remaining files aside and waits to be added under a new member ID, because the other servers have
-    /// what is lost here. Under the old ID this server may have sent promises that it no longer remembers.
+    /// Moves the remaining files aside and waits to be added under a new member ID, because the other servers have the
+    /// data that was lost here. Under the old ID this server may have sent votes and acknowledgements that it has lost.
     pub fn rejoin_as_new_member(&mut self, rand: &dyn Rand, disk: &dyn Disk) -> Result<(), DataDirError> {
         let replaces = self.replaces.unwrap_or(self.member); // a previous attempt may have crashed
         write_number(&self.path, "replaces", replaces)?;
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_and_left_alone() {
+    fn a_newer_format_is_refused_and_not_modified() {
         let dir = private();
         fs::write(dir.path().join("version"), "3\n").unwrap();
         assert!(matches!(open(dir.path()), Err(DataDirError::Newer { found: 3, .. })));

@@ -52,7 +52,7 @@ impl Event {
         match (&self.object, &self.previous) {
             (Some(object), previous) => EventKind::Put { object, previous: previous.as_ref() },
             (None, Some(previous)) => EventKind::Delete { object: self.object(), previous },
-            (None, None) => unreachable!("an event has an object: put or delete made it"),
+            (None, None) => unreachable!("put and delete events always have an object"),
         }
     }
 
@@ -73,7 +73,7 @@ impl Event {
     }
 
     fn subject(&self) -> &ObjectRef {
-        self.object.as_ref().or(self.previous.as_ref()).expect("an event has an object: put or delete made it")
+        self.object.as_ref().or(self.previous.as_ref()).expect("put and delete events always have an object")
     }
 
     /// Approximate memory that only this event keeps alive: the replaced object.

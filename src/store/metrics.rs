@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ring::Kept;
 
-/// A metric that the store changes and anybody may read.
+/// A metric that the store updates and other modules may read.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_falls_into_the_bucket_that_holds_it() {
+    fn observations_fall_into_the_matching_bucket() {
         let sizes = ExponentialHistogram::default();
         [0, 1, 2, 3, 4, 5, 1 << 20].into_iter().for_each(|size| sizes.add(size));
         let shown: Vec<_> = sizes.cumulative().collect();

@@ -267,7 +267,7 @@ impl Store {
             inbox = Some(sender.clone());
             Peers::new(network.clone(), scope.clone(), sender)
         });
-        let inbox = inbox.expect("a link connects");
+        let inbox = inbox.expect("the transport was connected");
         let watch_cache = WatchCache::new(recovered.base.state.clone(), history);
         let shared = raft::Shared {
             watch_cache,

@@ -45,7 +45,7 @@ pub struct Reset {
 
 /// Turns the store in `dir` into a single-member cluster, from the snapshot `from` or from its own data.
 ///
-/// `is_meant` decides whether the snapshot (second argument) may replace the existing state (first).
+/// `may_replace` decides whether the snapshot (second argument) may replace the existing state (first).
 pub fn reset(
     dir: &Path,
     from: Option<&Path>,
@@ -53,10 +53,10 @@ pub fn reset(
     seal: &SealRef,
     clock: ClockRef,
     rand: &dyn Rand,
-    is_meant: &dyn Fn(&State, &State) -> bool,
+    may_replace: &dyn Fn(&State, &State) -> bool,
 ) -> Result<Reset, ResetError> {
     let given = from.map(|path| snapshot::load(&**disk, path, seal)).transpose()?;
-    reset_to(dir, given, disk, seal, clock, rand, is_meant)
+    reset_to(dir, given, disk, seal, clock, rand, may_replace)
 }
 
 /// Creates a single-member cluster with `objects` in the empty directory `dir`. The objects keep their revisions.
@@ -83,7 +83,7 @@ fn reset_to(
     seal: &SealRef,
     clock: ClockRef,
     rand: &dyn Rand,
-    is_meant: &dyn Fn(&State, &State) -> bool,
+    may_replace: &dyn Fn(&State, &State) -> bool,
 ) -> Result<Reset, ResetError> {
     let mut data = DataDir::open(dir, rand, false, false)?;
     let left = match (replay(&data, disk, seal, clock), &given) {
@@ -95,7 +95,7 @@ fn reset_to(
         (Err(error), None) => return Err(error.into()),
     };
     if let Some(given) = &given
-        && !is_meant(&left.state, &given.state)
+        && !may_replace(&left.state, &given.state)
     {
         return Err(ResetError::Other);
     }

@@ -3,7 +3,7 @@
 //! Bounded by age, memory and number of events. The state before the oldest event is the ring's *base*. Checkpoints
 //! are taken there, so that the log after a checkpoint contains the whole history and a restart can rebuild it.
 //!
-//! Only the newest events are stored as they are, for watchers that keep up; older ones are compressed.
+//! Only the newest events are stored uncompressed, for watchers that keep up; older ones are compressed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Ring {
     }
 
     /// An empty history with the same limits, based on `state`.
-    pub fn anew(&self, state: &State) -> Self {
+    pub fn reset_to(&self, state: &State) -> Self {
         Self::new(self.limits, state)
     }
 

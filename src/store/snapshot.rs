@@ -123,7 +123,7 @@ pub(super) fn list(dir: &Path) -> Vec<PathBuf> {
     list_by(dir, |name| name.ends_with(SUFFIX))
 }
 
-/// Removes incomplete snapshots that a crash left in `dir`. Nobody may write there meanwhile.
+/// Removes incomplete snapshots that a crash left in `dir`. There must be no concurrent writes to it.
 pub(super) fn clear(disk: &dyn Disk, dir: &Path) {
     for path in list_by(dir, |name| name.ends_with(PARTIAL)) {
         if let Err(error) = disk.remove(&path) {
@@ -137,10 +137,10 @@ pub(super) fn list_aside(dir: &Path) -> Vec<PathBuf> {
     list_by(dir, |name| !name.ends_with(SUFFIX))
 }
 
-fn list_by(dir: &Path, is_meant: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+fn list_by(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    paths.retain(|path| is_meant(&path.to_string_lossy()));
+    paths.retain(|path| is_wanted(&path.to_string_lossy()));
     paths.sort_by(|a, b| b.cmp(a));
     paths
 }

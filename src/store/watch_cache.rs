@@ -111,7 +111,7 @@ impl WatchCache {
         let revision = state.revision();
         let ended = {
             let mut inner = self.lock();
-            inner.ring = inner.ring.anew(&state);
+            inner.ring = inner.ring.reset_to(&state);
             self.state.store(Arc::new(state));
             let ended = std::mem::take(&mut inner.queues);
             ended.values().for_each(|queue| queue.lock().reset());

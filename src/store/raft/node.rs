@@ -428,7 +428,7 @@ impl Node {
                 self.work(|node| node.raw.apply_conf_change(&change))
             }
         };
-        let ended = || LogError::Failed { reason: "raft has ended".into() };
+        let ended = || LogError::Failed { reason: "raft has stopped".into() };
         let Some(changed) = changed else { return Err(self.failure().unwrap_or_else(ended)) };
         let state = changed.map_err(|error| failed(&error))?;
         self.raw.mut_store().set_conf_state(state.clone());

@@ -232,7 +232,7 @@ mod tests {
         restarted.release(9);
         assert!(later.try_recv().is_err(), "the response is for a request from before the restart");
         restarted.again();
-        assert!(restarted.question().is_some_and(|anew| anew != old) && restarted.question().is_none());
+        assert!(restarted.question().is_some_and(|next_request| next_request != old) && restarted.question().is_none());
         restarted.place(old, 1);
         restarted.release(9);
         assert!(later.try_recv().is_ok_and(|told| told.is_ok()), "a late response to the first attempt still counts");

@@ -1,7 +1,7 @@
 //! Volatile writes (lease renewals) that the leader sends to the other servers' memory.
 //!
 //! ```text
-//! renewals = term index index's term entry      the entry holds only what is to be restored
+//! renewals = term index index's term entry      the entry holds only the writes to restore
 //! ```
 //! Each message contains all volatile writes since the entry at `index`, so a lost one does not matter. They are not
 //! written to disk; the next log entry starts with the same writes.

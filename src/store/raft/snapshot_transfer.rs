@@ -1,7 +1,7 @@
 //! Snapshot transfer: sends the state to another server in parts, on request.
 //!
 //! The sender serves the state from memory and writes no file. The receiver requests the next part when it has
-//! processed the last one, and writes a durable snapshot file before Raft is told.
+//! processed the last one, and writes a durable snapshot file before it notifies Raft.
 //!
 //! ```text
 //! question = index after:bytes
@@ -76,7 +76,7 @@ impl SnapshotSender {
 
     pub fn answer(&self, question: &[u8]) -> Result<Bytes, WireError> {
         self.asked_now();
-        let mut reader = Reader::new("a question for a state", question);
+        let mut reader = Reader::new("a snapshot request", question);
         let (index, after) = (reader.u64()?, reader.text()?);
         let after = match after {
             "" => None,
@@ -135,12 +135,12 @@ impl SnapshotReceiver {
         let mut after = if self.summary_only { BEHIND_ALL.to_owned() } else { String::new() };
         loop {
             let answer = self.ask(&after).await?;
-            let mut reader = Reader::new("a part of a state", &answer);
+            let mut reader = Reader::new("a snapshot chunk", &answer);
             let kind = reader.byte()?;
             if kind == GONE {
                 return Err(FetchError::Gone { index: self.index });
             }
-            let mut records = Reader::new("a part of a state", reader.bytes()?);
+            let mut records = Reader::new("a snapshot chunk", reader.bytes()?);
             while !records.is_empty() {
                 after = loader.add(records.bytes()?)?.key().as_str().to_owned();
             }

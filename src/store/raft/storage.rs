@@ -136,7 +136,7 @@ impl raft::Storage for LogStorage {
         if low <= self.base.index {
             return Err(StorageError::Compacted.into());
         }
-        assert!(high <= self.last.index + 1, "entries up to {high} asked of a log that ends at {:?}", self.last);
+        assert!(high <= self.last.index + 1, "entries up to {high} requested from a log that ends at {:?}", self.last);
         let bytes_max = bytes_max.into().unwrap_or(u64::MAX);
         let tail_first = self.tail_first();
         let mut found = Vec::new();

@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Starts a server in the directory of `old`. If its data is lost, it rejoins as `id`.
-    pub async fn start_anew(&mut self, old: u64, id: u64) {
+    pub async fn start_or_rejoin(&mut self, old: u64, id: u64) {
         self.open(id, self.path(old)).await;
     }
 

@@ -106,21 +106,21 @@ async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
         cluster.run(&format!("create a/x{n} {n}")).await;
     }
     cluster.agreed().await;
-    let harmed = (1..=3).find(|id| !cluster.store(*id).leads()).unwrap();
-    cluster.stop(harmed).await;
-    change(&cluster.path(harmed), 900, 30, |byte| byte ^ 0x5a);
-    cluster.start_anew(harmed, 9).await;
+    let corrupted = (1..=3).find(|id| !cluster.store(*id).leads()).unwrap();
+    cluster.stop(corrupted).await;
+    change(&cluster.path(corrupted), 900, 30, |byte| byte ^ 0x5a);
+    cluster.start_or_rejoin(corrupted, 9).await;
     let store = cluster.store(9);
-    assert_eq!((store.id(), store.replaces(), store.is_outside()), (9, Some(harmed), true));
+    assert_eq!((store.id(), store.replaces(), store.is_outside()), (9, Some(corrupted), true));
     assert!(store.state().is_empty(), "it has no state until it rejoins");
 
     let leader = cluster.leader().await;
-    cluster.store(leader).change_members(Change::Remove(harmed)).await.unwrap();
+    cluster.store(leader).change_members(Change::Remove(corrupted)).await.unwrap();
     cluster.store(leader).change_members(Change::Add(9)).await.unwrap();
     let mut members = store.members();
     members.wait_for(|members| members.voters.contains(&9)).await.unwrap();
     cluster.run("create a/y 1").await;
     assert!(cluster.agreed().await.starts_with("31: "));
     cluster.stop(9).await;
-    assert!(cluster.path(harmed).join("log.damaged").exists() && !cluster.path(harmed).join("replaces").exists());
+    assert!(cluster.path(corrupted).join("log.damaged").exists() && !cluster.path(corrupted).join("replaces").exists());
 }

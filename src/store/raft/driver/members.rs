@@ -107,7 +107,7 @@ impl Driver {
         self.shared.members.send_if_modified(|published| std::mem::replace(published, members.clone()) != *members);
     }
 
-    /// On the leader, promotes learners that have caught up. Drops snapshots that nobody fetches.
+    /// On the leader, promotes learners that have caught up. Drops snapshots that no server fetches.
     pub(super) fn manage_members(&mut self) {
         let progress = self.node.progress();
         let restoring = progress.iter().filter(|(_, _, restoring)| *restoring);

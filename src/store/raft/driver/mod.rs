@@ -105,7 +105,7 @@ pub(in crate::store) struct Driver {
     checkpointing: Option<BoxFuture<'static, Result<Position, CheckpointError>>>,
     /// The snapshot being received, with Raft's message that announced it.
     fetching: Option<BoxFuture<'static, Result<(Message, SnapshotState), FetchError>>>,
-    /// A received snapshot that Raft is told about when no write is in progress.
+    /// A received snapshot that is passed to Raft when no write is in progress.
     fetched: Option<(Message, SnapshotState)>,
     rewrite: Rewrite,
     scrubbing: Option<BoxFuture<'static, Result<(), LogError>>>,
@@ -263,7 +263,7 @@ impl Driver {
         }
     }
 
-    /// A single member then campaigns now and then, to notice free disk space.
+    /// A single member then campaigns periodically, to detect free disk space.
     fn is_full(&self) -> bool {
         *self.shared.health.borrow() == Health::DiskFull
     }

@@ -60,7 +60,7 @@ impl Driver {
     pub(super) fn follow(&mut self, renewals: Renewals) {
         let is_follower = matches!(self.node.role(), Role::Follower { term, .. } if term == renewals.term);
         if is_follower && !self.failed && !self.applier.follow(renewals.position, renewals.restores) {
-            tracing::trace!("renewals that belong to another state");
+            tracing::trace!("ignoring renewals for another log position");
         }
     }
 }

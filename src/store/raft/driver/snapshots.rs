@@ -143,7 +143,7 @@ impl Driver {
         self.shared.offers.set(None);
     }
 
-    /// Raft was offered a snapshot: fetches it before Raft is told, one at a time.
+    /// Raft was offered a snapshot: fetches it before passing the message to Raft, one at a time.
     pub(super) fn fetch(&mut self, message: Message) {
         if self.fetching.is_some() || self.fetched.is_some() {
             return;
@@ -169,7 +169,7 @@ impl Driver {
         }
     }
 
-    /// Tells Raft about a received snapshot, unless a write is in progress.
+    /// Passes a received snapshot to Raft, unless a write is in progress.
     pub(super) fn offer_fetched(&mut self) -> Option<SnapshotState> {
         if self.node.is_writing() {
             return None;
@@ -183,7 +183,7 @@ impl Driver {
     pub(super) fn install(&mut self, installed: Option<Position>, fetched: Option<SnapshotState>) {
         let Some(at) = installed else { return };
         let base = fetched.expect("raft installs only what was just offered");
-        assert_eq!(base.state.position(), at, "the state offered is the state fetched");
+        assert_eq!(base.state.position(), at, "the fetched snapshot is the offered one");
         tracing::info!(index = at.index, objects = base.state.len(), "installed the leader's snapshot");
         self.members = Timeline::new(at.index, base.members);
         self.log_compactor = LogCompactor::new(self.log_compactor.limits());
