@@ -17,7 +17,7 @@ pub fn detect(iface: Option<&str>) -> Option<Vec<IpAddr>> {
         Some(iface) => of_interface(iface),
         None => [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")]
             .into_iter()
-            .filter_map(|(here, there)| leaving_from(here, there))
+            .filter_map(|(local, remote)| source_address(local, remote))
             .collect(),
     };
     (!found.is_empty()).then_some(found)
@@ -35,10 +35,10 @@ fn of_families(ips: &[IpAddr], are_fixed: bool, cluster_cidrs: &[IpNet]) -> Vec<
     if are_fixed || chosen.is_empty() { ips.to_vec() } else { chosen }
 }
 
-/// The source address of packets to `there`. Sends nothing.
-fn leaving_from(here: &str, there: &str) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(here).ok()?;
-    socket.connect(there).ok()?;
+/// The source address of packets to `remote`. Sends nothing.
+fn source_address(local: &str, remote: &str) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(local).ok()?;
+    socket.connect(remote).ok()?;
     socket.local_addr().ok().map(|address| address.ip()).filter(|ip| !ip.is_unspecified())
 }
 
@@ -83,9 +83,9 @@ pub fn follow_with(
         return ips;
     }
     let (stopping, iface, cluster_cidrs) = (scope.clone(), node.iface.clone(), cluster_cidrs.to_vec());
-    let mut news = monitor::start(scope);
+    let mut changes = monitor::start(scope);
     let following = async move {
-        while news.changed().await.is_ok() {
+        while changes.changed().await.is_ok() {
             // Keep the addresses while the network is down: they are usually the same afterwards.
             let Some(ips) = detect(iface.as_deref()) else { continue };
             let ips = of_families(&ips, false, &cluster_cidrs);
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_the_families_of_its_cluster() {
+    fn node_addresses_match_the_ip_families_of_the_cluster() {
         let ips = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse::<IpAddr>().unwrap());
         let chosen = |cidrs: &[&str]| {
             let cidrs: Vec<IpNet> = cidrs.iter().map(|cidr| cidr.parse().unwrap()).collect();
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(chosen(&["10.42.0.0/16"]), ips[..1]);
         assert_eq!(chosen(&["fd00:42::/56"]), ips[1..]);
         assert_eq!(chosen(&["fd00:42::/56", "10.42.0.0/16"]), [ips[1], ips[0]]);
-        assert_eq!(of_families(&ips[..1], false, &["fd00:42::/56".parse().unwrap()]), ips[..1], "there is no other");
-        assert_eq!(of_families(&ips, true, &["10.42.0.0/16".parse().unwrap()]), ips, "somebody chose them");
+        assert_eq!(of_families(&ips[..1], false, &["fd00:42::/56".parse().unwrap()]), ips[..1], "no family matches");
+        assert_eq!(of_families(&ips, true, &["10.42.0.0/16".parse().unwrap()]), ips, "configured addresses are kept");
     }
 }

@@ -60,7 +60,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
     let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder) }.start(root);
-    // A cache of its own: servers of an earlier version do not let nodes read it, and nothing else may wait for that.
+    // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
@@ -101,17 +101,18 @@ fn follows(node: &str) -> Vec<WatchSelector> {
     kinds.into_iter().map(WatchSelector::all).chain([own_pods]).collect()
 }
 
-/// Keeps `pool` true to the servers that the `kubernetes` Service leads to, also for the next start.
+/// Keeps `pool` in sync with the endpoints of the `kubernetes` Service, and saves them for the next start.
 fn follow_servers(scope: &Scope, config: Arc<AgentConfig>, pool: Arc<ServerPool>, cache: Arc<Cache>) {
     let inner = scope.clone();
     let following = async move {
         loop {
-            let servers = cache.until(|snap| Some(reach::servers(snap)).filter(|named| pool.is_news(named))).await;
-            tracing::info!(?servers, "the servers of this cluster");
-            if let Err(error) = join::agent::keep_servers(&config, &servers) {
-                tracing::warn!(error = %format!("{error:#}"), "cannot note where the servers are");
+            let servers =
+                cache.until(|snap| Some(reach::servers(snap)).filter(|advertised| pool.differs_from(advertised))).await;
+            tracing::info!(?servers, "updated the server list");
+            if let Err(error) = join::agent::save_servers(&config, &servers) {
+                tracing::warn!(error = %format!("{error:#}"), "cannot save the server addresses");
             }
-            pool.learn(servers);
+            pool.update_servers(servers);
         }
     };
     scope.spawn("servers", async move {

@@ -25,7 +25,7 @@ use crate::object::Status;
 
 /// Exchanges the credentials of a request for a token that a browser can use.
 const SESSION: &str = "/ui/session";
-/// How long a browser may take to read the file that leads it to the dashboard.
+/// How long a browser may take to read the file that redirects it to the dashboard.
 const BROWSER_STARTS: Duration = Duration::from_secs(10);
 
 pub fn routes(api: Arc<Api>) -> Router {
@@ -37,7 +37,7 @@ async fn open_session(State(api): State<Arc<Api>>, context: RequestContext) -> R
     Ok(Reply::text(token))
 }
 
-/// Opens the dashboard in a browser, or prints the address that signs in, where there is none or `prints_url` is set.
+/// Opens the dashboard in a browser, or prints the sign-in URL if there is no browser or `prints_url` is set.
 pub async fn open(kubeconfig: Option<&Path>, prints_url: bool) -> Result<()> {
     let path = kubeconfig.map_or_else(default_kubeconfig, Path::to_owned);
     let kubeconfig = admin::read_kubeconfig(&path).await?;
@@ -55,7 +55,7 @@ pub async fn open(kubeconfig: Option<&Path>, prints_url: bool) -> Result<()> {
     Ok(())
 }
 
-/// That of kubectl, or the one that a server writes.
+/// The kubeconfig of kubectl, or the one that a server writes.
 fn default_kubeconfig() -> PathBuf {
     let own = std::env::home_dir().map(|home| home.join(".kube/config")).filter(|path| path.exists());
     own.unwrap_or_else(|| super::config::KUBECONFIG_FILE.into())
@@ -65,7 +65,7 @@ fn has_screen() -> bool {
     ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
-/// Leads the browser over a file that only this user can read: others see the arguments of processes.
+/// Redirects the browser through a file that only this user can read: other users can see process arguments.
 async fn open_browser(url: &str) -> Result<()> {
     let file = std::env::temp_dir().join(format!("skiff-ui-{}.html", uuid(&*SystemRand::shared())));
     let mut made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file)?;

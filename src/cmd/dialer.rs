@@ -1,7 +1,7 @@
 //! How the API reaches kubelets, pods and services of this cluster.
 //!
-//! Through the node's tunnel if it has one, to this server or to another; else directly, as with nodes of versions
-//! that had none. Servers reach each other's nodes in the same way, so that between machines one port is enough.
+//! Connections use the node's tunnel, to this server or to a peer. Nodes without one, such as older versions, are
+//! dialed directly. Servers reach each other's nodes in the same way, so machines need only one open port.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -28,15 +28,15 @@ use crate::security::{SecurityError, tls};
 use crate::tunnel::{CONNECT, HAS_NODE, KUBELET, NODE_NAME, Sessions, TARGET, body_of, bytes_of, connection, writer};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node may take to answer before other servers are asked too.
+/// How long a node may take to respond before other servers are asked too.
 const FALLBACK_DELAY: Duration = Duration::from_secs(2);
-/// How long another server may take to say whether it reaches a node.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for asking a peer whether it can reach a node.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct ClusterDialer {
     kubelets: Arc<ClientConfig>,
-    anybody: Arc<ClientConfig>,
-    /// Of nodes with this server.
+    unverified: Arc<ClientConfig>,
+    /// The tunnel sessions of nodes with this server.
     pub sessions: Arc<Sessions>,
     peer_client: PeerClient,
     own: Option<OwnNode>,
@@ -55,14 +55,14 @@ impl ClusterDialer {
         let own = node.map(|node| OwnNode { name: node.name.clone(), kubelet: own_kubelet(node) });
         Ok(Self {
             kubelets: Arc::new(kubelets),
-            anybody: Arc::new(tls::unverified_client_config(None)?),
+            unverified: Arc::new(tls::unverified_client_config(None)?),
             sessions: Arc::default(),
             peer_client,
             own,
         })
     }
 
-    /// Whether this server reaches a node without another's help.
+    /// Whether this server can reach a node without going through a peer.
     pub fn reaches(&self, node: &str) -> bool {
         self.is_own(node) || self.sessions.has(node)
     }
@@ -71,14 +71,14 @@ impl ClusterDialer {
         self.own.as_ref().is_some_and(|own| own.name == node)
     }
 
-    /// A connection to `target` on a node that this server reaches; `None` if it does not. For another server.
+    /// Dials `target` on a node on behalf of a peer; `None` if this server cannot reach the node.
     pub async fn connect_for_peer(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
         if let Some(own) = self.own.as_ref().filter(|own| own.name == node) {
             let address = match target {
                 KUBELET => Ok(own.kubelet),
-                address => address.parse().map_err(|_| io::Error::other(format!("{address:?} is no address"))),
+                address => address.parse().map_err(|_| io::Error::other(format!("invalid address {address:?}"))),
             };
-            return Some(in_time(async move { connect(address?).await }).await);
+            return Some(with_connect_timeout(async move { connect(address?).await }).await);
         }
         let late = |_| Some(Err(io::ErrorKind::TimedOut.into()));
         timeout(CONNECT_TIMEOUT, self.through_session(node, target)).await.unwrap_or_else(late)
@@ -89,7 +89,7 @@ impl ClusterDialer {
         Some(connected.map(|connection| Box::new(connection) as BoxWire))
     }
 
-    /// A connection to `target` through the tunnel of a node; `None` if it has none, or is here.
+    /// A connection to `target` through the tunnel of a node; `None` if it has none or runs in this process.
     async fn through_tunnel(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
         if node.is_empty() || self.is_own(node) {
             return None;
@@ -103,7 +103,7 @@ impl ClusterDialer {
             Ok(None) => return self.through_peer(node, target).await,
             Err(_) => (),
         }
-        // The agent may have lost this server without a word, and not another.
+        // The session with this server may be dead but undetected, while one with a peer still works.
         match select(own, pin!(self.through_peer(node, target))).await {
             Either::Left((Some(connected), _)) | Either::Right((Some(connected), _)) => Some(connected),
             Either::Left((None, peer)) => peer.await,
@@ -134,7 +134,7 @@ impl ClusterDialer {
         }
     }
 
-    /// The address of another server that reaches a node: one whose own it is, or one that says so.
+    /// The address of a peer that can reach a node: the one that runs it, or one that reports a session with it.
     async fn server_of(&self, node: &str) -> Option<String> {
         let own = self.peer_client.own()?.id.clone();
         let is_other = |it: &Member| it.id != own && !it.is_witness && !it.is_removed;
@@ -145,20 +145,20 @@ impl ClusterDialer {
         if others.is_empty() {
             return None;
         }
-        let asking = others.into_iter().map(|server| Box::pin(self.ask_whether_it_reaches(server.address, node)));
+        let asking = others.into_iter().map(|server| Box::pin(self.probe_peer(server.address, node)));
         select_ok(asking).await.ok().map(|(address, _)| address)
     }
 
-    async fn ask_whether_it_reaches(&self, server: String, node: &str) -> Result<String, ()> {
-        let answer = self.peer_client.post_to(&server, HAS_NODE, node.to_owned().into(), ASK_TIMEOUT).await;
+    async fn probe_peer(&self, server: String, node: &str) -> Result<String, ()> {
+        let answer = self.peer_client.post_to(&server, HAS_NODE, node.to_owned().into(), PROBE_TIMEOUT).await;
         answer.map(|_| server).map_err(drop)
     }
 }
 
 impl Dialer for ClusterDialer {
     fn kubelet<'a>(&'a self, node: &'a str, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxWire>> {
-        Box::pin(in_time(async move {
-            // The node's address may be another by now than when its certificate was made; its name is not.
+        Box::pin(with_connect_timeout(async move {
+            // The node's address may have changed since its certificate was issued; its name has not.
             let (wire, name) = match self.through_tunnel(node, KUBELET).await {
                 Some(wire) => (wire?, node),
                 None => match self.own.as_ref().filter(|own| own.name == node) {
@@ -171,17 +171,17 @@ impl Dialer for ClusterDialer {
     }
 
     fn address<'a>(&'a self, node: &'a str, host: &'a str, port: u16, tls: bool) -> BoxFuture<'a, io::Result<BoxWire>> {
-        Box::pin(in_time(async move {
+        Box::pin(with_connect_timeout(async move {
             let wire = match self.through_tunnel(node, &address::join_host_port(host, port)).await {
                 Some(wire) => wire?,
                 None => connect((host, port)).await?,
             };
-            if tls { secure(self.anybody.clone(), host, wire).await } else { Ok(wire) }
+            if tls { secure(self.unverified.clone(), host, wire).await } else { Ok(wire) }
         }))
     }
 }
 
-/// Where the kubelet of a node in this process is reached from here: it listens on all addresses.
+/// The loopback address of the kubelet in this process, which listens on all addresses.
 pub fn own_kubelet(node: &NodeConfig) -> SocketAddr {
     let loopback: IpAddr = if node.ips[0].is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
     SocketAddr::new(loopback, node.kubelet_port)
@@ -198,6 +198,6 @@ async fn connect(address: impl tokio::net::ToSocketAddrs) -> io::Result<BoxWire>
     Ok(Box::new(stream))
 }
 
-async fn in_time(connecting: impl Future<Output = io::Result<BoxWire>>) -> io::Result<BoxWire> {
+async fn with_connect_timeout(connecting: impl Future<Output = io::Result<BoxWire>>) -> io::Result<BoxWire> {
     timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

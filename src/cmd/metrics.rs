@@ -1,4 +1,4 @@
-//! The metrics API of a server: reads the kubelets as the API server does, and answers for `metrics.k8s.io`.
+//! The metrics API of a server: scrapes the kubelets with the API server's dialer, and serves `metrics.k8s.io`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::object::kind::NODE;
 use crate::object::tree::Tree;
 use crate::store::KeyRange;
 
-/// Reads the kubelets in `scope`, and serves what they say.
+/// Scrapes the kubelets in `scope`, and serves their metrics.
 pub fn start(api: &Arc<Api>, scope: &Scope, clock: ClockRef) {
     let metrics = metrics_api::start(scope, Arc::new(OfApi(api.clone())), clock);
     metrics::serve(api, Arc::new(Source(metrics)));

@@ -1,4 +1,4 @@
-//! The composition root: what each subcommand is made of.
+//! The composition root: wires up the components of each subcommand.
 
 mod addresses;
 mod admin;
@@ -47,7 +47,7 @@ use anyhow::{Context, Result};
 
 use config::Task;
 
-/// Does what the command line asks for, and returns when that is done.
+/// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
     match config::parse(args)? {
         Task::Server(config) if config.witness => small_runtime()?.block_on(witness::run(*config)),
@@ -76,12 +76,12 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
     }
 }
 
-/// One thread: there is next to nothing to do.
+/// A single-threaded runtime, for commands with little work.
 fn small_runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")
 }
 
-/// Few threads: the work is short and waits mostly, and each thread costs memory.
+/// Few threads: tasks are short and mostly wait, and each thread costs memory.
 fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the runtime")
 }

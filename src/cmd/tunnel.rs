@@ -58,17 +58,17 @@ impl TunnelServer {
         self.api.authn.authenticate(&HeaderMap::new(), &progress.peer.certificates, &progress.line.path)
     }
 
-    /// The node that asks.
+    /// The name of the calling node.
     pub fn node(&self, progress: &RequestState) -> Result<String, Status> {
         let user = self.user(progress)?;
         let name = user.name.strip_prefix("system:node:").filter(|_| is_node(&user));
-        name.map(str::to_owned).ok_or_else(|| forbidden("only nodes of this cluster may ask this"))
+        name.map(str::to_owned).ok_or_else(|| forbidden("only nodes of this cluster may use this endpoint"))
     }
 
     fn check_server(&self, progress: &RequestState) -> Result<(), Status> {
         match self.user(progress)?.name == SERVER_USER {
             true => Ok(()),
-            false => Err(forbidden("only servers of this cluster may ask this")),
+            false => Err(forbidden("only servers of this cluster may use this endpoint")),
         }
     }
 }
@@ -82,7 +82,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, Status> {
     value.ok_or_else(|| Status::bad_request(format!("the header {name} is missing")))
 }
 
-/// Answers with a line for each connection that is wanted, until the connection or this server ends.
+/// Streams one line per dial request, until the connection closes or this server stops.
 async fn session(State(server): Server, axum::Extension(progress): RequestExtension) -> Result<Answer, Status> {
     let node = server.node(&progress)?;
     tracing::info!(node, address = %progress.peer.address, "an agent opened a tunnel");
@@ -98,7 +98,7 @@ async fn session(State(server): Server, axum::Extension(progress): RequestExtens
     Ok(answer)
 }
 
-/// Takes over a connection that was wanted.
+/// Accepts the connection for a dial request.
 async fn stream(
     State(server): Server,
     axum::Extension(progress): RequestExtension,
@@ -107,7 +107,7 @@ async fn stream(
 ) -> Result<Answer, Status> {
     let node = server.node(&progress)?;
     let id = header(&headers, STREAM_ID)?.parse();
-    let id = id.map_err(|_| Status::bad_request(format!("the header {STREAM_ID} is no number")))?;
+    let id = id.map_err(|_| Status::bad_request(format!("the header {STREAM_ID} is not a number")))?;
     let sessions = &server.dialer.sessions;
     if let Some(why) = headers.get(STREAM_ERROR) {
         sessions.deliver(&node, id, Err(io::Error::other(String::from_utf8_lossy(why.as_bytes()))));
@@ -116,7 +116,7 @@ async fn stream(
     let (near, written) = writer();
     match sessions.deliver(&node, id, Ok(connection(bytes_of(body), near))) {
         true => Ok(Answer::new(Body::from_stream(written))),
-        false => Err(Status::new(Reason::Gone, "nobody waits for this connection any more")),
+        false => Err(Status::new(Reason::Gone, "the dial request is no longer pending")),
     }
 }
 
@@ -129,7 +129,7 @@ async fn has_node(
     let name = read_body_up_to(body, NAME_BYTES_MAX).await?;
     match std::str::from_utf8(&name).is_ok_and(|name| server.dialer.reaches(name)) {
         true => Ok(text(200, "")),
-        false => Err(Status::new(Reason::NotFound, "this server does not reach the node")),
+        false => Err(Status::new(Reason::NotFound, "this server cannot reach the node")),
     }
 }
 
@@ -142,14 +142,14 @@ async fn connect(
     server.check_server(&progress)?;
     let (node, target) = (header(&headers, NODE_NAME)?, header(&headers, TARGET)?);
     let connected = server.dialer.connect_for_peer(node, target).await;
-    let connected = connected.ok_or_else(|| Status::new(Reason::NotFound, "this server does not reach the node"))?;
+    let connected = connected.ok_or_else(|| Status::new(Reason::NotFound, "this server cannot reach the node"))?;
     let wire = connected.map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))?;
     let (read, write) = tokio::io::split(wire);
     let scope = &server.api.scope;
     let stop = stopping(scope);
     scope.spawn("tunnel stream", async move {
         tokio::select! {
-            // How a connection ends is between its two ends.
+            // The connection's endpoints handle its errors.
             _ = forward(bytes_of(body), write) => (),
             () = stop => (),
         }

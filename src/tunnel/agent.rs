@@ -27,8 +27,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_s
 const UNSUPPORTED_RETRY: Duration = Duration::from_secs(300);
 /// A session that lasted this long does not count as a failure.
 const SETTLED: Duration = Duration::from_secs(10);
-const ANSWER_MAX: Duration = Duration::from_secs(20);
-const CONNECT_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum concurrent connections, across all servers.
 const STREAMS_MAX: usize = 1_000;
 /// Maximum length of a dial request.
@@ -120,20 +120,20 @@ impl Agent {
                     RETRY.delay(failures)
                 }
             };
-            sleep(self.spread(pause)).await;
+            sleep(self.jitter(pause)).await;
         }
     }
 
     /// Jitters `pause` to between 50% and 100%, so that agents do not all reconnect at once.
-    fn spread(&self, pause: Duration) -> Duration {
+    fn jitter(&self, pause: Duration) -> Duration {
         pause.mul_f64(0.5 + (self.rand.next_u64() % 1_000) as f64 / 2_000.0)
     }
 
     async fn begin(&self, server: &Server) -> Result<Incoming, SessionError> {
         let request = Request::post(SESSION).body(Default::default()).map_err(Status::internal)?;
         let asking = server.remote.send(&self.user, request);
-        let late = |_| Err(Status::new(Reason::Timeout, "no answer"));
-        let (head, body) = timeout(ANSWER_MAX, asking).await.unwrap_or_else(late)?.into_parts();
+        let late = |_| Err(Status::new(Reason::Timeout, "no response"));
+        let (head, body) = timeout(RESPONSE_TIMEOUT, asking).await.unwrap_or_else(late)?.into_parts();
         match head.status {
             StatusCode::OK => Ok(body),
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Err(SessionError::Unsupported),
@@ -223,7 +223,7 @@ impl Agent {
 
     async fn connect(&self, target: &str) -> Result<TcpStream, String> {
         let address = (self.resolve)(target)?;
-        match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 let _ = stream.set_nodelay(true);
                 Ok(stream)

@@ -40,8 +40,13 @@ pub struct Server {
 }
 
 impl ServerPool {
-    /// `named` is the last advertised server list. `identities` has the TLS configuration of each user.
-    pub fn new(node: &str, seed: Endpoint, named: Vec<Endpoint>, identities: Vec<(String, ClientConfig)>) -> Arc<Self> {
+    /// `advertised` is the last advertised server list. `identities` has the TLS configuration of each user.
+    pub fn new(
+        node: &str,
+        seed: Endpoint,
+        advertised: Vec<Endpoint>,
+        identities: Vec<(String, ClientConfig)>,
+    ) -> Arc<Self> {
         let pool = Self {
             node: node.into(),
             seed,
@@ -50,24 +55,24 @@ impl ServerPool {
             changes: watch::Sender::new(0),
             renewals: watch::Sender::new(0),
         };
-        pool.set(named);
+        pool.set(advertised);
         Arc::new(pool)
     }
 
     /// Whether the list differs from the known servers. An empty list is ignored.
-    pub fn is_news(&self, named: &[Endpoint]) -> bool {
-        !named.is_empty() && self.known.load().0 != named
+    pub fn differs_from(&self, advertised: &[Endpoint]) -> bool {
+        !advertised.is_empty() && self.known.load().0 != advertised
     }
 
     /// Replaces the server list.
-    pub fn learn(&self, named: Vec<Endpoint>) {
-        self.set(named);
+    pub fn update_servers(&self, advertised: Vec<Endpoint>) {
+        self.set(advertised);
         self.changes.send_modify(|count| *count += 1);
     }
 
-    fn set(&self, named: Vec<Endpoint>) {
+    fn set(&self, advertised: Vec<Endpoint>) {
         let before = self.known.load_full();
-        let all = in_order(&self.node, named.iter().cloned().chain([self.seed.clone()]));
+        let all = in_order(&self.node, advertised.iter().cloned().chain([self.seed.clone()]));
         let servers = all.into_iter().map(|endpoint| {
             let known = before.1.iter().find(|server| server.endpoint == endpoint).cloned();
             known.unwrap_or_else(|| {
@@ -75,7 +80,7 @@ impl ServerPool {
                 Arc::new(Server { endpoint, remote, is_up: AtomicBool::new(false) })
             })
         });
-        self.known.store(Arc::new((named, servers.collect())));
+        self.known.store(Arc::new((advertised, servers.collect())));
     }
 
     /// Sends future requests over new connections, which use the current certificates.

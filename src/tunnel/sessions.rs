@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_hands_over_what_it_was_asked_for() {
+    async fn an_agent_delivers_requested_connections() {
         let sessions = Arc::new(Sessions::default());
         assert!(sessions.dial("n", "kubelet").await.is_none());
         let mut session = sessions.begin("n");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_lost_session_was_asked_for_goes_to_the_one_before() {
+    async fn dial_requests_of_a_lost_session_fall_back_to_an_older_one() {
         let sessions = Arc::new(Sessions::default());
         let (mut old, new) = (sessions.begin("n"), sessions.begin("n"));
         let lose = async {
@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_kept_for_those_who_gave_up() {
+    async fn cancelled_dials_and_replaced_sessions_are_removed() {
         let sessions = Arc::new(Sessions::default());
         let mut session = sessions.begin("n");
         assert!(tokio::time::timeout(Duration::from_secs(1), sessions.dial("n", "kubelet")).await.is_err());
         let request = session.next().await.unwrap();
         assert!(!sessions.deliver("n", request.id, connected(b"late")));
         let sessions_of_node: Vec<Session> = (0..10).map(|_| sessions.begin("n")).collect();
-        assert_eq!(session.next().await, None, "newer ones took its place");
+        assert_eq!(session.next().await, None, "newer sessions replaced it");
         drop((session, sessions_of_node));
         assert_eq!(sessions.count(), 0);
     }

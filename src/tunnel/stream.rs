@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_directions_end_on_their_own() {
+    async fn each_direction_closes_independently() {
         let (sent, incoming) = tokio::io::duplex(64);
         let (near, written) = writer();
         let mut connection = connection(outgoing(incoming), near);

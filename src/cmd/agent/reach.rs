@@ -1,4 +1,4 @@
-//! What an agent reads from its cache for the tunnel: the servers, and what on this node they may connect to.
+//! Tunnel inputs from the agent's cache: the servers, and the targets on this node that they may dial.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -21,28 +21,28 @@ pub fn servers(snap: &Snapshot) -> Vec<Endpoint> {
     hosts.map(|host| Endpoint { host: host.clone(), port }).collect()
 }
 
-/// This node, as servers reach it.
+/// Resolves dial targets on this node.
 pub struct OwnNode {
     pub node: NodeConfig,
     pub cache: Arc<Cache>,
 }
 
 impl OwnNode {
-    /// The address of a target that is this node's kubelet, this node or one of its pods. Servers are asked by whoever
-    /// may write Endpoints and webhooks, who must not reach the network around this node.
+    /// The address of a target that is this node's kubelet, this node or one of its pods. Users who can write Endpoints
+    /// or webhooks control what servers dial, and must not reach the rest of this node's network.
     pub fn resolve(&self, target: &str) -> Result<SocketAddr, String> {
         if target == KUBELET {
             return Ok(own_kubelet(&self.node));
         }
-        let address: SocketAddr = target.parse().map_err(|_| format!("{target:?} is no address"))?;
-        match is_here(&self.cache.snapshot(), &self.node.name, &self.node.ips, address.ip()) {
+        let address: SocketAddr = target.parse().map_err(|_| format!("invalid address {target:?}"))?;
+        match is_local(&self.cache.snapshot(), &self.node.name, &self.node.ips, address.ip()) {
             true => Ok(address),
-            false => Err(format!("{} is no address of node {} or its pods", address.ip(), self.node.name)),
+            false => Err(format!("{} is not an address of node {} or its pods", address.ip(), self.node.name)),
         }
     }
 }
 
-fn is_here(snap: &Snapshot, node: &str, node_ips: &[IpAddr], ip: IpAddr) -> bool {
+fn is_local(snap: &Snapshot, node: &str, node_ips: &[IpAddr], ip: IpAddr) -> bool {
     let is_pods = |pod: &Pod| pod.status.pod_ips.iter().any(|own| own.ip.parse().is_ok_and(|own: IpAddr| own == ip));
     // The node's addresses may have changed. The API may know a pod's address before this node's cache does.
     let is_nodes = |own: &Node| {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_reach_this_node_and_nothing_around_it() {
+    fn servers_may_dial_only_this_node_and_its_pods() {
         let slice = json!({
             "endpoints": [{"addresses": ["10.0.0.1"]}, {"addresses": ["10.0.0.2"]}],
             "ports": [{"name": "https", "port": 6443}],
@@ -79,12 +79,14 @@ mod tests {
             object(Key::of("pods", "default", "b"), other),
         ];
         let snap = Snapshot::of(objects, Timestamp::UNIX_EPOCH);
-        let named: Vec<String> = servers(&snap).iter().map(Endpoint::authority).collect();
-        assert_eq!(named, ["10.0.0.1:6443", "10.0.0.2:6443"]);
+        let advertised: Vec<String> = servers(&snap).iter().map(Endpoint::authority).collect();
+        assert_eq!(advertised, ["10.0.0.1:6443", "10.0.0.2:6443"]);
 
         let own = ["192.168.1.5".parse().unwrap()];
-        let is_here = |ip: &str| is_here(&snap, "n", &own, ip.parse().unwrap());
-        assert!(is_here("192.168.1.5") && is_here("10.9.0.7") && is_here("10.42.3.200"));
-        assert!(["10.9.0.8", "10.42.4.1", "127.0.0.1", "169.254.169.254", "192.168.1.1"].iter().all(|ip| !is_here(ip)));
+        let is_local = |ip: &str| is_local(&snap, "n", &own, ip.parse().unwrap());
+        assert!(is_local("192.168.1.5") && is_local("10.9.0.7") && is_local("10.42.3.200"));
+        assert!(
+            ["10.9.0.8", "10.42.4.1", "127.0.0.1", "169.254.169.254", "192.168.1.1"].iter().all(|ip| !is_local(ip))
+        );
     }
 }

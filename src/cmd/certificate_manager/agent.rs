@@ -1,4 +1,4 @@
-//! CertificateManager of an agent's certificates. The agent joins again with the same keys.
+//! Renewal of an agent's certificates. The agent joins again with the same keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! CertificateManager of a server's certificates and of the administrator's kubeconfig.
+//! Renewal of a server's certificates and of the administrator's kubeconfig.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -29,7 +29,7 @@ pub struct JoinServerResponse {
     /// The key file of encryption at rest; empty if the server has none.
     #[serde(default)]
     pub keys: String,
-    /// Of the cluster's agents, if it is another than the servers'.
+    /// The agent token, if it differs from the server token.
     #[serde(default)]
     pub agent_token: String,
 }

@@ -74,7 +74,7 @@ impl MemberDirectory {
 pub fn put_command(member: &Member) -> Command {
     let id = member.number();
     let tree = json!({"metadata": {"name": hex(id), "resourceVersion": ""}, "spec": to_tree(member)});
-    let payload = Payload::find(tree.to_string()).expect("the text has the place");
+    let payload = Payload::find(tree.to_string()).expect("the JSON has an empty resourceVersion");
     Command::new(vec![Write { key: key(id), expect: Expect::Any, action: Action::Put(payload) }])
 }
 

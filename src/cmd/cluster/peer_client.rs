@@ -22,7 +22,7 @@ use crate::store::{Network, NetworkError, PeerRequest};
 /// Identities: the server itself, and a proxy that forwards requests of users.
 const SERVER: &str = "server";
 pub const PROXY: &str = "proxy";
-/// As a server, for connections to nodes: a connection of its own, so that what is carried there delays no heartbeats.
+/// The server's identity for tunnel traffic. It has a separate connection, so that it does not delay heartbeats.
 const STREAMS: &str = "streams";
 const MESSAGES_TIMEOUT: Duration = Duration::from_secs(3);
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,7 +82,8 @@ impl PeerClient {
         self.0.member.subscribe()
     }
 
-    /// Changes the address that requests tell the other servers, and closes the connections from the previous one.
+    /// Changes the address that requests advertise to the other servers, and closes the connections from the previous
+    /// one.
     pub fn advertise(&self, address: SocketAddr) {
         if self.0.member.send_if_modified(|own| std::mem::replace(&mut own.address, address.to_string()) != own.address)
         {
@@ -144,13 +145,13 @@ impl PeerClient {
         tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
     }
 
-    /// Sends whoever is at `address` a request whose body goes on while the answer comes in.
+    /// Sends a bidirectional streaming request to the server at `address`.
     pub async fn stream(&self, address: &str, request: Request<StreamBody>) -> Result<Response<Incoming>, Undelivered> {
         let (remote, request) = self.address_to(address, request)?;
         remote.stream(STREAMS, request).await
     }
 
-    /// The client of whoever is at `address`, and a request that says who asks.
+    /// The client for the server at `address`, and a request that identifies this server.
     fn address_to<B>(
         &self,
         address: &str,

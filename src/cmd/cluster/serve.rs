@@ -339,13 +339,13 @@ async fn promote(State(server): ServerState, context: RequestContext, body: Body
     server.change(&context, read_body(body).await?, Change::Promote).await
 }
 
-/// The body is the new token; the answer is all of it.
+/// The request body is the new token; the response is the token in its full format.
 async fn rotate_token(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
     let body = read_body(body).await?;
     if let Some(answer) = server.forward_to_leader(&context, ROTATE_TOKEN, &body).await {
         return answer;
     }
-    let text = std::str::from_utf8(&body).map_err(|_| Status::bad_request("the new token is no text"))?;
+    let text = std::str::from_utf8(&body).map_err(|_| Status::bad_request("the new token is not valid UTF-8"))?;
     let token = text.parse::<SecretText>().map_err(Status::bad_request)?;
     Ok(Reply::text(server.tokens.rotate(JoinToken::parse(&token.0).secret()).await?.reveal()))
 }

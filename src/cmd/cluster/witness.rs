@@ -47,7 +47,7 @@ impl WitnessServer {
         if parts.method == Method::GET && ["/livez", "/readyz", "/healthz"].contains(&path) {
             return Ok(Reply::text("ok".to_owned()));
         }
-        // Servers that take this one for the leader send writes here, and retry elsewhere.
+        // Servers that consider this one the leader send writes here, and retry elsewhere.
         let not_leader = || Status::new(Reason::ServiceUnavailable, NOT_LEADER);
         let ask = match path {
             MESSAGES => Some(PeerRequest::Messages),

@@ -25,16 +25,16 @@ use crate::security::{Identity, ca, hex, random_bytes, tls, x509};
 use crate::tunnel::ServerPool;
 
 /// Maximum difference between the clocks of agent and server.
-const CLOCKS_APART_MAX_SECS: u64 = 86_400;
+const CLOCK_SKEW_MAX_SECS: u64 = 86_400;
 const RETRY: Duration = Duration::from_secs(3);
 /// Time limit for a server's response if other servers or an earlier response are available.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ANONYMOUS: &str = "";
 /// Names of the key files.
 const KUBELET: &str = "client-kubelet";
 const PROXY: &str = "client-kube-proxy";
 const SERVING: &str = "serving-kubelet";
-/// What the server said when this node joined.
+/// The server's last join response.
 const JOINED: &str = "joined.json";
 /// The servers of the cluster.
 const SERVERS: &str = "servers.json";
@@ -98,7 +98,7 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
             Err(JoinError::Final(error)) => return Err(error),
             Err(JoinError::Unreachable(status)) => {
                 if let Some(answer) = files.answer()? {
-                    tracing::warn!(%status, "cannot reach a server; starting as it said the last time");
+                    tracing::warn!(%status, "cannot reach a server; starting with the saved join response");
                     return joined(config, &files, answer);
                 }
                 tracing::warn!(%status, "cannot join the cluster yet; retrying");
@@ -176,13 +176,13 @@ impl AgentFiles {
         Ok(Identity { certificate: certificate.to_owned(), key: self.key(name)? })
     }
 
-    /// What the server said the last time.
+    /// The saved join response.
     fn answer(&self) -> Result<Option<JoinResponse>> {
         let text = fs::read_if_exists(&self.at(JOINED))?;
         text.map(|text| serde_json::from_str(&text).context("joined.json is damaged")).transpose()
     }
 
-    /// The servers that the cluster had when this node last knew, if it joined at `seed`.
+    /// The last known servers of the cluster, if this node joined at `seed`.
     fn servers(&self, seed: &ServerUrl) -> Vec<Endpoint> {
         let text = fs::read_if_exists(&self.at(SERVERS)).ok().flatten().unwrap_or_default();
         let known: Servers = serde_json::from_str(&text).unwrap_or_default();
@@ -201,7 +201,7 @@ type ServerUrl = crate::cmd::config::values::ServerUrl;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Servers {
-    /// Where the node joined: what is known is of that cluster.
+    /// The join address. The list is valid only for that cluster.
     seed: String,
     servers: Vec<String>,
 }
@@ -214,30 +214,30 @@ fn authority_of(url: &ServerUrl) -> String {
     endpoint_of(url).authority()
 }
 
-/// Notes which servers there are: the next start may find the one at `--server` gone.
-pub fn keep_servers(config: &AgentConfig, servers: &[Endpoint]) -> Result<()> {
+/// Saves the server list, because the one at `--server` may be gone at the next start.
+pub fn save_servers(config: &AgentConfig, servers: &[Endpoint]) -> Result<()> {
     let known =
         Servers { seed: authority_of(&config.server), servers: servers.iter().map(Endpoint::authority).collect() };
     let path = AgentFiles(config.data_dir.join("agent")).at(SERVERS);
     Ok(fs::write_atomic(&path, &serde_json::to_vec(&known)?, 0o600)?)
 }
 
-/// Asks the servers, one after the other, until one answers.
+/// Sends the join request to each server in turn until one responds.
 async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, JoinError> {
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
-    let before = files.answer().ok().flatten(); // what comes takes the place of a damaged one
+    let before = files.answer().ok().flatten(); // the new response replaces a corrupted one
     if token.is_none() && before.is_none() {
         let missing = "give --token or --token-file: `skiff token` prints it on the server";
         return Err(JoinError::Final(anyhow::anyhow!(missing)));
     }
-    // A node that was admitted before shows so: its token may have expired since.
-    let shown = before.as_ref().and_then(|answer| files.identity(KUBELET, &answer.kubelet).ok());
-    let shown = shown.filter(|identity| DynamicCertificate::new(identity.clone()).is_ok());
+    // A node that has joined before presents its certificate: its token may have expired since.
+    let client_identity = before.as_ref().and_then(|answer| files.identity(KUBELET, &answer.kubelet).ok());
+    let client_identity = client_identity.filter(|identity| DynamicCertificate::new(identity.clone()).is_ok());
     let seed = endpoint_of(&config.server);
     let mut servers = files.servers(&config.server);
     servers.retain(|server| *server != seed);
     servers.insert(0, seed);
-    let limit = if before.is_some() || servers.len() > 1 { ANSWER_MAX } else { Duration::MAX };
+    let limit = if before.is_some() || servers.len() > 1 { RESPONSE_TIMEOUT } else { Duration::MAX };
     let name = &config.node.name;
     let request = JoinRequest {
         node_name: name.clone(),
@@ -248,16 +248,16 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
         serving: ca::request(&files.key(SERVING)?)?,
     };
     let body = Bytes::from(serde_json::to_vec(&request)?);
-    let (trusted, mut failed) = (files.at(AUTHORITY), Status::new(Reason::Timeout, "no server answers"));
+    let (trusted, mut failed) = (files.at(AUTHORITY), Status::new(Reason::Timeout, "no server responded"));
     for server in &servers {
-        let asking = ask_as((token.as_ref(), shown.as_ref()), server, &trusted, NODE, body.clone());
+        let asking = ask_as((token.as_ref(), client_identity.as_ref()), server, &trusted, NODE, body.clone());
         match tokio::time::timeout(limit, asking).await {
             Ok(Ok(answer)) => {
-                return Ok(serde_json::from_slice(&answer).context("the server's answer is not what it should be")?);
+                return Ok(serde_json::from_slice(&answer).context("unexpected response from the server")?);
             }
             Ok(Err(JoinError::Final(error))) => return Err(JoinError::Final(error)),
             Ok(Err(JoinError::Unreachable(status))) => failed = status,
-            Err(_) => failed = Status::new(Reason::Timeout, format!("no answer from {}", server.authority())),
+            Err(_) => failed = Status::new(Reason::Timeout, format!("no response from {}", server.authority())),
         }
     }
     Err(JoinError::Unreachable(failed))
@@ -276,18 +276,21 @@ pub async fn ask_with_token(
 
 /// As [`ask_with_token`], with a token, a certificate or both.
 async fn ask_as(
-    (token, shown): (Option<&JoinToken>, Option<&Identity>),
+    (token, client_identity): (Option<&JoinToken>, Option<&Identity>),
     endpoint: &Endpoint,
     trusted: &Path,
     path: &str,
     body: Bytes,
 ) -> Result<Bytes, JoinError> {
     let authority = authority(endpoint, token, trusted).await?;
-    let server = RemoteBackend::new(endpoint.clone(), [(ANONYMOUS.to_owned(), tls::client_config(&authority, shown)?)]);
+    let server = RemoteBackend::new(
+        endpoint.clone(),
+        [(ANONYMOUS.to_owned(), tls::client_config(&authority, client_identity)?)],
+    );
     send(&server, Method::POST, path, token.map(JoinToken::reveal).as_deref(), body).await
 }
 
-/// The server's authority: the one known already, or the one that the token vouches for.
+/// The server's CA certificate: the saved one, or the one that matches the token's hash.
 async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) -> Result<String, JoinError> {
     let folder = file.parent().unwrap_or(file);
     let is_former = token.map_or(Ok(false), |token| token.is_of_former_authority(folder))?;
@@ -296,10 +299,11 @@ async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) 
     {
         return Ok(known);
     }
-    let token = token.with_context(|| format!("{} is gone: give --token to join again", file.display()))?;
-    let stranger = RemoteBackend::new(endpoint.clone(), [(ANONYMOUS.to_owned(), tls::unverified_client_config(None)?)]);
+    let token = token.with_context(|| format!("{} is missing: set --token to join again", file.display()))?;
+    let unverified =
+        RemoteBackend::new(endpoint.clone(), [(ANONYMOUS.to_owned(), tls::unverified_client_config(None)?)]);
     let request = http::Request::builder().uri(AUTHORITIES).body(Full::default())?;
-    let response = stranger.send(ANONYMOUS, request).await.map_err(JoinError::Unreachable)?;
+    let response = unverified.send(ANONYMOUS, request).await.map_err(JoinError::Unreachable)?;
     compare_clocks(response.headers(), SystemClock::shared().wall_nanos())?;
     if !response.status().is_success() {
         let why = format!("{} is not a skiff server: it responds with {}", endpoint.authority(), response.status());
@@ -327,7 +331,7 @@ fn compare_clocks(headers: &http::HeaderMap, now_nanos: i128) -> Result<(), Join
     let date = headers.get(header::DATE).and_then(|value| value.to_str().ok());
     let Some(theirs) = date.and_then(Timestamp::parse_rfc1123) else { return Ok(()) };
     let ours = Timestamp::from_nanos(now_nanos);
-    match ours.as_secs().abs_diff(theirs.as_secs()) > CLOCKS_APART_MAX_SECS {
+    match ours.as_secs().abs_diff(theirs.as_secs()) > CLOCK_SKEW_MAX_SECS {
         false => Ok(()),
         true => Err(JoinError::Final(anyhow::anyhow!(
             "this machine's clock says {ours}, the server's {theirs}: set the wrong clock, then start again"
@@ -363,7 +367,7 @@ async fn send(
 
 fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Result<JoinedNode> {
     let authority = fs::read_if_exists(&files.at(AUTHORITY))?;
-    let Some(authority) = authority else { bail!("{} is gone", files.at(AUTHORITY).display()) };
+    let Some(authority) = authority else { bail!("{} is missing", files.at(AUTHORITY).display()) };
     let kubelet = DynamicCertificate::new(files.identity(KUBELET, &answer.kubelet)?)?;
     let proxy = DynamicCertificate::new(files.identity(PROXY, &answer.proxy)?)?;
     let serving = DynamicCertificate::new(files.identity(SERVING, &answer.serving)?)?;
@@ -375,10 +379,10 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
     let ends =
         authorities.iter().filter_map(|all| x509::certificate_info(all.first()?)).map(|facts| facts.not_after_secs);
     let authorities_end_secs = ends.min().unwrap_or(i64::MAX);
-    let (seed, named) = (endpoint_of(&config.server), files.servers(&config.server));
+    let (seed, advertised) = (endpoint_of(&config.server), files.servers(&config.server));
     Ok(JoinedNode {
         credentials: AgentCredentials {
-            backend: ServerPool::new(&config.node.name, seed, named, identities),
+            backend: ServerPool::new(&config.node.name, seed, advertised, identities),
             kubelet,
             proxy,
             serving,

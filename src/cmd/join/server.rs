@@ -34,7 +34,7 @@ use crate::security::{hex, same_secret};
 
 const ADDRESSES_MAX: usize = 16;
 const PASSWORD_BYTES_MAX: usize = 256;
-/// How the groups of bootstrap tokens end with which nodes join, be they of skiff, k3s or kubeadm.
+/// Suffix of the groups of bootstrap tokens that may join nodes, in skiff, k3s and kubeadm.
 const FOR_NODES: &str = ":default-node-token";
 
 pub struct JoinServer {

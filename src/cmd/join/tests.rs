@@ -1,4 +1,4 @@
-//! CertificateManager of an agent's certificates, over real sockets.
+//! Tests of the renewal of an agent's certificates, over real sockets.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ async fn an_agent_renews_its_certificates_at_its_server() {
     let until = credentials.ends_secs();
     assert!(until > now_secs() + 364 * 24 * 3_600);
     after(ends).await;
-    assert_eq!(who(NODE).await, (200, NODE.to_owned()), "over a connection that showed the new one");
+    assert_eq!(who(NODE).await, (200, NODE.to_owned()), "the connection uses the new certificate");
     assert_eq!(who(PROXY_USER).await, (200, PROXY_USER.to_owned()));
     assert_eq!(credentials.serving.identity().key, serving.key);
     assert_ne!(credentials.serving.identity().certificate, serving.certificate);
@@ -117,7 +117,7 @@ async fn an_agent_renews_its_certificates_at_its_server() {
     let scope_ended = scope.stop(LIFE * 3).await;
     assert!(scope_ended);
     let again = join(&config).await.unwrap().credentials;
-    assert_eq!(again.ends_secs(), until, "a start without the server finds them");
+    assert_eq!(again.ends_secs(), until, "a start without the server uses the saved certificates");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

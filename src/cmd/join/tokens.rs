@@ -1,8 +1,8 @@
 //! The tokens that this server accepts from machines that join.
 //!
-//! The server token is in a file on each server. `skiff token rotate` leaves the new one in the store, encrypted with a
-//! key that all servers have, together with those that are no longer accepted: a server that still has one of these
-//! takes the new one instead, whenever it comes back.
+//! The server token is in a file on each server. `skiff token rotate` writes the new one to the store, encrypted with a
+//! key that all servers have, together with the retired ones. A server that still has a retired token switches to the
+//! new one, also after downtime.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,12 +27,12 @@ use crate::store::{Action, Command, Etcd, Expect, KeyRange, Payload, Store, Watc
 const RETIRED_MAX: usize = 64;
 const RETRY: Duration = Duration::from_secs(5);
 
-/// What `skiff token rotate` leaves for all servers.
+/// The record that `skiff token rotate` stores for all servers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Rotation {
     secret: String,
-    /// Secrets that count no more, the newest last.
+    /// Secrets that are no longer accepted, the newest last.
     retired: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl Rotation {
         if self.retired.iter().any(|retired| retired == own) { &self.secret } else { own }
     }
 
-    /// What follows when `new` takes the place of `own`.
+    /// The record after `new` replaces `own`.
     fn next(&self, own: &str, new: &str) -> Self {
         let mut retired = self.retired.clone();
         retired.extend([self.secret.clone(), own.to_owned()]);
@@ -55,21 +55,21 @@ impl Rotation {
 
 pub struct JoinTokens {
     server: ArcSwap<JoinToken>,
-    /// With which agents join, but no servers.
+    /// The token that admits agents but not servers.
     pub agent: Option<JoinToken>,
     authority_pem: String,
     file: PathBuf,
     store: Store,
-    /// Where the state is, if not on this server.
+    /// The external datastore, if any.
     etcd: Option<Etcd>,
-    /// What encrypts rotations.
+    /// The key that encrypts rotations.
     sealing: String,
-    /// The last one that was read, and its revision.
+    /// The last rotation that was read, and its revision.
     known: Mutex<(Revision, Rotation)>,
 }
 
 impl JoinTokens {
-    /// `server` is what this server has; `agent` was given to it, or is in its folder.
+    /// `server` is this server's token. The agent token is `agent`, or the one saved in `folder`.
     pub fn open(
         server: JoinToken,
         agent: Option<&str>,
@@ -82,7 +82,7 @@ impl JoinTokens {
         let sealing = pki.sealing_key()?;
         Ok(Arc::new(Self {
             server: ArcSwap::from_pointee(server),
-            agent: agent.context("cannot keep --agent-token")?,
+            agent: agent.context("cannot save --agent-token")?,
             authority_pem,
             file: folder.join("token"),
             store,
@@ -92,7 +92,7 @@ impl JoinTokens {
         }))
     }
 
-    /// Takes over rotations from now on.
+    /// Starts the task that applies token rotations.
     pub fn start(self: &Arc<Self>, scope: &Scope) {
         let (tokens, inner) = (self.clone(), scope.clone());
         scope.spawn("join token", async move {
@@ -106,8 +106,8 @@ impl JoinTokens {
     async fn follow(&self) {
         loop {
             let state = self.store.state();
-            if let Err(error) = self.take_over(state.get(&key()).cloned()).await {
-                tracing::warn!(error = %format!("{error:#}"), "cannot take over the new join token; trying again");
+            if let Err(error) = self.apply_rotation(state.get(&key()).cloned()).await {
+                tracing::warn!(error = %format!("{error:#}"), "cannot apply the rotated join token; retrying");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
@@ -122,7 +122,7 @@ impl JoinTokens {
         }
     }
 
-    async fn take_over(&self, stored: Option<ObjectRef>) -> Result<()> {
+    async fn apply_rotation(&self, stored: Option<ObjectRef>) -> Result<()> {
         let Some(rotation) = self.read(stored).await? else { return Ok(()) };
         let own = self.server.load().secret().to_owned();
         let current = rotation.current(&own);
@@ -145,13 +145,13 @@ impl JoinTokens {
         let text = BASE64.decode(stored.tree().text("spec.sealed")).context("the stored join token is damaged")?;
         let sealing = self.sealing.clone();
         let opened = Scope::blocking(move || sealed::open(&sealing, &text)).await?;
-        let opened = opened.context("the stored join token is of another cluster")?;
+        let opened = opened.context("the stored join token belongs to another cluster")?;
         let rotation: Rotation = serde_json::from_slice(&opened).context("the stored join token is damaged")?;
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = (stored.revision(), rotation.clone());
         Ok(Some(rotation))
     }
 
-    /// Lets `new` take the place of the server token on all servers. Only the leader can.
+    /// Replaces the server token with `new` on all servers. Works only on the leader.
     pub async fn rotate(&self, new: &str) -> Result<JoinToken, Status> {
         let failed = |error: anyhow::Error| Status::internal(format!("{error:#}"));
         let stored = self.read(self.store.state().get(&key()).cloned()).await.map_err(failed)?.unwrap_or_default();
@@ -163,7 +163,8 @@ impl JoinTokens {
         let tree = json!({
             "metadata": {"name": name, "resourceVersion": ""}, "spec": {"sealed": BASE64.encode(sealed)},
         });
-        let payload = Payload::find(tree.to_string()).ok_or_else(|| Status::internal("the text has the place"))?;
+        let payload =
+            Payload::find(tree.to_string()).ok_or_else(|| Status::internal("the JSON has no empty resourceVersion"))?;
         let write = Write { key: key(), expect: Expect::Any, action: Action::Put(payload) };
         if let Some(etcd) = &self.etcd {
             datastore::reseal(etcd, own, new.to_owned()).await.map_err(failed)?;
@@ -185,7 +186,7 @@ impl JoinTokens {
         self.server.load().accepts_secret(secret)
     }
 
-    /// Whether an agent that offers this secret may join. Bootstrap tokens are the API's business.
+    /// Whether an agent that offers this secret may join. The API server authenticates bootstrap tokens.
     pub fn accepts_agent(&self, secret: &str) -> bool {
         self.accepts_server(secret) || self.agent.as_ref().is_some_and(|token| token.accepts_secret(secret))
     }
@@ -205,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_a_former_token_gets_the_current_one() {
+    fn a_retired_token_maps_to_the_current_one() {
         let first = Rotation::default().next("a", "b");
         assert_eq!((first.current("a"), first.current("b"), first.current("other")), ("b", "b", "other"));
         let second = first.next("b", "c");

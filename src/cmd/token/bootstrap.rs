@@ -30,14 +30,14 @@ pub struct Listed {
     pub groups: Vec<String>,
 }
 
-/// A token that nobody can guess.
+/// Generates a random token.
 pub fn random() -> BootstrapToken {
     BootstrapToken { id: characters(6), secret: characters(16) }
 }
 
 fn characters(count: usize) -> String {
     const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    // 252 is a multiple of 36: above it, some characters would come more often.
+    // 252 is a multiple of 36: above it, some characters would be more likely.
     let fair = std::iter::repeat_with(random_bytes::<1>).map(|[byte]| usize::from(byte)).filter(|byte| *byte < 252);
     fair.take(count).map(|byte| char::from(ALPHABET[byte % ALPHABET.len()])).collect()
 }
@@ -63,7 +63,7 @@ pub fn secret(token: &BootstrapToken, flags: &CreateTokenFlags, now: Timestamp) 
     })
 }
 
-/// What a Secret says of its token.
+/// Parses the token in a Secret.
 pub fn read(secret: &Tree) -> Listed {
     let text = |name: &str| {
         let encoded = secret.at("data").and_then(|data| data.get(name)).and_then(Tree::as_str).unwrap_or_default();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_created_is_what_is_listed() {
+    fn a_created_token_is_listed_with_its_settings() {
         let now = Timestamp::from_secs(1_800_000_000);
         let flags = flags("abcdef.0123456789abcdef --ttl 90m --description lab");
         let token = flags.token.clone().unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_may_last_for_ever_and_are_never_the_same() {
+    fn tokens_may_have_no_expiry_and_are_unique() {
         let made = secret(&random(), &flags("--ttl 0 --usages authentication"), Timestamp::from_secs(0));
         let listed = read(&made);
         assert_eq!(
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_and_groups_of_another_form_are_refused() {
+    fn malformed_tokens_and_groups_are_rejected() {
         for args in ["abcdef", "ABCDEF.0123456789abcdef", "--groups system:masters", "--usages all", "--ttl soon"] {
             let args = ["skiff", "token", "create"].into_iter().chain(args.split_whitespace());
             assert!(Cli::try_parse_from(args).is_err());

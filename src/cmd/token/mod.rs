@@ -24,7 +24,7 @@ use crate::object::view::EndpointSlice;
 use crate::object::{Options, Reason, Timestamp, User};
 use crate::security::join::JoinToken;
 
-/// Prints the server token of the server whose folder this is.
+/// Prints the server token from the server's directory.
 pub fn print(data_dir: &Path) -> Result<()> {
     let path = data_dir.join("server/token");
     let token = fs::read_if_exists(&path).context("cannot read the token: run this as root")?;
@@ -73,7 +73,7 @@ async fn create(flags: CreateTokenFlags) -> Result<()> {
     let token = flags.token.clone().unwrap_or_else(bootstrap::random);
     let made = client.create(&SECRET, bootstrap::secret(&token, &flags, now())).await;
     made.map_err(|status| match status.is(Reason::AlreadyExists) {
-        true => anyhow::anyhow!("there is a token with the id {:?} already: choose another, or delete it", token.id),
+        true => anyhow::anyhow!("a token with the id {:?} already exists: choose another, or delete it", token.id),
         false => status.into(),
     })?;
     let authority = admin::send(&flags.admin.kubeconfig, Method::GET, AUTHORITIES, Bytes::new()).await?;
@@ -84,7 +84,7 @@ async fn create(flags: CreateTokenFlags) -> Result<()> {
         return Ok(());
     }
     let slice = client.find(&ENDPOINT_SLICE, "default", "kubernetes").await?;
-    let slice = slice.context("the cluster does not say where its servers are")?.view::<EndpointSlice>();
+    let slice = slice.context("the kubernetes service has no EndpointSlice")?.view::<EndpointSlice>();
     let host = slice.endpoints.first().and_then(|endpoint| endpoint.addresses.first());
     let port = slice.ports.first().and_then(|port| port.port);
     let (Some(host), Some(port)) = (host, port) else {
