@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_kept_and_no_more_points_than_fit() {
+    fn history_is_bounded_by_age_and_number_of_points() {
         let mut history = History::default();
         (0..1_000).for_each(|n| history.add(&used(1_000 + n * 15)));
         history.add(&used(5));

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_has_metrics_from_its_second_reading_on_whatever_others_do() {
+    async fn a_node_has_metrics_after_two_scrapes_even_if_another_hangs() {
         let (scope, clock) = (Scope::root("test"), ManualClock::starting_at(0));
         let metrics = start(&scope, Arc::new(Halves(AtomicU64::new(0))), clock);
         tokio::time::sleep(Duration::from_secs(1)).await;

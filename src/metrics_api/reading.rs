@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_read_with_its_times_and_incomplete_pods_are_left_out() {
+    fn samples_are_parsed_with_timestamps_and_incomplete_pods_are_omitted() {
         let text = r#"
 # HELP container_cpu_usage_seconds_total [STABLE] Cumulative cpu time
 # TYPE container_cpu_usage_seconds_total counter
@@ -158,7 +158,7 @@ not a sample
     }
 
     #[test]
-    fn labels_may_hold_anything() {
+    fn label_values_may_contain_special_characters() {
         let (found, behind) = labels(r#"a="x\"}\\\n", b="" } 1"#).unwrap();
         assert_eq!(found, [("a", "x\"}\\\n".to_owned()), ("b", String::new())]);
         assert_eq!(behind, " 1");

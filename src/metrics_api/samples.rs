@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_are_gone_are_forgotten_and_a_silent_node_after_a_minute() {
+    fn removed_pods_are_dropped_and_unresponsive_nodes_expire_after_a_minute() {
         let mut samples = Samples::default();
         samples.add("n", reading(100, &["a/x", "a/y"]), secs(0));
         assert!(samples.waits_for_second_reading() && samples.pod("n", "a/x", secs(0)).is_none());

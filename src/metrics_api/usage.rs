@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_is_what_was_used_between_two_readings() {
+    fn cpu_usage_is_the_rate_between_two_readings() {
         assert_eq!(cpu_after(&[reading(1, 100, 5_000)]), None);
         assert_eq!(cpu_after(&[reading(1, 100, 5_000), reading(1, 115, 20_000)]), Some(1_000));
         let same_again = [reading(1, 100, 5_000), reading(1, 115, 20_000), reading(1, 115, 20_000)];
@@ -144,14 +144,18 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_begins_anew_and_a_young_container_is_compared_with_its_start() {
+    fn a_restart_resets_usage_and_a_new_container_is_compared_with_its_start() {
         assert_eq!(cpu_after(&[reading(1, 100, 5_000), reading(110, 115, 100)]), None);
         assert_eq!(cpu_after(&[reading(100, 112, 6_000)]), Some(500));
-        assert_eq!(cpu_after(&[reading(1, 100, 5_000), reading(1, 115, 4_000)]), None, "counters never go back");
+        assert_eq!(
+            cpu_after(&[reading(1, 100, 5_000), reading(1, 115, 4_000)]),
+            None,
+            "a decreasing counter yields no usage"
+        );
     }
 
     #[test]
-    fn a_pod_is_told_of_when_all_containers_are_known() {
+    fn a_pod_has_usage_only_when_all_its_containers_do() {
         let known = Pair::next(Some(&Pair::next(None, reading(1, 100, 0))), reading(1, 115, 1_500));
         let both = |other: Pair| PodUsage::of(&BTreeMap::from([("a".to_owned(), known), ("b".to_owned(), other)]));
         assert_eq!(both(Pair::next(None, reading(1, 115, 9))), None);

@@ -127,7 +127,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Parses the stored objects. Defaults stand in for any of the four mandatory objects that are missing.
+    /// Parses the stored objects. Defaults are used for any of the four mandatory objects that are missing.
     pub fn read<'a>(
         levels: impl IntoIterator<Item = &'a ObjectRef>,
         schemas: impl IntoIterator<Item = &'a ObjectRef>,

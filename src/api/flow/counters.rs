@@ -54,7 +54,7 @@ pub struct SchemaCounters {
     pub running: i64,
     pub running_seats: i64,
     pub waits: Distribution,
-    pub waits_in_vain: Distribution,
+    pub waits_not_executed: Distribution,
     pub takes: Distribution,
     pub widths: Distribution,
 }
@@ -72,7 +72,7 @@ impl Default for SchemaCounters {
             running: 0,
             running_seats: 0,
             waits: seconds.clone(),
-            waits_in_vain: seconds.clone(),
+            waits_not_executed: seconds.clone(),
             takes: seconds,
             widths: Distribution::new(SEATS),
         }

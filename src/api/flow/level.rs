@@ -290,7 +290,7 @@ impl Drop for Queued {
             counts.waiting -= 1;
             counts.waiting_seats -= i64::from(self.seats);
             counts.timed_out += 1;
-            counts.waits_in_vain.observe(now.saturating_sub(self.since).as_secs_f64());
+            counts.waits_not_executed.observe(now.saturating_sub(self.since).as_secs_f64());
             self.level.settle(inner);
         } else {
             drop(inner);

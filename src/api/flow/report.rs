@@ -86,7 +86,7 @@ impl Flow {
         let name = format!("{PREFIX}request_wait_duration_seconds");
         let mut samples = Samples::new(page, &name, "histogram", "Time that requests waited in a queue.");
         each_schema(&levels, |labels, counters| {
-            for (execute, waits) in [("true", &counters.waits), ("false", &counters.waits_in_vain)] {
+            for (execute, waits) in [("true", &counters.waits), ("false", &counters.waits_not_executed)] {
                 waits.write(&format!("{labels},execute=\"{execute}\""), &mut samples);
             }
         });

@@ -103,7 +103,7 @@ fn key_of(token: &str, wanted: &[String]) -> [u8; 32] {
 fn read(review: &Tree, wanted: &[String], own: &[String]) -> Result<TokenReviewResult, String> {
     let kind = review.text("kind");
     if !review.is_object() || !matches!(kind, "" | "TokenReview") {
-        return Err(format!("the answer is no TokenReview but {kind:?}"));
+        return Err(format!("expected a TokenReview in the response, got {kind:?}"));
     }
     let texts = |tree: &Tree, path: &str| -> Vec<String> {
         tree.items(path).iter().filter_map(Tree::as_str).map(str::to_owned).collect()
