@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_is_written_by_its_labels() {
+    fn counters_are_written_with_their_labels() {
         let counts = Counts::default();
         for kind in ["container", "init_container", "container"] {
             counts.add(&STARTED_CONTAINERS, &[kind]);

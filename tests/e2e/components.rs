@@ -60,7 +60,7 @@ spec:
   versionPriority: 100
 "#;
     c.apply("apply -f -", service);
-    c.wait("the API to be another's", |c| c.try_kubectl("top node").is_none());
+    c.wait("the APIService to take over", |c| c.try_kubectl("top node").is_none());
     c.kubectl("delete apiservice v1beta1.metrics.k8s.io");
     c.wait("the API to be back", |c| c.try_kubectl("top node").is_some());
 }
@@ -103,13 +103,13 @@ pub fn claims(c: &mut Cluster) {
     c.wait("the claim to grow", |c| c.kubectl("get pvc data -o jsonpath={.status.capacity.storage}") == "2Gi");
 
     c.kubectl("delete pod/data pvc/data");
-    c.wait("the volume to go", |c| c.try_kubectl(&format!("get pv {volume}")).is_none());
+    c.wait("the volume to be deleted", |c| c.try_kubectl(&format!("get pv {volume}")).is_none());
     assert!(!std::path::Path::new(&path).exists(), "the volume's data is deleted");
 
     c.apply("apply -f -", &claim("huge", "900Ti"));
     c.wait("the cause", |c| {
         let events = c.kubectl("get events --field-selector=involvedObject.name=huge,reason=ProvisioningFailed");
-        events.contains("the claim asks for 900Ti, but the file system of")
+        events.contains("the claim requests 900Ti, but the file system of")
     });
 }
 
@@ -134,19 +134,19 @@ data:
   lab.hosts: 192.0.2.30 a.lab.example
 "#;
     c.apply("apply -f - --namespace=kube-system", config);
-    let look = |c: &Cluster, name: &str| c.exec("client", &format!("nslookup {name} || true"));
-    c.wait("the new name", |c| look(c, "nas.lan").contains("192.0.2.20"));
-    assert!(look(c, "a.lab.example").contains("192.0.2.30"));
-    assert!(look(c, "b.lab.example").contains("NXDOMAIN"));
+    let resolve = |c: &Cluster, name: &str| c.exec("client", &format!("nslookup {name} || true"));
+    c.wait("the new name", |c| resolve(c, "nas.lan").contains("192.0.2.20"));
+    assert!(resolve(c, "a.lab.example").contains("192.0.2.30"));
+    assert!(resolve(c, "b.lab.example").contains("NXDOMAIN"));
     let api = c.kubectl("get service kubernetes --namespace=default -o jsonpath={.spec.clusterIP}");
-    assert!(look(c, "api.shop.example").contains(&api));
+    assert!(resolve(c, "api.shop.example").contains(&api));
     let node = c.kubectl("get node walker -o jsonpath={.status.addresses[0].address}");
-    assert!(look(c, "walker.").contains(&node));
-    c.wait("a word about what has no effect", |c| {
+    assert!(resolve(c, "walker.").contains(&node));
+    c.wait("a warning about the unsupported plugin", |c| {
         let events =
             c.kubectl("get events --namespace=kube-system --field-selector=involvedObject.name=coredns-custom");
         events.contains("the plugin template is not supported")
     });
     c.kubectl("delete configmap coredns-custom --namespace=kube-system");
-    c.wait("the name to go", |c| !look(c, "nas.lan").contains("192.0.2.20"));
+    c.wait("the name to be removed", |c| !resolve(c, "nas.lan").contains("192.0.2.20"));
 }

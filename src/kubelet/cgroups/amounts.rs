@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_requests_little_is_killed_first() {
+    fn smaller_requests_are_oom_killed_first() {
         let score = |container: serde_json::Value, more: serde_json::Value| {
             let mut spec = json!({"containers": [container]});
             spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_sizes_and_numbers() {
+    fn page_sizes_and_counts_are_read_from_the_kernel() {
         let dir = tempfile::tempdir().unwrap();
         for (name, count) in [("hugepages-2048kB", "8\n"), ("hugepages-1048576kB", "0\n"), ("other", "1")] {
             fs::create_dir(dir.path().join(name)).unwrap();

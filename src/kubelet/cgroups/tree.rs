@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_lies_in_the_group_of_its_class() {
+    fn a_pod_cgroup_is_under_its_qos_cgroup() {
         let plain = cgroups(CgroupDriver::Cgroupfs, "/".as_ref());
         assert_eq!(plain.pod_path("1-2", QosClass::Guaranteed), "/kubepods/pod1-2");
         assert_eq!(

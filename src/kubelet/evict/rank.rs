@@ -30,7 +30,7 @@ impl Candidate<'_> {
         }
     }
 
-    fn asked_for(&self, shared: Shared) -> u64 {
+    fn requests_of(&self, shared: Shared) -> u64 {
         let name = match shared {
             Shared::Memory => "memory",
             Shared::Disk => "ephemeral-storage",
@@ -46,8 +46,8 @@ impl Candidate<'_> {
 pub fn order<'a, 'b>(candidates: &'b [Candidate<'a>], shared: Shared) -> Vec<&'b Candidate<'a>> {
     let mut ranked: Vec<&Candidate> = candidates.iter().filter(|one| !is_critical(one.pod)).collect();
     ranked.sort_by_key(|one| {
-        let (uses, asked) = (one.uses(shared), one.asked_for(shared));
-        (uses <= asked, one.pod.spec.priority.unwrap_or(0), Reverse(uses.saturating_sub(asked)))
+        let (uses, requested) = (one.uses(shared), one.requests_of(shared));
+        (uses <= requested, one.pod.spec.priority.unwrap_or(0), Reverse(uses.saturating_sub(requested)))
     });
     ranked
 }
@@ -63,14 +63,14 @@ pub fn blame(candidate: &Candidate, shared: Shared) -> String {
     let containers = candidate.pod.spec.containers.iter().chain(&candidate.pod.spec.init_containers);
     for container in containers {
         let Some(uses) = uses_of(candidate, container, shared) else { continue };
-        let asked = whole(&container.resources.requests, resource).max(0) as u64;
-        if uses > asked {
+        let requested = whole(&container.resources.requests, resource).max(0) as u64;
+        if uses > requested {
             let _ = write!(
                 text,
                 "Container {} was using {}, request is {}, has larger consumption of {resource}. ",
                 container.name,
                 bytes(uses),
-                bytes(asked)
+                bytes(requested)
             );
         }
     }
@@ -91,7 +91,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn who_uses_more_than_it_asked_for_goes_before_who_matters_less() {
+    fn exceeding_requests_ranks_before_low_priority() {
         let pod = |name: &str, request: &str, priority: i64| -> Pod {
             serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"priority": priority, "containers": [
                 {"name": "c", "resources": {"requests": {"memory": request}}}]}}))

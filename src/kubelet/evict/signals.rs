@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn less_than_the_least_is_short_and_said_in_numbers() {
+    fn a_signal_below_its_threshold_is_reported_with_quantities() {
         assert!(!observed("memory.available<100Mi", 100 << 20, 1 << 30).is_short());
         let short = observed("memory.available<100Mi", 50 << 20, 1 << 30);
         assert!(short.is_short());

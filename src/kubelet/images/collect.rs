@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_unused_go_until_there_is_room() {
+    fn least_recently_used_images_are_removed_first() {
         let secs = Duration::from_secs;
         let image =
             |seen: u64, used: Option<u64>| Known { first_seen: secs(seen), last_used: used.map(secs), bytes: 10 };

@@ -81,10 +81,10 @@ impl Images {
         &self,
         ctx: &Context,
         pod: &Pod,
-        asked: PullRequest<'_>,
+        request: PullRequest<'_>,
         sandbox: &PodSandboxConfig,
     ) -> Result<Image, NoImage> {
-        let name = asked.image;
+        let name = request.image;
         let mut present = ctx.cri.image(name).await;
         if matches!(present, Ok(None)) {
             // An archive that is being imported may contain it.
@@ -97,11 +97,11 @@ impl Images {
                 let message = format!("Failed to inspect image {name:?}: {}", error.message());
                 let invalid = error.message().contains("invalid reference format");
                 let reason = if invalid { "InvalidImageName" } else { "ImageInspectError" };
-                ctx.record_event(pod, asked.container, true, "InspectFailed", message.clone());
+                ctx.record_event(pod, request.container, true, "InspectFailed", message.clone());
                 return Err(self.failed(ctx, reason, message));
             }
         };
-        let policy = if asked.policy.is_empty() { "IfNotPresent" } else { asked.policy };
+        let policy = if request.policy.is_empty() { "IfNotPresent" } else { request.policy };
         let is_present = present.is_some();
         let count = |pull_required: &str| {
             // `Always` pulls the image even if it is present.
@@ -113,18 +113,18 @@ impl Images {
         {
             count("false");
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
-            ctx.record_event(pod, asked.container, false, "Pulled", message);
+            ctx.record_event(pod, request.container, false, "Pulled", message);
             return Ok(image);
         }
         count(if policy == "Never" && !is_present { "unknown" } else { "true" });
         if policy == "Never" {
             // Pods without access may not learn whether the image is present.
             let message = format!("Container image {name:?} is not present with pull policy of Never");
-            ctx.record_event(pod, asked.container, true, "ErrImageNeverPull", message.clone());
+            ctx.record_event(pod, request.container, true, "ErrImageNeverPull", message.clone());
             return Err(self.failed(ctx, "ErrImageNeverPull", message));
         }
-        // Only the registry can say what a tag stands for now, or whether the pod may use an image that is present.
-        self.pull(ctx, pod, asked, sandbox, !is_present && policy != "Always").await
+        // Only the registry can resolve a tag now, or verify that the pod may use an image that is present.
+        self.pull(ctx, pod, request, sandbox, !is_present && policy != "Always").await
     }
 
     /// Whether the pod may use a present image without pulling it.
@@ -169,19 +169,19 @@ impl Images {
         &self,
         ctx: &Context,
         pod: &Pod,
-        asked: PullRequest<'_>,
+        request: PullRequest<'_>,
         sandbox: &PodSandboxConfig,
         asks_peers: bool,
     ) -> Result<Image, NoImage> {
-        let name = asked.image;
+        let name = request.image;
         let key = format!("{}_{name}", pod.uid());
         if let Some(no_image) = self.still_waiting(ctx, &key, name) {
             let message = no_image.waiting.message.split(": ").next().unwrap_or_default().to_owned();
-            ctx.record_event(pod, asked.container, false, "BackOff", message);
+            ctx.record_event(pod, request.container, false, "BackOff", message);
             return Err(no_image);
         }
         let asked_at = ctx.clock.elapsed();
-        ctx.record_event(pod, asked.container, false, "Pulling", format!("Pulling image {name:?}"));
+        ctx.record_event(pod, request.container, false, "Pulling", format!("Pulling image {name:?}"));
         let turn = self.turn.lock().await;
         let began = ctx.clock.elapsed();
         let copied = if asks_peers { Box::pin(peers::fetch(ctx, name)).await } else { None };
@@ -205,13 +205,13 @@ impl Images {
                     short(ended - asked_at),
                     image.size
                 );
-                ctx.record_event(pod, asked.container, false, "Pulled", message);
+                ctx.record_event(pod, request.container, false, "Pulled", message);
                 ctx.counts.time(&PULL_TIMES, &[size_range(image.size)], ended - asked_at);
                 Ok(image)
             }
             Err(message) => {
                 let error_message = format!("Failed to pull image {name:?}: {message}");
-                ctx.record_event(pod, asked.container, true, "Failed", error_message.clone());
+                ctx.record_event(pod, request.container, true, "Failed", error_message.clone());
                 let now = ctx.now();
                 self.lock().remember(&key, &message, now);
                 // Retried immediately, which reports the back-off.
@@ -269,7 +269,7 @@ impl Images {
             match Box::pin(naming::pull(ctx, name, credential.map(|one| one.config.clone()), sandbox)).await {
                 Ok(reference) => {
                     let image = ctx.cri.image(&reference).await.map_err(|error| error.message())?;
-                    let image = image.ok_or_else(|| format!("{reference} is gone right after it was pulled"))?;
+                    let image = image.ok_or_else(|| format!("{reference} was not found after it was pulled"))?;
                     // Older and external runtimes do not sync what they pull.
                     if before.as_ref() != Some(&image.id) {
                         sync_layers(&ctx.cri).await.map_err(|error| error.to_string())?;

@@ -54,7 +54,7 @@ pub async fn pull(
 async fn rename(ctx: &Context, from: &Reference, to: &Reference) -> Result<(), ImageError> {
     let store = Store::new(ctx.cri.channel());
     let target = store.target(&from.to_string()).await?;
-    let target = target.ok_or_else(|| ImageError::of(format!("{from} is gone right after it was pulled")))?;
+    let target = target.ok_or_else(|| ImageError::of(format!("{from} was not found after it was pulled")))?;
     // The name by ID keeps the image meanwhile.
     store.untag(&from.to_string()).await?;
     store.untag(&from.with_digest(&target.digest).to_string()).await?;

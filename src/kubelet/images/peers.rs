@@ -28,7 +28,7 @@ use crate::object::view::Node;
 pub const PATH: &str = "/sharedImages";
 /// Maximum number of nodes that are asked for an image.
 const PEERS_MAX: usize = 16;
-/// Time for a node to say whether it has an image. Pulls are delayed by this if one is unreachable.
+/// Timeout for checking whether a node has an image. An unreachable node delays pulls by this long.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 

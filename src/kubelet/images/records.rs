@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_pulled_an_image_may_use_it() {
+    fn a_private_image_requires_the_credential_that_pulled_it() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
         assert_eq!(records.known("reg/app:1", "id").unwrap(), Known::Preloaded);
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_needs_no_credential_is_for_all() {
+    fn all_pods_may_use_an_anonymously_pulled_image() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
         records.add("app", "id", Some(&Access::of(Some(&secret("a", "1")))), at(1)).unwrap();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pull_that_was_cut_short_gives_nobody_access() {
+    fn an_interrupted_pull_grants_no_access() {
         let dir = tempfile::tempdir().unwrap();
         let records = PullRecords::new(dir.path());
         records.begin("app:1").unwrap();
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_and_digests_are_no_part_of_the_name() {
+    fn repository_names_exclude_tags_and_digests() {
         for (name, wanted) in [
             ("app", "app"),
             ("app:1", "app"),

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_taken_apart() {
+    fn log_entries_are_parsed() {
         let entry = parse(b"2026-01-02T03:04:05.6Z stderr P a b\n").unwrap();
         assert_eq!((entry.stream, entry.is_partial, entry.text), (Stream::Stderr, true, &b"a b"[..]));
         assert_eq!(parse(b"2026-01-02T03:04:05.6Z stdout F ").unwrap().text, b"");

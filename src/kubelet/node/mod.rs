@@ -117,26 +117,26 @@ impl Node {
         let mut tracker = ReadinessTracker::new(was_ready, self.clock.elapsed());
         let mut ready_file = self.config.ready_file.clone();
         let mut node_ips = self.config.node_ips.clone();
-        let mut looked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
+        let mut tracked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
         loop {
-            let (state, pressure) = self.look(&mut looked).await;
+            let (state, pressure) = self.observe(&mut tracked).await;
             let Some(readiness) = tracker.update(state, self.clock.elapsed()) else {
                 tokio::time::sleep(UNREADY_LOOK_PERIOD).await;
                 continue;
             };
-            if let Err(error) = self.write(&mut looked, &readiness, pressure).await {
+            if let Err(error) = self.write(&mut tracked, &readiness, pressure).await {
                 tracing::warn!(%error, "cannot write the node's status");
             } else if readiness.is_ok() {
                 crate::base::fs::create_marker(ready_file.take());
             }
             let is_ready = readiness.is_ok();
-            if looked.was_ready.replace(is_ready) != Some(is_ready) {
+            if tracked.was_ready.replace(is_ready) != Some(is_ready) {
                 let reason = if is_ready { "NodeReady" } else { "NodeNotReady" };
                 self.note(reason, &format!("Node {} status is now: {reason}", self.config.node_name));
             }
             tokio::select! {
                 () = tokio::time::sleep(if is_ready { LOOK_PERIOD } else { UNREADY_LOOK_PERIOD }) => (),
-                // Whoever looks for the node should find it at once.
+                // Clients that look for the node should find it immediately.
                 Ok(()) = node_ips.changed() => (),
             }
         }
@@ -177,29 +177,30 @@ impl Node {
                 other => return other.map(drop),
             }
         }
-        Err(Status::new(Reason::Conflict, "the node's object keeps changing"))
+        Err(Status::new(Reason::Conflict, "too many conflicts while updating the Node object"))
     }
 
-    async fn look(&self, looked: &mut StatusState) -> (RuntimeState, Pressure) {
+    async fn observe(&self, tracked: &mut StatusState) -> (RuntimeState, Pressure) {
         let pressure = self.pressures.at(self.clock.elapsed());
         let down = |why: String| (RuntimeState::Unreachable(format!("container runtime is down{why}")), pressure);
         let Some(cri) = self.runtime.get() else { return down(String::new()) };
         let answer = match tokio::time::timeout(LOOK_PERIOD, cri.status(false)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => return down(format!(": {error}")),
-            Err(_) => return down(": no answer to a status request".into()),
+            Err(_) => return down(": the status request timed out".into()),
         };
-        if looked.runtime_version.is_empty()
+        if tracked.runtime_version.is_empty()
             && let Ok(version) = cri.version("v1").await
         {
-            looked.runtime_version = format!("{}://{}", version.runtime_name, version.runtime_version);
-            looked.handlers = answer.runtime_handlers.iter().map(|handler| handler.name.clone()).collect();
+            tracked.runtime_version = format!("{}://{}", version.runtime_name, version.runtime_version);
+            tracked.handlers = answer.runtime_handlers.iter().map(|handler| handler.name.clone()).collect();
         }
-        looked.has_strict_groups = answer.features.as_ref().is_some_and(|features| features.supplemental_groups_policy);
-        let is_due = looked.images_at.is_none_or(|at| self.clock.elapsed() - at >= IMAGES_PERIOD);
+        tracked.has_strict_groups =
+            answer.features.as_ref().is_some_and(|features| features.supplemental_groups_policy);
+        let is_due = tracked.images_at.is_none_or(|at| self.clock.elapsed() - at >= IMAGES_PERIOD);
         if is_due && let Ok(images) = cri.images().await {
-            looked.images = images;
-            looked.images_at = Some(self.clock.elapsed());
+            tracked.images = images;
+            tracked.images_at = Some(self.clock.elapsed());
         }
         // The runtime only checks for a CNI configuration, which may be left from an earlier start.
         let state = match &*self.network.borrow() {
@@ -209,25 +210,25 @@ impl Node {
         (state, pressure)
     }
 
-    async fn write(&self, looked: &mut StatusState, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {
+    async fn write(&self, tracked: &mut StatusState, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {
         for _ in 0..CONFLICTS_MAX {
             let Some(object) = self.client.find(&NODE, "", &self.config.node_name).await? else {
                 return self.register().await;
             };
             let mut tree = object.tree();
             let old = tree.at("status").cloned().unwrap_or_default();
-            let handlers: Vec<Tree> = looked.handlers.iter().map(|name| json!({ "name": name })).collect();
+            let handlers: Vec<Tree> = tracked.handlers.iter().map(|name| json!({ "name": name })).collect();
             let parts = status::Parts {
                 config: &self.config,
                 capacity: json!(self.facts.capacity()),
                 allocatable: json!(self.config.reserved.allocatable(&self.facts)),
-                info: facts::node_info(&looked.runtime_version, &self.config.version),
-                images: &looked.images,
+                info: facts::node_info(&tracked.runtime_version, &self.config.version),
+                images: &tracked.images,
                 handlers: handlers.into(),
-                has_strict_groups: looked.has_strict_groups,
+                has_strict_groups: tracked.has_strict_groups,
             };
             let new = status::status(&old, parts, readiness, pressure, self.now());
-            let is_due = looked.written_at.is_none_or(|at| self.clock.elapsed() - at >= WRITE_PERIOD);
+            let is_due = tracked.written_at.is_none_or(|at| self.clock.elapsed() - at >= WRITE_PERIOD);
             if !is_due && !status::says_more(&old, &new) {
                 return Ok(());
             }
@@ -235,7 +236,7 @@ impl Node {
             self.config.cloud.annotate(&mut tree);
             match self.client.update_status(&NODE, tree).await {
                 Ok(_) => {
-                    looked.written_at = Some(self.clock.elapsed());
+                    tracked.written_at = Some(self.clock.elapsed());
                     return Ok(());
                 }
                 Err(status) if status.is(Reason::Conflict) => continue,

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_get_what_is_neither_reserved_nor_out_of_reach() {
+    fn allocatable_excludes_reservations_and_eviction_thresholds() {
         let defaults = Reserved { eviction_hard: Threshold::defaults(), ..Reserved::default() };
         let left = defaults.allocatable(&facts());
         assert_eq!((&left["cpu"], &left["memory"]), ("4", "937984Ki"));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_there_is_leaves_nothing() {
+    fn reserving_more_than_the_capacity_leaves_nothing() {
         let reserved = Reserved { system: [("memory", "2Gi")].into(), ..Reserved::default() };
         assert_eq!(&reserved.allocatable(&facts())["memory"], "0Ki");
         assert_eq!(reserved.limits(&facts()).memory_bytes, None);

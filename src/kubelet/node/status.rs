@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_list_is_no_difference_to_what_the_server_keeps() {
+    fn an_empty_list_equals_an_omitted_one() {
         let kept = json!({ "images": [1] });
         let mut status = kept.clone();
         set_list(&mut status, "runtimeHandlers", json!([]));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_alone_says_nothing_new() {
+    fn a_heartbeat_alone_is_not_a_change() {
         let at = Timestamp::from_secs;
         let list = |readiness: &Readiness, old: &[Tree], now| conditions(old, readiness, Pressure::default(), at(now));
         let first = list(&Ok(()), &[], 1);

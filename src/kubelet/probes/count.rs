@@ -42,11 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beliefs_change_at_the_threshold() {
+    fn results_change_at_the_threshold() {
         let probe = Probe { success_threshold: Some(2), failure_threshold: Some(3), ..Probe::default() };
         let mut counter = Counter::default();
-        let told: Vec<_> =
+        let results: Vec<_> =
             [true, true, false, false, true, false, false, false].map(|result| counter.note(result, &probe)).into();
-        assert_eq!(told, [None, Some(true), None, None, None, None, None, Some(false)]);
+        assert_eq!(results, [None, Some(true), None, None, None, None, None, Some(false)]);
     }
 }

@@ -282,7 +282,7 @@ fY5tDGLGMAoGCCqGSM49BAMCA0cAMEQCIFWTSL7QLSKMd3iUl/n4XF0yE5GgrAV9
     }
 
     #[tokio::test]
-    async fn a_server_without_tls_is_told_from_others() {
+    async fn a_server_without_tls_is_detected() {
         let (listener, request) = server().await;
         let serving = async { answer(listener.accept().await.unwrap().0).await };
         let (response, ()) = tokio::join!(request.send(LIMIT), serving);

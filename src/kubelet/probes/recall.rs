@@ -30,7 +30,7 @@ mod tests {
     use crate::object::tree::json;
 
     #[test]
-    fn a_restart_keeps_what_was_reported_of_the_same_container() {
+    fn a_restart_keeps_the_results_of_the_same_container() {
         let status = json!({
             "containerStatuses": [{ "containerID": "containerd://a1", "started": true, "ready": true }],
             "initContainerStatuses": [{ "containerID": "containerd://b2", "started": true, "ready": false }],
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_that_go_on_are_spread_over_their_period() {
+    fn resumed_probes_are_spread_over_their_period() {
         let period = Duration::from_secs(10);
         assert_eq!(phase("8000ffff", period), Duration::from_secs(5));
         assert!(phase("ffffffff", period) < period);

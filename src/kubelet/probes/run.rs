@@ -63,7 +63,7 @@ fn expand_command(command: &[String], env: &[EnvVar]) -> Vec<String> {
     command.iter().map(|word| expand(word, value)).collect()
 }
 
-/// The runtime enforces `limit`. A timeout of the runtime itself is no failure of the container.
+/// The runtime enforces `limit`. A timeout of the runtime itself is not a failure of the container.
 async fn exec_probe(ctx: &Context, command: &[String], place: &Place, limit: Duration) -> Outcome {
     match ctx.cri.exec_sync(&place.container_id, command, limit).await {
         Ok(done) if done.exit_code == 0 => Outcome::Success,

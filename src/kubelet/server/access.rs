@@ -24,7 +24,7 @@ const ACCESS_REVIEW: Kind =
 /// Cache TTL of authorization decisions.
 const ALLOWED_FOR: Duration = Duration::from_secs(30);
 const DENIED_FOR: Duration = Duration::from_secs(5);
-const JUDGEMENTS_MAX: usize = 1024;
+const DECISIONS_MAX: usize = 1024;
 
 /// Subresources of `nodes` by path prefix. Access to one of them is sufficient.
 static PARTS: &[(&str, &[&str])] = &[
@@ -64,12 +64,12 @@ impl Peer {
 pub struct Access {
     ctx: ContextRef,
     /// Cached decisions by credential and request, with expiry.
-    judged: Mutex<HashMap<[u8; 32], (bool, Duration)>>,
+    decisions: Mutex<HashMap<[u8; 32], (bool, Duration)>>,
 }
 
 impl Access {
     pub fn new(ctx: ContextRef) -> Self {
-        Self { ctx, judged: Mutex::default() }
+        Self { ctx, decisions: Mutex::default() }
     }
 
     /// Authenticates and authorizes a request.
@@ -82,18 +82,18 @@ impl Access {
             return Err(Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
         }
         let (verb, parts) = (verb(method, path), parts(path));
-        let asked = digest(&[token.unwrap_or_default(), &peer.name, verb, &parts.join(",")]);
+        let cache_key = digest(&[token.unwrap_or_default(), &peer.name, verb, &parts.join(",")]);
         let now = self.ctx.clock.elapsed();
-        let known = self.lock().get(&asked).filter(|(_, until)| now < *until).map(|(allowed, _)| *allowed);
+        let known = self.lock().get(&cache_key).filter(|(_, until)| now < *until).map(|(allowed, _)| *allowed);
         let allowed = match known {
             Some(allowed) => allowed,
             None => {
                 let allowed = self.judge(peer, token, verb, parts).await?;
-                let mut judged = self.lock();
-                if judged.len() >= JUDGEMENTS_MAX {
-                    judged.clear();
+                let mut decisions = self.lock();
+                if decisions.len() >= DECISIONS_MAX {
+                    decisions.clear();
                 }
-                judged.insert(asked, (allowed, now + if allowed { ALLOWED_FOR } else { DENIED_FOR }));
+                decisions.insert(cache_key, (allowed, now + if allowed { ALLOWED_FOR } else { DENIED_FOR }));
                 allowed
             }
         };
@@ -140,7 +140,7 @@ impl Access {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], (bool, Duration)>> {
-        self.judged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.decisions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_needs_the_right_to_its_part_of_the_node() {
+    fn paths_map_to_node_subresources() {
         assert_eq!(parts("/metrics/cadvisor"), ["metrics"]);
         assert_eq!(parts("/healthz"), ["healthz", "proxy"]);
         assert_eq!(parts("/metricsfoo"), ["proxy"]);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reset_connection_is_no_error_of_the_forward() {
+    async fn a_connection_reset_does_not_fail_the_port_forward() {
         let sent = [spdy::data(1, RESET, false), spdy::data(3, b"", true), spdy::data(1, b"", true)];
         assert_eq!(relayed(&sent).await, [data(1, b"", false), data(3, b"", true), data(1, b"", true)]);
     }

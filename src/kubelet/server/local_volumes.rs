@@ -1,5 +1,5 @@
-//! `/localVolumes`: makes, limits and removes directories for claims. Only who may run commands in every container of the
-//! node gets here.
+//! `/localVolumes`: creates, resizes and removes local volume directories. Requires the permission to run commands in
+//! every container of the node.
 
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -20,9 +20,9 @@ pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, 
     }
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| Failure::bad_request(error.to_string()))?.to_bytes();
-    let order: LocalVolume = serde_json::from_slice(&body).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let volume: LocalVolume = serde_json::from_slice(&body).map_err(|error| Failure::bad_request(error.to_string()))?;
     let state = ctx.paths.kubelet.clone();
-    let done = Scope::blocking(move || provision::carry_out(&order, &state)).await;
+    let done = Scope::blocking(move || provision::execute(&volume, &state)).await;
     let done = done.map_err(|error| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
     Ok(json(&to_tree(&done)))
 }

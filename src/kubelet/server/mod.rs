@@ -303,9 +303,9 @@ fn instance_for_logs<'a>(pod: &Pod, seen: &'a Seen, place: &Place, previous: boo
         ));
     }
     let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
-    let mut told = lists.iter().flat_map(|list| pod.status.items(list));
-    let told = told.find(|status| status.text("name") == container);
-    let last = told.map(|status| status.text("lastState.terminated.containerID")).unwrap_or_default();
+    let mut reported = lists.iter().flat_map(|list| pod.status.items(list));
+    let reported = reported.find(|status| status.text("name") == container);
+    let last = reported.map(|status| status.text("lastState.terminated.containerID")).unwrap_or_default();
     let by_status = last.split_once("://").and_then(|(_, id)| seen.instance(id));
     if previous {
         return by_status.or_else(|| seen.previous(container)).ok_or_else(|| {
@@ -313,7 +313,7 @@ fn instance_for_logs<'a>(pod: &Pod, seen: &'a Seen, place: &Place, previous: boo
         });
     }
     seen.newest(container).ok_or_else(|| {
-        let reason = told.map(|status| status.text("state.waiting.reason")).unwrap_or_default();
+        let reason = reported.map(|status| status.text("state.waiting.reason")).unwrap_or_default();
         let why = match reason {
             "ErrImagePull" | "ImagePullBackOff" => "trying and failing to pull image",
             "" => "ContainerCreating",

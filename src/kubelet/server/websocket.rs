@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_only_write_to_what_is_theirs() {
+    fn clients_write_only_to_input_channels() {
         let stream_of = |channel: u8| (channel < 5).then_some(u32::from(channel) * 2 + 1);
         assert_eq!(to_frame(b"\x00hi", stream_of), Some(spdy::data(1, b"hi", false)));
         assert_eq!(to_frame(b"\xff\x00", stream_of), Some(spdy::data(1, b"", true)));

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_root_may_fill_is_not_counted() {
+    fn blocks_reserved_for_root_are_not_counted() {
         let disk = Disk { capacity_bytes: 100, available_bytes: 40, used_bytes: 40, ..Disk::default() };
         assert_eq!(disk.used_percent(), 50);
     }

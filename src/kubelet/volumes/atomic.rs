@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_was_tampered_with_is_mended_and_nothing_outside_is_touched() {
+    fn a_tampered_volume_is_repaired_without_touching_other_paths() {
         let outside = tempfile::tempdir().unwrap();
         fs::write(outside.path().join("a"), "host").unwrap();
         let dir = tempfile::tempdir().unwrap();

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_used_as_its_mode_says_and_where_its_affinity_says() {
+    fn volume_mode_and_node_affinity_are_enforced() {
         let (mount, device) = (json!({"volumeMounts": [{"name": "v"}]}), json!({"volumeDevices": [{"name": "v"}]}));
         let local = |mode: &str| json!({"local": {"path": "/disk"}, "volumeMode": mode});
         let volume = found(local("Filesystem"), mount.clone()).unwrap();

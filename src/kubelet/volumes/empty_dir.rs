@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_memory_is_as_large_as_the_least_limit() {
+    fn a_memory_volume_is_sized_by_the_smallest_limit() {
         let size = |limit, resources| match medium("Memory", limit, resources) {
             Ok(Medium::Memory { size_bytes }) => size_bytes >> 20,
             other => panic!("{other:?}"),

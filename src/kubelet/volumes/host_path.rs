@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_made_is_made_and_what_is_wrong_is_refused() {
+    fn host_paths_are_created_or_rejected_by_type() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
         assert!(check(&path, "Directory").is_err());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_where_a_link_leads() {
+    fn symlink_targets_are_not_created() {
         let dir = tempfile::tempdir().unwrap();
         let (link, target) = (dir.path().join("link"), dir.path().join("target"));
         std::os::unix::fs::symlink(&target, &link).unwrap();

@@ -52,8 +52,8 @@ async fn one(
         waiting: Waiting::new("CreateContainerError", format!("ImageVolumeMountFailed: volume {name:?}: {why}")),
         retry_at: ctx.now() + RETRY,
     };
-    let asked = PullRequest { image: &source.reference, policy: &source.pull_policy, container: None };
-    let image = images.ensure(ctx, pod, asked, sandbox).await?;
+    let request = PullRequest { image: &source.reference, policy: &source.pull_policy, container: None };
+    let image = images.ensure(ctx, pod, request, sandbox).await?;
     if mounts::is_mounted(path).unwrap_or_default() {
         return Ok(());
     }

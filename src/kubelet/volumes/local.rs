@@ -54,7 +54,7 @@ pub struct Ready {
 
 /// Checks that `path` is a block device.
 pub fn device(path: &Path) -> Result<PathBuf, LocalError> {
-    match look(path)? {
+    match stat_path(path)? {
         meta if meta.file_type().is_block_device() => Ok(path.to_owned()),
         _ => Err(LocalError::NoDevice { path: path.to_owned() }),
     }
@@ -63,7 +63,7 @@ pub fn device(path: &Path) -> Result<PathBuf, LocalError> {
 /// Sets up a volume for a pod. Idempotent. Blocks on file I/O and concurrent setups of the same volume.
 pub fn set_up(wanted: &Wanted) -> Result<Ready, LocalError> {
     let path = wanted.path;
-    if !look(path)?.is_dir() {
+    if !stat_path(path)?.is_dir() {
         return Err(LocalError::NoDirectory { path: path.to_owned() });
     }
     let flags = mounts::flags(wanted.mount_options)?;
@@ -91,7 +91,7 @@ pub fn set_up(wanted: &Wanted) -> Result<Ready, LocalError> {
     Ok(Ready { path: shown, other_group })
 }
 
-fn look(path: &Path) -> Result<fs::Metadata, LocalError> {
+fn stat_path(path: &Path) -> Result<fs::Metadata, LocalError> {
     fs::metadata(path).map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => LocalError::Missing { path: path.to_owned() },
         _ => LocalError::Io { path: path.to_owned(), source },

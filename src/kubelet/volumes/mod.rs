@@ -177,9 +177,10 @@ async fn persistent(ctx: &Context, pod: &Pod, claimed: Claimed) -> Result<Mounte
             };
             let ready = Scope::blocking(set_up).await?;
             if let (Some(owner), Some(other)) = (owner, ready.other_group) {
-                let (asked, name) = (owner.group, &claimed.name);
+                let (requested, name) = (owner.group, &claimed.name);
                 let message = format!(
-                    "The requested fsGroup is {asked}, but the volume {name} has GID {other}. The volume may not be shareable."
+                    "The requested fsGroup is {requested}, but the volume {name} has GID {other}. \
+                     The volume may not be shareable."
                 );
                 ctx.record_event(pod, None, true, "AlreadyMountedVolume", message);
             }

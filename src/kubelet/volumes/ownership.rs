@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_below_is_given_and_nothing_beside() {
+    fn ownership_changes_recursively_and_only_inside_the_volume() {
         let (outside, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let at = |path: &str| dir.path().join(path);
         let mode = |path: &str| fs::symlink_metadata(at(path)).unwrap().mode() & 0o7777;
@@ -96,7 +96,7 @@ mod tests {
 
         fs::set_permissions(at("a/b/script"), Permissions::from_mode(0o600)).unwrap();
         give(&root, owner).unwrap();
-        assert_eq!(mode("a/b/script"), 0o600, "the root has its group: nothing else is looked at");
+        assert_eq!(mode("a/b/script"), 0o600, "the root has the right group, so its contents are skipped");
         give(&root, Owner { only_on_root_mismatch: false, ..owner }).unwrap();
         assert_eq!(mode("a/b/script"), 0o660);
     }

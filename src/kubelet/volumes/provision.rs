@@ -1,6 +1,6 @@
-//! Directories that are made for claims (`rancher.io/local-path`), limited and removed when the provisioner says so.
+//! Creates, resizes and removes local volume directories (`rancher.io/local-path`) for the provisioner.
 //!
-//! What this node cannot provide is refused with the cause; the provisioner tells the claim's owner.
+//! Requests that this node cannot satisfy fail with the cause, which the provisioner reports on the claim.
 
 use std::fs;
 use std::io;
@@ -16,36 +16,36 @@ use crate::object::local_volume::{Action, Done, LocalVolume};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProvisionError {
-    #[error("{path:?} is no path that volumes can have")]
+    #[error("invalid volume path {path:?}")]
     Path { path: String },
-    #[error("the claim asks for {wanted}, but the file system of {} has {size}", base.display())]
+    #[error("the claim requests {wanted}, but the file system of {} has {size}", base.display())]
     TooLarge { wanted: Quantity, size: Quantity, base: PathBuf },
     #[error("the file system of {} is read-only", base.display())]
     ReadOnly { base: PathBuf },
-    #[error("{} is there and no directory", path.display())]
+    #[error("{} exists and is not a directory", path.display())]
     NoDirectory { path: PathBuf },
-    #[error("{name} {value:?} is no number")]
+    #[error("{name} {value:?} is not a number")]
     Number { name: &'static str, value: String },
     #[error("cannot {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
 }
 
-/// Does what is asked; safe to repeat. `state` is the directory in which projects are noted. Blocks.
-pub fn carry_out(order: &LocalVolume, state: &Path) -> Result<Done, ProvisionError> {
-    // Nobody wants to lose `/home`.
-    let path = checked(&order.path, 2)?;
+/// Executes the request. Idempotent and blocking. `state` is the directory that stores the quota project IDs.
+pub fn execute(request: &LocalVolume, state: &Path) -> Result<Done, ProvisionError> {
+    // Never delete a top-level directory such as `/home`.
+    let path = checked(&request.path, 2)?;
     let projects = Projects::in_dir(state);
-    match order.action {
+    match request.action {
         Action::Create => {
-            let base = checked(&order.base, 1)?;
+            let base = checked(&request.base, 1)?;
             if !path.starts_with(&base) || path == base {
-                return Err(ProvisionError::Path { path: order.path.clone() });
+                return Err(ProvisionError::Path { path: request.path.clone() });
             }
-            make_base(&base)?;
-            check_space(&base, order.bytes)?;
-            make_volume(&path, order)?;
+            create_base(&base)?;
+            check_space(&base, request.bytes)?;
+            create_volume(&path, request)?;
         }
-        Action::Expand => check_space(&path, order.bytes)?,
+        Action::Expand => check_space(&path, request.bytes)?,
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
             remove(&path).map_err(failed)?;
@@ -53,11 +53,11 @@ pub fn carry_out(order: &LocalVolume, state: &Path) -> Result<Done, ProvisionErr
             return Ok(Done::default());
         }
     }
-    let unlimited = quota::limit(&path, order.bytes, &projects).err().map(|error| error.to_string());
+    let unlimited = quota::limit(&path, request.bytes, &projects).err().map(|error| error.to_string());
     Ok(Done { unlimited: unlimited.unwrap_or_default() })
 }
 
-/// An absolute path without detours, at least `depth` steps below the root.
+/// Validates that `path` is absolute, has no `..`, and is at least `depth` levels below the root.
 fn checked(path: &str, depth: usize) -> Result<PathBuf, ProvisionError> {
     let is_plain = |step: Component| matches!(step, Component::RootDir | Component::Normal(_));
     let clean = Path::new(path);
@@ -67,13 +67,13 @@ fn checked(path: &str, depth: usize) -> Result<PathBuf, ProvisionError> {
     }
 }
 
-/// Makes the directory for volumes; only root can enter one that is made here, since anybody may write to volumes.
-fn make_base(base: &Path) -> Result<(), ProvisionError> {
+/// Creates the base directory if it is missing, accessible only to root because volumes are world-writable.
+fn create_base(base: &Path) -> Result<(), ProvisionError> {
     if base.is_dir() {
         return Ok(());
     }
-    let made = base.parent().map_or(Ok(()), fs::create_dir_all);
-    match made.and_then(|()| fs::DirBuilder::new().mode(0o700).create(base)) {
+    let created = base.parent().map_or(Ok(()), fs::create_dir_all);
+    match created.and_then(|()| fs::DirBuilder::new().mode(0o700).create(base)) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             Err(ProvisionError::ReadOnly { base: base.to_owned() })
@@ -81,13 +81,13 @@ fn make_base(base: &Path) -> Result<(), ProvisionError> {
         Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory) => {
             Err(ProvisionError::NoDirectory { path: base.to_owned() })
         }
-        Err(source) => Err(ProvisionError::Io { what: "make", path: base.to_owned(), source }),
+        Err(source) => Err(ProvisionError::Io { what: "create", path: base.to_owned(), source }),
     }
 }
 
 fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError> {
     let stat = statvfs(base).map_err(|errno| ProvisionError::Io {
-        what: "look at the file system of",
+        what: "stat the file system of",
         path: base.to_owned(),
         source: errno.into(),
     })?;
@@ -103,21 +103,21 @@ fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError> {
     Ok(())
 }
 
-/// A size that people can read: whole GiB, or MiB if there are few.
+/// Rounds down for display: to whole GiB, or to MiB below 10 GiB.
 fn rounded(bytes: u64) -> Quantity {
     let unit = if bytes >= 10 << 30 { 1 << 30 } else { 1 << 20 };
     Quantity::from_bytes(i64::try_from(bytes / unit * unit).unwrap_or(i64::MAX))
 }
 
-/// Makes the volume's directory, to which everybody may write unless the order says otherwise.
-fn make_volume(path: &Path, order: &LocalVolume) -> Result<(), ProvisionError> {
+/// Creates the volume's directory, world-writable unless the request sets a mode.
+fn create_volume(path: &Path, request: &LocalVolume) -> Result<(), ProvisionError> {
     let failed = |what| move |source| ProvisionError::Io { what, path: path.to_owned(), source };
     let number = |name, value: &str| match value {
         "" => Ok(None),
         value => value.parse::<u32>().map(Some).map_err(|_| ProvisionError::Number { name, value: value.into() }),
     };
-    let (user, group) = (number("user", &order.user)?, number("group", &order.group)?);
-    let mode = match order.mode.as_str() {
+    let (user, group) = (number("user", &request.user)?, number("group", &request.group)?);
+    let mode = match request.mode.as_str() {
         "" => 0o777,
         text => u32::from_str_radix(text, 8)
             .map_err(|_| ProvisionError::Number { name: "permissions", value: text.to_owned() })?,
@@ -127,8 +127,8 @@ fn make_volume(path: &Path, order: &LocalVolume) -> Result<(), ProvisionError> {
     {
         return Err(ProvisionError::NoDirectory { path: path.to_owned() });
     }
-    fs::create_dir_all(path).map_err(failed("make"))?;
-    // One that was there with data keeps its owner and permissions.
+    fs::create_dir_all(path).map_err(failed("create"))?;
+    // An existing directory with data keeps its owner and permissions.
     if fs::read_dir(path).map_err(failed("read"))?.next().is_some() {
         return Ok(());
     }
@@ -152,7 +152,7 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn order(action: Action, base: &Path, name: &str) -> LocalVolume {
+    fn request(action: Action, base: &Path, name: &str) -> LocalVolume {
         LocalVolume {
             action,
             path: base.join(name).display().to_string(),
@@ -165,37 +165,37 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_made_for_everybody_and_removed_with_its_data() {
+    fn a_volume_is_world_writable_and_deleted_with_its_data() {
         let dir = tempfile::tempdir().unwrap();
         let (state, base) = (dir.path().join("state"), dir.path().join("a/volumes"));
-        let ask = |action| carry_out(&order(action, &base, "pvc-1"), &state);
-        ask(Action::Create).unwrap();
+        let run = |action| execute(&request(action, &base, "pvc-1"), &state);
+        run(Action::Create).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&base), mode(&base.join("pvc-1"))), (0o700, 0o777));
         fs::write(base.join("pvc-1/data"), "x").unwrap();
-        ask(Action::Create).unwrap();
-        ask(Action::Expand).unwrap();
+        run(Action::Create).unwrap();
+        run(Action::Expand).unwrap();
         assert!(base.join("pvc-1/data").exists());
-        ask(Action::Delete).unwrap();
-        ask(Action::Delete).unwrap();
+        run(Action::Delete).unwrap();
+        run(Action::Delete).unwrap();
         assert!(base.exists() && !base.join("pvc-1").exists());
     }
 
     #[test]
-    fn what_cannot_be_provided_is_refused_with_the_cause() {
+    fn invalid_requests_fail_with_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
-        let message = |order: LocalVolume| carry_out(&order, &dir.path().join("state")).unwrap_err().to_string();
-        let large = LocalVolume { bytes: 1 << 60, ..order(Action::Create, dir.path(), "v") };
-        assert!(message(large).starts_with("the claim asks for 1Ei, but the file system of "));
-        assert!(message(order(Action::Create, dir.path(), "file")).ends_with("file is there and no directory"));
-        assert!(message(order(Action::Create, &dir.path().join("file"), "v")).ends_with("no directory"));
-        assert!(message(order(Action::Create, Path::new("/proc/volumes"), "v")).contains("/proc/volumes"));
-        let mode = LocalVolume { mode: "rwx".into(), ..order(Action::Create, dir.path(), "v") };
-        assert_eq!(message(mode), "permissions \"rwx\" is no number");
+        let message = |request: LocalVolume| execute(&request, &dir.path().join("state")).unwrap_err().to_string();
+        let large = LocalVolume { bytes: 1 << 60, ..request(Action::Create, dir.path(), "v") };
+        assert!(message(large).starts_with("the claim requests 1Ei, but the file system of "));
+        assert!(message(request(Action::Create, dir.path(), "file")).ends_with("file exists and is not a directory"));
+        assert!(message(request(Action::Create, &dir.path().join("file"), "v")).ends_with("not a directory"));
+        assert!(message(request(Action::Create, Path::new("/proc/volumes"), "v")).contains("/proc/volumes"));
+        let mode = LocalVolume { mode: "rwx".into(), ..request(Action::Create, dir.path(), "v") };
+        assert_eq!(message(mode), "permissions \"rwx\" is not a number");
         for path in ["/", "/home", "/home/..", "relative/path", ""] {
-            let odd = LocalVolume { path: path.into(), ..order(Action::Delete, dir.path(), "v") };
-            assert!(message(odd).contains("no path that volumes can have"), "{path}");
+            let invalid = LocalVolume { path: path.into(), ..request(Action::Delete, dir.path(), "v") };
+            assert!(message(invalid).contains("invalid volume path"), "{path}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Limits for directories, where their file system has project quotas (ext4 and XFS with the mount option `prjquota`).
+//! Directory size limits on file systems with project quotas (ext4 and XFS with the mount option `prjquota`).
 //!
-//! Each volume is a project of its own. As upstream's kubelet does, `xfs_quota` is used for both file systems. Which
-//! project belongs to which volume is noted in a file, since numbers must not be used twice.
+//! Each volume is its own project. As in the upstream kubelet, `xfs_quota` is used for both file systems. Project IDs
+//! are recorded in a file, because they must be unique.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,14 +13,14 @@ use crate::base::escape;
 use crate::base::fs::{self, FileError};
 
 const PROGRAM: &str = "xfs_quota";
-/// Beyond what administrators number by hand, and what upstream's kubelet takes.
+/// Above the IDs that administrators assign manually and those that the upstream kubelet uses.
 const FIRST_PROJECT: u32 = 20_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum QuotaError {
-    #[error("install xfsprogs on the node, whose {PROGRAM} sets project quotas")]
+    #[error("project quotas need {PROGRAM}; install xfsprogs on the node")]
     NoProgram,
-    #[error("{PROGRAM} cannot be told of a path with spaces")]
+    #[error("{PROGRAM} does not support paths with spaces")]
     Spaces,
     #[error("{PROGRAM}: {0}")]
     Refused(String),
@@ -30,13 +30,13 @@ pub enum QuotaError {
     Projects(#[from] FileError),
 }
 
-/// Where it is noted which project a volume is.
+/// The persistent mapping from volume paths to project IDs.
 pub struct Projects {
     dir: PathBuf,
 }
 
-/// One at a time reads and writes the notes.
-static TURN: Mutex<()> = Mutex::new(());
+/// Serializes access to the project ID file.
+static PROJECTS_LOCK: Mutex<()> = Mutex::new(());
 
 impl Projects {
     pub fn in_dir(dir: &Path) -> Self {
@@ -58,19 +58,19 @@ impl Projects {
     }
 }
 
-/// Lets the directory become no larger than `bytes`; does nothing where the file system has no project quotas.
+/// Limits the directory to `bytes`; does nothing if the file system has no project quotas.
 pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
     let Some(mount) = mount_of(path) else { return Ok(()) };
     let shown = path.display().to_string();
     if shown.contains(char::is_whitespace) {
         return Err(QuotaError::Spaces);
     }
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut known = projects.read()?;
     let project = match known.get(&shown) {
         Some(project) => *project,
         None => {
-            let project = free(&known);
+            let project = free_project_id(&known);
             known.insert(shown.clone(), project);
             projects.write(&known)?;
             project
@@ -80,9 +80,9 @@ pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaEr
     run(&mount, projects, &format!("project -s -p {shown} {project}"))
 }
 
-/// Takes the limit of a removed directory away.
+/// Releases the quota of a removed directory.
 pub fn release(path: &Path, projects: &Projects) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let released = (|| {
         let mut known = projects.read()?;
         let Some(project) = known.remove(&path.display().to_string()) else { return Ok(()) };
@@ -92,11 +92,11 @@ pub fn release(path: &Path, projects: &Projects) {
         Ok::<_, QuotaError>(projects.write(&known)?)
     })();
     if let Err(error) = released {
-        tracing::warn!(path = %path.display(), %error, "cannot take a volume's limit away");
+        tracing::warn!(path = %path.display(), %error, "cannot release a volume's quota");
     }
 }
 
-fn free(known: &BTreeMap<String, u32>) -> u32 {
+fn free_project_id(known: &BTreeMap<String, u32>) -> u32 {
     let is_free = |project: &u32| !known.values().any(|used| used == project);
     (FIRST_PROJECT..).find(is_free).unwrap_or(FIRST_PROJECT)
 }
@@ -110,11 +110,11 @@ struct Mount {
 
 fn mount_of(path: &Path) -> Option<Mount> {
     let path = path.canonicalize().ok()?;
-    limited(&String::from_utf8_lossy(&std::fs::read("/proc/self/mounts").ok()?), &path)
+    quota_mount(&String::from_utf8_lossy(&std::fs::read("/proc/self/mounts").ok()?), &path)
 }
 
-/// The file system that `path` is on, if it has project quotas. The last one mounted at a place is what is seen there.
-fn limited(mounts: &str, path: &Path) -> Option<Mount> {
+/// The file system that contains `path`, if it has project quotas. Later mounts shadow earlier ones.
+fn quota_mount(mounts: &str, path: &Path) -> Option<Mount> {
     let mut found: Option<(Mount, bool)> = None;
     for line in mounts.lines() {
         let fields: Vec<&str> = line.split(' ').collect();
@@ -129,7 +129,8 @@ fn limited(mounts: &str, path: &Path) -> Option<Mount> {
     found.filter(|(_, has_quotas)| *has_quotas).map(|(mount, _)| mount)
 }
 
-/// Runs a command on one file system. It is told of no other, since it looks at all it knows, and hangs with one of them.
+/// Runs a command with a mount table of only this file system: `xfs_quota` inspects every mount that it knows, and
+/// hangs if one of them does.
 fn run(mount: &Mount, projects: &Projects, command: &str) -> Result<(), QuotaError> {
     let table = projects.dir.join("volume-mounts");
     fs::write_atomic(&table, format!("{}\n", mount.line).as_bytes(), 0o600)?;
@@ -157,23 +158,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_deepest_file_system_counts_and_must_have_project_quotas() {
+    fn the_innermost_mount_must_have_project_quotas() {
         let mounts = "\
 /dev/a / ext4 rw,relatime 0 0
 /dev/b /data ext4 rw,prjquota 0 0
 /dev/c /data/more\\040room xfs rw,noquota 0 0
 /dev/d /data xfs rw,usrquota,prjquota 0 0
 ";
-        let at = |path: &str| limited(mounts, Path::new(path)).map(|mount| mount.line);
+        let at = |path: &str| quota_mount(mounts, Path::new(path)).map(|mount| mount.line);
         assert_eq!(at("/data/volumes/a").as_deref(), Some("/dev/d /data xfs rw,usrquota,prjquota 0 0"));
         assert_eq!((at("/srv"), at("/database")), (None, None));
-        let plain = limited(&mounts.replace("/dev/d /data ", "/dev/d /other "), Path::new("/data/more room/x"));
+        let plain = quota_mount(&mounts.replace("/dev/d /data ", "/dev/d /other "), Path::new("/data/more room/x"));
         assert_eq!(plain, None);
     }
 
     #[test]
-    fn each_volume_has_a_number_of_its_own() {
+    fn each_volume_gets_a_unique_project_id() {
         let known = BTreeMap::from([("/a".to_owned(), FIRST_PROJECT), ("/b".to_owned(), FIRST_PROJECT + 2)]);
-        assert_eq!(free(&known), FIRST_PROJECT + 1);
+        assert_eq!(free_project_id(&known), FIRST_PROJECT + 1);
     }
 }
