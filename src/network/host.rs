@@ -15,7 +15,7 @@ pub enum HostError {
     Kernel(#[from] KernelError),
     #[error("cannot set up the pod bridge {bridge}")]
     Bridge { bridge: String, source: NetlinkError },
-    #[error("cannot give this machine the address of the cluster's DNS server")]
+    #[error("cannot assign the cluster DNS address to this machine")]
     Dns(#[source] NetlinkError),
 }
 

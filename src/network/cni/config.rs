@@ -126,8 +126,8 @@ impl Failure {
         Self::with(5, msg)
     }
 
-    pub fn bad_version(asked: &str) -> Self {
-        Self::with(1, format!("CNI version {asked:?} is not one of {SUPPORTED_VERSIONS:?}"))
+    pub fn bad_version(requested: &str) -> Self {
+        Self::with(1, format!("CNI version {requested:?} is not one of {SUPPORTED_VERSIONS:?}"))
     }
 }
 

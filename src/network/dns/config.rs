@@ -153,7 +153,7 @@ pub fn parse(data: &[(String, String)]) -> (Config, Vec<Warning>) {
     for (key, _) in data {
         if !key.ends_with(".override") && !key.ends_with(".server") && !reader.files.contains(key) {
             (reader.key, reader.line) = (key.as_str(), 0);
-            reader.warn("only keys that end in .override or .server are read, and files that hosts names");
+            reader.warn("key ignored: not *.override, *.server or a file used by the hosts plugin");
         }
     }
     (config, reader.warnings)
@@ -185,7 +185,7 @@ impl Reader<'_> {
             .collect();
         let zones = match zones {
             Ok(zones) if zones.contains(&String::new()) => {
-                self.warn("the root zone has its server already: use a key that ends in .override");
+                self.warn("the root zone already has a server block: use a key that ends in .override");
                 return None;
             }
             Ok(zones) => zones,
@@ -222,7 +222,7 @@ impl Reader<'_> {
 
     /// `forward FROM TO… { … }`; `None` without a usable server.
     fn forward(&mut self, directive: &Directive) -> Result<Option<Forward>, String> {
-        let [from, to @ ..] = directive.args() else { return Err("forward lacks a zone and servers".into()) };
+        let [from, to @ ..] = directive.args() else { return Err("forward requires a zone and servers".into()) };
         let mut forward =
             Forward { from: zone(from)?, except: Vec::new(), to: Vec::new(), only_tcp: false, policy: Policy::Random };
         for target in to {
@@ -274,7 +274,7 @@ impl Reader<'_> {
                     }
                 }
                 None if file == "/etc/hosts" => (),
-                None => return Err(format!("hosts: the file {file} is no key of this ConfigMap")),
+                None => return Err(format!("hosts: the file {file} is not a key of this ConfigMap")),
             }
         }
         if is_main {
@@ -309,7 +309,7 @@ impl Reader<'_> {
     fn cache(&mut self, directive: &Directive) -> Result<Option<Rules>, String> {
         let ttl = directive.args().first().filter(|word| word.bytes().all(|byte| byte.is_ascii_digit()));
         let mut rules = match ttl {
-            Some(secs) => Rules::up_to(number("the time to live", secs)?),
+            Some(secs) => Rules::up_to(number("TTL", secs)?),
             None => Rules { denial_max: 1800, ..Rules::up_to(3600) },
         };
         if directive.args().len() > usize::from(ttl.is_some()) {
@@ -326,7 +326,7 @@ impl Reader<'_> {
                         _ => (&mut rules.denial_max, &mut rules.denial_min),
                     };
                     for (place, secs) in [max, min].into_iter().zip(times) {
-                        *place = number("the time to live", secs)?;
+                        *place = number("TTL", secs)?;
                     }
                 }
                 ("servfail", [span]) => rules.failure = seconds(span)?.min(300),
@@ -336,7 +336,7 @@ impl Reader<'_> {
                 ("disable", [kind]) if kind == "success" => rules.success_max = 0,
                 ("disable", [kind]) if kind == "denial" => rules.denial_max = 0,
                 ("prefetch" | "keepttl", _) => (),
-                (name, _) => self.warn(format!("cache: the option {name} is not supported so")),
+                (name, _) => self.warn(format!("cache: the option {name} is not supported in this form")),
             }
         }
         if entries > 0 {
@@ -349,7 +349,7 @@ impl Reader<'_> {
     fn log(&mut self, directive: &Directive) -> Result<Log, String> {
         let (formats, names): (Vec<_>, Vec<_>) = directive.args().iter().partition(|word| word.contains(['{', ' ']));
         if formats.iter().any(|format| !matches!(format.as_str(), "{common}" | "{combined}")) {
-            self.warn("log: formats are not supported: queries are logged as skiff logs");
+            self.warn("log: formats are not supported: queries are logged in skiff's log format");
         }
         let zones: Result<Vec<String>, String> = names.into_iter().map(|name| zone(name)).collect();
         let mut log = Log { zones: zones?, classes: Vec::new() };
@@ -393,7 +393,7 @@ fn zone(text: &str) -> Result<String, String> {
 fn read_target(text: &str) -> Result<Target, String> {
     let plain = match text.split_once("://") {
         Some(("dns", rest)) => rest,
-        Some((scheme, _)) => return Err(format!("forward: {text} is not asked, since {scheme} is not supported")),
+        Some((scheme, _)) => return Err(format!("forward: ignoring {text}: {scheme} is not supported")),
         None => text,
     };
     if plain.ends_with("resolv.conf") {
@@ -401,11 +401,11 @@ fn read_target(text: &str) -> Result<Target, String> {
     }
     let with_port = plain.parse::<SocketAddr>();
     let server = with_port.or_else(|_| plain.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT)));
-    server.map(Target::Server).map_err(|_| format!("forward: {text:?} is no address of a name server"))
+    server.map(Target::Server).map_err(|_| format!("forward: {text:?} is not a valid name server address"))
 }
 
 fn number(what: &str, text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_| format!("{what}: {text:?} is no number"))
+    text.parse().map_err(|_| format!("{what}: {text:?} is not a number"))
 }
 
 /// Parses a duration such as `5s`, `1h` or `30`.

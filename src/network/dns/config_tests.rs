@@ -33,7 +33,7 @@ fn overrides_change_the_default_block() {
 }
 
 #[test]
-fn a_server_is_for_its_zones() {
+fn a_server_block_applies_to_its_zones() {
     let (config, warnings) = read(&[
         (
             "a.server",
@@ -64,11 +64,11 @@ fn unsupported_settings_are_reported_and_skipped() {
     ]);
     let wanted = "\
 a.override, line 1: the plugin template is not supported, only forward, hosts, rewrite, cache and log
-a.override, line 2: forward: tls://9.9.9.9 is not asked, since tls is not supported
+a.override, line 2: forward: ignoring tls://9.9.9.9: tls is not supported
 b.server, line 1: example.com:5353: port 5353 is not served, only 53
-b.server, line 3: the root zone has its server already: use a key that ends in .override
+b.server, line 3: the root zone already has a server block: use a key that ends in .override
 c.server, line 1: the block is not closed
-Corefile: only keys that end in .override or .server are read, and files that hosts names";
+Corefile: key ignored: not *.override, *.server or a file used by the hosts plugin";
     assert_eq!(warnings, wanted);
     assert_eq!(config.main.forwards[0].to, [server("1.1.1.1:53")]);
     let cache = config.main.cache.unwrap();

@@ -45,7 +45,7 @@ pub fn parse(text: &str) -> Result<Vec<Directive>, SyntaxError> {
                 "}" => {
                     finish(&mut current, &mut done);
                     let (mut owner, before) =
-                        open.pop().ok_or(SyntaxError { line, why: "a block is closed that is not open" })?;
+                        open.pop().ok_or(SyntaxError { line, why: "unexpected closing brace" })?;
                     owner.block = std::mem::replace(&mut done, before);
                     done.push(owner);
                 }
@@ -137,7 +137,7 @@ cache 30";
     #[test]
     fn syntax_errors_name_their_line() {
         assert_eq!(parse("a {\nb"), Err(SyntaxError { line: 1, why: "the block is not closed" }));
-        assert_eq!(parse("a\n}"), Err(SyntaxError { line: 2, why: "a block is closed that is not open" }));
+        assert_eq!(parse("a\n}"), Err(SyntaxError { line: 2, why: "unexpected closing brace" }));
         assert_eq!(parse("a \"b"), Err(SyntaxError { line: 1, why: "a quote is not closed" }));
         assert_eq!(parse("{"), Err(SyntaxError { line: 1, why: "a block has no name" }));
     }

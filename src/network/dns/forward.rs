@@ -41,9 +41,9 @@ impl HostResolvers {
     pub async fn ask(&self, forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
         let over_tcp = over_tcp || forward.is_some_and(|forward| forward.only_tcp);
         for server in self.in_order(forward, number).await.into_iter().take(SERVERS_MAX) {
-            let asked =
+            let attempt =
                 async { if over_tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
-            match timeout(ANSWER_TIMEOUT, asked).await {
+            match timeout(ANSWER_TIMEOUT, attempt).await {
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "name server failed"),
                 Err(_) => tracing::debug!(%server, "name server did not answer in time"),

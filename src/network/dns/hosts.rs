@@ -31,7 +31,7 @@ impl Default for Hosts {
 impl Hosts {
     /// Adds a line of a hosts file: an address and its names.
     pub fn add(&mut self, address: &str, names: &[impl AsRef<str>]) -> Result<(), String> {
-        let ip: IpAddr = address.parse().map_err(|_| format!("{address:?} is no IP address"))?;
+        let ip: IpAddr = address.parse().map_err(|_| format!("{address:?} is not an IP address"))?;
         if names.is_empty() {
             return Err(format!("{address} has no name"));
         }
@@ -49,15 +49,15 @@ impl Hosts {
     }
 
     /// Resolves `name`; `None` falls through.
-    pub fn answer(&self, name: &str, asked: Lookup) -> Option<Answer> {
+    pub fn answer(&self, name: &str, qtype: Lookup) -> Option<Answer> {
         let data: Option<Vec<Data>> = match reversed(name) {
             Some(ip) => self.by_address.get(&ip).filter(|_| self.has_reverse).map(|names| {
-                let wanted = names.iter().filter(|_| asked.wants(Lookup::Ptr));
+                let wanted = names.iter().filter(|_| qtype.wants(Lookup::Ptr));
                 wanted.map(|name| Data::Ptr(name.clone())).collect()
             }),
             None => self
                 .addresses(name)
-                .map(|ips| ips.iter().filter(|ip| asked.wants_address(**ip)).map(|ip| Data::from(*ip)).collect()),
+                .map(|ips| ips.iter().filter(|ip| qtype.wants_address(**ip)).map(|ip| Data::from(*ip)).collect()),
         };
         match data {
             Some(data) => {
@@ -79,8 +79,8 @@ impl Hosts {
 mod tests {
     use super::*;
 
-    fn ask(hosts: &Hosts, name: &str, asked: Lookup) -> String {
-        match hosts.answer(name, asked) {
+    fn resolve(hosts: &Hosts, name: &str, qtype: Lookup) -> String {
+        match hosts.answer(name, qtype) {
             None => "elsewhere".into(),
             Some(Answer::Known(records)) => {
                 let data = records.answers.iter().map(|record| format!("{:?}", record.data));
@@ -96,13 +96,16 @@ mod tests {
         hosts.add("192.0.2.1", &["Nas.lan", "nas"]).unwrap();
         hosts.add("2001:db8::1", &["nas.lan."]).unwrap();
         hosts.add("192.0.2.9", &["*.apps.lan"]).unwrap();
-        assert_eq!(ask(&hosts, "nas.lan", Lookup::A), "A(192.0.2.1)");
-        assert_eq!(ask(&hosts, "nas.lan", Lookup::Aaaa), "Aaaa(2001:db8::1)");
-        assert_eq!((ask(&hosts, "nas", Lookup::Aaaa), ask(&hosts, "nas", Lookup::Txt)), (String::new(), String::new()));
-        assert_eq!(ask(&hosts, "x.apps.lan", Lookup::A), "A(192.0.2.9)");
-        assert_eq!(ask(&hosts, "1.2.0.192.in-addr.arpa", Lookup::Ptr), r#"Ptr("nas.lan") Ptr("nas")"#);
+        assert_eq!(resolve(&hosts, "nas.lan", Lookup::A), "A(192.0.2.1)");
+        assert_eq!(resolve(&hosts, "nas.lan", Lookup::Aaaa), "Aaaa(2001:db8::1)");
+        assert_eq!(
+            (resolve(&hosts, "nas", Lookup::Aaaa), resolve(&hosts, "nas", Lookup::Txt)),
+            (String::new(), String::new())
+        );
+        assert_eq!(resolve(&hosts, "x.apps.lan", Lookup::A), "A(192.0.2.9)");
+        assert_eq!(resolve(&hosts, "1.2.0.192.in-addr.arpa", Lookup::Ptr), r#"Ptr("nas.lan") Ptr("nas")"#);
         let reverse = format!("1{}8.b.d.0.1.0.0.2.ip6.arpa", ".0".repeat(23) + ".");
-        assert_eq!(ask(&hosts, &reverse, Lookup::Ptr), r#"Ptr("nas.lan")"#);
+        assert_eq!(resolve(&hosts, &reverse, Lookup::Ptr), r#"Ptr("nas.lan")"#);
         assert!(hosts.add("nas", &["x"]).is_err() && hosts.add("192.0.2.1", &[""; 0]).is_err());
     }
 
@@ -110,10 +113,10 @@ mod tests {
     fn unknown_names_fall_through_in_the_listed_zones() {
         let mut hosts = Hosts::default();
         hosts.add("192.0.2.1", &["nas.lan"]).unwrap();
-        assert_eq!(ask(&hosts, "tv.lan", Lookup::A), "NoSuchName");
+        assert_eq!(resolve(&hosts, "tv.lan", Lookup::A), "NoSuchName");
         hosts.falls_through = vec!["lan".into()];
         assert_eq!(
-            (ask(&hosts, "tv.lan", Lookup::A), ask(&hosts, "x.org", Lookup::A)),
+            (resolve(&hosts, "tv.lan", Lookup::A), resolve(&hosts, "x.org", Lookup::A)),
             ("elsewhere".into(), "NoSuchName".into())
         );
     }

@@ -18,7 +18,7 @@ pub struct Question {
     message: Message,
     /// Lower-case, without the final dot.
     pub name: String,
-    pub asked: Lookup,
+    pub qtype: Lookup,
 }
 
 /// The result of a lookup.
@@ -42,7 +42,7 @@ impl Question {
             let bad = Message::error_msg(message.metadata.id, message.metadata.op_code, ResponseCode::FormErr);
             return Err((message.metadata.message_type == MessageType::Query).then(|| bad.to_vec().unwrap_or_default()));
         };
-        let asked = match (query.query_class(), query.query_type()) {
+        let qtype = match (query.query_class(), query.query_type()) {
             (DNSClass::IN, RecordType::A) => Lookup::A,
             (DNSClass::IN, RecordType::AAAA) => Lookup::Aaaa,
             (DNSClass::IN, RecordType::SRV) => Lookup::Srv,
@@ -53,7 +53,7 @@ impl Question {
             _ => Lookup::Other,
         };
         let name = query.name().to_lowercase().to_ascii().trim_end_matches('.').to_owned();
-        Ok(Self { message, name, asked })
+        Ok(Self { message, name, qtype })
     }
 
     /// The same query for another name; `None` if the name is invalid.
@@ -61,7 +61,7 @@ impl Question {
         let mut message = self.message.clone();
         message.queries.first_mut()?.set_name(fqdn(name)?);
         message.metadata.recursion_desired = true;
-        Some(Self { message, name: name.to_owned(), asked: self.asked })
+        Some(Self { message, name: name.to_owned(), qtype: self.qtype })
     }
 
     pub fn to_vec(&self) -> Vec<u8> {
@@ -123,10 +123,10 @@ impl Question {
     /// How long a response may be cached; `None` if it is not cacheable.
     pub fn lifetime(&self, answer: &[u8]) -> Option<Lifetime> {
         let message = Message::from_vec(answer).ok()?;
-        let (asked, told) = (self.message.queries.first()?, message.queries.first()?);
-        let is_same =
-            asked.query_type() == told.query_type() && asked.name().to_lowercase() == told.name().to_lowercase();
-        if !is_same || message.metadata.truncation || asked.query_class() != DNSClass::IN {
+        let (original, echoed) = (self.message.queries.first()?, message.queries.first()?);
+        let is_same = original.query_type() == echoed.query_type()
+            && original.name().to_lowercase() == echoed.name().to_lowercase();
+        if !is_same || message.metadata.truncation || original.query_class() != DNSClass::IN {
             return None;
         }
         let shortest = |records: &[Record]| records.iter().map(|record| record.ttl).min();
@@ -146,12 +146,12 @@ impl Question {
 
     /// Encodes the response, truncated to the UDP limit unless `over_tcp`.
     pub fn reply(&self, verdict: &Verdict, extra: &[Record], domain: &str, over_tcp: bool) -> Vec<u8> {
-        let asked = &self.message;
-        let mut reply = Message::response(asked.metadata.id, asked.metadata.op_code);
-        reply.metadata.recursion_desired = asked.metadata.recursion_desired;
+        let original = &self.message;
+        let mut reply = Message::response(original.metadata.id, original.metadata.op_code);
+        reply.metadata.recursion_desired = original.metadata.recursion_desired;
         reply.metadata.recursion_available = true;
         reply.metadata.authoritative = matches!(verdict, Verdict::Records(_) | Verdict::NoSuchName);
-        reply.add_queries(asked.queries.iter().cloned());
+        reply.add_queries(original.queries.iter().cloned());
         match verdict {
             Verdict::Records(records) => {
                 let ttl = records.ttl_secs.unwrap_or(TTL_SECS);
@@ -166,12 +166,12 @@ impl Question {
         if reply.metadata.authoritative && reply.answers.is_empty() {
             reply.authorities.extend(soa(domain));
         }
-        if asked.edns.is_some() {
+        if original.edns.is_some() {
             let mut edns = Edns::new();
             edns.set_max_payload(DATAGRAM_BYTES_MAX);
             reply.set_edns(edns);
         }
-        self.adapt(&reply, asked.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
+        self.adapt(&reply, original.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
     }
 
     fn adapt(&self, reply: &Message, limit: u16, over_tcp: bool) -> Vec<u8> {
@@ -265,24 +265,24 @@ mod tests {
         let adopted = Message::from_vec(&second.adopt(&found.answer, found.age_secs, None, false).unwrap()).unwrap();
         assert_eq!((adopted.metadata.id, adopted.answers[0].ttl), (2, 50));
         assert_eq!(adopted.queries[0].name().to_ascii(), "a.Example.");
-        assert_eq!(question("b.example", 1).lifetime(&given), None, "it answers something else");
+        assert_eq!(question("b.example", 1).lifetime(&given), None, "the response is for another query");
     }
 
     #[test]
     fn a_response_for_a_rewritten_name_gets_the_original_name() {
-        let asked = question("shop.example", 1);
-        let given = answer(&asked.about("web.shop.svc").unwrap(), 60);
-        let adopted = Message::from_vec(&asked.adopt(&given, 0, Some("web.shop.svc"), false).unwrap()).unwrap();
+        let original = question("shop.example", 1);
+        let given = answer(&original.about("web.shop.svc").unwrap(), 60);
+        let adopted = Message::from_vec(&original.adopt(&given, 0, Some("web.shop.svc"), false).unwrap()).unwrap();
         assert_eq!(adopted.answers[0].name.to_ascii(), "shop.example.");
     }
 
     #[test]
     fn negative_responses_use_the_soa_ttl() {
-        let asked = question("no.example", 1);
-        let denied = asked.reply(&Verdict::NoSuchName, &[], "example", false);
-        assert_eq!(asked.lifetime(&denied), Some(Lifetime { kind: Kind::Denial, secs: TTL_SECS }));
-        let failed = asked.reply(&Verdict::Failed, &[], "example", false);
-        assert_eq!(asked.lifetime(&failed).unwrap().kind, Kind::Failure);
-        assert_eq!(asked.lifetime(&asked.reply(&Verdict::Refused, &[], "example", false)), None);
+        let original = question("no.example", 1);
+        let denied = original.reply(&Verdict::NoSuchName, &[], "example", false);
+        assert_eq!(original.lifetime(&denied), Some(Lifetime { kind: Kind::Denial, secs: TTL_SECS }));
+        let failed = original.reply(&Verdict::Failed, &[], "example", false);
+        assert_eq!(original.lifetime(&failed).unwrap().kind, Kind::Failure);
+        assert_eq!(original.lifetime(&original.reply(&Verdict::Refused, &[], "example", false)), None);
     }
 }

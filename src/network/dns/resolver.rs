@@ -55,7 +55,7 @@ pub enum Resolution {
 
 /// A query that needs an upstream server.
 pub struct Pending {
-    asked: Question,
+    original: Question,
     /// The query after rewriting.
     renamed: Option<Question>,
     rules: Arc<ActiveConfig>,
@@ -90,14 +90,14 @@ impl ActiveConfig {
 impl Pending {
     /// The query to resolve, after rewriting.
     fn question(&self) -> &Question {
-        self.renamed.as_ref().unwrap_or(&self.asked)
+        self.renamed.as_ref().unwrap_or(&self.original)
     }
 
     /// Converts a response to the rewritten query into one to the original.
     fn restore_name(&self, answer: Vec<u8>) -> Vec<u8> {
         match &self.renamed {
             None => answer,
-            Some(renamed) => self.asked.adopt(&answer, 0, Some(&renamed.name), self.over_tcp).unwrap_or(answer),
+            Some(renamed) => self.original.adopt(&answer, 0, Some(&renamed.name), self.over_tcp).unwrap_or(answer),
         }
     }
 }
@@ -121,25 +121,25 @@ impl Resolver {
     }
 
     pub fn answer_now(&self, query: &[u8], over_tcp: bool, client: SocketAddr) -> Resolution {
-        let asked = match Question::read(query) {
+        let original = match Question::read(query) {
             Ok(question) => question,
             Err(Some(reply)) => return Resolution::Reply(reply),
             Err(None) => return Resolution::Ignore,
         };
         let rules = self.rules.load_full();
-        let place = rules.config.place_of(&asked.name);
+        let place = rules.config.place_of(&original.name);
         let mut pending =
-            Pending { renamed: None, place, alias: None, over_tcp, client, asked, rules, received: Instant::now() };
-        if let Some(name) = rewritten(&pending.rules.block(place).rewrites, &pending.asked.name) {
-            pending.renamed = pending.asked.about(&name);
+            Pending { renamed: None, place, alias: None, over_tcp, client, original, rules, received: Instant::now() };
+        if let Some(name) = rewritten(&pending.rules.block(place).rewrites, &pending.original.name) {
+            pending.renamed = pending.original.about(&name);
             if pending.renamed.is_none() {
                 return Resolution::Reply(self.respond(&pending, &Verdict::Refused));
             }
         }
         let question = pending.question();
         let hosts = &pending.rules.block(place).hosts;
-        let answer = hosts.iter().find_map(|hosts| hosts.answer(&question.name, question.asked));
-        match answer.unwrap_or_else(|| self.zone.answer(&(self.snapshot)(), &question.name, question.asked)) {
+        let answer = hosts.iter().find_map(|hosts| hosts.answer(&question.name, question.qtype));
+        match answer.unwrap_or_else(|| self.zone.answer(&(self.snapshot)(), &question.name, question.qtype)) {
             Answer::Known(records) => Resolution::Reply(self.respond(&pending, &Verdict::Records(records))),
             Answer::NoSuchName => Resolution::Reply(self.respond(&pending, &Verdict::NoSuchName)),
             Answer::Alias { record, target } => {
@@ -215,16 +215,16 @@ impl Resolver {
     /// Prepares the response for the client, and logs it if configured.
     fn finish_response(&self, pending: &Pending, answer: Vec<u8>) -> Vec<u8> {
         let answer = pending.restore_name(answer);
-        let (asked, log) = (&pending.asked, &pending.rules.block(pending.place).log);
+        let (query, log) = (&pending.original, &pending.rules.block(pending.place).log);
         let (code, class) = message::outcome(&answer);
         let (client, protocol) = (pending.client, if pending.over_tcp { "tcp" } else { "udp" });
-        REQUESTS.with(&[protocol, asked.kind().into()]).add(1);
+        REQUESTS.with(&[protocol, query.kind().into()]).add(1);
         RESPONSES.with(&[code]).add(1);
         SECONDS.with(&[]).observe(pending.received.elapsed());
         if let Some(log) = log
-            && log.is_for(&asked.name, class)
+            && log.is_for(&query.name, class)
         {
-            tracing::info!(%client, protocol, name = asked.name, kind = %asked.kind(), answer = code, "DNS query");
+            tracing::info!(%client, protocol, name = query.name, kind = %query.kind(), answer = code, "DNS query");
         }
         answer
     }
@@ -290,6 +290,6 @@ mod tests {
         };
         let (first, ()) = tokio::join!(ask(&resolver, "www.example."), serve);
         assert_eq!(first, "www.example. 192.0.2.7");
-        assert_eq!(ask(&resolver, "www.example.").await, first, "nobody serves a second question");
+        assert_eq!(ask(&resolver, "www.example.").await, first, "the upstream server answers only once");
     }
 }

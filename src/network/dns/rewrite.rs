@@ -55,12 +55,12 @@ impl Rewrite {
         let rest = match words.as_slice() {
             ["name", rest @ ..] => rest,
             [field, ..] => return Err(format!("rewrite {field} is not supported, only rewrite name")),
-            [] => return Err("rewrite lacks what to rewrite".into()),
+            [] => return Err("rewrite requires a field to rewrite".into()),
         };
         let (kind, from, to, answer) = match rest {
             [from, to] => ("exact", *from, *to, &[][..]),
             [kind, from, to, answer @ ..] => (*kind, *from, *to, answer),
-            _ => return Err("rewrite name wants two names".into()),
+            _ => return Err("rewrite name requires two names".into()),
         };
         if answer.contains(&"value") {
             return Err("rewrite name: answer value is not supported".into());
@@ -70,9 +70,9 @@ impl Rewrite {
             "prefix" => Match::Prefix(full(from)),
             "suffix" => Match::Suffix(full(from)),
             "substring" => Match::Substring(full(from)),
-            "regex" => {
-                Match::Pattern(compiled(from).map_err(|error| format!("{from:?} is no regular expression: {error}"))?)
-            }
+            "regex" => Match::Pattern(
+                compiled(from).map_err(|error| format!("{from:?} is not a valid regular expression: {error}"))?,
+            ),
             other => {
                 return Err(format!("rewrite name {other}: want exact, prefix, suffix, substring or regex"));
             }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
     use crate::network::dns::corefile::parse;
 
-    fn look(rules: &str, name: &str) -> String {
+    fn apply_rules(rules: &str, name: &str) -> String {
         let rules: Result<Vec<Rewrite>, String> = parse(rules).unwrap().iter().map(Rewrite::read).collect();
         match rules {
             Ok(rules) => rewritten(&rules, name).unwrap_or_else(|| "-".into()),
@@ -124,26 +124,29 @@ mod tests {
     #[test]
     fn names_are_rewritten() {
         assert_eq!(
-            look("rewrite name Shop.example.com web.shop.svc.cluster.local", "shop.example.com"),
+            apply_rules("rewrite name Shop.example.com web.shop.svc.cluster.local", "shop.example.com"),
             "web.shop.svc.cluster.local"
         );
-        assert_eq!(look("rewrite name a.b c.d", "x.a.b"), "-");
-        assert_eq!(look("rewrite name suffix .schmoogle.com. .google.com.", "www.schmoogle.com"), "www.google.com");
-        assert_eq!(look("rewrite name substring east.a. west.b", "x.east.a"), "x.west.b");
+        assert_eq!(apply_rules("rewrite name a.b c.d", "x.a.b"), "-");
+        assert_eq!(
+            apply_rules("rewrite name suffix .schmoogle.com. .google.com.", "www.schmoogle.com"),
+            "www.google.com"
+        );
+        assert_eq!(apply_rules("rewrite name substring east.a. west.b", "x.east.a"), "x.west.b");
         let regex = "rewrite stop {\n name regex (.*)-(us-west-1)\\.example\\.org\\.$ {1}.service.{2}.consul\n answer name (.*) {1}\n}";
-        assert_eq!(look(regex, "ftp-us-west-1.example.org"), "ftp.service.us-west-1.consul");
+        assert_eq!(apply_rules(regex, "ftp-us-west-1.example.org"), "ftp.service.us-west-1.consul");
     }
 
     #[test]
     fn rewriting_stops_at_the_first_match_without_continue() {
         let rules = |first: &str| format!("rewrite {first} name a b\nrewrite name b c");
-        assert_eq!((look(&rules("stop"), "a"), look(&rules("continue"), "a")), ("b".into(), "c".into()));
+        assert_eq!((apply_rules(&rules("stop"), "a"), apply_rules(&rules("continue"), "a")), ("b".into(), "c".into()));
     }
 
     #[test]
     fn unsupported_rules_are_reported() {
-        assert!(look("rewrite type ANY HINFO", "a").contains("rewrite type is not supported"));
-        assert!(look("rewrite name regex ( x", "a").contains("is no regular expression"));
-        assert!(look("rewrite name near a b", "a").contains("near"));
+        assert!(apply_rules("rewrite type ANY HINFO", "a").contains("rewrite type is not supported"));
+        assert!(apply_rules("rewrite name regex ( x", "a").contains("is not a valid regular expression"));
+        assert!(apply_rules("rewrite name near a b", "a").contains("near"));
     }
 }

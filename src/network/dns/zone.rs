@@ -85,7 +85,7 @@ pub struct Records {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The name exists; there may be no record of the type asked for.
+    /// The name exists, but may have no record of the queried type.
     Known(Records),
     /// NXDOMAIN.
     NoSuchName,
@@ -97,37 +97,37 @@ pub enum Answer {
 
 impl Zone {
     /// Answers a question about `name`, which is lower-case and has no final dot.
-    pub fn answer(&self, snap: &Snapshot, name: &str, asked: Lookup) -> Answer {
+    pub fn answer(&self, snap: &Snapshot, name: &str, qtype: Lookup) -> Answer {
         if let Some(ip) = reversed(name) {
-            return self.reverse(snap, name, ip, asked);
+            return self.reverse(snap, name, ip, qtype);
         }
         let Some(inner) = name
             .strip_suffix(&self.domain)
             .and_then(|inner| inner.strip_suffix('.').or(inner.is_empty().then_some("")))
         else {
-            return node(snap, name, asked);
+            return node(snap, name, qtype);
         };
         let labels: Vec<&str> = inner.split('.').rev().collect();
         match labels.as_slice() {
             ["" | "svc" | "pod"] => Answer::Known(Records::default()),
-            ["dns-version"] => known(name, asked, Lookup::Txt, [Data::Txt(SCHEMA_VERSION.into())]),
+            ["dns-version"] => known(name, qtype, Lookup::Txt, [Data::Txt(SCHEMA_VERSION.into())]),
             ["svc" | "pod", namespace] => {
                 exists(snap.object(&crate::object::Key::of("namespaces", "", namespace)).is_some())
             }
-            ["pod", namespace, ip] => self.pod(snap, name, namespace, ip, asked),
+            ["pod", namespace, ip] => self.pod(snap, name, namespace, ip, qtype),
             ["svc", namespace, service, rest @ ..] => match snap.find::<Service>(namespace, service) {
-                Some(service) => self.service(snap, name, &service, rest, asked),
+                Some(service) => self.service(snap, name, &service, rest, qtype),
                 None => Answer::NoSuchName,
             },
             _ => Answer::NoSuchName,
         }
     }
 
-    fn pod(&self, snap: &Snapshot, name: &str, namespace: &str, dashed: &str, asked: Lookup) -> Answer {
+    fn pod(&self, snap: &Snapshot, name: &str, namespace: &str, dashed: &str, qtype: Lookup) -> Answer {
         let known_namespace = snap.object(&crate::object::Key::of("namespaces", "", namespace)).is_some();
         let ip = dashed.replace('-', ".").parse().or_else(|_| dashed.replace('-', ":").parse());
         match ip {
-            Ok(ip) if known_namespace => addresses(name, asked, [ip]),
+            Ok(ip) if known_namespace => addresses(name, qtype, [ip]),
             _ => Answer::NoSuchName,
         }
     }
@@ -138,7 +138,7 @@ impl Zone {
         name: &str,
         service: &ObjectView<Service>,
         rest: &[&str],
-        asked: Lookup,
+        qtype: Lookup,
     ) -> Answer {
         if service.is_external_name() {
             let target = service.spec.external_name.trim_end_matches('.').to_owned();
@@ -149,16 +149,16 @@ impl Zone {
             [] if service.is_headless() => {
                 let members = self.members(snap, service);
                 // A headless Service without endpoints is NXDOMAIN.
-                exists_with(!members.is_empty(), addresses(name, asked, members.into_iter().map(|(_, ip)| ip)))
+                exists_with(!members.is_empty(), addresses(name, qtype, members.into_iter().map(|(_, ip)| ip)))
             }
-            [] => addresses(name, asked, cluster_ips(service)),
+            [] => addresses(name, qtype, cluster_ips(service)),
             [protocol, port] if protocol.starts_with('_') && port.starts_with('_') => {
-                self.srv(snap, name, service, &port[1..], &protocol[1..], asked)
+                self.srv(snap, name, service, &port[1..], &protocol[1..], qtype)
             }
             [host] if service.is_headless() => {
                 let members = self.members(snap, service).into_iter().filter(|(member, _)| member == host);
                 let ips: Vec<IpAddr> = members.map(|(_, ip)| ip).collect();
-                exists_with(!ips.is_empty(), addresses(name, asked, ips))
+                exists_with(!ips.is_empty(), addresses(name, qtype, ips))
             }
             _ => Answer::NoSuchName,
         }
@@ -171,7 +171,7 @@ impl Zone {
         service: &ObjectView<Service>,
         port: &str,
         protocol: &str,
-        asked: Lookup,
+        qtype: Lookup,
     ) -> Answer {
         let base = format!("{}.{}.svc.{}", service.name(), service.namespace(), self.domain);
         let mut targets: Vec<(u16, String, IpAddr)> = Vec::new();
@@ -197,7 +197,7 @@ impl Zone {
         let weight = (100 / targets.len()).max(1) as u16;
         let Answer::Known(mut records) = known(
             name,
-            asked,
+            qtype,
             Lookup::Srv,
             unique(targets.iter().map(|(port, target, _)| Data::Srv { port: *port, weight, target: target.clone() })),
         ) else {
@@ -215,16 +215,16 @@ impl Zone {
         slices(snap, service).iter().flat_map(|slice| ready(service, slice)).collect()
     }
 
-    fn reverse(&self, snap: &Snapshot, name: &str, ip: IpAddr, asked: Lookup) -> Answer {
+    fn reverse(&self, snap: &Snapshot, name: &str, ip: IpAddr, qtype: Lookup) -> Answer {
         for service in snap.list::<Service>("") {
             let base = || format!("{}.{}.svc.{}", service.name(), service.namespace(), self.domain);
             if cluster_ips(&service).any(|own| own == ip) {
-                return known(name, asked, Lookup::Ptr, [Data::Ptr(base())]);
+                return known(name, qtype, Lookup::Ptr, [Data::Ptr(base())]);
             }
             if service.is_headless()
                 && let Some((host, _)) = self.members(snap, &service).into_iter().find(|(_, member)| *member == ip)
             {
-                return known(name, asked, Lookup::Ptr, [Data::Ptr(format!("{host}.{}", base()))]);
+                return known(name, qtype, Lookup::Ptr, [Data::Ptr(format!("{host}.{}", base()))]);
             }
         }
         if self.own_addresses.iter().any(|net| net.contains(&ip)) { Answer::NoSuchName } else { Answer::Elsewhere }
@@ -232,10 +232,10 @@ impl Zone {
 }
 
 /// Node names resolve, as in k3s.
-fn node(snap: &Snapshot, name: &str, asked: Lookup) -> Answer {
+fn node(snap: &Snapshot, name: &str, qtype: Lookup) -> Answer {
     let Some(node) = snap.find::<Node>("", name) else { return Answer::Elsewhere };
     let internal = node.status.addresses.iter().filter(|address| address.kind == "InternalIP");
-    addresses(name, asked, internal.filter_map(|address| address.address.parse().ok()))
+    addresses(name, qtype, internal.filter_map(|address| address.address.parse().ok()))
 }
 
 fn slices(snap: &Snapshot, service: &ObjectView<Service>) -> Vec<ObjectView<EndpointSlice>> {
@@ -246,14 +246,14 @@ fn slices(snap: &Snapshot, service: &ObjectView<Service>) -> Vec<ObjectView<Endp
 
 /// Host names and addresses of the published endpoints.
 fn ready(service: &ObjectView<Service>, slice: &ObjectView<EndpointSlice>) -> Vec<(String, IpAddr)> {
-    let told =
+    let is_published =
         |endpoint: &&Endpoint| service.spec.publish_not_ready_addresses || endpoint.conditions.ready.unwrap_or(true);
     let named = |endpoint: &Endpoint| {
         let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
         let host = endpoint.hostname.clone().filter(|host| !host.is_empty());
         Some((host.unwrap_or_else(|| ip.to_string().replace(['.', ':'], "-")).to_lowercase(), ip))
     };
-    slice.endpoints.iter().filter(told).filter_map(named).collect()
+    slice.endpoints.iter().filter(is_published).filter_map(named).collect()
 }
 
 fn cluster_ips(service: &ObjectView<Service>) -> impl Iterator<Item = IpAddr> {
@@ -272,16 +272,16 @@ fn protocol_name(protocol: &str) -> &str {
 }
 
 /// A positive answer with the addresses of the queried family.
-fn addresses(name: &str, asked: Lookup, ips: impl IntoIterator<Item = IpAddr>) -> Answer {
-    let wanted = unique(ips.into_iter().filter(|ip| asked.wants_address(*ip)).map(Data::from));
+fn addresses(name: &str, qtype: Lookup, ips: impl IntoIterator<Item = IpAddr>) -> Answer {
+    let wanted = unique(ips.into_iter().filter(|ip| qtype.wants_address(*ip)).map(Data::from));
     let answers = wanted.into_iter().map(|data| Record { name: name.into(), data }).collect();
     Answer::Known(Records { answers, ..Records::default() })
 }
 
 /// A positive answer, with `data` if it has the queried type.
-fn known(name: &str, asked: Lookup, kind: Lookup, data: impl IntoIterator<Item = Data>) -> Answer {
+fn known(name: &str, qtype: Lookup, kind: Lookup, data: impl IntoIterator<Item = Data>) -> Answer {
     let mut records = Records::default();
-    if asked.wants(kind) {
+    if qtype.wants(kind) {
         records.answers = data.into_iter().map(|data| Record { name: name.into(), data }).collect();
     }
     Answer::Known(records)

@@ -65,12 +65,12 @@ fn cluster() -> Snapshot {
     )
 }
 
-fn ask(name: &str, asked: Lookup) -> String {
+fn resolve(name: &str, qtype: Lookup) -> String {
     let zone = Zone {
         domain: "cluster.local".into(),
         own_addresses: ["10.42.0.0/15", "fd42::/15"].map(|net| net.parse().unwrap()).to_vec(),
     };
-    match zone.answer(&cluster(), name, asked) {
+    match zone.answer(&cluster(), name, qtype) {
         Answer::Known(records) => {
             let show = |record: &Record| format!("{:?}", record.data);
             let all: Vec<String> = records.answers.iter().map(show).collect();
@@ -84,65 +84,65 @@ fn ask(name: &str, asked: Lookup) -> String {
 
 #[test]
 fn services_have_their_cluster_address() {
-    assert_eq!(ask("web.shop.svc.cluster.local", Lookup::A), "A(10.43.0.7)");
-    assert_eq!(ask("web.shop.svc.cluster.local", Lookup::Other), "no data");
-    assert_eq!(ask("nope.shop.svc.cluster.local", Lookup::A), "no such name");
-    assert_eq!(ask("far.shop.svc.cluster.local", Lookup::A), "see db.example.com");
+    assert_eq!(resolve("web.shop.svc.cluster.local", Lookup::A), "A(10.43.0.7)");
+    assert_eq!(resolve("web.shop.svc.cluster.local", Lookup::Other), "no data");
+    assert_eq!(resolve("nope.shop.svc.cluster.local", Lookup::A), "no such name");
+    assert_eq!(resolve("far.shop.svc.cluster.local", Lookup::A), "see db.example.com");
 }
 
 #[test]
 fn headless_services_have_their_ready_endpoints() {
-    assert_eq!(ask("db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.5), A(10.42.0.6)");
-    assert_eq!(ask("db-0.db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.5)");
-    assert_eq!(ask("10-42-0-6.db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.6)");
-    assert_eq!(ask("db-2.db.shop.svc.cluster.local", Lookup::A), "no such name");
-    assert_eq!(ask("empty.shop.svc.cluster.local", Lookup::A), "no such name");
+    assert_eq!(resolve("db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.5), A(10.42.0.6)");
+    assert_eq!(resolve("db-0.db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.5)");
+    assert_eq!(resolve("10-42-0-6.db.shop.svc.cluster.local", Lookup::A), "A(10.42.0.6)");
+    assert_eq!(resolve("db-2.db.shop.svc.cluster.local", Lookup::A), "no such name");
+    assert_eq!(resolve("empty.shop.svc.cluster.local", Lookup::A), "no such name");
 }
 
 #[test]
 fn named_ports_have_srv_records() {
     // Each address counts, as in CoreDNS.
     assert_eq!(
-        ask("_http._tcp.web.shop.svc.cluster.local", Lookup::Srv),
+        resolve("_http._tcp.web.shop.svc.cluster.local", Lookup::Srv),
         r#"Srv { port: 80, weight: 50, target: "web.shop.svc.cluster.local" }"#
     );
     assert_eq!(
-        ask("_sql._tcp.db.shop.svc.cluster.local", Lookup::Srv),
+        resolve("_sql._tcp.db.shop.svc.cluster.local", Lookup::Srv),
         r#"Srv { port: 5432, weight: 50, target: "db-0.db.shop.svc.cluster.local" }, Srv { port: 5432, weight: 50, target: "10-42-0-6.db.shop.svc.cluster.local" }"#
     );
-    assert_eq!(ask("_sql._udp.db.shop.svc.cluster.local", Lookup::Srv), "no such name");
+    assert_eq!(resolve("_sql._udp.db.shop.svc.cluster.local", Lookup::Srv), "no such name");
 }
 
 #[test]
 fn reverse_lookups_resolve() {
-    assert_eq!(ask("7.0.43.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("web.shop.svc.cluster.local")"#);
-    assert_eq!(ask("5.0.42.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("db-0.db.shop.svc.cluster.local")"#);
-    assert_eq!(ask("99.0.42.10.in-addr.arpa", Lookup::Ptr), "no such name");
-    assert_eq!(ask("8.8.8.8.in-addr.arpa", Lookup::Ptr), "elsewhere");
+    assert_eq!(resolve("7.0.43.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("web.shop.svc.cluster.local")"#);
+    assert_eq!(resolve("5.0.42.10.in-addr.arpa", Lookup::Ptr), r#"Ptr("db-0.db.shop.svc.cluster.local")"#);
+    assert_eq!(resolve("99.0.42.10.in-addr.arpa", Lookup::Ptr), "no such name");
+    assert_eq!(resolve("8.8.8.8.in-addr.arpa", Lookup::Ptr), "elsewhere");
 }
 
 #[test]
 fn addresses_of_both_families_have_names() {
-    assert_eq!(ask("web.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd43::7)");
-    assert_eq!(ask("db.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd42::5), Aaaa(fd42::6)");
-    assert_eq!(ask("fd42--6.db.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd42::6)");
-    assert_eq!(ask("fd42--9.shop.pod.cluster.local", Lookup::Aaaa), "Aaaa(fd42::9)");
+    assert_eq!(resolve("web.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd43::7)");
+    assert_eq!(resolve("db.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd42::5), Aaaa(fd42::6)");
+    assert_eq!(resolve("fd42--6.db.shop.svc.cluster.local", Lookup::Aaaa), "Aaaa(fd42::6)");
+    assert_eq!(resolve("fd42--9.shop.pod.cluster.local", Lookup::Aaaa), "Aaaa(fd42::9)");
     let reverse = |last: u8| format!("{last}{}2.4.d.f.ip6.arpa", ".0".repeat(27) + ".");
-    assert_eq!(ask(&reverse(5), Lookup::Ptr), r#"Ptr("db-0.db.shop.svc.cluster.local")"#);
-    assert_eq!(ask(&reverse(9), Lookup::Ptr), "no such name");
+    assert_eq!(resolve(&reverse(5), Lookup::Ptr), r#"Ptr("db-0.db.shop.svc.cluster.local")"#);
+    assert_eq!(resolve(&reverse(9), Lookup::Ptr), "no such name");
 }
 
 #[test]
 fn other_names_of_the_zone() {
-    assert_eq!(ask("10-42-0-9.shop.pod.cluster.local", Lookup::A), "A(10.42.0.9)");
-    assert_eq!(ask("10-42-0-9.nope.pod.cluster.local", Lookup::A), "no such name");
-    assert_eq!(ask("dns-version.cluster.local", Lookup::Txt), r#"Txt("1.1.0")"#);
-    assert_eq!(ask("shop.svc.cluster.local", Lookup::A), "no data");
-    assert_eq!(ask("cluster.local", Lookup::A), "no data");
-    assert_eq!(ask("example.com", Lookup::A), "elsewhere");
+    assert_eq!(resolve("10-42-0-9.shop.pod.cluster.local", Lookup::A), "A(10.42.0.9)");
+    assert_eq!(resolve("10-42-0-9.nope.pod.cluster.local", Lookup::A), "no such name");
+    assert_eq!(resolve("dns-version.cluster.local", Lookup::Txt), r#"Txt("1.1.0")"#);
+    assert_eq!(resolve("shop.svc.cluster.local", Lookup::A), "no data");
+    assert_eq!(resolve("cluster.local", Lookup::A), "no data");
+    assert_eq!(resolve("example.com", Lookup::A), "elsewhere");
     assert_eq!(
-        (ask("edge-1", Lookup::A), ask("edge-1", Lookup::Aaaa)),
+        (resolve("edge-1", Lookup::A), resolve("edge-1", Lookup::Aaaa)),
         ("A(192.0.2.5)".into(), "Aaaa(2001:db8::5)".into())
     );
-    assert_eq!(ask("notcluster.local", Lookup::A), "elsewhere");
+    assert_eq!(resolve("notcluster.local", Lookup::A), "elsewhere");
 }

@@ -3,7 +3,7 @@
 //! The candidates elect the holder among themselves ([`election`]) with heartbeats on the link ([`frame`]), so failover
 //! needs neither the API server nor an open port. The holder adds the address to its interface, where the kernel answers
 //! ARP and NDP for it. The address has a short lifetime: the kernel removes it if this process dies.
-//! A machine that is no candidate has no socket and no timer.
+//! A machine that is not a candidate has no socket and no timer.
 
 mod election;
 mod frame;

@@ -180,8 +180,9 @@ fn overlap(route: &Route, cluster_cidrs: &[IpNet], own: &[IpNet]) -> Option<Prob
     let cidr = cluster_cidrs.iter().find(is_hidden)?;
     let to = route.to;
     let message = format!(
-        "this machine has a route to {to}, which overlaps the addresses of pods ({cidr}): machines there and pods hide each \
-         other. Remove the route (`ip route show {to}` says whose it is), or found the cluster with another --cluster-cidr"
+        "this machine has a route to {to}, which overlaps the pod CIDR {cidr}: hosts there and pods shadow each \
+         other. Remove the route (`ip route show {to}` shows its owner), or create the cluster with another \
+         --cluster-cidr"
     );
     Some(Problem::new("PodCIDRAlreadyRouted", message))
 }

@@ -12,13 +12,13 @@ use crate::network::netlink;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Backend {
-    /// In UDP packets: works wherever the nodes reach each other.
+    /// UDP encapsulation: works wherever the nodes reach each other.
     #[default]
     Vxlan,
-    /// Encrypted, in UDP packets: across networks that nobody trusts, and through routers that translate addresses.
+    /// Encrypted UDP encapsulation: for untrusted networks and nodes behind NAT.
     #[serde(rename = "wireguard-native")]
     Wireguard,
-    /// As they are, by routes: for nodes in one layer 2 network.
+    /// Direct routes without encapsulation: for nodes in one layer 2 network.
     HostGw,
     /// An external CNI plugin connects the pods.
     None,

@@ -71,7 +71,7 @@ pub async fn run(
         answered.retain(|target| wanted.contains(target));
         failed.retain(|target, _| wanted.contains(target));
         for target in wanted.iter().filter(|target| !answered.contains(*target)).collect::<Vec<_>>() {
-            match ask(target.gateway).await {
+            match probe_peer(target.gateway).await {
                 Outcome::Answers => {
                     failed.remove(target);
                     answered.insert(target.clone());
@@ -97,7 +97,7 @@ pub async fn run(
     }
 }
 
-async fn ask(gateway: IpAddr) -> Outcome {
+async fn probe_peer(gateway: IpAddr) -> Outcome {
     let mut stream = match timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(gateway, HEALTH_PORT))).await {
         Ok(Ok(stream)) => stream,
         // A refused connection proves that the node is reachable.
@@ -120,9 +120,9 @@ fn explain(backend: Backend, mtu: u32, target: &Target, outcome: Outcome) -> Pro
     let Target { node, machine, .. } = target;
     if outcome == Outcome::Truncated {
         let message = format!(
-            "large packets to node {node} ({machine}) are lost, small ones arrive: something between the nodes carries less \
-             than their interfaces say. Set the MTU of the interfaces to what arrives (`ping -M do -s SIZE {machine}` finds \
-             it); pods have {mtu} now and follow"
+            "large packets to node {node} ({machine}) are lost, small ones arrive: the path MTU is lower than the \
+             MTU of the nodes' interfaces. Set the interfaces to the path MTU (find it with \
+             `ping -M do -s SIZE {machine}`); the pod MTU, now {mtu}, adjusts automatically"
         );
         return Problem::new("PodNetworkPacketsTooLarge", message);
     }

@@ -1,8 +1,8 @@
 //! The pod network between nodes: what flannel does, in this process.
 //!
-//! Every node reads from the Node objects which pod addresses the others have and where they are ([`peer`]),
-//! works out which routes its kernel needs ([`plan`]) and makes them ([`apply`]). It follows changes of Node objects,
-//! of this machine's addresses and of the kernel's routes. Everything stays in the kernel when skiff stops.
+//! Every node reads its peers' pod CIDRs and addresses from the Node objects ([`peer`]), computes the routes that it
+//! needs ([`plan`]) and installs them ([`apply`]). It watches Node objects, this machine's addresses and the kernel's
+//! routes. Everything stays in the kernel when skiff stops.
 
 mod apply;
 mod backend;

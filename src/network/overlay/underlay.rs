@@ -28,8 +28,8 @@ pub enum UnderlayError {
 }
 
 impl Underlay {
-    /// Finds it by `--flannel-iface`, or else by the node's addresses. WireGuard also finds nodes behind NAT, by their
-    /// external addresses.
+    /// Detects the underlay from `--flannel-iface`, or else from the node's addresses. WireGuard also reaches nodes
+    /// behind NAT, by their external addresses.
     pub async fn find(config: &Config, node_ips: &[IpAddr]) -> Result<Self, UnderlayError> {
         let mut underlay = Self::find_interface(config.iface.as_deref(), node_ips).await?;
         if config.backend == Backend::Wireguard && !config.external_ips.is_empty() {

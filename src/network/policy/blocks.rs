@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_overlap_are_one() {
+    fn overlapping_blocks_are_merged() {
         check(&[("10.0.0.0/8", &["10.1.0.0/16"]), ("10.1.0.0/16", &[]), ("10.2.3.0/24", &[])], "10.0.0.0/8");
         check(&[("nonsense", &[]), ("192.0.2.1/32", &["nonsense"])], "192.0.2.1/32");
     }

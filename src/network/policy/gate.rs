@@ -39,13 +39,13 @@ pub type Waiting = (StartingPod, oneshot::Sender<()>);
 
 /// Listens at `path` and forwards requests until the scope stops.
 pub fn start(scope: &Scope, path: PathBuf) -> mpsc::Receiver<Waiting> {
-    let (asked, waiting) = mpsc::channel(REQUESTS_MAX);
+    let (requests, waiting) = mpsc::channel(REQUESTS_MAX);
     let inner = scope.clone();
-    scope.supervise("network policy gate", move || listen(inner.clone(), path.clone(), asked.clone()));
+    scope.supervise("network policy gate", move || listen(inner.clone(), path.clone(), requests.clone()));
     waiting
 }
 
-async fn listen(scope: Scope, path: PathBuf, asked: mpsc::Sender<Waiting>) -> io::Result<()> {
+async fn listen(scope: Scope, path: PathBuf, requests: mpsc::Sender<Waiting>) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }
@@ -55,11 +55,11 @@ async fn listen(scope: Scope, path: PathBuf, asked: mpsc::Sender<Waiting>) -> io
     let places = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Ok(place) = places.clone().acquire_owned().await {
         let (mut stream, _) = listener.accept().await?;
-        let asked = asked.clone();
-        scope.spawn("network policy question", async move {
+        let requests = requests.clone();
+        scope.spawn("network policy gate request", async move {
             let answer = match question(&mut stream).await {
-                Some(pod) => answer(pod, &asked).await,
-                None => "this is no question about a pod",
+                Some(pod) => answer(pod, &requests).await,
+                None => "invalid policy gate request",
             };
             let _ = stream.write_all(answer.as_bytes()).await; // a disconnected caller retries
             drop(place);
@@ -75,14 +75,14 @@ async fn question(stream: &mut tokio::net::UnixStream) -> Option<StartingPod> {
     serde_json::from_str(&line).ok()
 }
 
-async fn answer(pod: StartingPod, asked: &mpsc::Sender<Waiting>) -> &'static str {
+async fn answer(pod: StartingPod, requests: &mpsc::Sender<Waiting>) -> &'static str {
     let (done, covered) = oneshot::channel();
-    if asked.send((pod, done)).await.is_err() {
+    if requests.send((pod, done)).await.is_err() {
         return "skiff is stopping";
     }
     match timeout(ANSWER_LIMIT, covered).await {
         Ok(Ok(())) => "",
-        _ => "the pod's network policies cannot be applied; skiff's log says why",
+        _ => "the pod's network policies cannot be applied; see skiff's log",
     }
 }
 
@@ -90,12 +90,12 @@ async fn answer(pod: StartingPod, asked: &mpsc::Sender<Waiting>) -> &'static str
 pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
     let started = Instant::now();
     loop {
-        match ask(path, pod) {
+        match send_request(path, pod) {
             Ok(answer) if answer.is_empty() => return Ok(()),
             Ok(answer) => return Err(answer),
             Err(error) if started.elapsed() > ANSWER_LIMIT => {
                 return Err(format!(
-                    "skiff does not answer at {}, and has to apply the pod's network policies: {error}",
+                    "cannot reach skiff at {} to apply the pod's network policies: {error}",
                     path.display()
                 ));
             }
@@ -105,7 +105,7 @@ pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
     }
 }
 
-fn ask(path: &Path, pod: &StartingPod) -> io::Result<String> {
+fn send_request(path: &Path, pod: &StartingPod) -> io::Result<String> {
     let mut stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT + READ_LIMIT))?;
     let mut line = serde_json::to_vec(pod)?;
@@ -130,8 +130,8 @@ mod tests {
             let (path, pod) = (path.clone(), pod.clone());
             move || wait(&path, &pod)
         });
-        let (asked, done) = waiting.recv().await.unwrap();
-        assert_eq!(asked, pod);
+        let (received, done) = waiting.recv().await.unwrap();
+        assert_eq!(received, pod);
         done.send(()).unwrap();
         assert_eq!(asking.await, Ok(()));
 

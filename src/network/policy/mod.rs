@@ -93,11 +93,11 @@ struct Enforcer {
 }
 
 impl Enforcer {
-    async fn run(mut self, mut asked: mpsc::Receiver<Waiting>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<Waiting>) {
         let Sources { own, cluster, .. } = self.sources.clone();
         let mut own_pods = own.subscribe(&[&POD]);
         let mut changes = cluster.subscribe(&[&NETWORK_POLICY, &NAMESPACE, &POD]);
-        self.wait_for_policies(&mut asked).await;
+        self.wait_for_policies(&mut requests).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let started = Instant::now();
@@ -107,12 +107,12 @@ impl Enforcer {
             let again = if is_applied { next_check } else { Instant::now() + RETRY };
             tokio::select! {
                 // A waiting pod triggers a sync immediately.
-                Some(waiting) = asked.recv() => self.admit(waiting),
+                Some(waiting) = requests.recv() => self.admit(waiting),
                 _ = own_pods.next() => sleep(pause).await,
                 _ = changes.next() => sleep(pause).await,
                 () = sleep_until(again) => (),
             }
-            while let Ok(waiting) = asked.try_recv() {
+            while let Ok(waiting) = requests.try_recv() {
                 self.admit(waiting);
             }
             own_pods.take();
@@ -125,7 +125,7 @@ impl Enforcer {
     }
 
     /// Waits for the initial sync of policies. Until then the existing rules stay.
-    async fn wait_for_policies(&mut self, asked: &mut mpsc::Receiver<Waiting>) {
+    async fn wait_for_policies(&mut self, requests: &mut mpsc::Receiver<Waiting>) {
         let cluster = self.sources.cluster.clone();
         let known = cluster.synced();
         tokio::pin!(known);
@@ -140,7 +140,7 @@ impl Enforcer {
             tokio::select! {
                 () = &mut known => return,
                 // Before that, the node starts only static pods.
-                Some((pod, done)) = asked.recv() => {
+                Some((pod, done)) = requests.recv() => {
                     self.starting.insert(pod.uid, pod.ips);
                     let _ = done.send(());
                 }

@@ -43,7 +43,7 @@ fn model_of(objects: Vec<ObjectRef>, starting: &Starting) -> Model {
     model(&snap, &snap, "n1", starting)
 }
 
-/// What the policy allows the pods that it selects on node `n1`, and which these are.
+/// The pods that the policy selects on node `n1`, and the traffic that it allows them.
 fn check(policy: Value, expected: &str) {
     let model = model_of(cluster(policy), &Starting::new());
     let mut text = String::new();
