@@ -51,7 +51,7 @@ mod tests {
     const GOING: &str = r#"vac gold deleting metadata.finalizers=["kubernetes.io/vac-protection"]"#;
 
     #[test]
-    fn a_class_that_nobody_names_may_go() {
+    fn an_unused_class_can_be_deleted() {
         check(
             &CONTROLLER,
             GOING,

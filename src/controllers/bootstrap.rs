@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_goes_when_its_time_is_over() {
+    fn an_expired_token_is_deleted() {
         let removed = expect![[r#"
             delete secret/kube-system/bootstrap-token-abcdef
         "#]];

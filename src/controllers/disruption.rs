@@ -200,7 +200,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn percentages_are_of_what_controllers_want() {
+    fn percentages_refer_to_the_desired_replicas() {
         check(
             &CONTROLLER,
             r#"

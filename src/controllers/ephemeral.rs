@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_of_somebody_else_is_left_alone() {
+    fn a_claim_that_the_pod_does_not_own_is_ignored() {
         check(
             &format!("{POD_WITH_SCRATCH}\n pvc web-scratch"),
             expect![[r#"

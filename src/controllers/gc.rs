@@ -186,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn what_lost_its_owner_goes() {
+    fn dependents_of_a_deleted_owner_are_deleted() {
         let orphaned = r#"metadata.ownerReferences=[{"apiVersion":"v1","kind":"ConfigMap","name":"ghost","uid":"u"}]"#;
         check(
             "pods/default/web",
             &format!("pod web {orphaned}"),
             expect![[r#"
-            end if there is configmap/ghost
+            abort if exists: configmap/ghost
             delete pod/web propagation=Background
         "#]],
         );
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_owner_beside_a_living_one_is_only_struck_out() {
+    fn a_dangling_reference_is_removed_if_another_owner_exists() {
         let two = r#"metadata.ownerReferences=[{"apiVersion":"v1","kind":"ConfigMap","name":"ghost","uid":"u"},{"apiVersion":"v1","kind":"ConfigMap","name":"owner","uid":"configmap-owner"}]"#;
         check(
             "pods/default/web",
             &format!("configmap owner\n pod web {two}"),
             expect![[r#"
-            end if there is configmap/ghost
+            abort if exists: configmap/ghost
             patch pod/web {"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":"owner","uid":"configmap-owner"}],"resourceVersion":"2","uid":"pod-web"}}
         "#]],
         );
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn orphaning_cuts_the_references_first() {
+    fn orphaning_removes_owner_references_first() {
         check(
             "replicasets.apps/default/web",
             "rs web deleting finalizer=orphan\n pod a owner=web",

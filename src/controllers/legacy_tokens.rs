@@ -85,14 +85,14 @@ fn is_listed(snap: &Snapshot, secret: &ObjectView<Secret>) -> bool {
 /// Whether any field of a pod contains the Secret's name.
 fn is_mounted(snap: &Snapshot, secret: &ObjectView<Secret>) -> bool {
     let pods = snap.list::<Pod>(secret.namespace());
-    pods.iter().any(|pod| pod.object().tree().at("spec").is_some_and(|spec| says(spec, secret.name())))
+    pods.iter().any(|pod| pod.object().tree().at("spec").is_some_and(|spec| mentions(spec, secret.name())))
 }
 
-fn says(tree: &Tree, name: &str) -> bool {
+fn mentions(tree: &Tree, name: &str) -> bool {
     match tree {
         Tree::String(text) => text == name,
-        Tree::Array(items) => items.iter().any(|item| says(item, name)),
-        Tree::Object(map) => map.values().any(|value| says(value, name)),
+        Tree::Array(items) => items.iter().any(|item| mentions(item, name)),
+        Tree::Object(map) => map.values().any(|value| mentions(value, name)),
         _ => false,
     }
 }

@@ -239,7 +239,7 @@ mod tests {
     const ENDING: &str = r#"ns a deleting spec.finalizers=["kubernetes"] phase=Terminating"#;
 
     #[test]
-    fn pods_go_before_everything_else() {
+    fn pods_are_deleted_first() {
         check(
             &CONTROLLER,
             &format!("{ENDING}\n pod a/web\n configmap a/conf"),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_namespace_is_let_go() {
+    fn an_empty_namespace_is_finalized() {
         check(
             &CONTROLLER,
             &format!("{ENDING}\n pod b/web"),
@@ -274,7 +274,7 @@ mod tests {
     const API: &str = r#"apiservice v1.x.io spec={"group":"x.io","version":"v1","service":{"name":"x"}}"#;
 
     #[test]
-    fn what_aggregated_apis_keep_is_deleted_once_the_pods_are_gone() {
+    fn aggregated_objects_are_deleted_once_the_pods_are_gone() {
         let api = format!(r#"{API} status.conditions=[{{"type":"Available","status":"True"}}]"#);
         let steps = |others: &str| {
             let plan = plan_of(&CONTROLLER, &NAMESPACE.key("", "a"), &format!("{ENDING}\n{api}\n{others}"));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_api_that_does_not_answer_holds_the_namespace() {
+    fn an_unavailable_api_blocks_finalization() {
         check(
             &CONTROLLER,
             &format!("{ENDING}\n{API}"),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_tell_what_aggregated_apis_keep() {
+    fn conditions_report_remaining_aggregated_objects() {
         let leftovers = Leftovers {
             errors: vec!["a".into(), "b".into()],
             counts: BTreeMap::from([("things.x.io".into(), 2)]),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_not_deleted_is_left_alone() {
+    fn an_active_namespace_is_ignored() {
         check(&CONTROLLER, "ns a phase=Active\n pod a/web", expect![[""]]);
     }
 }

@@ -49,10 +49,10 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let counted = seen.spec.hard.keys().filter(|name| quota::resource_of(name).is_some());
     let used: BTreeMap<&str, String> =
         counted.map(|name| (name, used.get(name).copied().unwrap_or(Quantity::ZERO).to_string())).collect();
-    let is_told = |name: &str, number: &str| {
-        quota.at("status.used").and_then(|told| told.get(name)).and_then(Tree::as_str) == Some(number)
+    let is_reported = |name: &str, number: &str| {
+        quota.at("status.used").and_then(|reported| reported.get(name)).and_then(Tree::as_str) == Some(number)
     };
-    let changed = used.iter().filter(|(name, number)| !is_told(name, number));
+    let changed = used.iter().filter(|(name, number)| !is_reported(name, number));
     let changed: BTreeSet<&str> = changed.filter_map(|(name, _)| quota::resource_of(name)).collect();
     changed.into_iter().for_each(|resource| confirm(snap, &seen, resource, plan));
     plan.status(&seen, json!({"hard": seen.spec.hard, "used": used}));
@@ -96,21 +96,21 @@ mod tests {
             pod b spec.containers=[{"name":"c","resources":{"requests":{"cpu":"1"}}}] phase=Succeeded
             "#,
             expect![[r#"
-                end if configmaps in default are known to less than 1
-                end if pods in default are known to less than 1
+                abort if cache of configmaps in default is older than 1
+                abort if cache of pods in default is older than 1
                 status resourcequota/q hard={"count/configmaps":"9","memory":"2Gi","pods":"5","requests.cpu":"2"} used={"count/configmaps":"1","memory":"64Mi","pods":"1","requests.cpu":"300m"}
             "#]],
         );
     }
 
     #[test]
-    fn what_is_charged_already_and_not_seen_yet_is_not_taken_off() {
+    fn usage_that_is_charged_but_not_yet_cached_is_kept() {
         let charged = r#"resourcequota q spec.hard={"pods":"1"} status.hard={"pods":"1"} status.used={"pods":"1"}"#;
         check(
             &CONTROLLER,
             charged,
             expect![[r#"
-                end if pods in default are known to less than 1
+                abort if cache of pods in default is older than 1
                 status resourcequota/q hard={"pods":"1"} used={"pods":"0"}
             "#]],
         );
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_resources_whose_numbers_change_are_asked_for() {
+    fn only_resources_with_changed_usage_are_verified() {
         check(
             &CONTROLLER,
             r#"
@@ -127,7 +127,7 @@ mod tests {
             pod a
             "#,
             expect![[r#"
-                end if configmaps in default are known to less than 1
+                abort if cache of configmaps in default is older than 1
                 status resourcequota/q hard={"count/configmaps":"9","pods":"5"} used={"count/configmaps":"1","pods":"1"}
             "#]],
         );

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn orphans_are_adopted_and_strangers_released() {
+    fn orphans_are_adopted_and_non_matching_pods_released() {
         check(
             "
             rs  web    replicas=1

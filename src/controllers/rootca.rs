@@ -58,7 +58,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn a_changed_bundle_is_put_right() {
+    fn a_modified_bundle_is_restored() {
         let described = format!(r#"metadata.annotations={{"{DESCRIPTION_KEY}":"x"}}"#);
         check(
             &CONTROLLER,

@@ -105,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_goes_with_its_account() {
+    fn a_secret_is_deleted_with_its_account() {
         check(
             &CONTROLLER,
             SECRET,
             expect![[r#"
-                end if there is serviceaccount/builder
+                abort if exists: serviceaccount/builder
                 delete secret/s
             "#]],
         );

@@ -35,7 +35,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn finished_jobs_go_when_their_time_is_over() {
+    fn finished_jobs_are_deleted_after_their_ttl() {
         let ended =
             r#"status.conditions=[{"type":"Complete","status":"True","lastTransitionTime":"2027-01-15T07:59:00Z"}]"#;
         check(

@@ -58,7 +58,7 @@ enum Done {
     /// The pod has to be tried again, if it still exists.
     NotBound(PodRef),
     /// A scheduling failure was reported.
-    Told,
+    Reported,
 }
 
 const FOLLOWED: &[&Kind] = &[&NODE, &POD, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME, &STORAGE_CLASS];
@@ -67,24 +67,24 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
     context.cache.synced().await;
     let mut changes = context.cache.subscribe(FOLLOWED);
     let mut state = State { cluster: Cluster::new(context.cache.snapshot()), queue: Queue::default(), start: 0 };
-    let mut under_way: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
+    let mut in_flight: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
     loop {
         let updates = changes.take();
         if !updates.is_empty() {
             state.handle_changes(&context, updates).await;
         }
         for _ in 0..BATCH_PODS_MAX {
-            if under_way.len() >= BINDINGS_MAX {
+            if in_flight.len() >= BINDINGS_MAX {
                 break;
             }
             let Some(pod) = state.queue.pop(context.cache.elapsed()) else { break };
-            under_way.push(state.try_pod(&context, pod));
+            in_flight.push(state.try_pod(&context, pod));
         }
-        let may_try = state.queue.has_active() && under_way.len() < BINDINGS_MAX;
+        let may_try = state.queue.has_active() && in_flight.len() < BINDINGS_MAX;
         let timer = state.queue.next_timer().map(|at| at.saturating_sub(context.cache.elapsed()));
         let pause = if may_try { Some(Duration::ZERO) } else { timer };
         tokio::select! {
-            Some(done) = under_way.next() => state.finish(&context, done),
+            Some(done) = in_flight.next() => state.finish(&context, done),
             updates = changes.next() => state.handle_changes(&context, updates).await,
             () = tokio::time::sleep(pause.unwrap_or(Duration::MAX)), if pause.is_some() => (),
         }
@@ -203,7 +203,7 @@ impl State {
                     self.queue.retry(pod.pod.key(), context.cache.elapsed());
                 }
             }
-            Done::Told => (),
+            Done::Reported => (),
         }
     }
 }
@@ -249,7 +249,7 @@ impl Context {
                 tracing::info!(%claim, node, %status, "cannot set the selected node of a claim");
             }
         }
-        Done::Told
+        Done::Reported
     }
 
     /// Reports the pod as unschedulable and preempts any victims.
@@ -268,7 +268,7 @@ impl Context {
                 }
             }
         }
-        Done::Told
+        Done::Reported
     }
 
     async fn set_unschedulable(&self, pod: &PodRef, message: &str, node: Option<&str>) -> Result<(), Status> {

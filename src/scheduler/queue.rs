@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn important_pods_come_first_and_gated_ones_never() {
+    fn pods_pop_by_priority_and_gated_pods_never() {
         let mut queue = Queue::default();
         for line in ["pod a", "pod b spec.priority=9", r#"pod c spec.schedulingGates=[{"name":"g"}]"#] {
             queue.set(pod(line), false, NOW);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_pods_wake_for_what_helps_them_after_their_backoff() {
+    fn relevant_events_requeue_unschedulable_pods_after_their_backoff() {
         let mut queue = Queue::default();
         queue.set(pod("pod a"), false, NOW);
         let key = queue.pop(NOW).unwrap().pod.key().clone();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_stays_parked_for_ever() {
+    fn unschedulable_pods_are_eventually_retried() {
         let mut queue = Queue::default();
         queue.set(pod("pod a"), false, NOW);
         let key = queue.pop(NOW).unwrap().pod.key().clone();

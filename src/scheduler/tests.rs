@@ -62,7 +62,7 @@ fn every_reason_is_counted() {
 }
 
 #[test]
-fn pods_go_where_more_is_left() {
+fn the_least_allocated_node_is_preferred() {
     check(
         &format!("node n1 {ROOM}\n node n2 {ROOM}\n pod a node=n1 {}\n pod b {}\n", needs("1"), needs("500m")),
         expect![[r#"
@@ -72,7 +72,7 @@ fn pods_go_where_more_is_left() {
 }
 
 #[test]
-fn a_full_node_takes_no_more() {
+fn a_full_node_is_infeasible() {
     check(
         &format!("node n1 {ROOM}\n pod a {}\n pod b {}\n", needs("1500m"), needs("1")),
         expect![[r#"
@@ -123,7 +123,7 @@ fn anti_affinity_holds_in_both_directions() {
 }
 
 #[test]
-fn affinity_lets_the_first_of_its_kind_in() {
+fn self_affinity_admits_the_first_pod() {
     let affinity = r#"spec.affinity={"podAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"labelSelector":{"matchLabels":{"app":"x"}},"topologyKey":"host"}]}}"#;
     check(
         &format!(
@@ -154,7 +154,7 @@ fn hard_spreading_keeps_the_skew() {
 
 /// Pods that differ only in unselected labels count together. Terminating pods and those elsewhere do not count.
 #[test]
-fn soft_spreading_goes_where_fewest_are() {
+fn soft_spreading_prefers_the_domain_with_fewest_pods() {
     let spread = r#"labels=app:x spec.topologySpreadConstraints=[{"maxSkew":1,"topologyKey":"zone","whenUnsatisfiable":"ScheduleAnyway","labelSelector":{"matchLabels":{"app":"x"}}}]"#;
     check(
         &format!(

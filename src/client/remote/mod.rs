@@ -40,7 +40,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Flow-control window of a stream.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// Flow-control window of a connection. It exceeds the windows of all streams together, so that a stream that nobody reads
+/// Flow-control window of a connection. It exceeds the windows of all streams together, so that an unread stream
 /// does not stall the others.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// Maximum size of a response. Larger lists have to be read in pages.

@@ -1,6 +1,6 @@
 //! Packaged CustomResourceDefinitions of APIs that users may also install themselves.
 //!
-//! Unlike manifests, these are never deleted, and upgraded only while nobody else has changed them: anything else could
+//! Unlike manifests, these are never deleted, and upgraded only if users have not modified them: anything else could
 //! destroy the users' objects. If users installed any definition of a group, nothing is added to it.
 
 use std::sync::Arc;
@@ -96,7 +96,7 @@ fn is_packaged(stored: &ObjectRef) -> bool {
     stored.meta().label(LABEL).is_some() && stored.meta().generation <= number(stored, GENERATION).unwrap_or(1)
 }
 
-/// Tells apart a definition of users that has kept the label, and whose generation a restore has reset.
+/// Detects a user's definition that has kept the label, and whose generation a restore has reset.
 fn has_annotations(stored: &ObjectRef, schemas: &Tree) -> bool {
     let mut own = schemas.map("annotations").into_iter().flatten();
     own.all(|(key, value)| stored.meta().annotation(key) == value.as_str())

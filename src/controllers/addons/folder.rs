@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_simple_file_gives_its_name_and_no_two_files_share_one() {
+    fn addon_names_derive_from_file_names_and_are_unique() {
         assert_eq!(addon_name("dns.yaml"), "dns");
         let names: BTreeSet<_> =
             ["a-b.yaml", "a/b.yaml", "a-b.json", "A-B.yaml", "a_b.yaml", "ä.yaml"].map(addon_name).into();

@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_and_lists_become_objects_with_what_others_need_in_front() {
+    fn documents_and_lists_are_parsed_in_apply_order() {
         let text = "
 apiVersion: v1
 kind: List
@@ -67,7 +67,7 @@ items:
     }
 
     #[test]
-    fn what_is_no_object_is_refused() {
+    fn invalid_documents_are_rejected() {
         assert_eq!(names("a: b").unwrap_err(), "a document has no apiVersion and kind");
         assert_eq!(names("{apiVersion: v1, kind: Pod}").unwrap_err(), "a Pod has no metadata.name");
         assert!(names("kind: [").unwrap_err().contains("yaml"));

@@ -89,7 +89,7 @@ impl AddonController {
             tokio::time::sleep(RETRY.delay(failures)).await;
         }
         loop {
-            self.look().await;
+            self.sync_directory().await;
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
@@ -106,7 +106,7 @@ impl AddonController {
         Ok(())
     }
 
-    async fn look(&mut self) {
+    async fn sync_directory(&mut self) {
         let folder = self.addons.folder.clone();
         let found = match Scope::blocking(move || folder::scan(&folder)).await {
             Ok(found) => found,

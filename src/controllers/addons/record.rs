@@ -124,14 +124,14 @@ pub(super) fn definition() -> Tree {
                     "description": "Addon is a file of manifests that a server keeps applied.",
                     "properties": {
                         "spec": {"type": "object", "properties": {
-                            "source": text("The file, seen from the folder of manifests."),
-                            "server": text("The server whose folder it lies in."),
+                            "source": text("Path of the file, relative to the manifests directory."),
+                            "server": text("The server whose manifests directory contains the file."),
                             "checksum": text("SHA-256 of the file."),
                         }},
                         "status": {"type": "object", "properties": {
                             "result": text("Applying, Applied or Failed."),
-                            "message": text("Why it failed."),
-                            "objects": {"type": "array", "description": "What the file made.", "items": object},
+                            "message": text("The error of a failed apply."),
+                            "objects": {"type": "array", "description": "The created objects.", "items": object},
                         }},
                     },
                 }},
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn a_record_round_trips() {
         let made = |namespace: &str| AppliedObject {
             api_version: "v1".into(),
             kind: "ConfigMap".into(),

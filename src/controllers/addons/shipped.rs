@@ -7,13 +7,13 @@ use crate::base::fs::{self, FileError};
 /// A manifest of a packaged component.
 #[derive(Debug)]
 pub struct Manifest {
-    /// Its file in the folder of manifests.
+    /// Its file name in the manifests directory.
     pub file: &'static str,
     /// YAML in which `%{NAME}%` stands for a value.
     pub template: &'static str,
 }
 
-/// Makes the folder, writes the manifests that are enabled (`true`), and removes the others.
+/// Creates the directory, writes the manifests that are enabled (`true`), and removes the others.
 pub fn lay_out<'a>(
     folder: &Path,
     manifests: impl IntoIterator<Item = (&'a Manifest, bool)>,

@@ -109,7 +109,7 @@ impl Autoscaler {
         };
         let mut memory = lock(&self.memories).remove(&key).unwrap_or_default();
         let mut round = Round::new(&hpa, snap.now());
-        self.look(&snap, &hpa, &mut round, &mut memory).await;
+        self.evaluate(&snap, &hpa, &mut round, &mut memory).await;
         lock(&self.memories).insert(key.clone(), memory);
         if let Some(object) = round.changed()
             && let Err(status) = self.client.update_status(&HORIZONTAL_POD_AUTOSCALER, object).await
@@ -121,7 +121,7 @@ impl Autoscaler {
         (key, true)
     }
 
-    async fn look(
+    async fn evaluate(
         &self,
         snap: &Snapshot,
         hpa: &ObjectView<HorizontalPodAutoscaler>,
@@ -203,7 +203,7 @@ impl Autoscaler {
         let mut answers = Vec::new();
         for spec in round.metrics.iter() {
             answers.push(match Metric::of(spec).question(snap, hpa.namespace(), selector) {
-                Ok(question) => self.ask(question).await,
+                Ok(question) => self.fetch_metric(question).await,
                 Err(why) => Err(why),
             });
         }
@@ -249,7 +249,7 @@ impl Autoscaler {
         Ok(pods)
     }
 
-    async fn ask(&self, question: MetricQuery) -> Result<Tree, String> {
+    async fn fetch_metric(&self, question: MetricQuery) -> Result<Tree, String> {
         let MetricQuery { verb, target, options } = question;
         match self.client.send(verb, target.clone(), options, Body::None).await {
             Ok(Reply::Tree { tree, .. }) => Ok(tree),

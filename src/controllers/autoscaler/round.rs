@@ -72,19 +72,19 @@ impl<'a> Round<'a> {
         self.notes.push(ObjectEvent::warning(reference(self.hpa), reason, message));
     }
 
-    fn say(&mut self, kind: &str, status: bool, reason: &str, message: impl Into<String>) {
+    fn set_condition(&mut self, kind: &str, status: bool, reason: &str, message: impl Into<String>) {
         let status = if status { "True" } else { "False" };
         self.conditions.set_in_place(condition(kind, status, reason, message, self.now));
     }
 
     pub fn no_scale(&mut self, why: &str) {
         self.warn("FailedGetScale", why);
-        self.say("AbleToScale", false, "FailedGetScale", format!("{NO_SCALE}: {why}"));
+        self.set_condition("AbleToScale", false, "FailedGetScale", format!("{NO_SCALE}: {why}"));
     }
 
     pub fn has_scale(&mut self) {
         let message = "the HPA controller was able to get the target's current scale";
-        self.say("AbleToScale", true, "SucceededGetScale", message);
+        self.set_condition("AbleToScale", true, "SucceededGetScale", message);
     }
 
     /// Reports an unusable selector. Returns the message.
@@ -92,9 +92,14 @@ impl<'a> Round<'a> {
         self.warn(reason, why.as_str());
         match reason {
             "SelectorRequired" => {
-                self.say("ScalingActive", false, "InvalidSelector", "the HPA target's scale is missing a selector");
+                self.set_condition(
+                    "ScalingActive",
+                    false,
+                    "InvalidSelector",
+                    "the HPA target's scale is missing a selector",
+                );
             }
-            reason => self.say("ScalingActive", false, reason, why.as_str()),
+            reason => self.set_condition("ScalingActive", false, reason, why.as_str()),
         }
         why
     }
@@ -110,7 +115,7 @@ impl<'a> Round<'a> {
             |replicas, reason: &str| Some(ScaleDecision { replicas, reason: reason.into(), metrics: Tree::Null });
         if current == 0 {
             let message = "scaling is disabled since the replica count of the target is zero";
-            self.say("ScalingActive", false, "ScalingDisabled", message);
+            self.set_condition("ScalingActive", false, "ScalingDisabled", message);
             wish(0, "")
         } else if current > bounds.max {
             wish(bounds.max, "Current number of replicas above Spec.MaxReplicas")
@@ -155,12 +160,12 @@ impl<'a> Round<'a> {
         match (best, first) {
             (Some((replicas, metric)), first) if first.is_none() || replicas >= current => {
                 let message = format!("the HPA was able to successfully calculate a replica count from {metric}");
-                self.say("ScalingActive", true, "ValidMetricFound", message);
+                self.set_condition("ScalingActive", true, "ValidMetricFound", message);
                 Ok(Desired { replicas, metric, statuses })
             }
             (_, Some(silence)) => {
                 let message = format!("the HPA was unable to compute the replica count: {}", silence.why);
-                self.say("ScalingActive", false, silence.reason, message);
+                self.set_condition("ScalingActive", false, silence.reason, message);
                 let error_message = silence.error_message;
                 Err((
                     format!("invalid metrics ({silent} invalid out of {all}), first error is: {error_message}"),
@@ -180,8 +185,8 @@ impl<'a> Round<'a> {
             std::cmp::Ordering::Equal => String::new(),
         };
         let limited = limits::limit(memory, &self.behavior, self.bounds(), (current, replicas), self.now);
-        self.say("AbleToScale", true, limited.able.0, limited.able.1);
-        self.say("ScalingLimited", limited.is_limited, limited.limit.0, limited.limit.1);
+        self.set_condition("AbleToScale", true, limited.able.0, limited.able.1);
+        self.set_condition("ScalingLimited", limited.is_limited, limited.limit.0, limited.limit.1);
         ScaleDecision { replicas: limited.replicas, reason, metrics: statuses }
     }
 
@@ -197,7 +202,7 @@ impl<'a> Round<'a> {
 
     pub fn scaled(&mut self, current: i64, desired: i64, reason: &str, metrics: Tree) {
         let message = format!("the HPA controller was able to update the target scale to {desired}");
-        self.say("AbleToScale", true, "SucceededRescale", message);
+        self.set_condition("AbleToScale", true, "SucceededRescale", message);
         let message = format!("New size: {desired}; reason: {reason}");
         self.notes.push(ObjectEvent::normal(reference(self.hpa), "SuccessfulRescale", message));
         self.counts(current, desired, metrics);
@@ -207,7 +212,7 @@ impl<'a> Round<'a> {
     pub fn not_scaled(&mut self, current: i64, wished: i64, reason: &str, why: &str, metrics: Tree) {
         self.warn("FailedRescale", format!("New size: {wished}; reason: {reason}; error: {why}"));
         let message = format!("the HPA controller was unable to update the target scale: {why}");
-        self.say("AbleToScale", false, "FailedUpdateScale", message);
+        self.set_condition("AbleToScale", false, "FailedUpdateScale", message);
         let desired = self.status.int("desiredReplicas").unwrap_or(0);
         self.counts(current, desired, metrics);
     }

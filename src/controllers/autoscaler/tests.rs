@@ -36,7 +36,7 @@ fn used(pods: &[(&str, &str)]) -> Tree {
 }
 
 /// Runs one sync. The first object is the autoscaler; the others are its target's pods.
-fn look(memory: &mut ScaleHistory, text: &str, current: i64, answers: Vec<Result<Tree, String>>) -> String {
+fn evaluate(memory: &mut ScaleHistory, text: &str, current: i64, answers: Vec<Result<Tree, String>>) -> String {
     let objects = situation(text);
     let hpa = ObjectView::new(&objects[0]).expect("an autoscaler");
     let pods: Vec<_> = objects.iter().filter_map(ObjectView::new).collect();
@@ -76,11 +76,11 @@ fn look(memory: &mut ScaleHistory, text: &str, current: i64, answers: Vec<Result
 
 #[track_caller]
 fn check(text: &str, current: i64, answers: Vec<Result<Tree, String>>, expect: Expect) {
-    expect.assert_eq(&look(&mut ScaleHistory::default(), text, current, answers));
+    expect.assert_eq(&evaluate(&mut ScaleHistory::default(), text, current, answers));
 }
 
 #[test]
-fn busy_pods_get_more_beside_them() {
+fn high_utilization_scales_up() {
     let text = format!("horizontalpodautoscaler h spec.maxReplicas=10 {CPU}\n{}{}", pod("a"), pod("b"));
     check(
         &text,
@@ -97,7 +97,7 @@ fn busy_pods_get_more_beside_them() {
 }
 
 #[test]
-fn a_little_more_than_the_target_changes_nothing() {
+fn usage_within_the_tolerance_changes_nothing() {
     let text = format!("horizontalpodautoscaler h spec.maxReplicas=10 {CPU}\n{}{}", pod("a"), pod("b"));
     check(
         &text,
@@ -113,7 +113,7 @@ fn a_little_more_than_the_target_changes_nothing() {
 }
 
 #[test]
-fn a_pod_that_tells_nothing_keeps_the_others_from_being_taken_away() {
+fn a_pod_without_metrics_prevents_scaling_down() {
     let text = format!("horizontalpodautoscaler h spec.maxReplicas=10 {CPU}\n{}{}{}", pod("a"), pod("b"), pod("c"));
     check(
         &text,
@@ -257,7 +257,7 @@ fn after(secs: u64) -> Timestamp {
 }
 
 #[test]
-fn what_was_needed_within_five_minutes_stays() {
+fn scaling_down_is_stabilized_for_five_minutes() {
     let mut memory = ScaleHistory::default();
     let mut wish = |secs, desired| limit(&mut memory, &Tree::Null, BOUNDS, (8, desired), after(secs));
     assert_eq!(wish(0, 8).replicas, 8);
@@ -297,7 +297,7 @@ fn policies_bound_the_change_of_a_period() {
 }
 
 #[test]
-fn a_window_upwards_takes_the_least_of_late() {
+fn the_scale_up_window_uses_the_lowest_recommendation() {
     let behavior = json!({
         "scaleUp": {
             "stabilizationWindowSeconds": 60, "selectPolicy": "Max",

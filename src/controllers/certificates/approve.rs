@@ -70,7 +70,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn a_node_gets_its_certificate_if_it_may() {
+    fn an_authorized_node_request_is_approved() {
         // The fake signer takes the node name from the request.
         let of = |user: &str| {
             format!("csr r spec.signerName={KUBELET_CLIENT} spec.request=system:node:n1 spec.username={user}")
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_others_or_decided_is_left_alone() {
+    fn foreign_and_decided_requests_are_ignored() {
         check(&CONTROLLER, "csr r spec.signerName=example.com/mine spec.request=system:node:n1", expect![[""]]);
         check(&CONTROLLER, &format!("csr r spec.signerName={KUBELET_CLIENT} spec.request=bob"), expect![[""]]);
         let denied = r#"status.conditions=[{"type":"Denied","status":"True"}]"#;

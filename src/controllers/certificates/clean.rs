@@ -50,7 +50,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn a_request_goes_an_hour_after_it_was_decided() {
+    fn a_decided_request_is_deleted_after_an_hour() {
         let denied = |when: &str| {
             format!(r#"csr r status.conditions=[{{"type":"Denied","status":"True","lastUpdateTime":"{when}"}}]"#)
         };
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_nobody_decides_about_goes_after_a_day() {
+    fn a_pending_request_is_deleted_after_a_day() {
         check(
             &CONTROLLER,
             "csr r metadata.creationTimestamp=2027-01-14T07:59:00Z",

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_hides_what_is_too_old() {
+    fn times_past_the_starting_deadline_are_skipped() {
         let due = |deadline| latest_of("* * * * *", "2026-01-01T00:00:00Z", "2026-01-01T10:00:30Z", deadline);
         let time = at("2026-01-01T10:00:00Z");
         assert_eq!(due(None), Due::At { time, missed_many: true });

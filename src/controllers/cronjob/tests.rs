@@ -34,7 +34,7 @@ fn a_suspended_schedule_starts_nothing() {
 }
 
 #[test]
-fn a_zone_moves_the_hours() {
+fn the_time_zone_shifts_the_schedule() {
     check(
         &format!("{HOURLY} spec.timeZone=Asia/Kolkata"),
         expect![[r#"
@@ -88,7 +88,7 @@ fn a_running_job_is_noted_and_may_forbid_the_next() {
 }
 
 #[test]
-fn what_was_missed_by_too_much_is_not_made_up_for() {
+fn a_run_missed_beyond_the_deadline_is_skipped() {
     check(
         &format!("{HOURLY} spec.startingDeadlineSeconds=10"),
         expect![[r#"
@@ -106,7 +106,7 @@ fn what_was_missed_by_too_much_is_not_made_up_for() {
 }
 
 #[test]
-fn finished_jobs_leave_the_list_and_old_ones_go() {
+fn finished_jobs_become_inactive_and_old_ones_are_deleted() {
     let (complete, failed) = (ended("Complete"), ended("Failed"));
     check(
         &format!(

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn daemons_on_nodes_that_do_not_match_go() {
+    fn daemons_on_non_matching_nodes_are_deleted() {
         check(
             &CONTROLLER,
             r#"

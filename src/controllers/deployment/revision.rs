@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_that_is_newest_again_remembers_what_it_was() {
+    fn a_reused_replica_set_records_its_revision_history() {
         let mut set = StringMap::from([(REVISION, "1"), (HISTORY, "")]);
         inherit(&mut set, &StringMap::from([("team", "a"), (REVISION, "7")]), 3);
         assert_eq!((&set[REVISION], &set[HISTORY], &set["team"]), ("3", "1", "a"));

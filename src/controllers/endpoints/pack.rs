@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_goes_to_new_slices() {
+    fn overflowing_endpoints_go_to_new_slices() {
         let packing = run(&[endpoints(0..2)], endpoints(1..300));
         assert_eq!(packing.kept[0].as_ref().map(Vec::len), Some(100));
         assert_eq!(packing.added.iter().map(Vec::len).collect::<Vec<_>>(), [100, 99]);

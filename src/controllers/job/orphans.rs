@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_without_a_job_that_counts_them_are_let_go() {
+    fn orphaned_pods_lose_their_tracking_finalizer() {
         const POD: &str = "pod a phase=Succeeded finalizer=batch.kubernetes.io/job-tracking";
         check(
             POD,
@@ -73,7 +73,7 @@ mod tests {
         check(
             &format!("{POD} {lost}"),
             expect![[r#"
-            end if there is job/x
+            abort if exists: job/x
             patch pod/a {"metadata":{"$deleteFromPrimitiveList/finalizers":["batch.kubernetes.io/job-tracking"],"uid":"pod-a"}}
         "#]],
         );

@@ -25,7 +25,7 @@ fn a_new_job_starts_its_pods() {
 }
 
 #[test]
-fn finished_pods_are_noted_before_they_are_let_go() {
+fn finished_pods_are_recorded_before_their_finalizer_is_removed() {
     check(
         &format!("job j spec.completions=1 spec.parallelism=1\n pod a owner=j phase=Succeeded {TRACKED}"),
         expect![[r#"
@@ -36,7 +36,7 @@ fn finished_pods_are_noted_before_they_are_let_go() {
 }
 
 #[test]
-fn noted_pods_count_once_their_finalizer_is_gone() {
+fn recorded_pods_count_once_their_finalizer_is_gone() {
     check(
         r#"
         job j spec.completions=1 spec.parallelism=1 status.startTime=2027-01-15T07:00:00Z status.uncountedTerminatedPods={"succeeded":["pod-a"]} status.conditions=[{"type":"SuccessCriteriaMet","status":"True","reason":"CompletionsReached","message":"m"}]

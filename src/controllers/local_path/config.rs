@@ -88,13 +88,13 @@ impl Config {
         let mut unused = Vec::new();
         for (name, command) in [("setupCommand", &file.setup_command), ("teardownCommand", &file.teardown_command)] {
             if !command.is_empty() {
-                unused.push(format!("{name} of config.json is not run: kubelets make and remove the directories"));
+                unused.push(format!("{name} in config.json is ignored: kubelets create and remove the directories"));
             }
         }
         for name in ["setup", "teardown"] {
             let lines = data(name).unwrap_or_default().lines().map(str::trim);
             if let Some(line) = lines.filter(|line| !line.is_empty()).find(|line| !is_usual(line)) {
-                unused.push(format!("the script {name} is not run, which says {line:?}"));
+                unused.push(format!("the script {name} is not run; it contains {line:?}"));
             }
         }
         let mut by_class = BTreeMap::new();
@@ -147,10 +147,10 @@ impl Config {
 impl FileVolumePaths {
     fn read(&self) -> Result<VolumePaths, String> {
         match (self.node_path_map.as_slice(), self.shared_file_system_path.as_str()) {
-            ([], "") => return Err("there is neither a nodePathMap nor a sharedFileSystemPath".into()),
+            ([], "") => return Err("nodePathMap or sharedFileSystemPath is required".into()),
             ([], shared) => return Ok(VolumePaths::Shared(clean(shared)?)),
             (_, "") => (),
-            _ => return Err("there are both a nodePathMap and a sharedFileSystemPath: only one can be used".into()),
+            _ => return Err("both nodePathMap and sharedFileSystemPath are set: only one can be used".into()),
         }
         let mut nodes = BTreeMap::new();
         for entry in &self.node_path_map {
@@ -158,25 +158,25 @@ impl FileVolumePaths {
             for path in &entry.paths {
                 let path = clean(path).map_err(|why| format!("node {}: {why}", entry.node))?;
                 if paths.contains(&path) {
-                    return Err(format!("node {}: path {path} is there twice", entry.node));
+                    return Err(format!("node {}: path {path} is listed twice", entry.node));
                 }
                 paths.push(path);
             }
             if nodes.insert(entry.node.clone(), paths).is_some() {
-                return Err(format!("node {} is there twice", entry.node));
+                return Err(format!("node {} is listed twice", entry.node));
             }
         }
         Ok(VolumePaths::OnNodes(nodes))
     }
 }
 
-/// The path without slashes at its end.
+/// The path without trailing slashes.
 fn clean(path: &str) -> Result<String, String> {
     let clean = path.trim_end_matches('/');
     let is_plain = clean.split('/').skip(1).all(|step| !matches!(step, "" | "." | ".."));
     match clean.starts_with('/') && is_plain {
         true => Ok(clean.to_owned()),
-        false => Err(format!("{path:?} is no absolute path below /")),
+        false => Err(format!("{path:?} is not an absolute path below /")),
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_its_own_paths_or_those_of_the_others() {
+    fn a_node_uses_its_own_paths_or_the_default_ones() {
         let config = read(
             r#"{"nodePathMap": [
                 {"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["/opt/volumes/"]},
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_may_have_places_of_their_own_and_share_a_file_system() {
+    fn classes_may_have_their_own_paths_or_a_shared_file_system() {
         let config = read(r#"{"storageClassConfigs": {"nfs": {"sharedFileSystemPath": "/mnt/nfs"}}}"#).unwrap();
         assert_eq!(config.base("nfs", "n", "", 0), Ok(Base { path: "/mnt/nfs".into(), is_shared: true }));
         assert!(
@@ -221,13 +221,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_configurations_fail_with_the_cause() {
         for (config, why) in [
             ("{", "config.json: EOF"),
             ("{}", "neither"),
-            (r#"{"nodePathMap": [{"node": "n", "paths": ["a"]}]}"#, "node n: \"a\" is no absolute path"),
-            (r#"{"nodePathMap": [{"node": "n", "paths": ["/"]}]}"#, "no absolute path"),
-            (r#"{"nodePathMap": [{"node": "n", "paths": ["/a/../b"]}]}"#, "no absolute path"),
+            (r#"{"nodePathMap": [{"node": "n", "paths": ["a"]}]}"#, "node n: \"a\" is not an absolute path"),
+            (r#"{"nodePathMap": [{"node": "n", "paths": ["/"]}]}"#, "not an absolute path"),
+            (r#"{"nodePathMap": [{"node": "n", "paths": ["/a/../b"]}]}"#, "not an absolute path"),
             (r#"{"nodePathMap": [{"node": "n"}, {"node": "n"}]}"#, "twice"),
             (r#"{"nodePathMap": [{"node": "n"}], "sharedFileSystemPath": "/x"}"#, "only one"),
         ] {
@@ -237,11 +237,11 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_do_more_than_the_usual_ones_are_named() {
+    fn customized_scripts_are_reported() {
         let usual = "#!/bin/sh\nset -eu\nmkdir -m 0777 -p \"${VOL_DIR}\"\nchmod 700 \"${VOL_DIR}/..\"";
         let mut map = json!({"data": {"config.json": r#"{"sharedFileSystemPath": "/x"}"#, "setup": usual}});
         assert_eq!(Config::read(&map).unwrap().1, [""; 0]);
         map["data"]["teardown"] = "mv \"$VOL_DIR\" /archive".into();
-        assert!(Config::read(&map).unwrap().1[0].contains("teardown is not run, which says \"mv"));
+        assert!(Config::read(&map).unwrap().1[0].contains("teardown is not run; it contains \"mv"));
     }
 }

@@ -214,7 +214,7 @@ impl Provisioner {
             Ok(None) => return Ok(()),
             Err(why) => return Err(failed(&why)),
         };
-        let done = match self.nodes.ask(&new.node, &new.order).await {
+        let done = match self.nodes.ask(&new.node, &new.request).await {
             Ok(done) => done,
             Err(status) => {
                 let failure = failed(&format!("node {}: {}", new.node, status.message));
@@ -275,11 +275,12 @@ impl Provisioner {
         };
         let size = claim.spec.resources.requests.get("storage").unwrap_or_default();
         if wanted > volume::bytes(&volume.spec.capacity) {
-            let Some((node, order)) = volume::expansion(snap, &volume, wanted) else {
+            let Some((node, request)) = volume::expansion(snap, &volume, wanted) else {
                 return Err(failed(format!("the node of volume {} is gone", volume.name())));
             };
-            let asked = self.nodes.ask(&node, &order).await;
-            asked.map_err(|status| failed(format!("resize volume {} on {node}: {}", volume.name(), status.message)))?;
+            let resized = self.nodes.ask(&node, &request).await;
+            resized
+                .map_err(|status| failed(format!("resize volume {} on {node}: {}", volume.name(), status.message)))?;
             let body = json!({"spec": {"capacity": {"storage": size}}});
             let grown = self.client.patch(&PERSISTENT_VOLUME, volume.key(), "", PatchKind::Merge, &body).await;
             grown.map_err(|status| failed(status.message))?;
@@ -315,8 +316,8 @@ impl Provisioner {
             );
             Failure { why }
         };
-        if let Some((node, order)) = volume::removal(snap, volume).map_err(failed)? {
-            let removed = self.nodes.ask(&node, &order).await;
+        if let Some((node, request)) = volume::removal(snap, volume).map_err(failed)? {
+            let removed = self.nodes.ask(&node, &request).await;
             removed.map_err(|status| failed(format!("node {node}: {}", status.message)))?;
         }
         match self.client.delete(&PERSISTENT_VOLUME, volume.key(), &DeleteOptions::of_uid(volume.uid())).await {

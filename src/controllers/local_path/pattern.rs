@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_named() {
+    fn unsupported_expressions_are_reported() {
         assert!(render("{{ if .PVName }}").unwrap_err().contains("\"if .PVName\" is not supported"));
         assert!(render("{{ .PVName").unwrap_err().contains("}} is missing"));
     }

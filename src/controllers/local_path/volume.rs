@@ -19,7 +19,7 @@ const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 #[derive(Debug, PartialEq)]
 pub struct NewVolume {
     pub node: String,
-    pub order: LocalVolume,
+    pub request: LocalVolume,
     pub volume: Tree,
 }
 
@@ -84,7 +84,7 @@ pub fn new(
         }
     };
     let path = format!("{}/{folder}", base.path);
-    let order = LocalVolume {
+    let request = LocalVolume {
         action: Action::Create,
         path: path.clone(),
         base: base.path,
@@ -124,7 +124,7 @@ pub fn new(
     annotations[PROVISIONED_BY] = PROVISIONER.into();
     annotations[NODE] = node.as_str().into();
     let volume = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
-    Ok(Some(NewVolume { node, order, volume }))
+    Ok(Some(NewVolume { node, request, volume }))
 }
 
 fn refuse_unsupported(claim: &PersistentVolumeClaim, is_shared: bool) -> Result<(), String> {
@@ -153,11 +153,11 @@ fn folder(rendered: &str, claim: &ObjectView<PersistentVolumeClaim>, is_free: bo
     let is_own = folder == own || folder.strip_prefix(&own).is_some_and(|rest| rest.starts_with('/'));
     if !is_free && !is_own {
         return Err(format!(
-            "pathPattern gives {rendered:?}, and must begin with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/"
+            "pathPattern yields {rendered:?}, but must begin with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/"
         ));
     }
     if folder.is_empty() || folder.split('/').any(|step| matches!(step, "" | "." | "..")) {
-        return Err(format!("pathPattern gives {rendered:?}, which is no path below the directory for volumes"));
+        return Err(format!("pathPattern yields {rendered:?}, which is not below the base directory"));
     }
     Ok(folder.to_owned())
 }
@@ -186,7 +186,7 @@ pub fn removal(
         Some(required) => nodes.iter().find(|node| required.matches(&node.meta().labels, node.name())),
         None => nodes.iter().find(|node| is_ready(node)),
     };
-    let order = LocalVolume {
+    let request = LocalVolume {
         action: Action::Delete,
         path,
         base: String::new(),
@@ -196,7 +196,7 @@ pub fn removal(
         mode: String::new(),
     };
     match node {
-        Some(node) => Ok(Some((node.name().to_owned(), order))),
+        Some(node) => Ok(Some((node.name().to_owned(), request))),
         None if required.is_some() => Ok(None),
         None => Err("no node is ready".into()),
     }
@@ -204,8 +204,8 @@ pub fn removal(
 
 /// The node and request that expand a volume.
 pub fn expansion(snap: &Snapshot, volume: &ObjectView<PersistentVolume>, bytes: u64) -> Option<(String, LocalVolume)> {
-    let (node, order) = removal(snap, volume).ok()??;
-    Some((node, LocalVolume { action: Action::Expand, bytes, ..order }))
+    let (node, request) = removal(snap, volume).ok()??;
+    Some((node, LocalVolume { action: Action::Expand, bytes, ..request }))
 }
 
 fn ready_node(snap: &Snapshot) -> Option<String> {
@@ -258,11 +258,11 @@ mod tests {
 
     #[test]
     fn a_claim_gets_a_directory_on_the_node_of_its_first_pod() {
-        let NewVolume { node, order, volume } =
+        let NewVolume { node, request, volume } =
             made(json!({}), json!({"metadata": {"annotations": {"defaultVolumeType": "local"}}})).unwrap().unwrap();
-        assert_eq!((node.as_str(), order.path.as_str()), ("n1", "/srv/pvc-u1_shop_data"));
-        assert_eq!((order.base.as_str(), order.bytes), ("/srv", 2 << 30));
-        assert_eq!(volume.text("spec.local.path"), order.path);
+        assert_eq!((node.as_str(), request.path.as_str()), ("n1", "/srv/pvc-u1_shop_data"));
+        assert_eq!((request.base.as_str(), request.bytes), ("/srv", 2 << 30));
+        assert_eq!(volume.text("spec.local.path"), request.path);
         assert_eq!(volume.text("spec.capacity.storage"), "2Gi");
         assert_eq!(volume.text("spec.claimRef.uid"), "u1");
         let term = &volume.items("spec.nodeAffinity.required.nodeSelectorTerms")[0].items("matchExpressions")[0];
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_directory_cannot_be_is_refused() {
+    fn unsupported_claims_are_rejected() {
         let refused = |path: &str, value: Tree| {
             let mut claim = json!({});
             claim[path] = value;
@@ -288,11 +288,11 @@ mod tests {
     fn patterns_stay_in_the_directory_of_the_claim() {
         let path = |pattern: &str, is_free: &str| {
             let parameters = json!({"pathPattern": pattern, "allowUnsafePathPattern": is_free});
-            made(json!({}), json!({"parameters": parameters})).map(|new| new.unwrap().order.path)
+            made(json!({}), json!({"parameters": parameters})).map(|new| new.unwrap().request.path)
         };
         assert_eq!(path("{{ .PVC.Namespace }}/{{ .PVC.Name }}/x/", ""), Ok("/srv/shop/data/x".into()));
         assert_eq!(path("{{ .PVC.Name }}", "true"), Ok("/srv/data".into()));
         assert!(path("{{ .PVC.Name }}", "").unwrap_err().contains("must begin with {{ .PVC.Namespace }}"));
-        assert!(path("shop/data/../../..", "").unwrap_err().contains("no path below"));
+        assert!(path("shop/data/../../..", "").unwrap_err().contains("not below the base directory"));
     }
 }

@@ -41,7 +41,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
 }
 
-/// When the pod has to go: at the first taint nobody tolerates, or when the shortest toleration ends.
+/// When to evict the pod: at the first untolerated taint, or when the shortest toleration expires.
 fn leaves_at(pod: &Pod, taints: &[Taint], now: Timestamp) -> Option<Timestamp> {
     let mut earliest: Option<Timestamp> = None;
     for taint in taints {

@@ -1,6 +1,6 @@
-//! Node IPAM: gives each node a range of pod addresses out of the cluster's.
+//! Node IPAM: allocates each node's pod CIDRs from the cluster CIDRs.
 //!
-//! All nodes are one key, so that no two are given the same range at the same time.
+//! All nodes share one work queue key, so that no CIDR is allocated twice concurrently.
 
 use std::collections::HashSet;
 
@@ -56,8 +56,8 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
     }
 }
 
-/// The ranges of a cluster that overlap with none that is taken. Most of those that are have the size of
-/// ours, so that only the others need comparing one by one.
+/// The subnets of `cluster` that overlap no allocated CIDR. Most allocated CIDRs have the default mask size, so only
+/// the others need an overlap check.
 fn free<'t>(cluster: &IpNet, taken: &'t HashSet<IpNet>) -> impl Iterator<Item = IpNet> + 't {
     let bits = if cluster.addr().is_ipv4() { RANGE_BITS_V4 } else { RANGE_BITS_V6 };
     let bits = bits.max(cluster.prefix_len());
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_another_size_are_kept_clear_of() {
+    fn ranges_of_another_size_are_not_overlapped() {
         check_key(
             &CONTROLLER,
             &NODE.key("", ""),

@@ -1,4 +1,4 @@
-//! Node lifecycle: a node that is not heard of becomes `Unknown`, and conditions become taints.
+//! Node lifecycle: a node without heartbeats becomes `Unknown`, and conditions become taints.
 //!
 //! A heartbeat is a renewal of the node's lease, timed on our own clock. [`zones`] decides when the pods of a failed
 //! node are evicted.
@@ -23,18 +23,18 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// How long a node may be silent.
+/// Grace period for missing heartbeats.
 const GRACE: Duration = Duration::from_secs(40);
-/// The same for one that never said anything.
+/// Grace period for a node that never posted its status.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 const LEASES: &str = "kube-node-lease";
-/// Conditions that only the node itself can know.
+/// Conditions that the kubelet reports.
 const REPORTED: &[&str] = &["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
-/// Labels that older clients still read, and those they repeat.
+/// Stable labels and their deprecated copies, which older clients still read.
 const REPEATED_LABELS: &[(&str, &str)] =
     &[("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
 
-/// Renewals need no attention; the node's timer looks at them when it fires.
+/// Renewals trigger no reconcile; they are checked when the node's timer fires.
 fn node_of_new_lease(_: &Snapshot, change: &Change) -> Vec<Key> {
     let appeared = change.before.is_none() != change.after.is_none();
     let lease = change.latest().filter(|lease| appeared && lease.key().namespace() == LEASES);
@@ -67,7 +67,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
 }
 
-/// When the node's silence will have been too long, and whether it was ever heard of.
+/// When the node's grace period ends, and whether it ever sent a heartbeat.
 fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
     let lease = snap.renewed_at(&LEASE.key(LEASES, node.name()));
     let beats = node.status.conditions.iter().filter_map(|condition| condition.last_heartbeat_time);
@@ -129,7 +129,7 @@ fn write_taints_and_labels(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut 
     });
 }
 
-/// Pods of a silent node answer nobody: services should not send to them.
+/// Pods of an unresponsive node are unreachable: Services should not route to them.
 fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan) {
     for pod in snap.pods_on_node(node.name()).iter().filter(|pod| pod.is_ready()) {
         let mut all = Conditions::of(&pod.status.conditions);
@@ -153,7 +153,7 @@ mod tests {
     const OTHER: &str = r#"node n2 status.conditions=[{"type":"Ready","status":"True"}]"#;
 
     #[test]
-    fn a_silent_node_becomes_unknown_and_its_pods_not_ready() {
+    fn an_unresponsive_node_becomes_unknown_and_its_pods_not_ready() {
         check(
             &CONTROLLER,
             &format!(
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_node_drives_its_pods_off_unless_all_are_dead() {
+    fn pods_of_a_failed_node_are_evicted_unless_all_nodes_failed() {
         let dead = r#"node n1 status.conditions=[{"type":"Ready","status":"Unknown"}]"#;
         check(
             &CONTROLLER,
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_node_loses_the_taints_of_worse_days() {
+    fn a_recovered_node_loses_its_condition_taints() {
         check(
             &CONTROLLER,
             r#"

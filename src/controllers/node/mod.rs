@@ -1,4 +1,4 @@
-//! Nodes: whether they are alive, what that means for pods on them, and their pod address ranges.
+//! Node controllers: health monitoring, pod eviction and pod CIDR allocation.
 
 pub mod eviction;
 pub mod ipam;

@@ -28,7 +28,7 @@ fn pods_of_lost_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(pod) = snap.get::<Pod>(key) else { return };
     if pod.is_deleting() && pod.meta().deletion_grace_period_seconds() == Some(0) {
-        return; // whoever has a finalizer on it is next
+        return; // only finalizers remain
     }
     if !pod.is_scheduled() {
         if pod.is_deleting() {
@@ -39,7 +39,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     if snap.find::<Node>("", &pod.spec.node_name).is_some() {
         return;
     }
-    // The snapshot may know the pod before its node: the server must say that there is none.
+    // The cache may see the pod before its node: confirm with the API server that the node does not exist.
     plan.steps.push(Step::EndIfAny(vec![(NODE.clone(), NODE.key("", &pod.spec.node_name), String::new())]));
     if !pod.is_terminal() {
         fail(snap, &pod, plan);
@@ -67,12 +67,12 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn pods_of_absent_nodes_fail_and_go() {
+    fn pods_of_missing_nodes_are_failed_and_deleted() {
         check(
             &CONTROLLER,
             "pod web node=gone phase=Running",
             expect![[r#"
-            end if there is node/gone
+            abort if exists: node/gone
             patch pod/web/status {"metadata":{"uid":"pod-web"},"status":{"conditions":[{"lastTransitionTime":"2027-01-15T08:00:00Z","message":"PodGC: node no longer exists","reason":"DeletionByPodGC","status":"True","type":"DisruptionTarget"}],"phase":"Failed"}}
             delete pod/web grace=0
         "#]],
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_pods_without_a_node_go_at_once() {
+    fn unscheduled_terminating_pods_are_deleted_immediately() {
         check(
             &CONTROLLER,
             "pod web deleting",

@@ -17,7 +17,7 @@ const NO_SCHEDULE: &[(&str, &str, &str)] = &[
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// What the node's taints should be; `evict` says whether pods may be driven off dead nodes.
+/// The node's desired taints. `evict` allows evicting the pods of a failed node.
 pub fn wanted(node: &Node, evict: bool, now: Timestamp) -> Vec<Taint> {
     let mut ours: Vec<(&str, &str)> = Vec::new();
     for (condition, status, key) in NO_SCHEDULE {

@@ -206,13 +206,13 @@ mod tests {
     use crate::object::kind::POD;
 
     #[test]
-    fn who_is_behind_has_missed_what_was_written_until_then() {
+    fn a_stale_cache_is_detected_up_to_the_given_revision() {
         let pod = |name: &str, revision| Object::new(POD.key("default", name), Revision(revision), "{}".into());
         let seen = HashMap::from([(POD.key("default", "seen"), Revision(3))]);
         let is_missed = |pod: ObjectRef| is_missed(&pod, Revision(7), &seen);
         assert!(!is_missed(pod("seen", 3)));
         assert!(is_missed(pod("seen", 5)), "it was changed since");
         assert!(is_missed(pod("new", 7)));
-        assert!(!is_missed(pod("new", 8)), "whoever wrote it changed the quota too, which then is not written");
+        assert!(!is_missed(pod("new", 8)), "its writer also changed the quota, so the quota update conflicts");
     }
 }

@@ -48,10 +48,10 @@ impl fmt::Display for Step {
             }
             Self::EndIfAny(objects) => {
                 let names: Vec<String> = objects.iter().map(|(kind, key, _)| of_key(kind, key)).collect();
-                write!(f, "end if there is {}", names.join(", "))
+                write!(f, "abort if exists: {}", names.join(", "))
             }
             Self::AbortIfCacheStale { kind, namespace, until, .. } => {
-                write!(f, "end if {} in {namespace} are known to less than {until}", kind.plural)
+                write!(f, "abort if cache of {} in {namespace} is older than {until}", kind.plural)
             }
             Self::Purge(purge) => {
                 let kinds = purge.kinds.iter().map(|kind| kind.plural.to_string());

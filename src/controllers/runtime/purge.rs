@@ -9,7 +9,7 @@ use super::plan::Failure;
 use crate::client::{Client, DeleteOptions, Propagation, target};
 use crate::object::{Body, Kind, Options, Reason, Reply, Status, Target, Tree, TreePath, Verb};
 
-/// What is to be deleted from a namespace.
+/// The objects to delete from a namespace.
 #[derive(Clone, Debug, Default)]
 pub struct Purge {
     pub namespace: String,

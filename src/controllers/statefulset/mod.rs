@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn scaling_down_waits_for_pods_to_get_well_but_for_the_first() {
+    fn scaling_down_waits_for_healthy_pods_except_the_first_unhealthy() {
         const ONE: &str = "sts db replicas=0\n pod db-0 owner=db node=n1 ready\n pod db-1 owner=db node=n1";
         let deletes = |situation: &str| {
             let set = STATEFUL_SET.key("default", "db");
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_go_with_the_pod_that_scaling_takes_away() {
+    fn claims_are_deleted_with_a_scaled_down_pod() {
         let kept = format!("{POD}\npvc data-db-0");
         assert_eq!(claim_steps(0, "Delete", "Retain", &format!("{kept} owner=db")), "delete pod/db-0\n");
         assert_eq!(
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_waits_for_claims_that_are_about_to_go() {
+    fn a_pod_waits_for_claims_that_are_about_to_be_deleted() {
         let earlier =
             r#"pvc data-db-0 metadata.ownerReferences=[{"apiVersion":"v1","kind":"Pod","name":"db-0","uid":"x"}]"#;
         assert_eq!(claim_steps(1, "Retain", "Delete", earlier), "");
