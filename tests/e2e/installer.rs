@@ -34,8 +34,8 @@ impl Installation {
             .env("SKIFF_DATA_DIR", &self.data_dir)
             .output()
             .unwrap();
-        let told = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success() && told.contains("ready. Next:"), "{told}");
+        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success() && printed.contains("ready. Next:"), "{printed}");
     }
 
     fn kubectl(&self, line: &str) -> String {
@@ -50,21 +50,21 @@ impl Installation {
     fn traces(&self) -> Vec<String> {
         let digest = digest_of(&self.data_dir);
         let data_dir = self.data_dir.display().to_string();
-        let told = |program: &str, args: &[&str]| {
+        let output_of = |program: &str, args: &[&str]| {
             String::from_utf8(Command::new(program).args(args).output().unwrap().stdout).unwrap()
         };
         let mut places = vec![
-            told("ip", &["-o", "link"]),
-            told("ip", &["route"]),
-            told("nft", &["list", "tables"]),
-            told("ps", &["-eo", "args"]),
+            output_of("ip", &["-o", "link"]),
+            output_of("ip", &["route"]),
+            output_of("nft", &["list", "tables"]),
+            output_of("ps", &["-eo", "args"]),
             fs::read_to_string("/proc/self/mounts").unwrap(),
         ];
         for dir in ["/run", "/etc/skiff", "/var/log", "/var/lib/cni/results", "/etc/systemd/system", "/etc/init.d"] {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             places.push(entries.map(|entry| format!("{}\n", entry.path().display())).collect());
         }
-        places.push(told("find", &["/sys/fs/cgroup", "-name", &format!("*{digest}*")]));
+        places.push(output_of("find", &["/sys/fs/cgroup", "-name", &format!("*{digest}*")]));
         let marks = [digest.as_str(), data_dir.as_str(), "skiff-walk"];
         let lines = places.iter().flat_map(|text| text.lines());
         lines.filter(|line| marks.iter().any(|mark| line.contains(mark))).map(str::to_owned).collect()

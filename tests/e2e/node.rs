@@ -38,7 +38,7 @@ pub fn bridge_address(c: &mut Cluster) {
     c.kubectl("rollout status deployment/web --timeout=60s");
     assert_eq!(read("address"), before);
     c.kubectl("scale deployment/web --replicas=0");
-    c.wait("the pods to go", |c| c.kubectl("get pods -o name").is_empty());
+    c.wait("the pods to be deleted", |c| c.kubectl("get pods -o name").is_empty());
     assert_eq!(read("address"), before);
 }
 
@@ -73,7 +73,7 @@ spec:
 /// The pod's cgroup enforces requests and limits, including init containers and overhead.
 pub fn limits(c: &mut Cluster) {
     if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        return println!("      left out: the walk on an emulated machine looks at version 2 of control groups");
+        return println!("      skipped: cgroup v2 is covered by the run on an emulated machine");
     }
     c.apply(
         "apply -f -",

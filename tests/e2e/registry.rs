@@ -83,7 +83,7 @@ pub fn pull(c: &mut Cluster) {
     c.apply("apply -f -", &pod("stranger", &closed, ""));
     let waiting = "get pod stranger -o jsonpath={.status.containerStatuses[0].state.waiting.reason}";
     c.wait("the pull to be refused", |c| ["ErrImagePull", "ImagePullBackOff"].contains(&c.kubectl(waiting).as_str()));
-    c.wait("kubectl to say so", |c| c.kubectl("get pods").contains("ImagePullBackOff"));
+    c.wait("kubectl to show the back-off", |c| c.kubectl("get pods").contains("ImagePullBackOff"));
 
     c.kubectl(&format!("create secret docker-registry wrong --docker-server={CLOSED} --docker-username=walker --docker-password=herring"));
     c.apply("apply -f -", &pod("impostor", &closed, "{name: wrong}"));
@@ -96,6 +96,6 @@ pub fn pull(c: &mut Cluster) {
     c.kubectl("wait --for=condition=Ready pod/friend --timeout=60s");
 
     c.apply("apply -f -", &pod("nowhere", &format!("{OPEN}/absent:1"), ""));
-    c.wait("a missing image to be told of", |c| c.kubectl("describe pod nowhere").contains("not found"));
+    c.wait("a missing image to be reported", |c| c.kubectl("describe pod nowhere").contains("not found"));
     c.kubectl("delete pods --all --now");
 }

@@ -89,7 +89,7 @@ fn deployment(c: &mut Cluster) {
     let shown = c.kubectl("get deployment idle");
     assert!(shown.contains("3/3"), "{shown}");
     assert_eq!(c.kubectl("scale deployment/idle --replicas=1"), "deployment.apps/idle scaled");
-    c.wait("two pods to be told to go", |c| c.kubectl("get deployment idle").contains("1/1"));
+    c.wait("the deployment to scale down", |c| c.kubectl("get deployment idle").contains("1/1"));
     assert!(c.kubectl("wait --for=condition=Available deployment/idle --timeout=30s").contains("condition met"));
 }
 
@@ -246,7 +246,7 @@ fn edit_describe_explain(c: &mut Cluster) {
     assert_eq!(c.kubectl("get configmap settings -o jsonpath={.data.colour}"), "blue");
     c.kubectl(&format!("run box --image={IMAGE} --restart=Never -- sleep 3600"));
     c.kubectl("wait --for=condition=Ready pod/box --timeout=60s");
-    let told = c.kubectl("describe pod box");
+    let description = c.kubectl("describe pod box");
     for expected in [
         "Status:           Running",
         "Successfully assigned",
@@ -254,7 +254,7 @@ fn edit_describe_explain(c: &mut Cluster) {
         "QoS Class:                   BestEffort",
         "PodScheduled",
     ] {
-        assert!(told.contains(expected), "describe lacks {expected:?}:\n{told}");
+        assert!(description.contains(expected), "describe lacks {expected:?}:\n{description}");
     }
     assert!(c.kubectl("explain pod.spec.containers").contains("imagePullPolicy"));
     assert!(c.kubectl("explain deployment --recursive").contains("maxSurge"));
@@ -396,7 +396,7 @@ spec:
             disk.display()
         ),
     );
-    c.wait("the missing path to be told", |c| c.kubectl("get events").contains("does not exist"));
+    c.wait("the missing path to be reported", |c| c.kubectl("get events").contains("does not exist"));
     assert!(!disk.exists(), "the missing path must not be created");
     std::fs::create_dir(&disk).unwrap();
     std::fs::write(disk.join("old"), "kept").unwrap();
@@ -406,8 +406,8 @@ spec:
     assert!(c.exec("user", "touch /same/new 2>&1 || true").contains("Read-only file system"));
     assert!(c.exec("user", "mount | grep ' /disk '").contains("noexec"));
     c.kubectl("delete pod user --wait=false");
-    c.wait("the pod to go", |c| c.try_kubectl("get pod user").is_none());
-    c.wait("its directory to go", |c| {
+    c.wait("the pod to be deleted", |c| c.try_kubectl("get pod user").is_none());
+    c.wait("its directory to be deleted", |c| {
         std::fs::read_dir(c.data_dir().join("agent/kubelet/pods")).is_ok_and(|mut pods| pods.next().is_none())
     });
     assert_eq!(std::fs::read_to_string(disk.join("old")).unwrap(), "kept");
@@ -505,7 +505,7 @@ fn manifest_folder(c: &mut Cluster) {
     c.wait("the broken one to be reported", |c| c.kubectl("get addons -A -o wide").contains("broken"));
     std::fs::remove_file(&good).unwrap();
     std::fs::remove_file(&bad).unwrap();
-    c.wait("its objects to go", |c| c.try_kubectl("get namespace from-folder").is_none());
+    c.wait("its objects to be deleted", |c| c.try_kubectl("get namespace from-folder").is_none());
 }
 
 fn every_kubectl(c: &mut Cluster) {
@@ -535,7 +535,7 @@ fn delete(c: &mut Cluster) {
     c.apply("apply -f -", &web(2));
     c.kubectl("rollout status deployment/web --timeout=60s");
     assert_eq!(c.kubectl("delete deployment web"), "deployment.apps \"web\" deleted");
-    c.wait("its pods to go", |c| c.kubectl("get pods -o name").is_empty());
+    c.wait("its pods to be deleted", |c| c.kubectl("get pods -o name").is_empty());
     c.kubectl("create namespace short-lived");
     c.kubectl("create configmap inside -n short-lived");
     c.kubectl("delete namespace short-lived --timeout=60s");

@@ -10,7 +10,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 
 /// Sends a request. Returns the status code and message.
-async fn answer(client: &kube::Client, method: &str, path: &str, kind: &str, body: Vec<u8>) -> (u16, String) {
+async fn send(client: &kube::Client, method: &str, path: &str, kind: &str, body: Vec<u8>) -> (u16, String) {
     let request = Request::builder().method(method).uri(path).header("content-type", kind).body(body).unwrap();
     match client.request_text(request).await {
         Ok(text) => (200, text),
@@ -84,23 +84,23 @@ async fn invalid_requests_are_rejected_and_change_nothing() {
         ("POST", "/api/v1/namespaces/nowhere/configmaps", JSON, named("x"), 404, "namespaces \"nowhere\" not found"),
     ];
     let mut wrong = Vec::new();
-    for (method, path, kind, body, code, words) in refused {
-        let (got, message) = answer(&client, method, path, kind, body.clone().into_bytes()).await;
-        if got != *code || !message.contains(words) {
-            wrong.push(format!("{method} {path}: want {code} {words:?}, got {got} {message:?}"));
+    for (method, path, kind, body, code, expected) in refused {
+        let (got, message) = send(&client, method, path, kind, body.clone().into_bytes()).await;
+        if got != *code || !message.contains(expected) {
+            wrong.push(format!("{method} {path}: want {code} {expected:?}, got {got} {message:?}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let (_, left) = answer(&client, "GET", "/api/v1/namespaces/default/configmaps/x", JSON, Vec::new()).await;
+    let (_, left) = send(&client, "GET", "/api/v1/namespaces/default/configmaps/x", JSON, Vec::new()).await;
     assert_eq!(left, "configmaps \"x\" not found");
 }
 
 #[tokio::test]
 async fn unauthenticated_clients_can_check_health_but_not_read_objects() {
     let server = Server::start().await;
-    let nobody = server.client(|config| config.auth_info = Default::default()).await;
-    assert_eq!(answer(&nobody, "GET", "/livez", JSON, Vec::new()).await, (200, "ok".to_owned()));
-    let (code, message) = answer(&nobody, "GET", MAPS, JSON, Vec::new()).await;
+    let anonymous = server.client(|config| config.auth_info = Default::default()).await;
+    assert_eq!(send(&anonymous, "GET", "/livez", JSON, Vec::new()).await, (200, "ok".to_owned()));
+    let (code, message) = send(&anonymous, "GET", MAPS, JSON, Vec::new()).await;
     assert!(code == 403 || code == 401, "{code} {message}");
     let forger = server
         .client(|config| {
@@ -108,5 +108,5 @@ async fn unauthenticated_clients_can_check_health_but_not_read_objects() {
             config.auth_info.token = Some("eyJhbGciOiJub25lIn0.eyJzdWIiOiJzeXN0ZW06YWRtaW4ifQ.".to_owned().into());
         })
         .await;
-    assert_eq!(answer(&forger, "GET", MAPS, JSON, Vec::new()).await, (401, "Unauthorized".to_owned()));
+    assert_eq!(send(&forger, "GET", MAPS, JSON, Vec::new()).await, (401, "Unauthorized".to_owned()));
 }

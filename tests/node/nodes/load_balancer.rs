@@ -45,7 +45,7 @@ pub fn pool_addresses_fail_over(site: &Site) {
     assert_eq!(site.kubectl("get node n2 -o jsonpath={.status.addresses[*].address}"), "192.0.2.2 2001:db8::2 n2");
     site.kubectl(r#"patch service web -p {"spec":{"type":"NodePort"}}"#);
     site.wait("the addresses to be released", |site| ADDRESSES.iter().all(|(ip, _)| site.holders(ip).is_empty()));
-    site.wait("the condition to go", |site| {
+    site.wait("the condition to be removed", |site| {
         !site.kubectl("get service web -o jsonpath={.status}").contains("skiff.io")
     });
 }

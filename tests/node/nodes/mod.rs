@@ -130,7 +130,7 @@ spec:
     site.wait("9 of 9 connections without policies", |site| unreachable(site).is_empty());
 }
 
-/// A pod that may send nothing tries from its first moment, and nothing ever gets through.
+/// A pod whose egress is denied sends from its start, and no packet gets through.
 fn isolates_from_the_first_packet(site: &Site) {
     site.apply(
         "
@@ -144,10 +144,10 @@ spec: {podSelector: {matchLabels: {role: closed}}, policyTypes: [Egress]}
     site.wait("a pod without a policy", |site| site.exec("friend", &format!("fetch {ip}")) == "open");
     site.run_pod("closed", "n1", &format!("echo answer=$(fetch {ip} 2>/dev/null); sleep 1000"));
     site.wait("its first attempt", |site| site.try_kubectl("logs closed").is_ok_and(|log| !log.is_empty()));
-    assert_eq!(site.kubectl("logs closed"), "answer=", "a packet got out before the policy held");
+    assert_eq!(site.kubectl("logs closed"), "answer=", "a packet got out before the policy was enforced");
 }
 
-/// A client asks all the time while every skiff is started again.
+/// A client sends requests continuously while every skiff restarts.
 fn connections_outlast_a_restart(site: &mut Site) {
     let (_, node, ip) = pods(site).into_iter().find(|(_, node, _)| node == "n2").unwrap();
     site.run_pod("client", "n1", &format!("while sleep 0.1; do echo answer=$(fetch {ip}); done"));
@@ -190,7 +190,7 @@ fn another_backend_takes_over(site: &mut Site) {
     site.launch(1);
     site.wait("the API", |site| site.try_kubectl("get nodes").is_ok());
     (2..=3).for_each(|number| site.launch(number));
-    site.wait("the VXLAN links to go", |site| {
+    site.wait("the VXLAN links to be removed", |site| {
         site.machines().all(|it| site.output(it, "ip", "link show type vxlan").is_empty())
     });
     site.wait("9 of 9 connections over host-gw", |site| unreachable(site).is_empty());

@@ -13,8 +13,8 @@ use sha2::Digest;
 use crate::image;
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
-/// Of debug builds on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Allows for debug builds on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Site {
     dir: tempfile::TempDir,
@@ -41,7 +41,7 @@ pub fn mac(number: usize) -> String {
     format!("02:00:00:00:00:{number:02x}")
 }
 
-fn told(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -104,12 +104,13 @@ impl Site {
         self.curl(&format!("{identity} https://{host}:6443/readyz")) == "ok"
     }
 
-    /// What a client in the LAN receives.
+    /// The response that a client in the LAN receives.
     pub fn curl(&self, line: &str) -> String {
         self.output("lan", "curl", &format!("-s --noproxy * --connect-timeout 2 -m 10 {line}"))
     }
 
-    /// What a program prints in the network of a machine, or of the `lan`. Arguments are the words of `line`.
+    /// Runs a program in the network namespace of a machine, or of the `lan`, and returns its output. Arguments are the
+    /// words of `line`.
     pub fn output(&self, place: impl ToString, program: &str, line: &str) -> String {
         let output = self.command(place, program).args(line.split(' ')).output().unwrap();
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -158,7 +159,7 @@ impl Site {
         number
     }
 
-    /// Gives a machine the address 192.0.2.`last`, and the like of IPv6, instead of those that it has.
+    /// Replaces a machine's addresses with 192.0.2.`last` and its IPv6 equivalent.
     pub fn set_address(&self, number: usize, last: usize) {
         let space = self.space(&number.to_string());
         run("ip", &["-n", &space, "address", "flush", "dev", "eth0", "scope", "global"]);
@@ -183,7 +184,7 @@ impl Site {
         self.machines[number - 1].process = Some(process);
     }
 
-    /// Ends the skiff of a machine without a word of warning. Its pods go on.
+    /// Kills the skiff of a machine. Its pods keep running.
     pub fn kill(&mut self, number: usize) {
         let mut process = self.machines[number - 1].process.take().expect("a running skiff");
         process.kill().unwrap();
@@ -233,7 +234,7 @@ impl Site {
         run("ctr", &["-a", &socket, "-n", "k8s.io", "images", "import", archive.to_str().unwrap()]);
     }
 
-    /// What kubectl prints, if it succeeds. Arguments are the words of `line`.
+    /// kubectl's output, if it succeeds. Arguments are the words of `line`.
     pub fn try_kubectl(&self, line: &str) -> Result<String, String> {
         self.kubectl_with(&line.split(' ').collect::<Vec<_>>(), None)
     }
@@ -259,7 +260,7 @@ impl Site {
         status("podIP")
     }
 
-    /// What a shell command prints in a pod; nothing if it fails.
+    /// The output of a shell command in a pod; empty if it fails.
     pub fn exec(&self, pod: &str, script: &str) -> String {
         self.kubectl_with(&["exec", pod, "--", "sh", "-c", script], None).unwrap_or_default()
     }
@@ -275,7 +276,7 @@ impl Site {
         let output = child.wait_with_output().unwrap();
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned()),
-            false => Err(told(&output)),
+            false => Err(output_text(&output)),
         }
     }
 
@@ -289,13 +290,13 @@ impl Site {
     pub fn wait(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let started = Instant::now();
         while !holds(self) {
-            assert!(started.elapsed() < PATIENCE, "waited too long for {what}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");
             std::thread::sleep(Duration::from_millis(100));
         }
         println!("{:.1?} for {what}", started.elapsed());
     }
 
-    /// What somebody who reads a failed run needs.
+    /// Diagnostics for a failed run.
     pub fn describe(&self) -> String {
         let mut text = String::new();
         for line in ["get nodes,pods -A -o wide", "get events -A"] {
@@ -306,7 +307,7 @@ impl Site {
             let tail: Vec<&str> = log.lines().rev().take(15).collect();
             text += &format!("--- log of n{number}\n{}\n", tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
             for args in [["-d", "address"], ["route", "show"], ["-6", "route"]] {
-                text += &told(&self.command(number, "ip").args(args).output().unwrap());
+                text += &output_text(&self.command(number, "ip").args(args).output().unwrap());
             }
         }
         text

@@ -1,7 +1,7 @@
-//! What clients and watchers were told by real servers, in the form in which the simulator's judges read it.
+//! Records what clients and watchers observed on real servers, in the format of the simulator's checkers.
 //!
-//! HTTP tells less than the store: a deletion is answered without its revision, and an event without the
-//! one before it. Both follow from the objects' uids and values, of which none is used twice.
+//! HTTP exposes less than the store: a delete response has no revision, and an event lacks the previous revision. Both
+//! are derived from the objects' UIDs and values, which are unique.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ pub struct Record {
     moment: Arc<AtomicU64>,
     /// No request that begins now may fail.
     strict: Arc<AtomicBool>,
-    /// Requests on their way that must not fail.
+    /// In-flight requests that must not fail.
     strict_open: Arc<AtomicUsize>,
 }
 
@@ -27,16 +27,16 @@ struct Inner {
     /// Operations that deleted the object of this uid.
     deletions: Vec<(usize, String)>,
     sessions: Vec<Session>,
-    /// Revision and key of the end of each object, by uid.
+    /// Revision and key of each object's deletion, by UID.
     ended: BTreeMap<String, (u64, Name)>,
     faults: Vec<String>,
-    /// Requests that failed when none was to.
+    /// Requests that failed while failures were forbidden.
     failed: Vec<String>,
     newest: u64,
 }
 
-/// An event as HTTP tells it.
-pub struct Heard {
+/// A watch event as received over HTTP.
+pub struct WatchEvent {
     pub key: Name,
     pub revision: u64,
     pub value: u64,
@@ -51,7 +51,7 @@ pub enum Kind {
     Deleted,
 }
 
-pub struct Judged {
+pub struct CheckSummary {
     pub ops: usize,
     pub lost: usize,
     pub events: usize,
@@ -63,7 +63,7 @@ impl Record {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next place in the sequence of all that happens.
+    /// Advances the logical clock.
     pub fn now(&self) -> u64 {
         self.moment.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -77,7 +77,7 @@ impl Record {
         inner.ops.push(Op { client, call, invoked, answer, answered });
     }
 
-    /// A deletion was acknowledged; when it was, watchers will tell.
+    /// Records an acknowledged deletion. Its revision comes from the watchers later.
     pub fn deleted(&self, client: usize, call: Call, invoked: u64, uid: String) {
         let answered = self.now();
         let mut inner = self.lock();
@@ -102,12 +102,12 @@ impl Record {
         self.lock().failed.push(what);
     }
 
-    /// From now on no request may begin that fails; or again any.
+    /// Sets whether requests that start from now on must succeed.
     pub fn forbid_failures(&self, strict: bool) {
         self.strict.store(strict, Ordering::SeqCst);
     }
 
-    /// One begins that must not fail; false if it may.
+    /// Registers the start of a request. Returns whether it must succeed.
     pub fn strict_begins(&self) -> bool {
         let is_strict = self.strict.load(Ordering::SeqCst);
         self.strict_open.fetch_add(usize::from(is_strict), Ordering::SeqCst);
@@ -118,17 +118,17 @@ impl Record {
         self.strict_open.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// Whether one that must not fail is still on its way.
+    /// Whether a request that must succeed is still in flight.
     pub fn awaits_strict(&self) -> bool {
         self.strict_open.load(Ordering::SeqCst) > 0
     }
 
-    /// The requests that failed when none was to.
+    /// The requests that failed while failures were forbidden.
     pub fn failures(&self) -> Vec<String> {
         self.lock().failed.clone()
     }
 
-    /// Begins a session of a watch; tells its number.
+    /// Starts a watch session and returns its index.
     pub fn session(&self, watcher: usize, server: usize, from: u64, resumes: bool) -> usize {
         let mut inner = self.lock();
         let prefix: Name = "".into();
@@ -141,39 +141,39 @@ impl Record {
         self.lock().sessions[session].items.push((now, Item::Bookmark(at)));
     }
 
-    /// What the object held before is filled in at the end.
-    pub fn event(&self, session: usize, heard: Heard) {
+    /// Records an event. The object's previous revision is filled in at the end.
+    pub fn event(&self, session: usize, received: WatchEvent) {
         let now = self.now();
         let mut inner = self.lock();
-        let Heard { key, revision, value, uid, kind } = heard;
-        let told = match kind {
+        let WatchEvent { key, revision, value, uid, kind } = received;
+        let observed = match kind {
             Kind::Added => ObservedEvent { revision, key, value: Some(value), before: 0 },
-            Kind::Modified => ObservedEvent { revision, key, value: Some(value), before: UNTOLD },
+            Kind::Modified => ObservedEvent { revision, key, value: Some(value), before: UNRESOLVED },
             Kind::Deleted => {
                 let known = inner.ended.insert(uid.clone(), (revision, key.clone()));
                 if known.is_some_and(|known| known != (revision, key.clone())) {
-                    inner.faults.push(format!("{key} of uid {uid} ended twice, at {revision} too"));
+                    inner.faults.push(format!("{key} of uid {uid} was deleted twice, again at {revision}"));
                 }
-                // What it held last is told instead; see [`before`].
-                ObservedEvent { revision, key, value: None, before: UNTOLD + value }
+                // The event carries the last value instead; see [`before`].
+                ObservedEvent { revision, key, value: None, before: UNRESOLVED + value }
             }
         };
-        inner.sessions[session].items.push((now, Item::Event(told)));
+        inner.sessions[session].items.push((now, Item::Event(observed)));
     }
 
     pub fn session_end(&self, session: usize) -> u64 {
         self.lock().sessions[session].end()
     }
 
-    /// What the judges say of it all.
-    pub fn judge(&self) -> Result<Judged, Fault> {
+    /// Runs the checkers on the history.
+    pub fn judge(&self) -> Result<CheckSummary, Fault> {
         let mut inner = std::mem::take(&mut *self.lock());
         if let Some(fault) = inner.faults.pop() {
             return Err(Fault(fault));
         }
         for (op, uid) in std::mem::take(&mut inner.deletions) {
             let Some((revision, _)) = inner.ended.get(&uid) else {
-                return Err(Fault(format!("no watcher was told of the end of {uid}: {:?}", inner.ops[op])));
+                return Err(Fault(format!("no watcher observed the deletion of {uid}: {:?}", inner.ops[op])));
             };
             inner.ops[op].answer = Answer::Written { revision: *revision };
         }
@@ -184,17 +184,17 @@ impl Record {
         }
         check::judge(&inner.ops, &inner.sessions, |_| false, true)?;
         let events = inner.sessions.iter().map(|session| session.items.len()).sum();
-        Ok(Judged { ops: inner.ops.len(), lost, events, sessions: inner.sessions.len() })
+        Ok(CheckSummary { ops: inner.ops.len(), lost, events, sessions: inner.sessions.len() })
     }
 }
 
-/// Stands for the revision before, until it is known; plus the value that a deleted object held.
-const UNTOLD: u64 = 1 << 48;
+/// Placeholder for an unresolved previous revision. For a deletion, the object's last value is added to it.
+const UNRESOLVED: u64 = 1 << 48;
 
-/// At which revision each value was written.
+/// The revision at which each value was written.
 fn revisions(inner: &Inner) -> BTreeMap<u64, u64> {
     let items = inner.sessions.iter().flat_map(|session| &session.items);
-    let told = items.filter_map(|(_, item)| match item {
+    let observed = items.filter_map(|(_, item)| match item {
         Item::Event(ObservedEvent { value: Some(value), revision, .. }) => Some((*value, *revision)),
         Item::Event(_) | Item::Bookmark(_) => None,
     });
@@ -207,27 +207,27 @@ fn revisions(inner: &Inner) -> BTreeMap<u64, u64> {
         Answer::Read { object } => object.iter().copied().collect(),
         _ => Vec::<Seen>::new(),
     });
-    told.chain(written).chain(seen.map(|seen| (seen.value, seen.revision))).collect()
+    observed.chain(written).chain(seen.map(|seen| (seen.value, seen.revision))).collect()
 }
 
-/// Fills in which revision each event's object had before.
+/// Fills in the previous revision of each event's object.
 fn before(session: &mut Session, given: &BTreeMap<u64, u64>) -> Result<(), Fault> {
     let mut held: BTreeMap<Name, u64> = BTreeMap::new();
     for (_, item) in &mut session.items {
-        let Item::Event(told) = item else { continue };
-        if let Some(value) = told.before.checked_sub(UNTOLD) {
-            told.before = match told.value {
+        let Item::Event(observed) = item else { continue };
+        if let Some(value) = observed.before.checked_sub(UNRESOLVED) {
+            observed.before = match observed.value {
                 None => match given.get(&value) {
                     Some(revision) => *revision,
-                    None => return Err(Fault(format!("{} ended with {value}, which nobody wrote", told.key))),
+                    None => return Err(Fault(format!("{} was deleted with unknown value {value}", observed.key))),
                 },
-                Some(_) => match held.get(&told.key) {
-                    Some(0) => return Err(Fault(format!("{told:?} changed after it had ended"))),
+                Some(_) => match held.get(&observed.key) {
+                    Some(0) => return Err(Fault(format!("{observed:?} changed after its deletion"))),
                     known => known.copied().unwrap_or(0),
                 },
             };
         }
-        held.insert(told.key.clone(), if told.value.is_some() { told.revision } else { 0 });
+        held.insert(observed.key.clone(), if observed.value.is_some() { observed.revision } else { 0 });
     }
     Ok(())
 }

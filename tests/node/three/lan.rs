@@ -1,5 +1,5 @@
-//! A network of namespaces with this program in the middle: every frame passes here, and is late, lost or
-//! refused as the weather says. So it needs no more of the kernel than namespaces and TAP cards.
+//! A LAN of network namespaces with this program as the switch: it forwards, delays or drops every frame. The kernel
+//! only has to provide namespaces and TAP devices.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -15,36 +15,36 @@ use skiff::base::rand::{RandRef, SystemRand};
 use super::tap;
 
 const FRAME_BYTES_MAX: usize = 2_048;
-/// This program's own card.
+/// The index of this program's own interface.
 pub const CLIENT: usize = 0;
 
-/// Clones are the same network; the last one takes it away.
+/// Clones share the network; dropping the last one removes it.
 #[derive(Clone)]
 pub struct Lan(Arc<Inner>);
 
 struct Inner {
     name: String,
     subnet: u32,
-    cards: Vec<File>,
-    weather: Mutex<Weather>,
-    late: Mutex<Late>,
+    taps: Vec<File>,
+    impairments: Mutex<Impairments>,
+    delayed: Mutex<DelayQueue>,
     arrived: Condvar,
 }
 
-/// What happens to frames between servers; those from and to the client are only cut.
-struct Weather {
+/// Impairments of frames between servers. Only cuts apply to the client's frames.
+struct Impairments {
     delay: Duration,
     loss_percent: u64,
-    /// The machine whose link has the delay and the loss; all if there is none.
+    /// The machine whose link has the delay and the loss; `None` means all.
     only: Option<usize>,
-    /// From whom to whom nothing gets.
+    /// Blocked (source, destination) pairs.
     cuts: BTreeSet<(usize, usize)>,
     rand: RandRef,
-    carried: u64,
+    forwarded: u64,
 }
 
 #[derive(Default)]
-struct Late {
+struct DelayQueue {
     frames: BinaryHeap<Reverse<(Instant, u64, usize, Vec<u8>)>>,
     count: u64,
     has_ended: bool,
@@ -61,17 +61,17 @@ impl Lan {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let id = std::process::id() + 83 * COUNT.fetch_add(1, Ordering::Relaxed);
         let (name, subnet) = (format!("skl{}", id % 100_000), id % 250);
-        let mut cards = Vec::new();
+        let mut taps = Vec::new();
         for number in 0..=servers {
-            let card = format!("{name}c{number}");
-            cards.push(tap::open(&card).expect("a card: is there /dev/net/tun?"));
+            let device = format!("{name}c{number}");
+            taps.push(tap::open(&device).expect("a TAP device: does /dev/net/tun exist?"));
             let hardware = format!("02:5f:00:00:00:{number:02x}");
-            run("ip", &["link", "set", &card, "address", &hardware]);
+            run("ip", &["link", "set", &device, "address", &hardware]);
             let mut ip: Vec<String> = Vec::new();
             if number != CLIENT {
                 let space = format!("{name}-{number}");
                 run("ip", &["netns", "add", &space]);
-                run("ip", &["link", "set", &card, "netns", &space]);
+                run("ip", &["link", "set", &device, "netns", &space]);
                 ip = ["-n", &space].map(str::to_owned).to_vec();
                 run("ip", &["-n", &space, "link", "set", "lo", "up"]);
             }
@@ -80,25 +80,31 @@ impl Lan {
                 let all: Vec<&str> = ip.iter().map(String::as_str).chain(rest.iter().copied()).collect();
                 run("ip", &all);
             };
-            with(&["address", "add", &address, "dev", &card]);
-            with(&["link", "set", &card, "up"]);
+            with(&["address", "add", &address, "dev", &device]);
+            with(&["link", "set", &device, "up"]);
         }
         let rand = SystemRand::seeded(seed);
-        let weather =
-            Weather { delay: Duration::ZERO, loss_percent: 0, only: None, cuts: BTreeSet::new(), rand, carried: 0 };
-        let (late, arrived) = (Mutex::default(), Condvar::new());
-        let inner = Arc::new(Inner { name, subnet, cards, weather: Mutex::new(weather), late, arrived });
+        let impairments = Impairments {
+            delay: Duration::ZERO,
+            loss_percent: 0,
+            only: None,
+            cuts: BTreeSet::new(),
+            rand,
+            forwarded: 0,
+        };
+        let (delayed, arrived) = (Mutex::default(), Condvar::new());
+        let inner = Arc::new(Inner { name, subnet, taps, impairments: Mutex::new(impairments), delayed, arrived });
         for from in 0..=servers {
-            let (card, inner) = (inner.cards[from].try_clone().expect("a card"), Arc::downgrade(&inner));
-            std::thread::spawn(move || carry(card, from, &inner));
+            let (device, inner) = (inner.taps[from].try_clone().expect("a TAP device"), Arc::downgrade(&inner));
+            std::thread::spawn(move || forward(device, from, &inner));
         }
-        let postman = inner.clone();
-        std::thread::spawn(move || deliver_late(&postman));
+        let shared = inner.clone();
+        std::thread::spawn(move || deliver_delayed(&shared));
         Self(inner)
     }
 
-    /// Runs a command in the network of a server. Not by `ip netns exec`: that copies the mounts of the whole
-    /// machine, and keeps others' from going.
+    /// Runs a command in a server's network namespace. `ip netns exec` would copy all mounts of the machine, and keep
+    /// those of other tests busy.
     pub fn command(&self, number: usize, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args([&format!("--net=/run/netns/{}-{number}", self.0.name), program]);
@@ -109,16 +115,16 @@ impl Lan {
         format!("10.213.{}.{}", self.0.subnet, 10 + number)
     }
 
-    fn weather(&self) -> MutexGuard<'_, Weather> {
-        lock(&self.0.weather)
+    fn impairments(&self) -> MutexGuard<'_, Impairments> {
+        lock(&self.0.impairments)
     }
 
-    /// Nothing gets from `from` to `to` any more.
+    /// Drops all frames from `from` to `to`.
     pub fn cut(&self, from: usize, to: usize) {
-        self.weather().cuts.insert((from, to));
+        self.impairments().cuts.insert((from, to));
     }
 
-    /// Nothing gets from or to `alone`, as far as the others are concerned.
+    /// Partitions `alone` from `others` in both directions.
     pub fn isolate(&self, alone: usize, others: &[usize]) {
         for other in others {
             self.cut(alone, *other);
@@ -127,35 +133,35 @@ impl Lan {
     }
 
     pub fn worsen(&self, delay: Duration, loss_percent: u64) {
-        let mut weather = self.weather();
-        (weather.delay, weather.loss_percent, weather.only) = (delay, loss_percent, None);
+        let mut impairments = self.impairments();
+        (impairments.delay, impairments.loss_percent, impairments.only) = (delay, loss_percent, None);
     }
 
     /// As [`Lan::worsen`], for the link of one machine.
     pub fn worsen_link(&self, number: usize, delay: Duration, loss_percent: u64) {
-        let mut weather = self.weather();
-        (weather.delay, weather.loss_percent, weather.only) = (delay, loss_percent, Some(number));
+        let mut impairments = self.impairments();
+        (impairments.delay, impairments.loss_percent, impairments.only) = (delay, loss_percent, Some(number));
     }
 
     pub fn heal(&self) {
-        self.weather().cuts.clear();
+        self.impairments().cuts.clear();
         self.worsen(Duration::ZERO, 0);
     }
 
-    pub fn carried(&self) -> u64 {
-        self.weather().carried
+    pub fn forwarded(&self) -> u64 {
+        self.impairments().forwarded
     }
 }
 
 impl Drop for Lan {
     fn drop(&mut self) {
-        // The thread for late frames holds one more.
+        // The thread for delayed frames holds another reference.
         if Arc::strong_count(&self.0) > 2 {
             return;
         }
-        lock(&self.0.late).has_ended = true;
+        lock(&self.0.delayed).has_ended = true;
         self.0.arrived.notify_all();
-        for number in 1..self.0.cards.len() {
+        for number in 1..self.0.taps.len() {
             let _ = Command::new("ip").args(["netns", "del", &format!("{}-{number}", self.0.name)]).status();
         }
         let own = format!("{}c{CLIENT}", self.0.name);
@@ -163,12 +169,12 @@ impl Drop for Lan {
     }
 }
 
-/// Carries what comes out of one card to those it is for, until the card is gone.
-fn carry(mut card: File, from: usize, lan: &std::sync::Weak<Inner>) {
+/// Forwards the frames of one interface to their destinations until the network is removed.
+fn forward(mut device: File, from: usize, lan: &std::sync::Weak<Inner>) {
     let mut frame = vec![0; FRAME_BYTES_MAX];
     loop {
-        // While the card is down there is nothing to read, and that is an error.
-        let Ok(len) = card.read(&mut frame) else {
+        // Reads fail while the interface is down.
+        let Ok(len) = device.read(&mut frame) else {
             std::thread::sleep(Duration::from_millis(5));
             if lan.strong_count() == 0 { return } else { continue }
         };
@@ -177,7 +183,7 @@ fn carry(mut card: File, from: usize, lan: &std::sync::Weak<Inner>) {
         let Some(target) = frame.first_chunk::<6>() else { continue };
         match target[0] & 1 {
             0 => lan.pass(from, usize::from(target[5]), frame),
-            _ => (0..lan.cards.len()).filter(|to| *to != from).for_each(|to| lan.pass(from, to, frame)),
+            _ => (0..lan.taps.len()).filter(|to| *to != from).for_each(|to| lan.pass(from, to, frame)),
         }
     }
 }
@@ -185,46 +191,47 @@ fn carry(mut card: File, from: usize, lan: &std::sync::Weak<Inner>) {
 impl Inner {
     fn pass(&self, from: usize, to: usize, frame: &[u8]) {
         let delay = {
-            let mut weather = lock(&self.weather);
-            let is_affected = from != CLIENT && to != CLIENT && weather.only.is_none_or(|it| it == from || it == to);
-            let is_lost = is_affected && weather.rand.next_u64() % 100 < weather.loss_percent;
-            if is_lost || to >= self.cards.len() || weather.cuts.contains(&(from, to)) {
+            let mut impairments = lock(&self.impairments);
+            let is_affected =
+                from != CLIENT && to != CLIENT && impairments.only.is_none_or(|it| it == from || it == to);
+            let is_lost = is_affected && impairments.rand.next_u64() % 100 < impairments.loss_percent;
+            if is_lost || to >= self.taps.len() || impairments.cuts.contains(&(from, to)) {
                 return;
             }
-            weather.carried += 1;
-            if is_affected { weather.delay } else { Duration::ZERO }
+            impairments.forwarded += 1;
+            if is_affected { impairments.delay } else { Duration::ZERO }
         };
         if delay.is_zero() {
             return self.put(to, frame);
         }
-        let mut late = lock(&self.late);
-        late.count += 1;
-        let entry = (Instant::now() + delay, late.count, to, frame.to_vec());
-        late.frames.push(Reverse(entry));
+        let mut delayed = lock(&self.delayed);
+        delayed.count += 1;
+        let entry = (Instant::now() + delay, delayed.count, to, frame.to_vec());
+        delayed.frames.push(Reverse(entry));
         self.arrived.notify_all();
     }
 
     fn put(&self, to: usize, frame: &[u8]) {
-        let _ = (&self.cards[to]).write_all(frame); // a card that is full or gone loses it, as real ones do
+        let _ = (&self.taps[to]).write_all(frame); // a full or removed interface drops it
     }
 }
 
-fn deliver_late(lan: &Inner) {
-    let mut late = lock(&lan.late);
-    while !late.has_ended {
-        let wait = match late.frames.peek() {
+fn deliver_delayed(lan: &Inner) {
+    let mut delayed = lock(&lan.delayed);
+    while !delayed.has_ended {
+        let wait = match delayed.frames.peek() {
             Some(Reverse((due, ..))) => due.saturating_duration_since(Instant::now()),
             None => Duration::from_secs(1),
         };
         if wait.is_zero() {
-            if let Some(Reverse((_, _, to, frame))) = late.frames.pop() {
-                drop(late);
+            if let Some(Reverse((_, _, to, frame))) = delayed.frames.pop() {
+                drop(delayed);
                 lan.put(to, &frame);
-                late = lock(&lan.late);
+                delayed = lock(&lan.delayed);
             }
             continue;
         }
-        late = lan.arrived.wait_timeout(late, wait).unwrap_or_else(PoisonError::into_inner).0;
+        delayed = lan.arrived.wait_timeout(delayed, wait).unwrap_or_else(PoisonError::into_inner).0;
     }
 }
 

@@ -1,4 +1,4 @@
-//! A server in a namespace, on a small disk of its own.
+//! A server in a network namespace, with its own small disk.
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -17,7 +17,7 @@ use super::lan::Lan;
 use crate::admin;
 
 pub const PORT: u16 = 6443;
-/// Of a debug build on a busy machine.
+/// Allows for a debug build on a busy machine.
 pub const READY_MAX: Duration = Duration::from_secs(90);
 const DISK: &str = "size=300m,mode=0700";
 const BALLAST: &str = "ballast";
@@ -39,7 +39,7 @@ impl Machine {
         Self { number, lan: lan.clone(), dir, joins: Vec::new(), child: None }
     }
 
-    /// Makes it one that joins the cluster of `other`.
+    /// Configures the server to join the cluster of `other`.
     pub fn joining(mut self, other: &Self) -> Self {
         let token = std::fs::read_to_string(other.dir.join("disk/data/server/token")).expect("a token");
         self.joins = vec![
@@ -57,10 +57,10 @@ impl Machine {
         self.start_with("config.yaml");
     }
 
-    /// Starts it on a machine whose clock is so many seconds off: it waits for its configuration until that is so.
+    /// Starts the server with a clock offset of `secs`. It blocks on reading its configuration until the offset is set.
     pub async fn start_off(&mut self, secs: i32) {
         let pipe = self.dir.join("pipe.yaml");
-        let _ = nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU); // it may be there
+        let _ = nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU); // it may already exist
         self.start_with("pipe.yaml");
         let open = || File::options().write(true).custom_flags(nix::libc::O_NONBLOCK).open(&pipe).ok();
         let mut other_end = None;
@@ -96,7 +96,7 @@ impl Machine {
         kill(self.pid(), signal).expect("a running server");
     }
 
-    /// Sets its wall clock so many seconds off, until it ends or is set again.
+    /// Offsets the wall clock by `secs`, until the process exits or the offset is set again.
     pub fn set_clock_off(&self, secs: i32) {
         clock::set_off(self.pid(), secs);
     }
@@ -107,7 +107,7 @@ impl Machine {
         child.wait().expect("an ended server");
     }
 
-    /// Asks it to stop, and waits until it has.
+    /// Stops the server gracefully and waits for it to exit.
     pub async fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
         let mut child = self.child.take().expect("a running server");
@@ -148,17 +148,17 @@ impl Machine {
         admin::get(self.remote(), path).await
     }
 
-    /// What time it says it is to those who join.
+    /// The server's time as reported to joining nodes.
     pub async fn wall_clock(&self) -> Option<Timestamp> {
-        let asking = async {
+        let fetching = async {
             let request = http::Request::builder().uri("/v1-skiff/cacerts").body(Default::default()).ok()?;
             let response = self.remote()?.send(admin::ADMIN, request).await.ok()?;
             Timestamp::parse_rfc1123(response.headers().get("date")?.to_str().ok()?)
         };
-        tokio::time::timeout(Duration::from_secs(2), asking).await.ok()?
+        tokio::time::timeout(Duration::from_secs(2), fetching).await.ok()?
     }
 
-    /// The leader's number and the names of all that vote, as this server knows it.
+    /// The leader's number and the voters' names, according to this server.
     pub async fn members(&self) -> Option<(usize, Vec<String>)> {
         let (_, members) = self.get("/v1-skiff/members").await?;
         let members = members.as_array()?;
@@ -183,7 +183,7 @@ impl Drop for Machine {
             let _ = child.kill();
             let _ = child.wait();
         }
-        let _ = umount2(&self.dir.join("disk"), MntFlags::MNT_DETACH); // the test has ended, one way or the other
+        let _ = umount2(&self.dir.join("disk"), MntFlags::MNT_DETACH); // best-effort cleanup
     }
 }
 
@@ -191,10 +191,10 @@ pub fn binary() -> String {
     std::env::var("SKIFF_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_skiff").to_owned())
 }
 
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + READY_MAX;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "not so in time: {what}");
+    while !condition().await {
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -1,17 +1,16 @@
-//! Three real servers, each in a network namespace, with everything that befalls machines and networks,
-//! while clients read, write and watch through the API of all of them. What they were told is judged as
-//! in the simulator. Needs root and `/dev/net/tun`, and takes everything away that it made.
+//! Three real servers, each in a network namespace, under machine and network faults, while clients read, write and
+//! watch through the API of all of them. The history is checked as in the simulator. Needs root and `/dev/net/tun`, and
+//! cleans up after itself.
 //!
-//! `SKIFF_TRIAL_ROUNDS` says how often everything happens (but for the one that takes long: not in a single
-//! round), `SKIFF_TRIAL_SEED` in which order,
-//! `SKIFF_TRIAL_ONLY` names the one trouble that does; `SKIFF_BINARY` what to run instead of this build.
+//! `SKIFF_TRIAL_ROUNDS` sets how often each fault is injected (a single round skips the slow `LongAway`),
+//! `SKIFF_TRIAL_SEED` their order, `SKIFF_TRIAL_ONLY` selects one fault, and `SKIFF_BINARY` replaces this build.
 
 mod clock;
+mod faults;
 mod history;
 pub mod lan;
 pub mod machine;
 mod tap;
-mod troubles;
 mod watcher;
 mod workload;
 
@@ -23,12 +22,12 @@ use skiff::base::service::Scope;
 use skiff::object::TreePath;
 use skiff::object::tree::json;
 
+use faults::{FAULTS, Fault, Trial};
 use history::Record;
 use lan::Lan;
 use machine::{Machine, until};
-use troubles::{TROUBLES, Trial, Trouble};
 use watcher::Watcher;
-use workload::{Came, NAMESPACE, PATH, Servers, Worker, ask};
+use workload::{NAMESPACE, Outcome, PATH, Servers, Worker, send};
 
 const SERVERS: usize = 3;
 const WORKERS: usize = 8;
@@ -38,10 +37,10 @@ fn setting(name: &str, usual: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_keep_their_promises_whatever_befalls_them() {
+async fn three_servers_stay_consistent_under_faults() {
     let (rounds, seed) = (setting("SKIFF_TRIAL_ROUNDS", 1), setting("SKIFF_TRIAL_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
-    // One more for each that is replaced.
+    // One spare namespace for each replaced server.
     let lan = Lan::new(SERVERS + rounds as usize, seed);
     let mut machines = found(root.path(), &lan).await;
     let servers: Servers = Arc::new(RwLock::new(
@@ -53,12 +52,12 @@ async fn three_servers_keep_their_promises_whatever_befalls_them() {
     let worker = |number| {
         let rand = SystemRand::seeded(seed * 100 + number as u64);
         let known = Default::default();
-        Worker { number, servers: servers.clone(), rand, record: record.clone(), known, shunned: None }
+        Worker { number, servers: servers.clone(), rand, record: record.clone(), known, avoided: None }
     };
     let working: Vec<_> = (0..WORKERS).map(|number| tokio::spawn(worker(number).run(stop.clone()))).collect();
     let watcher = |number| {
-        let (wanders, servers, record) = (number == SERVERS, servers.clone(), record.clone());
-        Watcher { number, place: number, wanders, servers, record, from: first }
+        let (rotates, servers, record) = (number == SERVERS, servers.clone(), record.clone());
+        Watcher { number, server_index: number, rotates, servers, record, from: first }
     };
     let end = Scope::root("watchers");
     let watching: Vec<_> = (0..=SERVERS).map(|number| tokio::spawn(watcher(number).run(end.clone()))).collect();
@@ -66,23 +65,23 @@ async fn three_servers_keep_their_promises_whatever_befalls_them() {
     let began = Instant::now();
     let mut trial = Trial { root: root.path(), lan: &lan, machines: &mut machines, servers: &servers, record: &record };
     for _ in 0..rounds {
-        let mut troubles = TROUBLES.to_vec();
+        let mut faults = FAULTS.to_vec();
         match std::env::var("SKIFF_TRIAL_ONLY") {
-            Ok(only) => troubles.retain(|trouble| format!("{trouble:?}") == only),
-            // A debug build takes minutes for it.
-            Err(_) if rounds == 1 => troubles.retain(|trouble| *trouble != Trouble::LongAway),
+            Ok(only) => faults.retain(|fault| format!("{fault:?}") == only),
+            // It takes minutes in a debug build.
+            Err(_) if rounds == 1 => faults.retain(|fault| *fault != Fault::LongAway),
             Err(_) => (),
         }
         if rounds > 1 {
-            troubles.sort_by_cached_key(|_| rand.next_u64());
+            faults.sort_by_cached_key(|_| rand.next_u64());
         }
         if !clock::CAN_BE_SET {
-            troubles.retain(|trouble| !trouble.sets_clocks());
-            println!("SKIPPED: all that sets clocks, for it is written for x86-64 alone");
+            faults.retain(|fault| !fault.sets_clocks());
+            println!("SKIPPED: clock faults, which are implemented only for x86-64");
         }
-        for trouble in troubles {
-            trial.suffer(trouble).await;
-            println!("{:6.1} s, {:6} writes: {trouble:?}", began.elapsed().as_secs_f64(), record.written());
+        for fault in faults {
+            trial.inject(fault).await;
+            println!("{:6.1} s, {:6} writes: {fault:?}", began.elapsed().as_secs_f64(), record.written());
         }
     }
     stop.cancel();
@@ -91,24 +90,24 @@ async fn three_servers_keep_their_promises_whatever_befalls_them() {
     }
     end.cancel();
     for watcher in watching {
-        tokio::time::timeout(machine::READY_MAX, watcher).await.expect("all is told in time").expect("a watcher");
+        tokio::time::timeout(machine::READY_MAX, watcher).await.expect("watchers catch up in time").expect("a watcher");
     }
     let failed = record.failures();
     assert!(failed.is_empty(), "{} requests failed:\n{}\n{}", failed.len(), failed.join("\n"), trial.logs());
-    let judged = record.judge().unwrap_or_else(|fault| panic!("{fault}\n{}", trial.logs()));
+    let summary = record.judge().unwrap_or_else(|fault| panic!("{fault}\n{}", trial.logs()));
     println!(
         "{} operations, {} of them without an answer, {} events in {} watches, {} frames: no fault",
-        judged.ops,
-        judged.lost,
-        judged.events,
-        judged.sessions,
-        lan.carried()
+        summary.ops,
+        summary.lost,
+        summary.events,
+        summary.sessions,
+        lan.forwarded()
     );
     let enough = if std::env::var("SKIFF_TRIAL_ONLY").is_ok() { 50 } else { 500 };
-    assert!(judged.ops > enough && judged.events > enough, "hardly anything happened");
+    assert!(summary.ops > enough && summary.events > enough, "too few operations or events");
 }
 
-/// The first founds the cluster, the others join it.
+/// The first server initializes the cluster, the others join it.
 pub async fn found(root: &std::path::Path, lan: &Lan) -> Vec<Machine> {
     let mut machines: Vec<Machine> = Vec::new();
     for number in 1..=SERVERS {
@@ -120,16 +119,19 @@ pub async fn found(root: &std::path::Path, lan: &Lan) -> Vec<Machine> {
         machine.ready().await;
         machines.push(machine);
     }
-    until("all vote", async || machines[0].members().await.is_some_and(|(_, voters)| voters.len() == SERVERS)).await;
+    until("all servers are voters", async || {
+        machines[0].members().await.is_some_and(|(_, voters)| voters.len() == SERVERS)
+    })
+    .await;
     machines
 }
 
-/// Makes the place for the objects; tells a revision at which none is there.
+/// Creates the test namespace. Returns a revision at which it has no test objects.
 async fn begin(servers: &Servers) -> u64 {
     let remote = servers.read().expect("the servers")[0].clone();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
-    let made = ask(&remote, "POST", "/api/v1/namespaces", Some(namespace)).await;
-    assert!(matches!(made, Came::Answer(201, _)), "{made:?}");
-    let Came::Answer(200, list) = ask(&remote, "GET", PATH, None).await else { panic!("no list") };
+    let made = send(&remote, "POST", "/api/v1/namespaces", Some(namespace)).await;
+    assert!(matches!(made, Outcome::Answer(201, _)), "{made:?}");
+    let Outcome::Answer(200, list) = send(&remote, "GET", PATH, None).await else { panic!("no list") };
     list.text("metadata.resourceVersion").parse().expect("a revision")
 }

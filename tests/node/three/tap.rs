@@ -1,6 +1,6 @@
-//! A network card whose frames this program reads and writes.
+//! A TAP device whose frames this program reads and writes.
 
-#![allow(unsafe_code)] // the kernel gives a card a name by an ioctl, and there is no other way
+#![allow(unsafe_code)] // naming a TAP device requires an ioctl
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -18,7 +18,7 @@ pub struct Request {
 
 nix::ioctl_write_ptr_bad!(set_interface, 0x4004_54ca, Request);
 
-/// A new card of this name; it goes with the file.
+/// Creates a TAP device. Closing the file removes it.
 pub fn open(name: &str) -> std::io::Result<File> {
     let file = File::options().read(true).write(true).open("/dev/net/tun")?;
     let mut request = Request { name: [0; 16], flags: FLAGS, rest: [0; 22] };

@@ -1,5 +1,4 @@
-//! Those who read and write through the API of any server, each one thing at a time, and write down what
-//! they were told.
+//! Clients that read and write through the API of any server, one request at a time, and record the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,55 +16,55 @@ use skiff::sim::check::history::{Answer, Call, Change, Name, Seen, Want};
 use super::history::Record;
 use crate::admin::ADMIN;
 
-/// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// And while none may fail, though a server that starts takes the whole of a small machine.
-const GREAT_PATIENCE: Duration = Duration::from_secs(20);
-/// How long a server is asked less that did not answer.
-const SHUNNED: Duration = Duration::from_secs(2);
+/// Request timeout.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Request timeout while failures are forbidden: a starting server can saturate a small machine.
+const STRICT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an unresponsive server is mostly avoided.
+const AVOID_FOR: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(10);
 const NAMES: u64 = 6;
 pub const NAMESPACE: &str = "trial";
-/// Where the objects are.
+/// The collection of the test objects.
 pub const PATH: &str = "/api/v1/namespaces/trial/configmaps";
-/// Page of a list.
+/// Page size of lists.
 const LIMIT: usize = 3;
 
-/// The servers' clients, by number; those that are replaced change.
+/// The client of each server, by index. Replacing a server replaces its entry.
 pub type Servers = Arc<std::sync::RwLock<Vec<Arc<RemoteBackend>>>>;
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Debug)]
-pub enum Came {
+pub enum Outcome {
     Answer(u16, Tree),
-    /// It certainly never arrived.
+    /// The request was never sent.
     Unsent,
-    /// It may have happened.
+    /// The request may have taken effect.
     Lost,
 }
 
-pub async fn ask(remote: &RemoteBackend, method: &str, path: &str, body: Option<Tree>) -> Came {
-    ask_within(PATIENCE, remote, method, path, body).await
+pub async fn send(remote: &RemoteBackend, method: &str, path: &str, body: Option<Tree>) -> Outcome {
+    send_within(TIMEOUT, remote, method, path, body).await
 }
 
-async fn ask_within(patience: Duration, remote: &RemoteBackend, method: &str, path: &str, body: Option<Tree>) -> Came {
+async fn send_within(limit: Duration, remote: &RemoteBackend, method: &str, path: &str, body: Option<Tree>) -> Outcome {
     let body = body.map_or_else(Bytes::new, |tree| tree.to_string().into());
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
     let request = request.header("accept", "application/json").body(body.into()).expect("a request");
-    let asking = async {
+    let sending = async {
         match remote.deliver(ADMIN, request).await {
-            Err(failure) if !failure.was_sent => Came::Unsent,
-            Err(_) => Came::Lost,
+            Err(failure) if !failure.was_sent => Outcome::Unsent,
+            Err(_) => Outcome::Lost,
             Ok(response) => {
                 let code = response.status().as_u16();
                 match read(response.into_body()).await {
-                    Ok(body) => Came::Answer(code, serde_json::from_slice(&body).unwrap_or_default()),
-                    Err(_) => Came::Lost,
+                    Ok(body) => Outcome::Answer(code, serde_json::from_slice(&body).unwrap_or_default()),
+                    Err(_) => Outcome::Lost,
                 }
             }
         }
     };
-    tokio::time::timeout(patience, asking).await.unwrap_or(Came::Lost)
+    tokio::time::timeout(limit, sending).await.unwrap_or(Outcome::Lost)
 }
 
 pub struct Worker {
@@ -73,9 +72,9 @@ pub struct Worker {
     pub servers: Servers,
     pub rand: RandRef,
     pub record: Record,
-    /// What it last saw of each object.
+    /// The last observed state of each object.
     pub known: BTreeMap<Name, Option<Seen>>,
-    pub shunned: Option<(usize, Instant)>,
+    pub avoided: Option<(usize, Instant)>,
 }
 
 impl Worker {
@@ -97,30 +96,32 @@ impl Worker {
         self.rand.next_u64() % sides
     }
 
-    /// Asks any server.
-    async fn ask(&mut self, method: &str, path: &str, body: Option<Tree>) -> Came {
-        let place = self.pick();
-        let remote = self.servers.read().expect("the servers")[place].clone();
+    /// Sends a request to a random server.
+    async fn send(&mut self, method: &str, path: &str, body: Option<Tree>) -> Outcome {
+        let server_index = self.pick();
+        let remote = self.servers.read().expect("the servers")[server_index].clone();
         let forbidden = self.record.strict_begins();
-        let patience = if forbidden { GREAT_PATIENCE } else { PATIENCE };
-        let came = ask_within(patience, &remote, method, path, body).await;
+        let limit = if forbidden { STRICT_TIMEOUT } else { TIMEOUT };
+        let outcome = send_within(limit, &remote, method, path, body).await;
         if forbidden {
             self.record.strict_ended();
         }
-        if let (true, Came::Lost | Came::Answer(500.., _)) = (forbidden, &came) {
-            self.record.failed(format!("{method} {path} at server {place}: {came:?}"));
+        if let (true, Outcome::Lost | Outcome::Answer(500.., _)) = (forbidden, &outcome) {
+            self.record.failed(format!("{method} {path} at server {server_index}: {outcome:?}"));
         }
-        if !matches!(came, Came::Answer(..500, _)) {
-            self.shunned = Some((place, Instant::now()));
+        if !matches!(outcome, Outcome::Answer(..500, _)) {
+            self.avoided = Some((server_index, Instant::now()));
         }
-        came
+        outcome
     }
 
-    /// Any server, though seldom one that did not answer a moment ago.
+    /// Picks a random server, but rarely one that recently failed to respond.
     fn pick(&self) -> usize {
         let any = self.below(self.servers.read().expect("the servers").len() as u64) as usize;
-        match self.shunned {
-            Some((place, when)) if place == any && when.elapsed() < SHUNNED && self.below(8) != 0 => self.pick(),
+        match self.avoided {
+            Some((server_index, when)) if server_index == any && when.elapsed() < AVOID_FOR && self.below(8) != 0 => {
+                self.pick()
+            }
             _ => any,
         }
     }
@@ -146,11 +147,11 @@ impl Worker {
         };
         let call = Call::Write(vec![Change { key: key.clone(), want, value: Some(value) }]);
         let invoked = self.record.now();
-        let came = self.ask(method, &path, Some(object)).await;
+        let outcome = self.send(method, &path, Some(object)).await;
         self.known.remove(&key);
-        let answer = match came {
-            Came::Unsent => return,
-            Came::Answer(200 | 201, tree) => {
+        let answer = match outcome {
+            Outcome::Unsent => return,
+            Outcome::Answer(200 | 201, tree) => {
                 let seen = seen(&tree);
                 if seen.value != value {
                     self.record.fault(format!("{call:?} was answered with {seen:?}"));
@@ -158,15 +159,15 @@ impl Worker {
                 self.known.insert(key, Some(seen));
                 Answer::Written { revision: seen.revision }
             }
-            Came::Answer(404, _) => {
+            Outcome::Answer(404, _) => {
                 self.known.insert(key, None);
                 Answer::Failed { index: 0, current: None }
             }
-            Came::Answer(409, _) => {
+            Outcome::Answer(409, _) => {
                 self.refresh(key).await;
                 Answer::Refused
             }
-            Came::Answer(..) | Came::Lost => Answer::Lost,
+            Outcome::Answer(..) | Outcome::Lost => Answer::Lost,
         };
         self.record.op(self.number, call, invoked, answer);
     }
@@ -181,17 +182,17 @@ impl Worker {
         });
         let call = Call::Write(vec![Change { key: key.clone(), want, value: None }]);
         let invoked = self.record.now();
-        let came = self.ask("DELETE", &format!("{PATH}/{key}"), body).await;
+        let outcome = self.send("DELETE", &format!("{PATH}/{key}"), body).await;
         self.known.remove(&key);
-        let answer = match came {
-            Came::Unsent => return,
-            Came::Answer(200, tree) => {
+        let answer = match outcome {
+            Outcome::Unsent => return,
+            Outcome::Answer(200, tree) => {
                 let uid = tree.text("details.uid").to_owned();
                 return self.record.deleted(self.number, call, invoked, uid);
             }
-            Came::Answer(404, _) => Answer::Failed { index: 0, current: None },
-            Came::Answer(409, _) => Answer::Refused,
-            Came::Answer(..) | Came::Lost => Answer::Lost,
+            Outcome::Answer(404, _) => Answer::Failed { index: 0, current: None },
+            Outcome::Answer(409, _) => Answer::Refused,
+            Outcome::Answer(..) | Outcome::Lost => Answer::Lost,
         };
         self.record.op(self.number, call, invoked, answer);
     }
@@ -203,9 +204,9 @@ impl Worker {
 
     async fn refresh(&mut self, key: Name) {
         let invoked = self.record.now();
-        let object = match self.ask("GET", &format!("{PATH}/{key}"), None).await {
-            Came::Answer(200, tree) => Some(seen(&tree)),
-            Came::Answer(404, _) => None,
+        let object = match self.send("GET", &format!("{PATH}/{key}"), None).await {
+            Outcome::Answer(200, tree) => Some(seen(&tree)),
+            Outcome::Answer(404, _) => None,
             _ => return,
         };
         self.known.insert(key.clone(), object);
@@ -214,7 +215,7 @@ impl Worker {
 
     async fn list(&mut self) {
         let invoked = self.record.now();
-        let Came::Answer(200, list) = self.ask("GET", PATH, None).await else { return };
+        let Outcome::Answer(200, list) = self.send("GET", PATH, None).await else { return };
         let answer = self.listed(&[list]);
         self.record.op(self.number, Call::List { at: None }, invoked, answer);
     }
@@ -223,19 +224,19 @@ impl Worker {
         let at = self.record.newest().saturating_sub(self.below(40));
         let path = format!("{PATH}?resourceVersion={at}&resourceVersionMatch=Exact");
         let invoked = self.record.now();
-        // Too long ago, or not there yet.
-        let Came::Answer(200, list) = self.ask("GET", &path, None).await else { return };
+        // The revision may be compacted, or not yet reached.
+        let Outcome::Answer(200, list) = self.send("GET", &path, None).await else { return };
         let answer = self.listed(&[list]);
         self.record.op(self.number, Call::List { at: Some(at) }, invoked, answer);
     }
 
-    /// Each page from another server, while others write: all are of the first one's revision.
+    /// Fetches each page from a random server while others write: all pages must have the first one's revision.
     async fn list_in_pages(&mut self) {
         let (invoked, mut pages) = (self.record.now(), Vec::new());
         let mut next = String::new();
         loop {
             let path = format!("{PATH}?limit={LIMIT}&continue={next}");
-            let Came::Answer(200, page) = self.ask("GET", &path, None).await else { return };
+            let Outcome::Answer(200, page) = self.send("GET", &path, None).await else { return };
             next = page.text("metadata.continue").to_owned();
             pages.push(page);
             if next.is_empty() {
@@ -253,12 +254,12 @@ impl Worker {
         for item in pages.iter().flat_map(|page| page["items"].as_array().into_iter().flatten()) {
             let name = item.text("metadata.name");
             if is_ours(name) && objects.insert(Name::from(name), seen(item)).is_some() {
-                self.record.fault(format!("{name} is twice in a list"));
+                self.record.fault(format!("{name} appears twice in a list"));
             }
         }
         let revisions: Vec<u64> = pages.iter().map(|page| number(page, "metadata.resourceVersion")).collect();
         if revisions.iter().any(|other| *other != revisions[0]) {
-            self.record.fault(format!("pages of one list are of {revisions:?}"));
+            self.record.fault(format!("pages of one list have different revisions: {revisions:?}"));
         }
         Answer::Listed { at: revisions[0], objects }
     }
@@ -268,7 +269,7 @@ pub fn seen(tree: &Tree) -> Seen {
     Seen { value: number(tree, "data.v"), revision: number(tree, "metadata.resourceVersion") }
 }
 
-/// The namespace has an object of somebody else too.
+/// The namespace also contains an object that the test did not create.
 pub fn is_ours(name: &str) -> bool {
     name.starts_with('k') && name != "kube-root-ca.crt"
 }
