@@ -28,6 +28,8 @@ pub enum QuotaError {
     Run(io::Error),
     #[error("{0}")]
     Projects(#[from] FileError),
+    #[error("{} is corrupted; it must map each volume's path to the ID that `lsattr -pd` shows: {source}", path.display())]
+    Corrupted { path: PathBuf, source: serde_json::Error },
 }
 
 /// The persistent mapping from volume paths to project IDs.
@@ -47,9 +49,10 @@ impl Projects {
         self.dir.join("volume-projects.json")
     }
 
-    fn read(&self) -> Result<BTreeMap<String, u32>, FileError> {
-        let text = fs::read_if_exists(&self.file())?;
-        Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+    fn read(&self) -> Result<BTreeMap<String, u32>, QuotaError> {
+        let path = self.file();
+        let Some(text) = fs::read_if_exists(&path)? else { return Ok(BTreeMap::new()) };
+        serde_json::from_str(&text).map_err(|source| QuotaError::Corrupted { path, source })
     }
 
     fn write(&self, projects: &BTreeMap<String, u32>) -> Result<(), FileError> {
@@ -176,5 +179,14 @@ mod tests {
     fn each_volume_gets_a_unique_project_id() {
         let known = BTreeMap::from([("/a".to_owned(), FIRST_PROJECT), ("/b".to_owned(), FIRST_PROJECT + 2)]);
         assert_eq!(free_project_id(&known), FIRST_PROJECT + 1);
+    }
+
+    #[test]
+    fn a_corrupted_project_file_is_not_taken_for_an_empty_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let projects = Projects::in_dir(dir.path());
+        assert!(projects.read().unwrap().is_empty());
+        std::fs::write(projects.file(), r#"{"/volume": 2000"#).unwrap();
+        assert!(matches!(projects.read(), Err(QuotaError::Corrupted { .. })));
     }
 }
