@@ -104,7 +104,7 @@ pub fn verdict(review: &Tree) -> Result<AccessReviewStatus, String> {
     use crate::object::tree::TreePath;
     let kind = review.text("kind");
     if !review.is_object() || !matches!(kind, "" | "SubjectAccessReview") {
-        return Err(format!("the answer is no SubjectAccessReview but {kind:?}"));
+        return Err(format!("expected a SubjectAccessReview in the response, got {kind:?}"));
     }
     Ok(AccessReviewStatus {
         is_allowed: review.flag("status.allowed").unwrap_or(false),

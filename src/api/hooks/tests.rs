@@ -153,7 +153,10 @@ async fn transient_errors_are_retried() {
 #[tokio::test]
 async fn a_response_of_the_wrong_kind_is_an_error() {
     let server = TestWebhook::start(|_, _| (200, json!({"kind": "Pod", "status": {"allowed": true}}))).await;
-    assert_eq!(said(&server.access(true, ""), "ann").await, "denied the answer is no SubjectAccessReview but \"Pod\"");
+    assert_eq!(
+        said(&server.access(true, ""), "ann").await,
+        "denied expected a SubjectAccessReview in the response, got \"Pod\""
+    );
 }
 
 #[tokio::test]
