@@ -224,7 +224,7 @@ mod tests {
     fn invalid_configurations_fail_with_the_cause() {
         for (config, why) in [
             ("{", "config.json: EOF"),
-            ("{}", "neither"),
+            ("{}", "nodePathMap or sharedFileSystemPath is required"),
             (r#"{"nodePathMap": [{"node": "n", "paths": ["a"]}]}"#, "node n: \"a\" is not an absolute path"),
             (r#"{"nodePathMap": [{"node": "n", "paths": ["/"]}]}"#, "not an absolute path"),
             (r#"{"nodePathMap": [{"node": "n", "paths": ["/a/../b"]}]}"#, "not an absolute path"),
