@@ -252,9 +252,8 @@ mod tests {
         let revision = found["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
         let wanted = Options { timeout_seconds: Some(150), allow_watch_bookmarks: true, ..Options::default() };
         let unwanted = Options { timeout_seconds: Some(150), ..Options::default() };
-        let both = (watch(&world, wanted), watch(&world, unwanted));
         tokio::time::pause();
-        let (with, without) = tokio::join!(timed_events(both.0), timed_events(both.1));
+        let (with, without) = tokio::join!(timed_events(watch(&world, wanted)), timed_events(watch(&world, unwanted)));
         let bookmark = format!("bookmark {revision} false");
         let expected = [("added a", 0), (&*bookmark, 60), (&*bookmark, 120), ("end", 150)];
         assert_eq!(with, expected.map(|(kind, secs)| (kind.to_owned(), secs)));
