@@ -2,7 +2,7 @@
 # tests/run.sh - runs all tests. Installs what they need, so run it as root on Debian.
 #
 #   tests/run.sh          everything
-#   tests/run.sh quick    what needs neither root nor containerd
+#   tests/run.sh quick    the fast tests, which need neither root nor containerd: under a minute once compiled
 #   tests/run.sh lint     rustfmt and clippy
 #   tests/run.sh vm       the installation on emulated Debian machines, which takes about half an hour
 #
@@ -114,7 +114,10 @@ install_browser() {
 install_packages
 if [ "${1:-}" = quick ]; then
   count cargo fmt --check
-  count run_tests --lib --test tidy --test sim --test roundtrip --test schemagen
+  # Simulations, bulk data, and tests that wait for real timeouts.
+  left_out+=(responses_to_changed_objects sim:: store::disk:: store::tests::{chaos,cluster,etcd} backup::s3:: security::sealed::
+    cmd::{certificate_manager,join}:: a_stuck_writer deep_directory_trees)
+  count run_tests --lib --test tidy --test roundtrip --test schemagen
   finish
 fi
 if [ "${1:-}" != vm ]; then
