@@ -69,7 +69,14 @@ impl Machine {
 
     fn output(&self, command: &str) -> Output {
         let command = format!("export KUBECONFIG=/etc/skiff/skiff.yaml; {command}");
-        Command::new(&self.script).args(["sh", &self.number, &command]).output().unwrap()
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let output = Command::new(&self.script).args(["sh", &self.number, &command]).output().unwrap();
+            // A busy machine misses the timeout of ssh. The command has not started then.
+            if !said(&output).starts_with("Connection timed out during banner exchange") || Instant::now() > deadline {
+                return output;
+            }
+        }
     }
 
     /// Repeats a shell command until it succeeds.
