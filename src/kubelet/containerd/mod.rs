@@ -3,6 +3,7 @@
 //! containerd outlives this process: it has its own process group and a pid file, and the next start adopts it if its
 //! configuration is unchanged. Restarting containerd does not stop containers, whose parents are the shims.
 
+mod cni_cache;
 pub mod config;
 mod environment;
 pub mod events;
@@ -114,6 +115,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     // It may contain credentials.
     write_atomic(&config_path, rendered.as_bytes(), 0o600)?;
     rotate_log(&log);
+    cni_cache::remove_damaged(Path::new(cni_cache::DIR));
     let opened = fs::OpenOptions::new().create(true).append(true).open(&log);
     let output = write_error(&log, opened)?;
     let errors = write_error(&log, output.try_clone())?;
