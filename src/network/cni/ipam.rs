@@ -31,14 +31,16 @@ pub enum IpamError {
 const LAST: [&str; 2] = ["last", "last6"];
 
 impl Ipam {
-    /// Opens and locks the directory.
+    /// Opens and locks the directory, and frees the allocations whose content a power cut or a full disk has lost.
     pub fn open(dir: &Path) -> Result<Self, IpamError> {
         let failed = |error| IpamError::State(dir.into(), error);
         fs::create_dir_all(dir).map_err(failed)?;
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).open(dir.join("lock")).map_err(failed)?;
         let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| failed(errno.into()))?;
-        Ok(Self { dir: dir.into(), _lock: lock })
+        let ipam = Self { dir: dir.into(), _lock: lock };
+        ipam.release("")?;
+        Ok(ipam)
     }
 
     /// The address of `owner` in `subnet`: the one it has already, else the next free one.
@@ -145,6 +147,14 @@ mod tests {
         assert!(ipam.release("a").unwrap().is_empty());
         drop(ipam);
         assert_eq!(open(dir.path()).allocate("c").unwrap().to_string(), "10.42.0.4");
+    }
+
+    #[test]
+    fn an_allocation_without_an_owner_is_free() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("10.42.0.2"), "a").unwrap();
+        fs::write(dir.path().join("10.42.0.3"), "").unwrap();
+        assert_eq!(open(dir.path()).allocate("b").unwrap().to_string(), "10.42.0.3");
     }
 
     #[test]
