@@ -492,8 +492,6 @@ build() {
             # With a profile, the compiler optimizes hot code for speed and cold code for size.
             export CARGO_PROFILE_RELEASE_OPT_LEVEL=2
             RUSTFLAGS="$RUSTFLAGS -C profile-use=$profile"
-            # Two thirds of the code are cold. There, inline as little as level "z" does.
-            RUSTFLAGS="$RUSTFLAGS -C llvm-args=-inline-cold-callsite-threshold=5 -C llvm-args=-inlinecold-threshold=5"
         fi
         cargo build --release --locked --target "$target" --bin skiff
     ) >&2 || fail "the build failed"

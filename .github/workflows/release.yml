@@ -10,10 +10,7 @@ jobs:
   release:
     runs-on: ubuntu-latest
     # The bundles' containerd and runc need at least the glibc of this distribution.
-    container:
-      image: rust:1.95-bookworm
-      # The load for the profile runs the ingress proxy in a network namespace.
-      options: --security-opt seccomp=unconfined --cap-add SYS_ADMIN
+    container: rust:1.95-bookworm
     defaults:
       run:
         shell: bash
@@ -23,9 +20,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update
-          apt-get install -y protobuf-compiler crossbuild-essential-arm64 crossbuild-essential-armhf qemu-user iproute2 mmdebstrap
+          apt-get install -y protobuf-compiler crossbuild-essential-arm64 crossbuild-essential-armhf qemu-user mmdebstrap
           rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
-          rustup component add llvm-tools
           cargo fetch --locked
       - name: Build
         run: ./release.sh --out target/unsigned
@@ -38,7 +34,7 @@ jobs:
           key=$(mktemp)
           trap 'rm -f "$key"' EXIT
           printf '%s\n' "${RELEASE_KEY:?}" >"$key"
-          options=(--profile "x86_64=$(echo target/unsigned/v*/skiff-x86_64.profdata)")
+          options=()
           for pair in x86_64:amd64 aarch64:arm64 armv7:armhf; do
             arch=${pair%:*}
             mmdebstrap --variant=extract --arch="${pair#*:}" --include=base-files,containerd,runc,nftables bookworm "target/root-$arch"
