@@ -3,13 +3,17 @@
 //! A [`Scope`] owns tasks and child scopes. Stopping a scope notifies its tasks and waits for them, so that components
 //! can stop in reverse order of their start. A supervised task that panics or fails is restarted with exponential
 //! backoff; it never ends the process.
+//!
+//! Tasks are boxed before they are spawned. Otherwise the runtime's task code is compiled several times for each caller.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt::Display;
 use std::future::Future;
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -50,6 +54,12 @@ pub struct Scope {
     gate: Option<Gate>,
 }
 
+/// One run of a supervised task.
+type Run = BoxFuture<'static, Result<(), String>>;
+
+/// The result of blocking work, without its type.
+type Erased = Box<dyn Any + Send>;
+
 /// Duration of simulated blocking work: called before it for the delay, and after it for the time that it took.
 pub type Pace = fn() -> Duration;
 
@@ -74,6 +84,10 @@ impl Scope {
 
     /// Spawns `task`. It should end soon after [`Scope::stopping`] returns.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, task.boxed());
+    }
+
+    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
         let scope = self.name;
         self.start(async move {
             if std::panic::AssertUnwindSafe(task).catch_unwind().await.is_err() {
@@ -89,6 +103,10 @@ impl Scope {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
+        self.supervise_boxed(name, Box::new(move || make().map_err(|error| error.to_string()).boxed()));
+    }
+
+    fn supervise_boxed(&self, name: &'static str, mut make: Box<dyn FnMut() -> Run + Send>) {
         let scope = self.clone();
         self.start(async move {
             let mut delay = RESTART_DELAY_MIN;
@@ -133,12 +151,17 @@ impl Scope {
     pub fn blocking<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + Send + 'static {
+        let done = Self::blocking_erased(Box::new(|| Box::new(work())));
+        done.map(|result| *result.downcast().expect("the result of this work"))
+    }
+
+    fn blocking_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> BoxFuture<'static, Erased> {
         let pace = PACE.get();
         let started = match pace {
             Some(pace) => Err((pace(), work)),
             None => Ok(tokio::task::spawn_blocking(work)),
         };
-        async move {
+        Box::pin(async move {
             match started {
                 Ok(started) => match started.await {
                     Ok(done) => done,
@@ -151,7 +174,7 @@ impl Scope {
                     done
                 }
             }
-        }
+        })
     }
 
     /// From now on, tasks of this thread run blocking work inline, with a simulated duration.

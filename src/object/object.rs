@@ -30,9 +30,12 @@ pub struct Object {
 ///
 /// Each resource has one view type, so that all components share the parsed result. Unknown fields are ignored and
 /// missing ones take their `Default`.
-pub trait View: serde::de::DeserializeOwned + Default + Send + Sync + 'static {
+pub trait View: Default + Send + Sync + 'static {
     /// `resource.group`, as in [`Key::resource`].
     const RESOURCE: &'static str;
+
+    /// Not generic, so that the parser is compiled once, and not by each crate that reads the view.
+    fn parse(json: &[u8]) -> serde_json::Result<Self>;
 }
 
 impl Object {
@@ -96,7 +99,7 @@ impl Object {
     pub fn view<V: View>(&self) -> Arc<V> {
         debug_assert_eq!(self.key.resource(), V::RESOURCE, "view of another resource");
         let view = self.view.get_or_init(Arc::default).get(|| {
-            let parsed = serde_json::from_slice::<V>(&self.bytes);
+            let parsed = V::parse(&self.bytes);
             debug_assert!(parsed.is_ok(), "{}: {:?}", self.key, parsed.err());
             Arc::new(parsed.unwrap_or_default())
         });

@@ -14,6 +14,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
 use self::config::ResolvConf;
@@ -53,11 +54,15 @@ pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         return Ok(vec![address]);
     }
 
-    // Boxed, so that callers that pass an address do not carry the large future.
-    let found = Box::pin(resolve(host, Path::new("/etc"), DNS_PORT)).await.map_err(io::Error::other)?;
+    let found = resolve_on_this_machine(host).await.map_err(io::Error::other)?;
     let mut addresses: Vec<SocketAddr> = found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
     addresses.sort_by_cached_key(|address| (!has_route(*address), address.is_ipv6()));
     Ok(addresses)
+}
+
+/// Boxed, so that callers neither carry the large future nor compile it again in their crates.
+fn resolve_on_this_machine(host: &str) -> BoxFuture<'_, Result<Vec<IpAddr>, LookupError>> {
+    Box::pin(resolve(host, Path::new("/etc"), DNS_PORT))
 }
 
 /// Resolves a name with the files in the directory `etc`.

@@ -18,7 +18,14 @@ macro_rules! fields {
 /// Associates each view with its resource.
 macro_rules! views {
     ($($view:ty = $resource:literal),* $(,)?) => {$(
-        impl crate::View for $view { const RESOURCE: &'static str = $resource; }
+        impl crate::View for $view {
+            const RESOURCE: &'static str = $resource;
+
+            #[inline(never)]
+            fn parse(json: &[u8]) -> serde_json::Result<Self> {
+                serde_json::from_slice(json)
+            }
+        }
     )*};
 }
 
