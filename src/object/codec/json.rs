@@ -246,9 +246,19 @@ static IS_SPECIAL: [bool; 256] = {
 
 /// Writes a string in quotes, escaping what Go's encoder escapes.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
-    out.reserve(text.len() + 2);
-    out.push(b'"');
     let bytes = text.as_bytes();
+    out.reserve(bytes.len() + 2);
+    out.push(b'"');
+    // Most strings need no escapes, and this loop has no branch for each byte.
+    match bytes.iter().fold(false, |found, byte| found | IS_SPECIAL[usize::from(*byte)]) {
+        true => write_escaped(out, bytes),
+        false => out.extend_from_slice(bytes),
+    }
+    out.push(b'"');
+}
+
+#[inline(never)]
+fn write_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
     let mut plain = 0;
     for (at, &byte) in bytes.iter().enumerate() {
         if !IS_SPECIAL[usize::from(byte)] {
@@ -279,7 +289,6 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
         plain = at + if byte == 0xe2 { 3 } else { 1 };
     }
     out.extend(&bytes[plain..]);
-    out.push(b'"');
 }
 
 /// Writes a number as Go does: floats without exponent between 1e-6 and 1e21.

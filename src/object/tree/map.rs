@@ -4,6 +4,7 @@
 //! search tree, so that no size is slow.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -15,7 +16,7 @@ use super::{Name, Tree};
 /// More entries than this are kept in a search tree.
 const FEW_MAX: usize = 48;
 /// Maximum size for linear search.
-const LINE_MAX: usize = 16;
+const LINE_MAX: usize = 24;
 
 #[derive(Clone)]
 pub struct Map(Entries);
@@ -169,10 +170,12 @@ impl Map {
     }
 }
 
-/// The index of a name. Most names differ in length, so linear search is fastest.
+/// The index of a name. Most names differ in length or in their last byte, so linear search is fastest.
 fn find(entries: &[(Name, Tree)], name: &str) -> Option<usize> {
+    let last = name.as_bytes().last();
+    let is_same = |entry: &str| entry.len() == name.len() && entry.as_bytes().last() == last && entry == name;
     match entries.len() {
-        ..=LINE_MAX => entries.iter().position(|(entry, _)| entry.len() == name.len() && **entry == *name),
+        ..=LINE_MAX => entries.iter().position(|(entry, _)| is_same(entry)),
         _ => place(entries, name).ok(),
     }
 }
@@ -180,9 +183,16 @@ fn find(entries: &[(Name, Tree)], name: &str) -> Option<usize> {
 /// The index or insertion point of a name. Most insertions are in order, so the end is checked first.
 fn place(entries: &[(Name, Tree)], name: &str) -> Result<usize, usize> {
     match entries.last() {
-        Some((last, _)) if last.as_str() >= name => entries.binary_search_by(|(entry, _)| entry.as_str().cmp(name)),
+        Some((last, _)) if compare(last, name).is_ge() => entries.binary_search_by(|(entry, _)| compare(entry, name)),
         _ => Err(entries.len()),
     }
+}
+
+/// The order of `str`. Names differ within their first few bytes, which takes less time than a call of `memcmp`.
+fn compare(one: &str, other: &str) -> Ordering {
+    const INLINE_BYTES: usize = 4;
+    let differing = one.bytes().zip(other.bytes()).take(INLINE_BYTES).find(|(one, other)| one != other);
+    differing.map_or_else(|| one.cmp(other), |(one, other)| one.cmp(&other))
 }
 
 /// A map entry: see [`Map::entry`].

@@ -59,7 +59,8 @@ fn of_map(old: Option<&Map>, new: Option<&Map>, place: TypeRef<'_>, hidden: Excl
         let is_member = is_new && !is_alone;
         let fields = below(old, value, place, hidden, is_member);
         if is_member || !fields.is_empty() {
-            all.insert(["f:", name].concat().into(), Tree::Object(fields));
+            let key = String::with_capacity(2 + name.len()) + "f:" + name;
+            all.insert(key.into(), Tree::Object(fields));
         }
     }
     all

@@ -177,6 +177,12 @@ pub fn keep_times(new: &mut Tree, old: &Tree) {
     if new.items(PATH).len() != old.items(PATH).len() || new.items(PATH) == old.items(PATH) {
         return;
     }
+    // Most changes are outside the metadata, and are found without the copies below.
+    let mut fields = new.as_object().into_iter().flatten();
+    if fields.any(|(name, value)| name != "metadata" && old.get(name.as_str()) != Some(value)) {
+        return;
+    }
+
     let without_times = |object: &Tree| {
         let mut object = object.clone();
         object.unset("metadata.resourceVersion");
