@@ -3,11 +3,14 @@
 //! Requests update several of them, so a series is found by a hash of its labels and updated with atomic operations. Its
 //! labels are encoded once.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
+
+use foldhash::HashMap;
+use foldhash::quality::RandomState;
 
 use super::{Samples, encode};
 
@@ -57,7 +60,7 @@ impl<C: SeriesValue> Family<C> {
             help,
             labels,
             bounds,
-            hasher: RandomState::new(),
+            hasher: RandomState::default(),
             series: RwLock::default(),
             labels_bytes: AtomicUsize::new(0),
         }
