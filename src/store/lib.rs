@@ -18,6 +18,7 @@ mod entry;
 mod etcd;
 mod event;
 mod exposition;
+mod fan_out;
 pub mod files;
 mod log_compactor;
 mod metrics;
@@ -238,7 +239,8 @@ impl Store {
         let (watch_cache, metrics, running) = (store.watch_cache.clone(), store.metrics.clone(), scope.clone());
         scope.spawn("history", async move {
             tokio::select! {
-                () = aging::run(watch_cache, metrics, clock) => (),
+                () = aging::run(watch_cache.clone(), metrics, clock) => (),
+                () = watch_cache.fan_out.run() => (),
                 () = running.stopping() => (),
             }
         });

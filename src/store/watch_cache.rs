@@ -14,6 +14,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::event::EventRef;
+use super::fan_out::{FanOut, TURN_LEN};
 use super::range::{KeyRange, ranges_of};
 use super::ring::{Kept, Next, Record, Ring, RingLimits, give_back, undo};
 use super::state::{Position, State};
@@ -28,6 +29,7 @@ pub(super) struct WatchCache {
     published: AtomicU64,
     /// The same, for tasks that wait for a revision.
     advanced: watch::Sender<Revision>,
+    pub fan_out: FanOut,
 }
 
 struct Inner {
@@ -72,6 +74,7 @@ impl WatchCache {
             inner: Mutex::new(Inner { ring, queues: BTreeMap::new(), closed: false }),
             published: AtomicU64::new(revision.0),
             advanced: watch::Sender::new(revision),
+            fan_out: FanOut::default(),
         })
     }
 
@@ -95,7 +98,7 @@ impl WatchCache {
             self.published.store(revision.0, Ordering::Release);
             kept
         };
-        touched.iter().for_each(|queue| queue.wake());
+        touched.iter().for_each(|queue| queue.wake(&self.fan_out));
         self.advanced.send_if_modified(|seen| std::mem::replace(seen, revision) < revision);
         kept
     }
@@ -118,7 +121,7 @@ impl WatchCache {
             self.published.store(revision.0, Ordering::Release);
             ended
         };
-        ended.values().for_each(|queue| queue.wake());
+        ended.values().for_each(|queue| queue.wake(&self.fan_out));
         self.advanced.send_if_modified(|seen| std::mem::replace(seen, revision) < revision);
     }
 
@@ -216,7 +219,7 @@ impl WatchCache {
         };
         for queue in queues {
             queue.lock().closed = true;
-            queue.wake();
+            queue.wake(&self.fan_out);
         }
     }
 
@@ -252,13 +255,13 @@ impl Queue {
         !std::mem::replace(&mut events.unheard, true)
     }
 
-    fn wake(&self) {
-        let waiting = {
+    fn wake(&self, fan_out: &FanOut) {
+        let (waiting, watchers) = {
             let mut events = self.lock();
             events.unheard = false;
-            events.waiters.take()
+            (events.waiters.take(), events.watchers)
         };
-        waiting.for_each(Waker::wake);
+        if watchers > TURN_LEN { fan_out.wake(waiting) } else { waiting.for_each(Waker::wake) }
     }
 
     /// Drops `event` if it is the oldest one in the queue.

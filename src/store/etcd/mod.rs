@@ -123,6 +123,13 @@ impl Store {
         let (running, backoff) = (scope.clone(), handle.election_backoff.clone());
         let (role, health_changes, cache, counts) =
             (roles.subscribe(), health.subscribe(), watch_cache.clone(), metrics.clone());
+        let (watched, stop) = (watch_cache.clone(), scope.clone());
+        scope.spawn("fan-out", async move {
+            tokio::select! {
+                () = watched.fan_out.run() => (),
+                () = stop.stopping() => (),
+            }
+        });
         scope.spawn("etcd", async move {
             tokio::select! {
                 () = follower.run() => (),
