@@ -2,9 +2,10 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
+use futures_util::stream::Fuse;
 use futures_util::{Stream, StreamExt};
 use http::header::{self, HeaderValue};
 
@@ -20,6 +21,9 @@ use super::negotiate::{self, Format, Shape};
 use super::pipeline::{Api, Events};
 use super::respond::{EncodedResponse, Include, View};
 use super::{encode, options};
+
+/// No more events are added to a chunk of this size.
+const JOINED_BYTES: usize = 12 * 1024;
 
 /// Responds with the requested event stream.
 pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -> Result<Answer, Status> {
@@ -63,7 +67,7 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
     let mut writer = Writer { view, columns_sent: false };
     let api_clock = api.clone();
     let watching = api.flow.estimates().watching(&context.line);
-    let chunks = InitializingWatch { events: api.watch_authorized(call)?, seat: context.seat }.map(move |event| {
+    let frames = InitializingWatch { events: api.watch_authorized(call)?, seat: context.seat }.map(move |event| {
         let _held = (&watching, &counted);
         if writer.view.format.shape == Shape::Table {
             writer.view.now = api_clock.now();
@@ -71,8 +75,9 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
         let frame = writer.event(event);
         sent.add(1);
         sizes.observe_number(frame.len() as f64);
-        Ok::<_, BoxError>(frame)
+        frame
     });
+    let chunks = Joined(frames.fuse());
     let content_type = match format.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch".into(),
         encoding => negotiate::content_type(encoding).into(),
@@ -101,6 +106,24 @@ impl Stream for InitializingWatch {
     }
 }
 
+/// Joins the encoded events that are ready into one chunk. Both sides spend more on a chunk than on its bytes.
+struct Joined<S>(Fuse<S>);
+
+impl<S: Stream<Item = Vec<u8>> + Unpin> Stream for Joined<S> {
+    type Item = Result<Bytes, BoxError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(mut chunk) = ready!(self.0.poll_next_unpin(context)) else { return Poll::Ready(None) };
+        while chunk.len() < JOINED_BYTES
+            && let Poll::Ready(Some(next)) = self.0.poll_next_unpin(context)
+        {
+            chunk.reserve(JOINED_BYTES - chunk.len());
+            chunk.extend_from_slice(&next);
+        }
+        Poll::Ready(Some(Ok(chunk.into())))
+    }
+}
+
 struct Writer {
     view: View,
     columns_sent: bool,
@@ -108,7 +131,7 @@ struct Writer {
 
 impl Writer {
     /// Encodes one event.
-    fn event(&mut self, event: Result<Event, Status>) -> Bytes {
+    fn event(&mut self, event: Result<Event, Status>) -> Vec<u8> {
         match event {
             Ok(Event::Added(object)) => self.of("ADDED", &object),
             Ok(Event::Modified { object, .. }) => self.of("MODIFIED", &object),
@@ -121,7 +144,7 @@ impl Writer {
         }
     }
 
-    fn of(&mut self, kind: &str, object: &ObjectRef) -> Bytes {
+    fn of(&mut self, kind: &str, object: &ObjectRef) -> Vec<u8> {
         let written = match self.view.format.shape {
             Shape::Table => Ok(self.table(&object.tree())),
             _ => self.view.one(object),
@@ -137,7 +160,7 @@ impl Writer {
         self.view.table_event(tree, first)
     }
 
-    fn error(&self, status: &Status) -> Bytes {
+    fn error(&self, status: &Status) -> Vec<u8> {
         let format = Format { shape: Shape::Whole, ..self.view.format };
         self.frame("ERROR", encode::status(&status.to_json(), format))
     }
@@ -173,18 +196,10 @@ impl Writer {
         }
     }
 
-    fn frame(&self, kind: &str, object: Bytes) -> Bytes {
+    fn frame(&self, kind: &str, object: Bytes) -> Vec<u8> {
         match self.view.format.encoding {
-            Encoding::Protobuf => encode::protobuf_event(kind, &object),
-            _ => {
-                let mut frame = BytesMut::with_capacity(object.len() + 40);
-                frame.put_slice(b"{\"type\":\"");
-                frame.put_slice(kind.as_bytes());
-                frame.put_slice(b"\",\"object\":");
-                frame.put_slice(object.trim_ascii_end());
-                frame.put_slice(b"}\n");
-                frame.freeze()
-            }
+            Encoding::Protobuf => encode::protobuf_event(kind, &object).into(),
+            _ => [b"{\"type\":\"", kind.as_bytes(), b"\",\"object\":", object.trim_ascii_end(), b"}\n"].concat(),
         }
     }
 }
@@ -208,11 +223,9 @@ mod tests {
                 .body(Full::<Bytes>::default());
             let answer = world.api.answer(request.unwrap(), &world.admin()).await;
             let mut frames = BodyStream::new(answer.into_body());
-            let mut next = async || -> Tree {
-                let frame = frames.next().await.unwrap().unwrap().into_data().unwrap();
-                serde_json::from_slice(&frame).unwrap()
-            };
-            let (added, bookmark) = (next().await, next().await);
+            let chunk = frames.next().await.unwrap().unwrap().into_data().unwrap();
+            let events: Vec<Tree> = serde_json::Deserializer::from_slice(&chunk).into_iter().flatten().collect();
+            let [added, bookmark] = &events[..] else { panic!("both are ready, so they are joined: {events:?}") };
             assert_eq!((added.text("type"), bookmark.text("type")), ("ADDED", "BOOKMARK"));
             assert_eq!(added.items("object.rows")[0].text("object.kind"), rows);
             let row = &bookmark.items("object.rows")[0]["object"];

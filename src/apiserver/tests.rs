@@ -130,9 +130,10 @@ async fn a_watch_reports_objects_entering_and_leaving_its_selector() {
     made["metadata"]["labels"] = json!({});
     world.ok(&format!("PUT {MAPS}/c"), made).await;
     let mut kinds = Vec::new();
-    for _ in 0..2 {
-        let frame = frames.next().await.unwrap().unwrap().into_data().unwrap();
-        kinds.push(serde_json::from_slice::<Tree>(&frame).unwrap().text("type").to_owned());
+    while kinds.len() < 2 {
+        let chunk = frames.next().await.unwrap().unwrap().into_data().unwrap();
+        let events = serde_json::Deserializer::from_slice(&chunk).into_iter::<Tree>();
+        kinds.extend(events.map(|event| event.unwrap().text("type").to_owned()));
     }
     assert_eq!(kinds, ["ADDED", "DELETED"]);
 }
