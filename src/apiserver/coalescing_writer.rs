@@ -13,8 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The buffer size at which writes wait for the peer.
 const GATHERED_MAX: usize = 64 * 1024;
-/// Writes of at least this size bypass an empty buffer.
-const DIRECT_MIN: usize = 8 * 1024;
+/// Writes of at least this size bypass an empty buffer. It exceeds the usual HTTP/2 frame, which with its header is a
+/// little larger than a TLS record.
+const DIRECT_MIN: usize = 32 * 1024;
 
 /// A connection that buffers writes while [`CoalescingWriter::drive`] runs.
 pub struct CoalescingWriter<S>(Arc<Mutex<Shared<S>>>);
@@ -88,8 +89,16 @@ impl<S: AsyncWrite + Unpin> Shared<S> {
         self.is_unflushed || !self.gathered.is_empty()
     }
 
-    /// Flushes the buffer and `io`. An error discards the buffer and fails all later writes.
+    /// Flushes the buffer and `io`, and releases a large buffer. An error discards the buffer and fails all later writes.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let sent = ready!(self.poll_send_keeping_buffer(context));
+        if self.gathered.capacity() > GATHERED_MAX / 4 {
+            self.gathered = Vec::new();
+        }
+        Poll::Ready(sent)
+    }
+
+    fn poll_send_keeping_buffer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let sent = ready!(self.poll_drain(context));
         if let Err(error) = &sent {
             self.broken = Some(error.kind());
@@ -106,11 +115,7 @@ impl<S: AsyncWrite + Unpin> Shared<S> {
             }
         }
         self.sent = 0;
-        // Release a large buffer.
-        match self.gathered.capacity() > GATHERED_MAX / 4 {
-            true => self.gathered = Vec::new(),
-            false => self.gathered.clear(),
-        }
+        self.gathered.clear();
         ready!(Pin::new(&mut self.io).poll_flush(context))?;
         self.is_unflushed = false;
         Poll::Ready(Ok(()))
@@ -126,8 +131,9 @@ impl<S: AsyncWrite + Unpin> Shared<S> {
             return Pin::new(&mut self.io).poll_write_vectored(context, parts);
         }
         if self.gathered.len() + len > GATHERED_MAX {
-            ready!(self.poll_send(context))?;
+            ready!(self.poll_send_keeping_buffer(context))?;
         }
+        self.gathered.reserve(len);
         parts.iter().for_each(|part| self.gathered.extend_from_slice(part));
         Poll::Ready(Ok(len))
     }
