@@ -25,6 +25,8 @@ pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// If the warnings of a response are longer together, each is truncated, and those beyond this are dropped.
 const WARNINGS_CHARS_MAX: usize = 4096;
 const TRUNCATED_WARNING_CHARS: usize = 256;
+/// The number of headers of a response, with those that the layers and the HTTP library add.
+const USUAL_HEADERS: usize = 7;
 
 /// Reads a whole body, if it is not too large.
 pub async fn read_body(body: Body) -> Result<Bytes, Status> {
@@ -46,7 +48,8 @@ pub async fn read_body_up_to(body: Body, limit: usize) -> Result<Bytes, Status> 
 pub fn write(written: EncodedResponse) -> Answer {
     let mut answer = Response::new(written.body);
     *answer.status_mut() = StatusCode::from_u16(written.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    if let Ok(value) = HeaderValue::from_str(&written.content_type) {
+    answer.headers_mut().reserve(USUAL_HEADERS);
+    if let Ok(value) = HeaderValue::try_from(written.content_type) {
         answer.headers_mut().insert(header::CONTENT_TYPE, value);
     }
     if answer.status() == StatusCode::PAYLOAD_TOO_LARGE {
@@ -86,6 +89,9 @@ pub fn text(code: u16, text: impl Into<Bytes>) -> Answer {
 
 /// Adds a `Warning` header for each distinct text without control characters, within upstream's limits.
 pub fn warn(headers: &mut HeaderMap, warnings: &[String]) {
+    if warnings.is_empty() {
+        return;
+    }
     let mut seen = HashSet::new();
     let texts: Vec<&String> =
         warnings.iter().filter(|text| !text.contains(char::is_control) && seen.insert(*text)).collect();

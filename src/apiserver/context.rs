@@ -78,16 +78,7 @@ impl<S: Sync> FromRequestParts<S> for RequestContext {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Status> {
         let progress: Option<Arc<RequestState>> = parts.extensions.remove();
         let progress = progress.ok_or_else(|| Status::internal("the request did not pass the server's layers"))?;
-        let seat = progress.seat.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Ok(Self {
-            uri: std::mem::take(&mut parts.uri),
-            method: parts.method.clone(),
-            headers: std::mem::take(&mut parts.headers),
-            user: progress.user(),
-            seat,
-            upgrade: parts.extensions.remove(),
-            progress,
-        })
+        Ok(Self::new(progress, parts))
     }
 }
 
@@ -100,6 +91,20 @@ impl Deref for RequestContext {
 }
 
 impl RequestContext {
+    /// Takes what it needs out of `parts`, and the seat out of `progress`.
+    pub(super) fn new(progress: Arc<RequestState>, parts: &mut Parts) -> Self {
+        let seat = progress.seat.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Self {
+            uri: std::mem::take(&mut parts.uri),
+            method: parts.method.clone(),
+            headers: std::mem::take(&mut parts.headers),
+            user: progress.user(),
+            seat,
+            upgrade: parts.extensions.remove(),
+            progress,
+        }
+    }
+
     pub fn header(&self, name: impl header::AsHeaderName) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }

@@ -1,9 +1,8 @@
-//! The router's fallback: resource requests, and any other path without a route.
+//! Resource requests, and any other path without a route.
 
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header;
@@ -19,15 +18,15 @@ use skiff_object::{self as object, Call, Encoding, Status, Verb};
 use skiff_resources::{Resource, metrics};
 
 /// Dispatches a request by its path.
-pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: Body) -> Result<Answer, Status> {
+pub async fn serve(api: &Arc<Api>, context: RequestContext, body: Body) -> Result<Answer, Status> {
     if let Some(remote) = api.aggregator.route(&context.line.path) {
-        return aggregate::proxy::serve(&api, &remote, context, body).await;
+        return aggregate::proxy::serve(api, &remote, context, body).await;
     }
     let Some(target) = context.line.target.clone() else { return Ok(endpoints::no_such_page(&context.method)) };
     if subresources::log_search::is_requested(context.line.verb, &target) {
-        return Box::pin(subresources::log_search::serve(&api, &context, &target)).await;
+        return Box::pin(subresources::log_search::serve(api, &context, &target)).await;
     }
-    crd::await_served(&api, &target).await;
+    crd::await_served(api, &target).await;
     if api.registry.load().group(&target.group).is_none() {
         return Ok(endpoints::not_found());
     }
@@ -37,7 +36,7 @@ pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: B
     }
     let verb = check_route(&resource, &context)?;
     if let Some(connect) = subresources::connect_of(&resource, &target.subresource) {
-        return Box::pin(subresources::connect::serve(&api, connect, context, body)).await;
+        return Box::pin(subresources::connect::serve(api, connect, context, body)).await;
     }
     if target.group == metrics::GROUP && !resource.is_custom && context.line.flag("history") {
         // A list may have been authorized only because of its field selector.
@@ -45,12 +44,12 @@ pub async fn serve(State(api): State<Arc<Api>>, context: RequestContext, body: B
             return Err(Status::bad_request("history cannot be combined with fieldSelector"));
         }
         let selector = context.line.param("labelSelector").unwrap_or_default();
-        return subresources::metrics::history(&api, &target, selector).map(IntoResponse::into_response);
+        return subresources::metrics::history(api, &target, selector).map(IntoResponse::into_response);
     }
     match verb.ok_or_else(no_such_method)? {
         Verb::Watch => {
             api.fresh(context.line.param("resourceVersion").unwrap_or_default()).await?;
-            stream::watch(&api, context, resource)
+            stream::watch(api, context, resource)
         }
         // A list is encoded while it is sent, which is most of its work.
         Verb::List => {

@@ -5,7 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
+use axum::response::IntoResponse;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -17,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tower::{Service, ServiceExt};
+use tower::ServiceExt;
 
 use super::answer::{Answer, LongRunningResponse};
 use super::authz::is_node;
@@ -45,15 +49,33 @@ const HEADERS_BYTES_MAX: u32 = 256 * 1024;
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// An HTTP service, such as an [`axum::Router`]. Each request carries its [`Peer`] as an extension.
-pub trait App:
-    Service<Request<Body>, Response = Answer, Error = Infallible, Future: Send> + Clone + Send + Sync + 'static
-{
+/// Answers the requests of a peer.
+///
+/// It is not a generic service: the server and its handlers would then be compiled in the crate of the caller, which is
+/// optimized for size.
+#[derive(Clone)]
+pub struct App(Arc<dyn Fn(Request<Body>, Arc<Peer>) -> BoxFuture<'static, Answer> + Send + Sync>);
+
+impl App {
+    pub fn new(
+        answer: impl Fn(Request<Body>, Arc<Peer>) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(answer))
+    }
+
+    pub fn answer(&self, request: Request<Body>, peer: Arc<Peer>) -> BoxFuture<'static, Answer> {
+        (self.0)(request, peer)
+    }
 }
 
-impl<S> App for S where
-    S: Service<Request<Body>, Response = Answer, Error = Infallible, Future: Send> + Clone + Send + Sync + 'static
-{
+/// Each request carries its [`Peer`] as an extension.
+impl From<Router> for App {
+    fn from(routes: Router) -> Self {
+        Self::new(move |mut request, peer| {
+            request.extensions_mut().insert(peer);
+            routes.clone().oneshot(request).map(IntoResponse::into_response).boxed()
+        })
+    }
 }
 
 /// The kind of client on a connection.
@@ -67,7 +89,7 @@ pub enum ClientKind {
 
 /// The server that a listener serves.
 pub trait RequestHandler: Send + Sync + 'static {
-    fn app(self: Arc<Self>) -> impl App;
+    fn app(self: Arc<Self>) -> App;
     /// Ends all watches once the listener has closed.
     fn end_watches(&self) {}
     /// The number of in-flight requests.
@@ -85,7 +107,7 @@ pub trait RequestHandler: Send + Sync + 'static {
 }
 
 impl RequestHandler for Api {
-    fn app(self: Arc<Self>) -> impl App {
+    fn app(self: Arc<Self>) -> App {
         router::app(self)
     }
 
@@ -116,7 +138,7 @@ impl RequestHandler for Api {
 
 /// Serves `api` on `listener` until the scope stops. It then stops accepting, ends watches so that clients reconnect
 /// elsewhere, finishes in-flight requests, and closes peer connections last.
-pub fn serve<S: RequestHandler>(api: Arc<S>, listener: TcpListener, tls: Arc<ServerConfig>, scope: &Scope) {
+pub fn serve(api: Arc<dyn RequestHandler>, listener: TcpListener, tls: Arc<ServerConfig>, scope: &Scope) {
     // Separate root scopes, so that they can be stopped in order.
     let (connections, peers) = (Scope::root("connections"), Scope::root("peers"));
     let scope = scope.clone();
@@ -163,8 +185,8 @@ pub fn serve<S: RequestHandler>(api: Arc<S>, listener: TcpListener, tls: Arc<Ser
 
 /// Identifies the client and serves the connection in the scope for its kind.
 async fn accept(
-    api: &impl RequestHandler,
-    app: impl App,
+    api: &dyn RequestHandler,
+    app: App,
     acceptor: TlsAcceptor,
     stream: TcpStream,
     address: SocketAddr,
@@ -195,24 +217,17 @@ async fn accept(
     });
 }
 
-async fn serve_connection(
-    app: impl App,
-    stream: TlsStream<TcpStream>,
-    peer: Arc<Peer>,
-    kind: ClientKind,
-    scope: Scope,
-) {
+async fn serve_connection(app: App, stream: TlsStream<TcpStream>, peer: Arc<Peer>, kind: ClientKind, scope: Scope) {
     let address = peer.address;
     // Each in-flight request and unfinished response holds a reference. Long-running streams hold none: they write from
     // the connection's task.
     let under_way = Arc::new(());
     let one_more = under_way.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(peer.clone());
-        let (answering, one_more) = (app.clone().oneshot(request), one_more.clone());
+        let answering = app.answer(request.map(Body::new), peer.clone());
+        let one_more = one_more.clone();
         async move {
-            let mut answer = answering.await?;
+            let mut answer = answering.await;
             if answer.extensions_mut().remove::<LongRunningResponse>().is_some() {
                 streams::last();
                 return Ok(answer);

@@ -78,21 +78,21 @@ impl Streams {
         })
         .await
     }
+}
 
+impl LongRunningStreams {
     /// Polls a stream, and moves it to the connection's task once it is long-running.
     fn poll(&self, stream: &mut Option<BoxFuture<'static, ()>>, context: &mut Context<'_>) -> Poll<()> {
         let Some(running) = stream else { return Poll::Ready(()) };
         let (polled, is_long_running) = IS_LONG_RUNNING
             .sync_scope(Cell::new(false), || (running.poll_unpin(context), IS_LONG_RUNNING.with(Cell::get)));
         if polled.is_pending() && is_long_running {
-            self.lasting.put(stream.take());
+            self.put(stream.take());
             return Poll::Ready(());
         }
         polled
     }
-}
 
-impl LongRunningStreams {
     fn put(&self, stream: Option<BoxFuture<'static, ()>>) {
         self.new.lock().unwrap_or_else(PoisonError::into_inner).extend(stream);
         self.connection.wake();
@@ -119,14 +119,14 @@ impl Wake for LongRunningStreams {
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        let streams = self.clone();
+        let lasting = self.lasting.clone();
         let caught = AssertUnwindSafe(stream).catch_unwind().map(|ended| {
             if ended.is_err() {
                 tracing::error!("a response stream panicked; this is a bug worth reporting");
             }
         });
         let mut stream = Some(caught.boxed());
-        self.scope.spawn("http2", std::future::poll_fn(move |context| streams.poll(&mut stream, context)));
+        self.scope.spawn("http2", std::future::poll_fn(move |context| lasting.poll(&mut stream, context)));
     }
 }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use tower::ServiceExt;
 
 use super::answer::Answer;
 use super::authn::{Authn, Trust};
@@ -121,9 +120,7 @@ async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str, admissi
 impl Api {
     /// Answers a request as if it had come from `peer`.
     pub async fn answer(self: &Arc<Self>, request: Request<Full<Bytes>>, peer: &Arc<Peer>) -> Answer {
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(peer.clone());
-        self.clone().app().oneshot(request).await.unwrap_or_else(|never| match never {})
+        self.clone().app().answer(request.map(Body::new), peer.clone()).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! The layers that a request passes on its way to a handler, one per file, and their order.
 //!
-//! They are composed into two functions instead of being tower layers: each of those clones the service below it, boxes
+//! They are composed by hand instead of being tower layers: each of those clones the service below it, boxes
 //! a future and moves the request, for every request.
 
 mod audit;
@@ -16,13 +16,13 @@ pub mod timeout;
 use std::pin::pin;
 use std::sync::Arc;
 
-use axum::Extension;
-use axum::extract::{Request, State};
-use axum::middleware;
+use axum::extract::Request;
 use axum::response::IntoResponse;
+use http::HeaderValue;
 
 use crate::answer::Answer;
-use crate::context::{Peer, RequestState};
+use crate::audit::Record;
+use crate::context::RequestState;
 use crate::pipeline::Api;
 use skiff_object::Status;
 
@@ -31,45 +31,52 @@ pub trait Next: Future<Output = Answer> + Unpin {}
 
 impl<F: Future<Output = Answer> + Unpin> Next for F {}
 
-/// The layers of every request. Creates the request state that all others use.
-pub async fn observe(
-    State(api): State<Arc<Api>>,
-    Extension(peer): Extension<Arc<Peer>>,
-    mut request: Request,
-    router: middleware::Next,
-) -> Answer {
-    let id = request_id::assign(&api, request.headers_mut());
-    let progress = RequestState::new(&request, peer, api.clock.elapsed());
-    request.extensions_mut().insert(progress.clone());
+/// The layers of every request, with what they need of it after the handler has taken it.
+pub struct Observer<'a> {
+    api: &'a Api,
+    progress: &'a RequestState,
+    id: HeaderValue,
+    record: Option<Arc<Record>>,
+    errors: errors::Encoder,
+}
 
-    let record = audit::record(&api, &progress, &request);
-    let encoded = pin!(errors::layer(&progress, request, router));
-    let mut answer = audit::layer(record, &progress, encoded).await;
+impl<'a> Observer<'a> {
+    pub fn new(api: &'a Api, progress: &'a RequestState, request: &mut Request) -> Self {
+        let id = request_id::assign(api, request.headers_mut());
+        let record = audit::record(api, progress, request);
+        Self { api, progress, id, record, errors: errors::Encoder::new(request.headers()) }
+    }
 
-    metrics::count(&api, &progress, &answer, api.clock.elapsed().saturating_sub(progress.received));
-    request_id::add_to(&mut answer, id);
-    answer
+    pub async fn observe(self, next: impl Future<Output = Result<Answer, Status>> + Unpin) -> Answer {
+        let Self { api, progress, id, record, errors } = self;
+        let encoded = pin!(errors.layer(progress, next));
+        let mut answer = audit::layer(record, progress, encoded).await;
+
+        metrics::count(api, progress, &answer, api.clock.elapsed().saturating_sub(progress.received));
+        request_id::add_to(&mut answer, id);
+        answer
+    }
 }
 
 /// The layers of requests with the credentials of a user.
-pub async fn guard(
-    State(api): State<Arc<Api>>,
-    Extension(progress): Extension<Arc<RequestState>>,
+pub async fn guard<F: Future<Output = Answer>>(
+    api: &Api,
+    progress: &RequestState,
     mut request: Request,
-    handler: middleware::Next,
+    handler: impl FnOnce(Request) -> F,
 ) -> Result<Answer, Status> {
-    if let Some(rejection) = lifecycle::rejection(&api, &progress, request.headers()) {
+    if let Some(rejection) = lifecycle::rejection(api, progress, request.headers()) {
         return Ok(rejection);
     }
-    authentication::layer(&api, &progress, request.headers_mut()).await?;
+    authentication::layer(api, progress, request.headers_mut()).await?;
 
     // Innermost first. Authorization may call a webhook, so it needs a seat and counts against the timeout.
     let authorized = pin!(async {
-        match authorization::layer(&api, &progress).await {
-            Ok(()) => handler.run(request).await,
+        match authorization::layer(api, progress).await {
+            Ok(()) => handler(request).await,
             Err(status) => status.into_response(),
         }
     });
-    let seated = pin!(priority::layer(&api, &progress, authorized));
-    timeout::layer(&api, &progress, seated).await
+    let seated = pin!(priority::layer(api, progress, authorized));
+    timeout::layer(api, progress, seated).await
 }

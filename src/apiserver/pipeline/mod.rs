@@ -155,8 +155,12 @@ impl Api {
         })
     }
 
-    /// Authorizes and executes a call.
-    pub async fn handle(&self, call: Call) -> Result<Answer, Status> {
+    /// Authorizes and executes a call. Boxed, so that the crates of its callers do not compile the pipeline again.
+    pub fn handle(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+        Box::pin(self.authorize_and_run(call))
+    }
+
+    async fn authorize_and_run(&self, call: Call) -> Result<Answer, Status> {
         let Some(record) = self.record(&call) else {
             self.authorize(&call)?;
             return self.run_decided(call).await;

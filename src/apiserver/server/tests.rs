@@ -26,10 +26,10 @@ use skiff_security::tls;
 struct Filler;
 
 impl RequestHandler for Filler {
-    fn app(self: Arc<Self>) -> impl App {
+    fn app(self: Arc<Self>) -> App {
         let sized = async |Path(len): Path<usize>| text(200, vec![b'x'; len]);
         let chunked = async |Path(len): Path<usize>| Answer::new(body::unsized_splice(Pieces(len), false));
-        Router::new().route("/sized/{len}", get(sized)).route("/chunked/{len}", get(chunked))
+        Router::new().route("/sized/{len}", get(sized)).route("/chunked/{len}", get(chunked)).into()
     }
 }
 

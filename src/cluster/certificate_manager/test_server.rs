@@ -68,11 +68,11 @@ impl TestServer {
 }
 
 impl RequestHandler for TestServer {
-    fn app(self: Arc<Self>) -> impl App {
+    fn app(self: Arc<Self>) -> App {
         let answer = async |State(server): State<Arc<Self>>,
                             Extension(peer): Extension<Arc<Peer>>,
                             request: Request| { server.reply(request, &peer).await };
-        Router::new().fallback(answer).with_state(self)
+        Router::new().fallback(answer).with_state(self).into()
     }
 }
 

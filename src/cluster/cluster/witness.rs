@@ -83,8 +83,8 @@ impl WitnessServer {
 }
 
 impl RequestHandler for WitnessServer {
-    fn app(self: Arc<Self>) -> impl App {
-        Router::new().fallback(answer).with_state(self)
+    fn app(self: Arc<Self>) -> App {
+        Router::new().fallback(answer).with_state(self).into()
     }
 }
 

@@ -126,7 +126,7 @@ mod tests {
 
     impl Backend for Local {
         fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            Box::pin(self.0.handle(call))
+            self.0.handle(call)
         }
 
         fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
