@@ -50,6 +50,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         "TcpListener::bind",
         &[
             "src/apiserver/loopback.rs",
+            "src/base/test_port.rs",
             "src/cluster/certificate_manager/test_server.rs",
             "src/cmd/",
             "src/kubectl/verbs/port_forward.rs",

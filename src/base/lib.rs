@@ -21,6 +21,8 @@ pub mod seal;
 pub mod service;
 pub mod spdy;
 pub mod telemetry;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_port;
 pub mod text;
 pub mod version;
 pub mod websocket;

@@ -117,8 +117,7 @@ async fn invalid_datastore_settings_are_rejected_naming_the_flag() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(at("config"), "").unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
-    let port = format!("--https-listen-port={port}");
+    let port = format!("--https-listen-port={}", skiff_base::test_port::reserve());
     let refused = |name: &str, more: &[&str], words: &str| {
         let (data, config) = (format!("--data-dir={}", at(name)), format!("--config={}", at("config")));
         let own = ["server", "--disable-agent", "--bind-address=127.0.0.1", &port, "--node-name=two", &data, &config];

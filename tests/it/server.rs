@@ -1,6 +1,5 @@
 //! A server process for one test, without an agent, on a free port.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -38,7 +37,7 @@ impl Server {
 
     fn stopped(name: &str, args: &[String]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("the local address").port();
+        let port = skiff_base::test_port::reserve();
         Self { dir, port, name: name.to_owned(), args: args.to_vec(), process: None }
     }
 

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -23,7 +22,7 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let mounted = nix::mount::mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=128m"));
         mounted.expect("this test needs root");
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = skiff_base::test_port::reserve();
         Self { dir, port, process: None }
     }
 

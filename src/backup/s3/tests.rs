@@ -139,7 +139,7 @@ async fn only_transient_errors_are_retried() {
 
 #[tokio::test]
 async fn unreachable_and_slow_servers_time_out() {
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let nobody = format!("127.0.0.1:{}", skiff_base::test_port::reserve());
     let (config, _) = server(|_, _| {
         std::thread::sleep(Duration::from_secs(5));
         (200, Vec::new())

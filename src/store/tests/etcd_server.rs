@@ -1,6 +1,6 @@
 //! An etcd process for tests, with free loopback ports and a temporary directory.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -27,7 +27,14 @@ impl EtcdServer {
     pub fn with(flags: &[String], is_tls: bool) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let flags = flags.to_vec();
-        let mut server = Self { dir, port: free_port(), peer_port: free_port(), flags, is_tls, process: None };
+        let mut server = Self {
+            dir,
+            port: skiff_base::test_port::reserve(),
+            peer_port: skiff_base::test_port::reserve(),
+            flags,
+            is_tls,
+            process: None,
+        };
         server.launch();
         server
     }
@@ -76,8 +83,4 @@ impl Drop for EtcdServer {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("the local address").port()
 }
