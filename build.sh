@@ -29,6 +29,8 @@ is_for_release() {
 # Prints the compiler flags of a static binary.
 static_flags() {
     flags="-C target-feature=+crt-static${SKIFF_BUILD_RUSTFLAGS:+ $SKIFF_BUILD_RUSTFLAGS}"
+    # With full RELRO, rustc calls each function of another crate through a table. The linker still protects all tables.
+    flags="$flags -C relro-level=partial -C link-arg=-Wl,-z,now"
     # Above 16 MB of code, GNU ld drops the Thumb bit of glibc's IFUNC resolvers, and the binary crashes at its start.
     case $target in
     arm*) flags="$flags -C link-arg=-B$(rustc --print sysroot)/lib/rustlib/$host/bin/gcc-ld -C link-arg=-fuse-ld=lld" ;;

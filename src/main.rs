@@ -13,7 +13,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &u8 = &concat!(
     // One live or cached allocation keeps a whole slab resident, so thread caches and most slabs are small.
-    "narenas:1,tcache_max:1024,tcache_nslots_small_min:2,tcache_nslots_small_max:8,",
+    "narenas:1,tcache_max:4096,tcache_nslots_small_min:8,tcache_nslots_small_max:32,",
     // Slabs of the sizes of stored objects are larger, which saves metadata.
     "slab_sizes:4097-6144:15|6145-7168:14|7169-8192:16|97-512:2|896-1024:2,",
     // Unused memory returns to the kernel within a second.
