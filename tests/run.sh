@@ -65,6 +65,33 @@ finish() {
 # Runs a command that counts as one test.
 one() { say "$*"; if "$@"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi; }
 
+# Runs a function in the background, at the priority $1. `collect` waits for it, prints its output and adds its counts.
+declare -A background=()
+reports=$(mktemp -d)
+trap 'rm -rf "$reports"' EXIT
+in_background() {
+  local name=$2
+  say "$name: started in the background"
+  (
+    renice -n "$1" -p $BASHPID >/dev/null
+    passed=0 failed=0 skipped=0 notices=()
+    "$name"
+    printf '%s\n' "$passed $failed $skipped" "${notices[@]}" >"$reports/$name.counts"
+  ) >"$reports/$name.log" 2>&1 &
+  background[$name]=$!
+}
+collect() {
+  local name=$1 lines=("0 1 0") p f s
+  wait "${background[$name]}"
+  say "$name: its output"
+  cat "$reports/$name.log"
+  # Without counts it has exited early, which is a failure.
+  [ ! -f "$reports/$name.counts" ] || mapfile -t lines <"$reports/$name.counts"
+  read -r p f s <<<"${lines[0]}"
+  passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
+  notices+=("${lines[@]:1}")
+}
+
 # Tests to leave out, by a part of their name, because something that they need is missing.
 left_out=()
 requires() {
@@ -85,7 +112,8 @@ run_tests() {
   if command -v cargo-nextest >/dev/null; then
     local filter='all()'
     for name in "${left_out[@]}"; do filter="$filter - test($name)"; done
-    cargo nextest run --workspace --no-fail-fast "$@" -E "$filter"
+    # Many tests wait for servers and timeouts.
+    cargo nextest run --workspace --no-fail-fast --test-threads $((2 * $(nproc))) "$@" -E "$filter"
   else
     local skips=()
     for name in "${left_out[@]}"; do skips+=(--skip "$name"); done
@@ -138,7 +166,15 @@ unoptimized() { cargo binary --quiet --locked && echo "${CARGO_TARGET_DIR:-targe
 
 # The program as users see it: with containers, stock clients and a browser.
 end_to_end() {
-  count cargo test --quiet --test e2e
+  # The two halves share nothing, and the first mostly waits.
+  in_background 0 containers
+  clients
+  collect containers
+}
+
+containers() { count cargo test --quiet --test e2e; }
+
+clients() {
   if curl --version 2>/dev/null | grep -q HTTP2; then
     one env TRAIN_PERCENT=10 sh tests/bench/train.sh "$SKIFF_BINARY"
   else
@@ -168,13 +204,17 @@ case ${1:-all} in
 all)
   install_packages
   find_reference_data
-  lint
   install_moto
   # The tests of release.sh read the licences of all crates, without a network.
   cargo fetch --quiet --locked
-  count run_tests
+  say "building the tests"
+  cargo test --quiet --locked --workspace --no-run || { failed=1; finish; }
   use_binary unoptimized
-  end_to_end ;;
+  # In the time that the tests leave idle.
+  in_background 19 lint
+  count run_tests
+  end_to_end
+  collect lint ;;
 quick)
   install_packages
   find_reference_data
