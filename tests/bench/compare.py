@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 """Compares the request rates of binaries with those of the first, in alternating runs on this machine.
 
-Every run has a new server without a node. A ratio is the median of the ratios of the single rounds, so that a change in
-the machine's speed cancels out. The work per request is steadier than the rate: instructions where `perf stat` can count
-them, CPU time elsewhere. KBENCH names the load generator; by default it is built from ../shared/bench.
+Every round has a new server of each binary, without a node, and runs each workload on one after the other. A ratio is the
+median of the ratios of the single rounds, so that a change in the machine's speed cancels out.
+
+The work per request is steadier than the rate: instructions where `perf stat` can count them, CPU time elsewhere. KBENCH names
+the load generator; by default it is built from ../shared/bench.
 """
 
 import argparse
@@ -23,6 +25,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 START_SECS_MAX = 60
+IDLE_SECS = 0.1
 
 
 @dataclass(frozen=True)
@@ -35,7 +38,7 @@ class Workload:
     count: int | None
 
 
-MIXED_SECS = 4
+MIXED_SECS = 2
 # In this order: the list reads the created pods. kbench lists twice, consistently and from the cache.
 WORKLOADS = [
     Workload("pod creates", "create-pods --count 5000 --concurrency 32", "per_s", 5000),
@@ -94,6 +97,17 @@ def server(binary: str) -> Iterator[tuple[int, Path]]:
             process.wait()
 
 
+def wait_until_idle(pid: int) -> None:
+    """A server goes on saving its state after the last response, which would slow the next one."""
+
+    def ticks() -> list[str]:
+        return Path(f"/proc/{pid}/stat").read_text().rsplit(")")[-1].split()[11:13]
+
+    before = None
+    while before != (before := ticks()):
+        time.sleep(IDLE_SECS)
+
+
 def measure(kbench: str, workload: Workload, pid: int, folder: Path, counts_instructions: bool) -> Sample:
     command = [kbench, "--kubeconfig", f"{folder}/kubeconfig", "--pids", str(pid), *workload.arguments.split()]
     if counts_instructions:
@@ -138,13 +152,16 @@ def main() -> None:
     counts_instructions = can_count_instructions()
 
     samples: dict[tuple[int, Workload], list[Sample]] = {}
-    order = list(enumerate(binaries))
+    order = list(range(len(binaries)))
     for number in range(options.rounds):
         print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
-        for index, binary in order:
-            with server(binary) as (pid, folder):
-                for workload in WORKLOADS:
+        with contextlib.ExitStack() as running:
+            servers = [running.enter_context(server(binary)) for binary in binaries]
+            for workload in WORKLOADS:
+                for index in order:
+                    pid, folder = servers[index]
                     samples.setdefault((index, workload), []).append(measure(kbench, workload, pid, folder, counts_instructions))
+                    wait_until_idle(pid)
         # No binary always runs after the same other one.
         order.reverse()
     print_table(binaries, samples, "instructions" if counts_instructions else "CPU time")

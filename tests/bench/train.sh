@@ -51,6 +51,8 @@ many() {
         BEGIN { for (number = 1; number <= ENVIRON["count"]; number++) {
             if (number > 1) print "next"
             printf "url = \"%s%s\"\nrequest = %s\noutput = /dev/null\nsilent\nmax-time = 60\n", url, fill(ENVIRON["path"], number), ENVIRON["method"]
+            # Responses to curl would be indented, and those to real clients are not.
+            print "user-agent = train"
             printf "cacert = %s/certificate-authority-data\ncert = %s/client-certificate-data\nkey = %s/client-key-data\n", dir, dir, dir
             if (ENVIRON["type"] ~ /^Accept/) printf "header = \"%s\"\n", ENVIRON["type"]
             else if (ENVIRON["body"] != "") printf "header = \"Content-Type: %s\"\ndata = \"%s\"\n", ENVIRON["type"], fill(ENVIRON["body"], number)
