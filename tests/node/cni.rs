@@ -13,11 +13,13 @@ use skiff::network::netlink::{self, Links};
 struct Fixture {
     dir: tempfile::TempDir,
     bridge: String,
+    subnet: &'static str,
     pods: Vec<String>,
 }
 
 impl Fixture {
-    fn new(pods: usize) -> Self {
+    /// The bridges are in the machine's namespace, so tests that share a subnet would take each other's packets.
+    fn new(pods: usize, subnet: &'static str) -> Self {
         assert!(nix::unistd::geteuid().is_root(), "these tests make network namespaces: run them as root");
         static MADE: AtomicU32 = AtomicU32::new(0);
         let id = format!("{}{}", std::process::id() % 100_000, char::from(b'a' + MADE.fetch_add(1, Relaxed) as u8));
@@ -27,13 +29,13 @@ impl Fixture {
         for pod in &pods {
             ip(&["netns", "add", pod]);
         }
-        Self { dir, bridge: format!("skt{id}"), pods }
+        Self { dir, bridge: format!("skt{id}"), subnet, pods }
     }
 
     fn call(&self, command: &str, pod: &str) -> (bool, Value) {
         let config = json!({
             "cniVersion": "1.0.0", "name": "test", "type": "skiff-cni", "bridge": self.bridge,
-            "subnet": "10.99.7.0/24", "stateDir": self.dir.path().join("ips"), "mtu": 1400,
+            "subnet": self.subnet, "stateDir": self.dir.path().join("ips"), "mtu": 1400,
         });
         let mut child = Command::new(self.dir.path().join("skiff-cni"))
             .env("CNI_COMMAND", command)
@@ -70,7 +72,7 @@ fn ip(args: &[&str]) {
 
 #[test]
 fn pods_reach_each_other_and_leave_nothing() {
-    let fixture = Fixture::new(2);
+    let fixture = Fixture::new(2, "10.99.7.0/24");
     let [a, b] = &fixture.pods[..] else { unreachable!() };
     let (ok, first) = fixture.call("ADD", a);
     assert!(ok, "{first}");
@@ -94,7 +96,7 @@ fn pods_reach_each_other_and_leave_nothing() {
 
 #[test]
 fn the_bridge_keeps_its_hardware_address_when_pods_come_and_go() {
-    let fixture = Fixture::new(3);
+    let fixture = Fixture::new(3, "10.99.8.0/24");
     let call = |command: &str, pod: &str| assert!(fixture.call(command, pod).0, "{command} {pod}");
     call("ADD", &fixture.pods[0]);
     let first = fixture.hardware_address();
@@ -108,7 +110,7 @@ fn the_bridge_keeps_its_hardware_address_when_pods_come_and_go() {
 /// A bridge whose address was never set has the lowest one of its ports.
 #[test]
 fn an_existing_bridge_keeps_the_address_that_its_pods_know() {
-    let fixture = Fixture::new(3);
+    let fixture = Fixture::new(3, "10.99.9.0/24");
     ip(&["link", "add", &fixture.bridge, "type", "bridge"]);
     for pod in &fixture.pods {
         assert!(fixture.call("ADD", pod).0);
@@ -129,7 +131,7 @@ fn an_existing_bridge_keeps_the_address_that_its_pods_know() {
 
 #[test]
 fn a_config_without_a_subnet_is_refused_in_cni_terms() {
-    let fixture = Fixture::new(0);
+    let fixture = Fixture::new(0, "10.99.10.0/24");
     let mut child = Command::new(fixture.dir.path().join("skiff-cni"))
         .env("CNI_COMMAND", "ADD")
         .env("CNI_CONTAINERID", "x")
