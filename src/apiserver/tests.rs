@@ -228,3 +228,25 @@ async fn a_tls_secret_without_a_certificate_causes_a_warning() {
     let (_, warnings) = create(&world, "/api/v1/namespaces/default/secrets", secret).await;
     assert_eq!(warnings, [r#"299 - "tls: failed to find any PEM data in certificate input""#]);
 }
+
+#[tokio::test]
+async fn resources_and_fixed_paths_pass_the_same_layers() {
+    use http_body_util::BodyExt;
+    let world = world().await;
+    for path in ["/api/v1/namespaces/default", "/version"] {
+        for (method, token, code) in [("GET", None, 200), ("HEAD", None, 200), ("GET", Some("Bearer x"), 401)] {
+            let mut request = Request::builder().method(method).uri(path).header("audit-id", "mine");
+            let mut peer = Peer::clone(&world.admin);
+            if let Some(token) = token {
+                request = request.header("authorization", token);
+                peer.certificates.clear();
+            }
+
+            let answer = world.api.answer(request.body(Full::default()).unwrap(), &Arc::new(peer)).await;
+            assert_eq!(answer.status(), code, "{method} {path}");
+            assert_eq!(answer.headers()["audit-id"], "mine");
+            let body = answer.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(body.is_empty(), method == "HEAD", "{method} {path}");
+        }
+    }
+}
