@@ -4,6 +4,8 @@
 //! directory, should be on the disk to measure. Objects are random letters, which compress far less than real objects.
 //! Each phase runs in its own process, so that memory figures are independent.
 
+#![expect(clippy::disallowed_methods, reason = "the tasks end with the benchmark")]
+
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

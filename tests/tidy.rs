@@ -26,8 +26,8 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
 
 /// Calls that belong to one place.
 const FENCED_CALLS: &[(&str, &[&str])] = &[
-    ("tokio::spawn", &["src/base/service.rs"]),
-    ("spawn_blocking", &["src/base/service.rs"]),
+    ("tokio::spawn", &["src/base/service/"]),
+    ("spawn_blocking", &["src/base/service/"]),
     ("SystemTime::now", &["src/base/clock.rs"]),
     ("Timestamp::now", &["src/base/clock.rs"]),
     ("thread_rng", &[]),

@@ -3,6 +3,8 @@
 //! [`pipeline::Api`] handles calls from both sources. [`router`] converts between HTTP and calls. [`server`] owns the
 //! sockets.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 pub mod admission;
 pub mod aggregate;
 pub mod alloc;

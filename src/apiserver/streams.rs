@@ -126,6 +126,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams
             }
         });
         let mut stream = Some(caught.boxed());
+        #[expect(clippy::disallowed_methods, reason = "one request")]
         self.scope.spawn("http2", std::future::poll_fn(move |context| lasting.poll(&mut stream, context)));
     }
 }

@@ -3,6 +3,8 @@
 //! A snapshot gets its name when it is complete. One in a bucket is read back and compared. Old snapshots are deleted
 //! only after a new one is safe. A failure leaves existing snapshots alone, and the next scheduled one is the retry.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 mod ledger;
 pub mod name;
 pub mod s3;

@@ -13,14 +13,13 @@ const SLEEP_MAX: Duration = Duration::from_secs(900);
 impl Backup {
     /// Saves snapshots on schedule until the scope stops.
     pub fn start(self: &Arc<Self>, scope: &Scope) {
-        let (backup, inner) = (self.clone(), scope.clone());
-        scope.spawn("snapshots", async move {
-            backup.free_space().await;
-            let Some(schedule) = &backup.config.schedule else { return };
-            tokio::select! {
-                () = backup.run_schedule(schedule) => (),
-                () = inner.stopping() => (),
-            }
+        scope.supervise_with("snapshots", self.clone(), |backup| {
+            Box::pin(async {
+                backup.free_space().await;
+                if let Some(schedule) = &backup.config.schedule {
+                    backup.run_schedule(schedule).await;
+                }
+            })
         });
     }
 

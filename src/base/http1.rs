@@ -19,6 +19,7 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+    #[expect(clippy::disallowed_methods, reason = "one connection")]
     scope.spawn("http client", async move {
         // A pending request returns the error as well.
         if let Err(error) = connection.with_upgrades().await {

@@ -1,5 +1,7 @@
 //! Utilities without Kubernetes types.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 pub mod address;
 pub mod backoff;
 pub mod beneath;

@@ -81,8 +81,8 @@ impl Cache {
 
     /// Watches custom resources as their definitions come and go.
     pub fn follow_custom_resources(self: &Arc<Self>) {
-        let cache = self.clone();
-        self.scope.spawn("custom resources", async move { custom::run(cache).await });
+        self.scope
+            .supervise_with("cache of custom resources", self.clone(), |cache| Box::pin(custom::run(cache.clone())));
     }
 
     /// Starts a reflector for one more resource. Has no effect if it is already watched with the same selector.
@@ -101,12 +101,8 @@ impl Cache {
             self.publish(&mut shared, &[]);
             scope
         };
-        let (cache, stopping) = (self.clone(), scope.clone());
-        scope.spawn("follow", async move {
-            tokio::select! {
-                () = reflector::run(&cache, &follow) => (),
-                () = stopping.stopping() => (),
-            }
+        scope.supervise_with("cache watch", (self.clone(), follow), |(cache, follow)| {
+            Box::pin(reflector::run(cache, follow))
         });
     }
 

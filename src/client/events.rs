@@ -67,23 +67,10 @@ struct Source {
 impl EventRecorder {
     /// Starts the task that writes the events of this recorder and of its copies.
     pub fn start(scope: &Scope, client: Client, clock: ClockRef, component: &str, host: &str) -> Self {
-        let (queue, mut notes) = mpsc::channel::<(Arc<Source>, ObjectEvent)>(QUEUE_NOTES_MAX);
-        let writing = async move {
-            let mut writer = Writer { client, clock, correlator: Correlator::default() };
-            while let Some((source, note)) = notes.recv().await {
-                writer.write(&source, note).await;
-            }
-        };
-        let inner = scope.clone();
-        scope.spawn("events", async move {
-            let flush_limit = async {
-                inner.stopping().await;
-                tokio::time::sleep(FLUSH_LIMIT).await;
-            };
-            tokio::select! {
-                () = writing => (),
-                () = flush_limit => (),
-            }
+        let (queue, notes) = mpsc::channel(QUEUE_NOTES_MAX);
+        let writer = Writer { client, clock, correlator: Correlator::default() };
+        scope.supervise_to_end("events", (writer, notes, scope.clone()), |(writer, notes, scope)| {
+            Box::pin(writer.run(notes, scope))
         });
         Self { queue, source: Arc::new(Source { component: component.into(), host: host.into() }) }
     }
@@ -108,6 +95,22 @@ struct Writer {
 }
 
 impl Writer {
+    async fn run(&mut self, notes: &mut mpsc::Receiver<(Arc<Source>, ObjectEvent)>, scope: &Scope) {
+        let writing = async {
+            while let Some((source, note)) = notes.recv().await {
+                self.write(&source, note).await;
+            }
+        };
+        let flush_limit = async {
+            scope.stopping().await;
+            tokio::time::sleep(FLUSH_LIMIT).await;
+        };
+        tokio::select! {
+            () = writing => (),
+            () = flush_limit => (),
+        }
+    }
+
     async fn write(&mut self, source: &Source, note: ObjectEvent) {
         let now = Timestamp::from_nanos(self.clock.wall_nanos());
         let verdict = self.correlator.correlate(&source.component, &note, now);

@@ -147,6 +147,7 @@ async fn connect(
     let (read, write) = tokio::io::split(wire);
     let scope = &server.api.scope;
     let stop = stopping(scope);
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
     scope.spawn("tunnel stream", async move {
         tokio::select! {
             // The connection's endpoints handle its errors.

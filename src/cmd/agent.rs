@@ -42,6 +42,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
         () = signals.next() => return Ok(()),
     }
     notify::ready();
+    super::watchdog::start(&root, None);
     signals.next().await;
     notify::stopping();
     tokio::select! {
@@ -72,7 +73,9 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
     let cluster = Cache::start(root, reader, clock.clone(), policies);
     let own = OwnNode { node: config.node.clone(), cache: cache.clone() };
     tunnel::Agent::new(pool.clone(), &node_user.name, Box::new(move |target| own.resolve(target))).start(root);
-    follow_servers(root, config.clone(), pool, cache.clone());
+    root.supervise_with("servers", (config.clone(), pool, cache.clone()), |(config, pool, cache)| {
+        Box::pin(follow_servers(config, pool, cache))
+    });
     let setup = node::Setup {
         data_dir: config.data_dir.clone(),
         node: joined.images.apply(config.node.clone()),
@@ -103,23 +106,14 @@ fn follows(node: &str) -> Vec<WatchSelector> {
 }
 
 /// Keeps `pool` in sync with the endpoints of the `kubernetes` Service, and saves them for the next start.
-fn follow_servers(scope: &Scope, config: Arc<AgentConfig>, pool: Arc<ServerPool>, cache: Arc<Cache>) {
-    let inner = scope.clone();
-    let following = async move {
-        loop {
-            let servers =
-                cache.until(|snap| Some(reach::servers(snap)).filter(|advertised| pool.differs_from(advertised))).await;
-            tracing::info!(?servers, "updated the server list");
-            if let Err(error) = join::agent::save_servers(&config, &servers) {
-                tracing::warn!(error = %format!("{error:#}"), "cannot save the server addresses");
-            }
-            pool.update_servers(servers);
+async fn follow_servers(config: &AgentConfig, pool: &Arc<ServerPool>, cache: &Cache) {
+    loop {
+        let servers =
+            cache.until(|snap| Some(reach::servers(snap)).filter(|advertised| pool.differs_from(advertised))).await;
+        tracing::info!(?servers, "updated the server list");
+        if let Err(error) = join::agent::save_servers(config, &servers) {
+            tracing::warn!(error = %format!("{error:#}"), "cannot save the server addresses");
         }
-    };
-    scope.spawn("servers", async move {
-        tokio::select! {
-            () = following => (),
-            () = inner.stopping() => (),
-        }
-    });
+        pool.update_servers(servers);
+    }
 }

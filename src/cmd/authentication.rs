@@ -28,16 +28,15 @@ pub fn start(
     issuers.follow(&issuer_tasks);
     api.authn.set_issuers(issuers);
     let Some((path, text)) = authentication.file.clone() else { return Ok(()) };
-    let (api, own_issuers, inner) = (api.clone(), own_issuers.to_vec(), scope.clone());
-    scope.spawn("authentication configuration", async move {
-        let mut reloader = AuthenticationReloader { api, own_issuers, scope: inner.clone(), issuer_tasks, text };
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(CHECK_INTERVAL) => (),
-                () = inner.stopping() => return,
+    let (api, own_issuers) = (api.clone(), own_issuers.to_vec());
+    let reloader = AuthenticationReloader { api, own_issuers, scope: scope.clone(), issuer_tasks, text };
+    scope.supervise_with("authentication configuration", (reloader, path), |(reloader, path)| {
+        Box::pin(async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                reloader.reload_if_changed(path).await;
             }
-            reloader.reload_if_changed(&path).await;
-        }
+        })
     });
     Ok(())
 }

@@ -61,17 +61,18 @@ pub fn start(
     let Some((path, text)) = authorization.file.take() else { return Ok(()) };
     reloader.set_metric(&text);
     reloader.text = text;
-    let inner = scope.clone();
-    scope.spawn("authorization configuration", async move {
-        let mut authorizer_tasks = authorizer_tasks;
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(CHECK_INTERVAL) => (),
-                () = inner.stopping() => return,
-            }
-            reloader.reload_if_changed(&path, &mut authorizer_tasks).await;
-        }
-    });
+    scope.supervise_with(
+        "authorization configuration",
+        (reloader, path, authorizer_tasks),
+        |(reloader, path, tasks)| {
+            Box::pin(async {
+                loop {
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                    reloader.reload_if_changed(path, tasks).await;
+                }
+            })
+        },
+    );
     Ok(())
 }
 

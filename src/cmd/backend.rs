@@ -229,6 +229,7 @@ mod tests {
         };
         let (place, working) = loopback::serve(answer).await;
         let world = test_webhook::world().await;
+        #[expect(clippy::disallowed_methods, reason = "it ends with the test")]
         world.api.scope.spawn("aggregated server", working);
         let port = place.url.rsplit(':').next().unwrap().parse().unwrap();
         test_webhook::serve_a_group(&world, port, &place.authority).await;

@@ -79,18 +79,19 @@ impl ControllerManager {
 
     /// Runs the controllers in `scope` while this server is the leader.
     pub fn follow_leadership(self, scope: &Scope, role: watch::Receiver<Role>) {
-        let inner = scope.clone();
-        scope.spawn("leadership", async move { self.lead(inner, role).await });
+        scope.supervise_to_end("leadership", (self, scope.clone(), role), |(manager, scope, role)| {
+            Box::pin(manager.lead(scope, role))
+        });
     }
 
-    async fn lead(self, scope: Scope, mut role: watch::Receiver<Role>) {
+    async fn lead(&self, scope: &Scope, role: &mut watch::Receiver<Role>) {
         loop {
             let leading = tokio::select! {
                 leading = role.wait_for(|role| matches!(role, Role::Leader { .. })) => leading.map(|role| *role),
                 () = scope.stopping() => return,
             };
             let Ok(leading) = leading else { return };
-            let loops = scope.child("loops");
+            let loops = scope.owned_child("loops");
             self.start(&loops, leading.term());
             let deposed = tokio::select! {
                 changed = role.wait_for(|role| *role != leading) => changed.is_ok(),

@@ -24,16 +24,10 @@ pub struct DamageReporter {
 
 impl DamageReporter {
     pub fn start(self, scope: &Scope) {
-        let inner = scope.clone();
-        scope.spawn("damages", async move {
-            tokio::select! {
-                () = self.run() => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("damages", self, |reporter| Box::pin(reporter.run()));
     }
 
-    async fn run(self) {
+    async fn run(&self) {
         let (mut damages, mut reported) = (self.store.damages(), 0);
         loop {
             let found = damages.borrow_and_update().clone();

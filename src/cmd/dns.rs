@@ -13,12 +13,8 @@ const EVENTS_MAX: usize = 10;
 
 /// Checks the ConfigMap whenever it changes, in a task of `scope`.
 pub fn watch(scope: &Scope, cache: &Arc<Cache>, recorder: &EventRecorder) {
-    let (cache, recorder, stopping) = (cache.clone(), recorder.reporting_as("coredns"), scope.clone());
-    scope.spawn("dns-config", async move {
-        tokio::select! {
-            () = report_unsupported(&cache, &recorder) => (),
-            () = stopping.stopping() => (),
-        }
+    scope.supervise_with("dns warnings", (cache.clone(), recorder.reporting_as("coredns")), |(cache, recorder)| {
+        Box::pin(report_unsupported(cache, recorder))
     });
 }
 

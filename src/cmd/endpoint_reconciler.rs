@@ -21,16 +21,10 @@ pub struct EndpointReconciler {
 
 impl EndpointReconciler {
     pub fn start(self, scope: &Scope) {
-        let inner = scope.clone();
-        scope.spawn("kubernetes endpoints", async move {
-            tokio::select! {
-                () = self.run() => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("kubernetes endpoints", self, |reconciler| Box::pin(reconciler.run()));
     }
 
-    async fn run(self) {
+    async fn run(&self) {
         let (mut role, mut members) = (self.store.role(), self.store.members());
         let mut own = self.peer_client.watch_own();
         loop {

@@ -46,15 +46,17 @@ pub fn write_when_possible(
         written => return written,
     }
 
-    let inner = scope.clone();
-    scope.spawn("delayed write", async move {
-        while tokio::time::timeout(RETRY, inner.stopping()).await.is_err() {
-            match Scope::blocking(write.clone()).await {
-                Ok(()) => return tracing::info!("wrote {what}"),
-                Err(error) if fs::is_disk_full(&*error) => (),
-                Err(error) => return tracing::error!("cannot write {what}: {error:#}"),
+    scope.supervise_with("delayed write", (what, write), |(what, write)| {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(RETRY).await;
+                match Scope::blocking(write.clone()).await {
+                    Ok(()) => return tracing::info!("wrote {what}"),
+                    Err(error) if fs::is_disk_full(&*error) => (),
+                    Err(error) => return tracing::error!("cannot write {what}: {error:#}"),
+                }
             }
-        }
+        })
     });
     Ok(())
 }

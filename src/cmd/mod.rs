@@ -25,24 +25,26 @@ mod server_addresses;
 mod signals;
 mod signing;
 mod wait;
+mod watchdog;
 mod witness;
 
 use std::ffi::OsString;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use config::Task;
+use skiff_base::service::status;
 use skiff_cluster::{certificate, dashboard, encryption, member, snapshot, token};
 pub use skiff_config as config;
 
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
     match config::parse(args)? {
-        Task::Server(config) if config.witness => small_runtime()?.block_on(witness::run(*config)),
+        Task::Server(config) if config.witness => small_runtime()?.block_on(until_lost(witness::run(*config))),
         Task::Server(config) => runtime()?.block_on(async move {
             match &config.reset {
                 Some(reset) => snapshot::reset(&config, reset).await,
-                None => server::run(*config).await,
+                None => until_lost(server::run(*config)).await,
             }
         }),
         Task::Agent(config) => runtime()?.block_on(agent::run(*config)),
@@ -58,6 +60,14 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
             small_runtime()?.block_on(dashboard::open(kubeconfig.as_deref(), prints_url))
         }
         Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
+    }
+}
+
+/// Fails when the store has panicked. Only a new process recovers its state from the disk.
+async fn until_lost(server: impl Future<Output = Result<()>>) -> Result<()> {
+    tokio::select! {
+        stopped = server => stopped,
+        task = status::vital_task_lost() => bail!("the task {task} panicked: start skiff again, and please report this bug"),
     }
 }
 

@@ -81,12 +81,9 @@ impl Setup {
                 policy::Config { node: self.node.name.clone(), table: format!("{}-policy", plan.table), socket };
             policy::start(scope, self.policies, config);
         }
-        let (inner, ips) = (scope.clone(), self.ips);
-        scope.spawn("pod network", async move {
-            tokio::select! {
-                () = plan.set_up(&inner, api, ips, &failure) => (),
-                () = inner.stopping() => (),
-            }
+        scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure), |state| {
+            let (plan, scope, api, ips, failure) = state;
+            Box::pin(plan.set_up(scope, api.clone(), ips.clone(), failure))
         });
     }
 
@@ -236,7 +233,7 @@ impl NetworkPlan {
 
     /// Sets up the network, with retries. `failure` is the last error, for the node's Ready condition.
     async fn set_up(
-        self,
+        &self,
         scope: &Scope,
         api: overlay::Api,
         ips: watch::Receiver<Vec<IpAddr>>,
@@ -249,7 +246,7 @@ impl NetworkPlan {
             return self.start_dns(scope, api.cache);
         }
         let pod_cidrs = self.pod_cidrs(&api.cache, failure).await;
-        let (plan, now, cidrs) = (&self, &ips, &pod_cidrs);
+        let (plan, now, cidrs) = (self, &ips, &pod_cidrs);
         let set_up = || async move {
             let ips = now.borrow().clone();
             PodNetwork::set_up(plan.config(cidrs), overlay::pod_mtu(&plan.overlay, &ips).await).await
@@ -257,7 +254,7 @@ impl NetworkPlan {
         let pods = until_done(failure, set_up).await;
         tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");
         self.start_dns(scope, api.cache.clone());
-        overlay::start(scope, api, self.overlay, pods, ips);
+        overlay::start(scope, api, self.overlay.clone(), pods, ips);
     }
 
     /// Waits until the cluster has assigned pod CIDRs to the node.

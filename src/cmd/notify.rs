@@ -1,6 +1,7 @@
 //! Notifies systemd of the service state (`sd_notify`).
 
 use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
 /// Reports that the service has started.
 pub fn ready() {
@@ -9,6 +10,19 @@ pub fn ready() {
 
 pub fn stopping() {
     send("STOPPING=1");
+}
+
+pub fn has_manager() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
+/// Asks to be restarted unless [`feed_watchdog`] is called within every `timeout`.
+pub fn set_watchdog(timeout: Duration) {
+    send(&format!("WATCHDOG_USEC={}", timeout.as_micros()));
+}
+
+pub fn feed_watchdog() {
+    send("WATCHDOG=1");
 }
 
 fn send(state: &str) {

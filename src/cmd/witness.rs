@@ -35,6 +35,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
         () = signals.next() => return Ok(()),
     };
     notify::ready();
+    super::watchdog::start(&root, Some(store.clone()));
     skiff_base::fs::create_marker(ready_file);
     tracing::info!(version = skiff_base::version::VERSION, "witness is ready");
     signals.next().await;

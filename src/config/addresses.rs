@@ -82,29 +82,41 @@ pub fn follow_with(
     if node.has_fixed_ips {
         return ips;
     }
-    let (stopping, iface, cluster_cidrs) = (scope.clone(), node.iface.clone(), cluster_cidrs.to_vec());
-    let mut changes = monitor::start(scope);
-    let following = async move {
-        while changes.changed().await.is_ok() {
-            // Keep the addresses while the network is down: they are usually the same afterwards.
-            let Some(ips) = detect(iface.as_deref()) else { continue };
-            let ips = of_families(&ips, false, &cluster_cidrs);
-            if sender.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
-                on_loss();
-            }
-            let is_new = sender.send_if_modified(|known| std::mem::replace(known, ips) != *known);
-            if is_new {
-                tracing::info!(addresses = ?*sender.borrow(), "the node's IP addresses changed");
-            }
-        }
+    let follower = Follower {
+        iface: node.iface.clone(),
+        cluster_cidrs: cluster_cidrs.to_vec(),
+        changes: monitor::start(scope),
+        on_loss: Box::new(on_loss),
+        sender,
     };
-    scope.spawn("node addresses", async move {
-        tokio::select! {
-            () = following => (),
-            () = stopping.stopping() => (),
-        }
-    });
+    scope.supervise_with("node addresses", follower, |follower| Box::pin(follower.run()));
     ips
+}
+
+struct Follower {
+    iface: Option<String>,
+    cluster_cidrs: Vec<IpNet>,
+    changes: watch::Receiver<u64>,
+    on_loss: Box<dyn Fn() + Send>,
+    sender: watch::Sender<Vec<IpAddr>>,
+}
+
+impl Follower {
+    async fn run(&mut self) {
+        while self.changes.changed().await.is_ok() {
+            // Keep the addresses while the network is down: they are usually the same afterwards.
+            let Some(ips) = detect(self.iface.as_deref()) else { continue };
+            let ips = of_families(&ips, false, &self.cluster_cidrs);
+            if self.sender.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
+                (self.on_loss)();
+            }
+
+            let is_new = self.sender.send_if_modified(|known| std::mem::replace(known, ips) != *known);
+            if is_new {
+                tracing::info!(addresses = ?*self.sender.borrow(), "the node's IP addresses changed");
+            }
+        }
+    }
 }
 
 #[cfg(test)]

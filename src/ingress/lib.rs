@@ -3,6 +3,8 @@
 //! Both run the same pure function, `translate`, from API objects to a routing table, statuses and warnings. A [`node`]
 //! serves the table. The [`controller`] writes the rest, and lets nodes read the Secrets that the table needs.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 mod auth;
 mod closed;
 pub mod controller;

@@ -96,6 +96,7 @@ impl Session {
         let (mut sink, mut source) = socket.split();
         let (sender, mut chunks) = mpsc::channel(INPUT_CHUNKS_MAX);
         if let Some(input) = self.input {
+            #[expect(clippy::disallowed_methods, reason = "it ends with the command")]
             std::thread::spawn(move || read_input(input, &sender));
         }
         let mut resized = signal(SignalKind::window_change())?;

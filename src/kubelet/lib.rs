@@ -40,6 +40,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_object::Timestamp;
+use tokio_util::sync::CancellationToken;
 
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Free disk space below which old logs are removed before the runtime starts.
@@ -73,58 +74,74 @@ pub fn start(
     let inputs = (runtime.clone(), network, pressures.clone());
     node::Node::new(config.clone(), facts.clone(), client.clone(), (recorder.clone(), clock.clone()), inputs)
         .start(&scope);
-    scope.spawn("kubelet", {
-        let scope = scope.clone();
-        async move {
-            let starting = async {
-                // The eviction loop needs the runtime, which may not start without some space.
-                let paths = config.paths();
-                if skiff_base::fs::space(&paths.containerd).is_some_and(|space| space.free_bytes < RUNTIME_BYTES_MIN) {
-                    logs::history::reclaim_in(&paths).await;
-                }
-                if let Some(settled) = settled {
-                    settled.await;
-                }
-                let cri = connect(&config, &clock).await;
-                let _ = runtime.set(cri.clone());
-                let ctx = context(config, &facts, cri, client, cache, recorder, clock, pressures).await;
-                if !node::enforce::allocatable(&ctx, &facts).await {
-                    until_stopped(&scope, "node allocatable", node::enforce::retry(ctx.clone(), facts));
-                }
-                run(&scope, ctx);
-            };
-            tokio::select! {
-                () = starting => (),
-                () = scope.stopping() => (),
-            }
-        }
-    });
+
+    let startup = Startup { config, facts, client, cache, recorder, clock, pressures, runtime, settled, scope };
+    startup.scope.clone().supervise_with("kubelet", startup, |startup| Box::pin(startup.run()));
 }
 
-fn run(scope: &Scope, ctx: ContextRef) {
-    until_stopped(scope, "image import", images::folder::run(ctx.clone()));
+/// What the kubelet has before the container runtime answers.
+struct Startup {
+    config: Config,
+    facts: Facts,
+    client: Client,
+    cache: Arc<Cache>,
+    recorder: EventRecorder,
+    clock: ClockRef,
+    pressures: Arc<evict::pressure::Pressures>,
+    runtime: node::RuntimeSlot,
+    /// Cancelled when the socket leads to the containerd that stays. `None` with an external runtime.
+    settled: Option<CancellationToken>,
+    scope: Scope,
+}
+
+impl Startup {
+    async fn run(&self) {
+        // The eviction loop needs the runtime, which may not start without some space.
+        let paths = self.config.paths();
+        if skiff_base::fs::space(&paths.containerd).is_some_and(|space| space.free_bytes < RUNTIME_BYTES_MIN) {
+            logs::history::reclaim_in(&paths).await;
+        }
+        if let Some(settled) = &self.settled {
+            settled.cancelled().await;
+        }
+
+        let cri = connect(&self.config, &self.clock).await;
+        let _ = self.runtime.set(cri.clone());
+        let ctx = context(self, cri).await;
+        if !node::enforce::allocatable(&ctx, &self.facts).await {
+            self.scope.supervise_with("node allocatable", (ctx.clone(), self.facts.clone()), |(ctx, facts)| {
+                Box::pin(node::enforce::retry(ctx.clone(), facts.clone()))
+            });
+        }
+        start_loops(&self.scope, ctx);
+    }
+}
+
+fn start_loops(scope: &Scope, ctx: ContextRef) {
+    scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(images::folder::run(ctx.clone())));
+    scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
+        Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
+    });
+
     let pods = pods::manager::Pods::start(scope, ctx.clone());
-    let collector = Arc::new(images::collect::Collector::default());
-    until_stopped(scope, "log rotation", logs::rotate::run(ctx.clone(), pods.clone()));
-    until_stopped(scope, "log history", logs::history::run(ctx.clone(), pods.clone()));
-    until_stopped(scope, "log forwarding", logs::forward::run(ctx.clone(), scope.clone()));
-    until_stopped(scope, "eviction", evict::run(ctx.clone(), pods.clone(), collector.clone()));
-    until_stopped(scope, "image collection", images::collect::run(ctx.clone(), pods.clone(), collector));
+    let parts = (ctx.clone(), pods.clone(), Arc::new(images::collect::Collector::default()));
+    scope.supervise_with("log rotation", parts.clone(), |(ctx, pods, _)| {
+        Box::pin(logs::rotate::run(ctx.clone(), pods.clone()))
+    });
+    scope.supervise_with("log history", parts.clone(), |(ctx, pods, _)| {
+        Box::pin(logs::history::run(ctx.clone(), pods.clone()))
+    });
+    scope.supervise_with("eviction", parts.clone(), |(ctx, pods, collector)| {
+        Box::pin(evict::run(ctx.clone(), pods.clone(), collector.clone()))
+    });
+    scope.supervise_with("image collection", parts, |(ctx, pods, collector)| {
+        Box::pin(images::collect::run(ctx.clone(), pods.clone(), collector.clone()))
+    });
+
     let server = server::Server::new(ctx, pods, scope);
     scope.supervise("kubelet server", move || {
         let server = server.clone();
         async move { server.run().await.map_err(|error| ErrorChain(&error).to_string()) }
-    });
-}
-
-/// Runs a task until it returns or the scope stops.
-fn until_stopped(scope: &Scope, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-    let stopping = scope.clone();
-    scope.spawn(name, async move {
-        tokio::select! {
-            () = work => (),
-            () = stopping.stopping() => (),
-        }
     });
 }
 
@@ -166,19 +183,10 @@ async fn cgroup_driver(config: &Config, cri: &Cri) -> CgroupDriver {
     driver.or(config.cgroup_driver).unwrap_or(CgroupDriver::Cgroupfs)
 }
 
-#[expect(clippy::too_many_arguments, reason = "a constructor with one caller")]
-async fn context(
-    config: Config,
-    facts: &Facts,
-    cri: Cri,
-    client: Client,
-    cache: Arc<Cache>,
-    recorder: EventRecorder,
-    clock: ClockRef,
-    pressures: Arc<evict::pressure::Pressures>,
-) -> ContextRef {
+async fn context(startup: &Startup, cri: Cri) -> ContextRef {
+    let Startup { config, facts, client, cache, recorder, clock, pressures, .. } = startup;
     let paths = config.paths();
-    let cgroups = Cgroups::detect(&paths.cgroup, cgroup_driver(&config, &cri).await);
+    let cgroups = Cgroups::detect(&paths.cgroup, cgroup_driver(config, &cri).await);
     let runtime_name = cri.version("v1").await.map_or_else(|_| "containerd".to_owned(), |version| version.runtime_name);
     let pull_records = PullRecords::new(&paths.kubelet);
     let now = Timestamp::from_nanos(clock.wall_nanos());
@@ -191,7 +199,7 @@ async fn context(
         image_import: Default::default(),
         memory_bytes: facts.memory_bytes,
         allocatable: config.reserved.allocatable(facts),
-        pressures,
+        pressures: pressures.clone(),
         mounts: Default::default(),
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
@@ -199,13 +207,13 @@ async fn context(
         snapshotter: containerd::view::snapshotter(&cri).await,
         cgroup_features: cgroups.as_ref().map(|cgroups| cgroups.features().clone()).unwrap_or_default(),
         runtime_name,
-        config,
+        config: config.clone(),
         paths,
         cri,
-        client,
-        cache,
-        recorder,
-        clock,
+        client: client.clone(),
+        cache: cache.clone(),
+        recorder: recorder.clone(),
+        clock: clock.clone(),
         cgroups,
     })
 }

@@ -47,12 +47,8 @@ pub struct Metrics {
 /// Starts scraping the kubelets in a task of `scope`.
 pub fn start(scope: &Scope, kubelets: Arc<dyn Kubelets>, clock: ClockRef) -> Arc<Metrics> {
     let metrics = Arc::new(Metrics { samples: Mutex::default(), clock });
-    let (reader, inner) = (metrics.clone(), scope.clone());
-    scope.spawn("metrics", async move {
-        tokio::select! {
-            () = reader.run(kubelets.as_ref()) => (),
-            () = inner.stopping() => (),
-        }
+    scope.supervise_with("metrics", (metrics.clone(), kubelets), |(metrics, kubelets)| {
+        Box::pin(metrics.run(&**kubelets))
     });
     metrics
 }

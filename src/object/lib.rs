@@ -1,5 +1,7 @@
 //! The API object model: pure data and functions, no clock, no IO.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 pub mod call;
 pub mod cel;
 pub mod codec;

@@ -2,6 +2,8 @@
 //!
 //! This module authenticates users. What they may do is decided in `api`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 mod bundle;
 pub mod ca;
 pub mod csr;

@@ -4,6 +4,8 @@
 //! a seed is identical, which [`Report::trace`] shows. [`check`] verifies what clients and watchers observed without
 //! knowing the store. Layers above the store are not simulated.
 
+#![expect(clippy::disallowed_methods, reason = "a panic ends the simulation")]
+
 pub mod check;
 mod client;
 mod clock;

@@ -5,6 +5,8 @@
 //! the current state without copying, and [`Store::watch`] delivers every change after a revision. The store does not
 //! interpret objects; it uses only their key, revision and bytes.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
+
 mod aging;
 mod applier;
 mod backend;
@@ -234,16 +236,9 @@ impl Store {
         let clock = options.clock.clone();
         let (driver, store) = Scope::blocking(move || Self::recover(options, inputs, outer, opened)).await?;
         let running = scope.clone();
-        scope.spawn("store", async move { driver.run(received, running).await });
+        scope.spawn_vital("store", async move { driver.run(received, running).await });
         opening.await.map_err(|_| OpenError::Ended)?;
-        let (watch_cache, metrics, running) = (store.watch_cache.clone(), store.metrics.clone(), scope.clone());
-        scope.spawn("history", async move {
-            tokio::select! {
-                () = aging::run(watch_cache.clone(), metrics, clock) => (),
-                () = watch_cache.fan_out.run() => (),
-                () = running.stopping() => (),
-            }
-        });
+        store.watch_cache.start(scope, store.metrics.clone(), clock);
         Ok(store)
     }
 
@@ -253,6 +248,7 @@ impl Store {
         let dir = tempfile::tempdir().expect("a directory");
         let scope = Scope::root("test");
         let store = Self::open(Options::new(dir.path().join("store")), &scope).await.expect("a store");
+        #[expect(clippy::disallowed_methods, reason = "it only holds a test's directory")]
         scope.spawn("directory", async move {
             std::future::pending::<()>().await;
             drop(dir);

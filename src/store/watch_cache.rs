@@ -13,13 +13,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
+use super::aging;
 use super::event::EventRef;
 use super::fan_out::{FanOut, TURN_LEN};
+use super::metrics::Metrics;
 use super::range::{KeyRange, ranges_of};
 use super::ring::{Kept, Next, Record, Ring, RingLimits, give_back, undo};
 use super::state::{Position, State};
 use super::waiters::Waiters;
 use super::watch::{Watch, WatchError};
+use skiff_base::clock::ClockRef;
+use skiff_base::service::Scope;
 use skiff_object::Revision;
 
 pub(super) struct WatchCache {
@@ -66,6 +70,14 @@ pub(super) struct Events {
 }
 
 impl WatchCache {
+    /// Starts the tasks that wake watchers in turns and drop expired history.
+    pub fn start(self: &Arc<Self>, scope: &Scope, metrics: Arc<Metrics>, clock: ClockRef) {
+        scope.supervise_with("watch fan-out", self.clone(), |cache| Box::pin(cache.fan_out.run()));
+        scope.supervise_with("watch history", (self.clone(), metrics, clock), |(cache, metrics, clock)| {
+            Box::pin(aging::run(cache.clone(), metrics.clone(), clock.clone()))
+        });
+    }
+
     pub fn new(state: State, limits: RingLimits) -> Arc<Self> {
         let ring = Ring::new(limits, &state);
         let revision = state.revision();

@@ -18,7 +18,7 @@ use super::{DialRequest, SESSION, STREAM, STREAM_ERROR, STREAM_ID, body_of, byte
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::rand::{RandRef, SystemRand};
-use skiff_base::service::Scope;
+use skiff_base::service::{OwnedScope, Scope};
 use skiff_client::remote::{Endpoint, read};
 use skiff_object::{Reason, Status};
 
@@ -55,45 +55,36 @@ impl Agent {
 
     /// Keeps a session with every server until the scope stops.
     pub fn start(self: Arc<Self>, scope: &Scope) {
-        let inner = scope.clone();
-        scope.spawn("tunnels", async move {
-            tokio::select! {
-                () = self.keep_sessions(&inner) => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("tunnels", (self, scope.clone()), |(agent, scope)| Box::pin(agent.keep_sessions(scope)));
     }
 
-    async fn keep_sessions(self: Arc<Self>, scope: &Scope) {
+    async fn keep_sessions(self: &Arc<Self>, scope: &Scope) {
         let mut changes = self.pool.changes();
-        let mut held: HashMap<Endpoint, Scope> = HashMap::new();
+        let mut held: HashMap<Endpoint, OwnedScope> = HashMap::new();
         loop {
             changes.mark_unchanged();
             let wanted = self.pool.to_hold();
-            held.retain(|endpoint, session| {
-                let is_wanted = wanted.iter().any(|server| server.endpoint == *endpoint);
-                if !is_wanted {
-                    session.cancel();
-                }
-                is_wanted
-            });
+            held.retain(|endpoint, _| wanted.iter().any(|server| server.endpoint == *endpoint));
             for server in wanted {
-                held.entry(server.endpoint.clone()).or_insert_with(|| {
-                    let session = scope.child("tunnel");
-                    let (agent, inner) = (self.clone(), session.clone());
-                    session.spawn("tunnel", async move {
-                        tokio::select! {
-                            () = agent.keep_session(&server, &inner) => (),
-                            () = inner.stopping() => (),
-                        }
-                        agent.pool.set_up(&server, false);
-                    });
-                    session
-                });
+                held.entry(server.endpoint.clone()).or_insert_with(|| self.start_session(scope, server));
             }
             // The pool owns the sender, so this cannot fail.
             let _ = changes.changed().await;
         }
+    }
+
+    fn start_session(self: &Arc<Self>, scope: &Scope, server: Arc<Server>) -> OwnedScope {
+        let session = scope.owned_child("tunnel");
+        session.supervise_to_end("tunnel", (self.clone(), server, session.clone()), |(agent, server, session)| {
+            Box::pin(async {
+                tokio::select! {
+                    () = agent.keep_session(server, session) => (),
+                    () = session.stopping() => (),
+                }
+                agent.pool.set_up(server, false);
+            })
+        });
+        session
     }
 
     async fn keep_session(self: &Arc<Self>, server: &Arc<Server>, scope: &Scope) {
@@ -176,6 +167,7 @@ impl Agent {
                 match serde_json::from_slice::<DialRequest>(&line) {
                     Ok(request) => {
                         let (agent, server) = (self.clone(), server.clone());
+                        #[expect(clippy::disallowed_methods, reason = "one stream")]
                         scope.spawn("tunnel stream", async move { agent.dial(&server, request).await });
                     }
                     Err(error) => tracing::debug!(%error, "invalid dial request from the server"),

@@ -1,5 +1,7 @@
 //! Integration tests with real files and processes. They need no privileges.
 
+#![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
+
 #[path = "../common/admin.rs"]
 mod admin;
 mod api;

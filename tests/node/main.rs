@@ -1,5 +1,7 @@
 //! Tests of the node's parts on the real kernel. They need root and say so when they do not have it.
 
+#![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
+
 #[path = "../common/admin.rs"]
 mod admin;
 mod clock;

@@ -4,6 +4,8 @@
 //! `SKIFF_POWER_CUTS` sets the number of power cuts, `SKIFF_POWER_SEED` the random seed, `SKIFF_POWER_PORT` the first
 //! port, and `SKIFF_BINARY` the program to run.
 
+#![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
+
 #[path = "../common/admin.rs"]
 mod admin;
 mod disk;

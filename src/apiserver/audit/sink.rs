@@ -78,8 +78,10 @@ impl Sink {
     pub fn add(&mut self, writer: impl Writer, options: Options, scope: &Scope) {
         let queue = Arc::new(Queue { options, waiting: Mutex::default(), filled: Notify::new() });
         self.queues.push(queue.clone());
-        let (metrics, inner) = (self.metrics.clone(), scope.clone());
-        scope.spawn("audit", async move { queue.run(writer, metrics, inner).await });
+        let state = (queue, writer, self.metrics.clone(), scope.clone());
+        scope.supervise_to_end("audit", state, |(queue, writer, metrics, scope)| {
+            Box::pin(queue.run(writer, metrics, scope))
+        });
     }
 
     pub fn count_level(&self, level: Level) {
@@ -184,7 +186,7 @@ impl Queue {
         let _ = tokio::time::timeout(self.options.batch.wait, full).await;
     }
 
-    async fn run(&self, mut writer: impl Writer, metrics: Arc<Metrics>, scope: Scope) {
+    async fn run(&self, writer: &mut impl Writer, metrics: &Metrics, scope: &Scope) {
         let mut throttle = self.options.batch.rate.map(Throttle::new);
         let mut is_failing = false;
         let mut work = std::pin::pin!(async {

@@ -79,21 +79,19 @@ pub(super) fn check(
 
 /// Labels Secrets with the date of their last use, until `scope` stops.
 pub fn start(api: &Arc<Api>, scope: &Scope) {
-    let (api, inner) = (api.clone(), scope.clone());
-    scope.spawn("legacy tokens", async move {
-        loop {
-            tokio::select! {
-                () = api.authn.used.added.notified() => (),
-                () = inner.stopping() => return,
-            }
-            for secret in api.authn.used.take() {
-                // A failed update is retried at the token's next use.
-                if let Err(status) = api.handle(mark(&secret, api.now())).await {
-                    tracing::debug!(secret = secret.name(), why = status.message, "cannot mark a legacy token as used");
-                }
+    scope.supervise_with("legacy tokens", api.clone(), |api| Box::pin(mark_used(api)));
+}
+
+async fn mark_used(api: &Api) {
+    loop {
+        api.authn.used.added.notified().await;
+        for secret in api.authn.used.take() {
+            // A failed update is retried at the token's next use.
+            if let Err(status) = api.handle(mark(&secret, api.now())).await {
+                tracing::debug!(secret = secret.name(), why = status.message, "cannot mark a legacy token as used");
             }
         }
-    });
+    }
 }
 
 fn mark(secret: &Key, now: Timestamp) -> Call {

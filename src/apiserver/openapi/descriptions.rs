@@ -87,21 +87,19 @@ impl DescriptionCache {
         }
         let descriptions = Arc::new(Descriptions::unpack());
         kept.descriptions = Some(descriptions.clone());
-        let (cache, stopping) = (self.0.clone(), scope.clone());
-        scope.spawn("descriptions", async move {
-            loop {
-                tokio::select! {
-                    () = tokio::time::sleep(KEPT_FOR) => (),
-                    () = stopping.stopping() => return,
-                }
-                let mut kept = lock(&cache);
-                if !std::mem::take(&mut kept.was_asked) {
-                    kept.descriptions = None;
-                    return;
-                }
-            }
-        });
+        scope.supervise_with("descriptions", self.0.clone(), |cache| Box::pin(evict_when_unused(cache)));
         descriptions
+    }
+}
+
+async fn evict_when_unused(cache: &Mutex<CachedDescriptions>) {
+    loop {
+        tokio::time::sleep(KEPT_FOR).await;
+        let mut kept = lock(cache);
+        if !std::mem::take(&mut kept.was_asked) {
+            kept.descriptions = None;
+            return;
+        }
     }
 }
 

@@ -143,6 +143,7 @@ impl Pool {
         if peers.len() < PEERS_MAX {
             peers.insert(peer.clone(), clients.clone());
             let pool = self.clone();
+            #[expect(clippy::disallowed_methods, reason = "one connection")]
             self.0.scope.spawn("outgoing", async move {
                 let _ = timeout(AGE_MAX, pool.0.scope.stopping()).await;
                 pool.peers().remove(&*connector.peer);

@@ -1,5 +1,7 @@
 //! Test fixtures: an admission webhook on loopback with TLS, and an API server that can reach it.
 
+#![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
+
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -23,13 +23,11 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until the scope stops. `seed` is the address in `--server`; `folder` holds [`PEERS_FILE`].
 pub fn start(scope: &Scope, peer_client: PeerClient, store: Store, seed: Option<String>, folder: PathBuf) {
-    let inner = scope.clone();
-    scope.spawn("peer_discovery", async move {
-        tokio::select! {
-            () = run(&peer_client, &store, seed) => (),
-            () = keep_peers(&peer_client, &store, &folder) => (),
-            () = inner.stopping() => (),
-        }
+    scope.supervise_with("peer discovery", (peer_client.clone(), store.clone(), seed), |(peer_client, store, seed)| {
+        Box::pin(run(peer_client, store, seed.clone()))
+    });
+    scope.supervise_with("peer addresses", (peer_client, store, folder), |(peer_client, store, folder)| {
+        Box::pin(keep_peers(peer_client, store, folder))
     });
 }
 

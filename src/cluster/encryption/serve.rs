@@ -34,13 +34,7 @@ pub struct Encryption {
 impl Encryption {
     /// Starts the task that compares keys with the other servers.
     pub fn start(&self, scope: &Scope) {
-        let (encryption, inner) = (self.clone(), scope.clone());
-        scope.spawn("encryption keys", async move {
-            tokio::select! {
-                () = encryption.compare() => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("encryption keys", self.clone(), |encryption| Box::pin(encryption.compare()));
     }
 
     async fn compare(&self) {

@@ -17,13 +17,7 @@ const PLUGIN_CHECK_ROUNDS: u32 = 6;
 
 /// Watches the file at `path` until the scope stops.
 pub fn watch(scope: &Scope, keyring: Arc<Keyring>, path: PathBuf) {
-    let inner = scope.clone();
-    scope.spawn("encryption rules", async move {
-        tokio::select! {
-            () = follow(&keyring, &path) => (),
-            () = inner.stopping() => (),
-        }
-    });
+    scope.supervise_with("encryption rules", (keyring, path), |(keyring, path)| Box::pin(follow(keyring, path)));
 }
 
 async fn follow(keyring: &Keyring, path: &Path) {

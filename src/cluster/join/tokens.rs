@@ -94,13 +94,7 @@ impl JoinTokens {
 
     /// Starts the task that applies token rotations.
     pub fn start(self: &Arc<Self>, scope: &Scope) {
-        let (tokens, inner) = (self.clone(), scope.clone());
-        scope.spawn("join token", async move {
-            tokio::select! {
-                () = tokens.follow() => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("join token", self.clone(), |tokens| Box::pin(tokens.follow()));
     }
 
     async fn follow(&self) {

@@ -62,22 +62,18 @@ pub async fn ensure(server: &Server) -> Result<()> {
 
 /// Waits until the leader has created the bootstrap objects; creates them if this server becomes the leader.
 fn bootstrap_in_background(scope: &Scope, api: Arc<Api>, client: Client, bootstrap_config: bootstrap::BootstrapConfig) {
-    let inner = scope.clone();
-    scope.spawn("bootstrap", async move {
-        let written = async {
-            while !bootstrap::is_complete(&api.state(), &bootstrap_config) {
+    scope.supervise_with("bootstrap", (api, client, bootstrap_config), |(api, client, config)| {
+        Box::pin(async {
+            while !bootstrap::is_complete(&api.state(), config) {
                 tokio::time::sleep(WRITE_RETRY).await;
                 if api.store.leads()
-                    && let Err(error) = bootstrap::ensure(&client, &bootstrap_config).await
+                    && let Err(error) = bootstrap::ensure(client, config).await
                 {
                     tracing::warn!("cannot create the bootstrap objects yet: {error:#}; retrying");
                 }
             }
-        };
-        tokio::select! {
-            () = written => api.started.reached(Step::Bootstrap),
-            () = inner.stopping() => (),
-        }
+            api.started.reached(Step::Bootstrap);
+        })
     });
 }
 

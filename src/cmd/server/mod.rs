@@ -53,6 +53,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
         () = signals.next() => return Ok(()),
     };
     notify::ready();
+    super::watchdog::start(&root, stages.store.clone());
     skiff_base::fs::create_marker(ready_file);
     tracing::info!(took = ?(clock.elapsed() - started), port, version = skiff_base::version::VERSION, "server is ready");
     signals.next().await;

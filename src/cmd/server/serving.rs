@@ -18,7 +18,7 @@ use skiff_apiserver::{self as api, Api, Settings, Setup};
 use skiff_backup::Backup;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::{RandRef, SystemRand};
-use skiff_base::service::Scope;
+use skiff_base::service::{Scope, status};
 use skiff_client::Client;
 use skiff_client::remote::Endpoint;
 use skiff_cluster::certificate_manager::ServerCertificates;
@@ -72,6 +72,7 @@ pub async fn start(
     }
     start_access_control(&api, &mut config, &http, &clock)?;
     api.started.expect(&api.health);
+    api.health.add("tasks", &[Page::Live], Box::new(status::check));
     start_api_controllers(&api, &config, &http);
 
     let leader = Arc::new(RemoteLeader { peer_client: peer_client.clone(), store: store.clone() });

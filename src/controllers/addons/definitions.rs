@@ -33,21 +33,18 @@ pub struct Definitions {
 impl Definitions {
     /// Creates the missing definitions and upgrades the outdated ones, in a task of `scope`.
     pub fn install(&'static self, scope: &Scope, cache: Arc<Cache>, client: Client) {
-        let installing = async move {
-            cache.synced().await;
-            for failures in 1.. {
-                let Err(error) = self.write(&cache, &client).await else { return };
-                tracing::info!(%error, "cannot write a packaged CustomResourceDefinition; retrying");
-                tokio::time::sleep(RETRY.delay(failures)).await;
-            }
-        };
-        let inner = scope.clone();
-        scope.spawn("definitions", async move {
-            tokio::select! {
-                () = installing => (),
-                () = inner.stopping() => (),
-            }
+        scope.supervise_with("definitions", (self, cache, client), |(definitions, cache, client)| {
+            Box::pin(definitions.write_with_retries(cache, client))
         });
+    }
+
+    async fn write_with_retries(&self, cache: &Cache, client: &Client) {
+        cache.synced().await;
+        for failures in 1.. {
+            let Err(error) = self.write(cache, client).await else { return };
+            tracing::info!(%error, "cannot write a packaged CustomResourceDefinition; retrying");
+            tokio::time::sleep(RETRY.delay(failures)).await;
+        }
     }
 
     /// Read without parsing the YAML, which most starts do not need.

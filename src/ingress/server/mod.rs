@@ -71,6 +71,7 @@ struct Executor(Scope);
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
+        #[expect(clippy::disallowed_methods, reason = "one request")]
         self.0.spawn("http2", task);
     }
 }

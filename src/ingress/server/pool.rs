@@ -98,11 +98,13 @@ impl Pool {
             // Most requests are only a head, for which `send` is cheaper than `writev`.
             builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true).writev(false);
             let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+            #[expect(clippy::disallowed_methods, reason = "one connection")]
             self.scope.spawn("backend", async { _ = connection.with_upgrades().await });
             return Ok(Sender::Http1(sender));
         }
         let handshake = http2::handshake(Executor(self.scope.clone()), TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        #[expect(clippy::disallowed_methods, reason = "one connection")]
         self.scope.spawn("backend", async { _ = connection.await });
         let shared = Arc::new(sender);
         self.keep(endpoint, Sender::Http2(shared.clone()));
@@ -120,12 +122,12 @@ impl Pool {
             idle.senders.entry(endpoint).or_default().push((sender, true));
         }
         if !std::mem::replace(&mut idle.has_sweeper, true) {
-            self.scope.spawn("idle connections", self.clone().sweep());
+            self.scope.supervise_with("idle connections", self.clone(), |pool| Box::pin(pool.sweep()));
         }
     }
 
     /// Closes unused connections, until the pool is empty.
-    async fn sweep(self: Arc<Self>) {
+    async fn sweep(&self) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let mut idle = self.lock();

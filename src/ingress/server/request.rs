@@ -83,6 +83,7 @@ async fn proxy(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let client = upgrade.ok_or(ForwardError::Unexpected("status 101 without a request to upgrade"))?;
         let tunnel = tunnel(connection.clone(), client, hyper::upgrade::on(&mut response));
+        #[expect(clippy::disallowed_methods, reason = "one connection")]
         connection.server.scope.spawn("upgrade", tunnel);
     } else {
         headers::remove_hop_by_hop(response.headers_mut());
@@ -103,6 +104,7 @@ fn mirror(server: &Server, upstream: Arc<Upstream>, request: &Request<RequestBod
         return;
     };
     let (pool, policy) = (server.pool.clone(), Policy::default());
+    #[expect(clippy::disallowed_methods, reason = "one request")]
     server.scope.spawn("mirror", async move {
         let _ = forward::send(&pool, &upstream, &policy, Timeouts::start(&policy), &mut request).await;
         drop(permit);

@@ -46,6 +46,7 @@ fn upload(cx: &Context, pod: &Item, source: &Path, destination: &str) -> Result<
     }
     let (reader, writer) = io::pipe()?;
     let (source, name) = (source.canonicalize()?, name.to_owned());
+    #[expect(clippy::disallowed_methods, reason = "it ends with the command")]
     let packing = std::thread::spawn(move || {
         let mut archive = tar::Builder::new(writer);
         archive.follow_symlinks(false);
@@ -64,6 +65,7 @@ fn download(cx: &Context, pod: &Item, source: &str, destination: &Path) -> Resul
     let command = ["tar", "-cf", "-", "-C", dir, &root].map(String::from);
     let (reader, writer) = io::pipe()?;
     let destination = destination.to_owned();
+    #[expect(clippy::disallowed_methods, reason = "it ends with the command")]
     let unpacking = std::thread::spawn(move || unpack(reader, root.as_ref(), &destination));
     let sent = exec(cx, pod, &command, Session { output: Box::new(writer), ..Session::standard(false, false) });
     unpacking.join().ok().context("unpacking failed")?.and(sent)

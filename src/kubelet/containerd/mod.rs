@@ -66,10 +66,10 @@ pub enum StartError {
 
 /// Keeps containerd running at [`Paths::containerd_socket`]. It is not stopped with the scope.
 ///
-/// The returned future ends once the socket no longer leads to a containerd that is about to be replaced.
-pub fn supervise(scope: &Scope, config: &Config) -> impl Future<Output = ()> + use<> {
+/// The returned token is cancelled once the socket no longer leads to a containerd that is about to be replaced.
+pub fn supervise(scope: &Scope, config: &Config) -> CancellationToken {
     let settled = CancellationToken::new();
-    let waiting = settled.clone().cancelled_owned();
+    let waiting = settled.clone();
     let config = config.clone();
     scope.supervise("containerd", move || {
         let (config, unsettled) = (config.clone(), settled.clone().drop_guard());

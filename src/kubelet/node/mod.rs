@@ -82,25 +82,8 @@ impl Node {
     /// Registers the node and starts the status and lease loops.
     pub fn start(self, scope: &Scope) {
         let node = Arc::new(self);
-        let renewing = node.clone();
-        scope.spawn("node status", {
-            let scope = scope.clone();
-            async move {
-                tokio::select! {
-                    () = node.keep_status() => (),
-                    () = scope.stopping() => (),
-                }
-            }
-        });
-        scope.spawn("node lease", {
-            let scope = scope.clone();
-            async move {
-                tokio::select! {
-                    () = renewing.keep_lease() => (),
-                    () = scope.stopping() => (),
-                }
-            }
-        });
+        scope.supervise_with("node status", node.clone(), |node| Box::pin(node.keep_status()));
+        scope.supervise_with("node lease", node, |node| Box::pin(node.keep_lease()));
     }
 
     fn now(&self) -> Timestamp {

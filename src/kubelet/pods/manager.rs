@@ -19,7 +19,7 @@ use crate::containerd::events::{self, RuntimeEvent};
 use crate::context::ContextRef;
 use crate::images::Images;
 use crate::spec::Pod;
-use crate::{until_stopped, volumes};
+use crate::volumes;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::Change;
@@ -61,11 +61,10 @@ impl Pods {
             workers: Mutex::default(),
             changed: Notify::new(),
         });
-        let [following, listening, sharing, sweeping] = [(); 4].map(|()| pods.clone());
-        until_stopped(scope, "pods", async move { following.follow().await });
-        until_stopped(scope, "runtime events", async move { listening.listen().await });
-        until_stopped(scope, "pod cpu shares", async move { sharing.share_cpu().await });
-        until_stopped(scope, "pod sweep", async move { sweeping.sweep().await });
+        scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
+        scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
+        scope.supervise_with("pod cpu shares", pods.clone(), |pods| Box::pin(pods.share_cpu()));
+        scope.supervise_with("pod sweep", pods.clone(), |pods| Box::pin(pods.sweep()));
         pods
     }
 
@@ -108,6 +107,8 @@ impl Pods {
     async fn follow(self: &Arc<Self>) {
         self.ctx.cache.synced().await;
         let mut subscription = self.ctx.cache.subscribe(&[&POD, &CONFIG_MAP, &SECRET]);
+        self.end_deleted();
+
         let mut reread = tokio::time::interval(REREAD_PERIOD);
         loop {
             let mut changes = tokio::select! {
@@ -256,12 +257,11 @@ impl Pods {
         update: PodUpdate,
     ) {
         let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
-        let (pods, own_uid) = (self.clone(), uid.to_owned());
-        self.scope.spawn("pod", async move {
-            tokio::select! {
-                () = worker.run() => drop(pods.lock().remove(&own_uid)),
-                () = pods.scope.stopping() => (),
-            }
+        self.scope.supervise_with("pod", (worker, self.clone(), uid.to_owned()), |(worker, pods, uid)| {
+            Box::pin(async {
+                worker.run().await;
+                pods.lock().remove(uid);
+            })
         });
         workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, desired });
     }
@@ -320,6 +320,14 @@ impl Pods {
             if worker.key == *key && kept_uid != Some(uid_of(worker).as_str()) {
                 worker.handle.updates.send_modify(|update| update.is_gone = true);
             }
+        }
+    }
+
+    /// Terminates the pods that were deleted while nothing followed them, after a panic.
+    fn end_deleted(&self) {
+        let live = self.live_uids();
+        for (_, worker) in self.lock().iter().filter(|(uid, _)| !live.contains(*uid)) {
+            worker.handle.updates.send_modify(|update| update.is_gone = true);
         }
     }
 

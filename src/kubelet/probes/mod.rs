@@ -122,13 +122,7 @@ impl Probes {
                 results: results.clone(),
                 changed: self.changed.clone(),
             };
-            let stopping = scope.clone();
-            scope.spawn("probe", async move {
-                tokio::select! {
-                    () = task.run() => (),
-                    () = stopping.stopping() => (),
-                }
-            });
+            scope.supervise_with("probe", task, |task| Box::pin(task.run()));
         }
         Watched { scope, results }
     }
@@ -161,7 +155,7 @@ struct Task {
 }
 
 impl Task {
-    async fn run(self) {
+    async fn run(&self) {
         if self.purpose != Purpose::Startup {
             let mut started = self.results.started.subscribe();
             if started.wait_for(|started| *started).await.is_err() {

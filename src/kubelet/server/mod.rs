@@ -44,7 +44,7 @@ use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::spec::Pod;
 use super::usage::stats;
-use skiff_base::service::Scope;
+use skiff_base::service::{Scope, status};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
 
@@ -89,6 +89,7 @@ impl Server {
             match accepted {
                 Ok((tcp, _)) => {
                     let (server, acceptor) = (self.clone(), acceptor.clone());
+                    #[expect(clippy::disallowed_methods, reason = "one connection")]
                     self.scope.spawn("kubelet connection", async move { server.connection(tcp, acceptor).await });
                 }
                 Err(error) => {
@@ -137,7 +138,7 @@ impl Server {
         let cri = &self.ctx.cri;
         let internal = |error: super::cri::CriError| Failure::internal(error.to_string());
         match route {
-            Route::Healthz => Ok(text(StatusCode::OK, "ok")),
+            Route::Healthz => status::check().map(|()| text(StatusCode::OK, "ok")).map_err(Failure::internal),
             Route::Pods => Ok(answer::json(&self.pod_list())),
             Route::RunningPods => Ok(answer::json(&self.running_pods())),
             Route::Configuration => Ok(answer::json(&configuration::of(&self.ctx))),
@@ -269,6 +270,7 @@ impl Server {
             let found = pods.find(&place.namespace, &place.pod);
             found.is_some_and(|(_, seen)| seen.instance(&id).is_some_and(Instance::is_running))
         };
+        #[expect(clippy::disallowed_methods, reason = "one response")]
         self.scope.spawn("log", async move {
             if let Err(error) = read::send(path, options, is_running, out.clone()).await {
                 let _ = out.send(Ok(Bytes::from(format!("failed to open log file: {error}\n")))).await;

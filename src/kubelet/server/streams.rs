@@ -36,6 +36,7 @@ pub async fn exec(scope: &Scope, request: Request<Incoming>, url: &str, wanted: 
         Some(protocol) => {
             let (runtime, _) = upgrade(scope, url, spdy_headers(Some(RUNTIME_PROTOCOL))).await?;
             let (client, answer) = accept_websocket(request, protocol)?;
+            #[expect(clippy::disallowed_methods, reason = "one stream")]
             scope.spawn("exec stream", async move {
                 let Ok(client) = client.await else { return };
                 let client = server_side(client).await;
@@ -56,6 +57,7 @@ pub async fn port_forward(scope: &Scope, request: Request<Incoming>, url: &str) 
     };
     let (runtime, _) = upgrade(scope, url, spdy_headers(Some("portforward.k8s.io"))).await?;
     let (client, answer) = accept_websocket(request, protocol)?;
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
     scope.spawn("port-forward stream", async move {
         let Ok(client) = client.await else { return };
         let client = server_side(client).await;
@@ -88,6 +90,7 @@ async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams:
     let headers: HeaderMap = passed.filter_map(|(name, value)| Some((name.ok()?, value))).collect();
     let is_spdy = !handshake::is_upgrade(&headers);
     let (runtime, answered) = upgrade(scope, url, headers).await?;
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
     scope.spawn("stream", async move {
         let Ok(client) = client.await else { return };
         let (mut client, mut runtime) = (TokioIo::new(client), TokioIo::new(runtime));

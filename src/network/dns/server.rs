@@ -29,12 +29,8 @@ pub fn start(scope: &Scope, resolver: &Arc<Resolver>, config_maps: Arc<Cache>, a
         let (own, tasks) = (resolver.clone(), scope.clone());
         scope.supervise("dns-tcp", move || serve_streams(own.clone(), at, tasks.clone()));
     }
-    let (own, stopping) = (resolver.clone(), scope.clone());
-    scope.spawn("dns-config", async move {
-        tokio::select! {
-            () = follow(&own, &config_maps) => (),
-            () = stopping.stopping() => (),
-        }
+    scope.supervise_with("dns-config", (resolver.clone(), config_maps), |(resolver, config_maps)| {
+        Box::pin(follow(resolver, config_maps))
     });
 }
 
@@ -68,6 +64,7 @@ async fn serve_datagrams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) 
             Resolution::Ignore => {}
             Resolution::Forward(pending) => {
                 let (resolver, socket) = (resolver.clone(), socket.clone());
+                #[expect(clippy::disallowed_methods, reason = "one query")]
                 tasks.spawn("dns-forward", async move {
                     let reply = resolver.answer_later(&pending).await;
                     let _ = socket.send_to(&reply, client).await;
@@ -84,6 +81,7 @@ async fn serve_streams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) ->
         let (stream, client) = listener.accept().await?;
         let Ok(place) = streams.clone().try_acquire_owned() else { continue };
         let resolver = resolver.clone();
+        #[expect(clippy::disallowed_methods, reason = "one connection")]
         tasks.spawn("dns-stream", async move {
             let _ = serve_stream(&resolver, stream, client).await;
             drop(place);

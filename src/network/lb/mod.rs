@@ -47,29 +47,38 @@ enum AnnounceError {
 }
 
 /// Makes the machine `node` a candidate for the addresses in `wanted` until the scope stops.
-pub fn start(scope: &Scope, node: &str, mut wanted: watch::Receiver<BTreeSet<IpAddr>>, on_stop: OnStop) {
-    let (inner, id) = (scope.clone(), election::id_of(node));
-    scope.spawn("floating addresses", async move {
-        let mut pause = Duration::ZERO;
-        loop {
-            let is_candidate = async {
-                sleep(pause).await;
-                wanted.wait_for(|ips| !ips.is_empty()).await.is_ok()
-            };
-            tokio::select! {
-                biased;
-                () = inner.stopping() => return,
-                true = is_candidate => (),
-            }
-            let candidacy = inner.child("floating addresses");
-            let ended = async { Announcer::new(id)?.run(&candidacy, &mut wanted, on_stop).await }.await;
-            candidacy.cancel();
-            pause = if ended.is_ok() { Duration::ZERO } else { RETRY };
-            if let Err(error) = ended {
-                tracing::error!(error = %ErrorChain(&error), "cannot announce addresses; retrying");
-            }
-        }
+pub fn start(scope: &Scope, node: &str, wanted: watch::Receiver<BTreeSet<IpAddr>>, on_stop: OnStop) {
+    let state = (scope.clone(), election::id_of(node), wanted, on_stop);
+    scope.supervise_to_end("floating addresses", state, |(scope, id, wanted, on_stop)| {
+        Box::pin(announce_while_wanted(scope, *id, wanted, *on_stop))
     });
+}
+
+async fn announce_while_wanted(
+    scope: &Scope,
+    id: u64,
+    wanted: &mut watch::Receiver<BTreeSet<IpAddr>>,
+    on_stop: OnStop,
+) {
+    let mut pause = Duration::ZERO;
+    loop {
+        let is_candidate = async {
+            sleep(pause).await;
+            wanted.wait_for(|ips| !ips.is_empty()).await.is_ok()
+        };
+        tokio::select! {
+            biased;
+            () = scope.stopping() => return,
+            true = is_candidate => (),
+        }
+
+        let candidacy = scope.owned_child("floating addresses");
+        let ended = async { Announcer::new(id)?.run(&candidacy, wanted, on_stop).await }.await;
+        pause = if ended.is_ok() { Duration::ZERO } else { RETRY };
+        if let Err(error) = ended {
+            tracing::error!(error = %ErrorChain(&error), "cannot announce addresses; retrying");
+        }
+    }
 }
 
 struct Announcer {

@@ -95,7 +95,6 @@ pub fn is_private(cidr: &IpNet) -> bool {
 
 /// Connects this node's pods with those of all others until the scope stops.
 pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips: watch::Receiver<Vec<IpAddr>>) {
-    let stopping = scope.clone();
     let kernel_changes = monitor::start(scope);
     let (targets, probe_targets) = watch::channel(Vec::new());
     let (unreachable, found) = watch::channel(Vec::new());
@@ -117,12 +116,13 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
         targets,
         mtu,
     };
-    scope.spawn("pod network between nodes", async move {
-        tokio::select! {
-            () = overlay.run(kernel_changes, node_ips, found) => (),
-            () = check::run(backend, probe_mtu, probe_targets, unreachable) => (),
-            () = stopping.stopping() => (),
-        }
+    scope.supervise_with("pod network between nodes", (overlay, kernel_changes, node_ips, found), |state| {
+        let (overlay, kernel_changes, node_ips, found) = state;
+        Box::pin(overlay.run(kernel_changes, node_ips, found))
+    });
+    scope.supervise_with("pod network check", (backend, probe_mtu, probe_targets, unreachable), |state| {
+        let (backend, mtu, targets, unreachable) = state.clone();
+        Box::pin(check::run(backend, mtu, targets, unreachable))
     });
 }
 
@@ -174,11 +174,13 @@ enum OverlayError {
 
 impl Overlay {
     async fn run(
-        mut self,
-        mut kernel_changes: watch::Receiver<u64>,
-        mut node_ips: watch::Receiver<Vec<IpAddr>>,
-        mut unreachable: watch::Receiver<Vec<Problem>>,
+        &mut self,
+        kernel_changes: &mut watch::Receiver<u64>,
+        node_ips: &mut watch::Receiver<Vec<IpAddr>>,
+        unreachable: &mut watch::Receiver<Vec<Problem>>,
     ) {
+        // A new subscription does not tell of the nodes that were deleted after a panic.
+        self.peers.clear();
         let mut nodes = self.cache.subscribe(&[&NODE]);
         self.update_peers(nodes.next().await);
         loop {

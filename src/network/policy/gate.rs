@@ -56,6 +56,7 @@ async fn listen(scope: Scope, path: PathBuf, requests: mpsc::Sender<Waiting>) ->
     while let Ok(place) = places.clone().acquire_owned().await {
         let (mut stream, _) = listener.accept().await?;
         let requests = requests.clone();
+        #[expect(clippy::disallowed_methods, reason = "one request")]
         scope.spawn("network policy gate request", async move {
             let answer = match question(&mut stream).await {
                 Some(pod) => answer(pod, &requests).await,

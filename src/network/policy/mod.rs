@@ -60,7 +60,6 @@ pub struct Sources {
 /// Enforces policies until the scope stops.
 pub fn start(scope: &Scope, sources: Sources, config: Config) {
     let waiting = gate::start(scope, config.socket.clone());
-    let stopping = scope.clone();
     let enforcer = Enforcer {
         table: ruleset::table(&config.table),
         name: config.table.as_str().into(),
@@ -71,12 +70,8 @@ pub fn start(scope: &Scope, sources: Sources, config: Config) {
         is_open: false,
         follows_pods: false,
     };
-    scope.spawn("network policies", async move {
-        tokio::select! {
-            () = enforcer.run(waiting) => (),
-            () = stopping.stopping() => (),
-        }
-    });
+    scope
+        .supervise_with("network policies", (enforcer, waiting), |(enforcer, waiting)| Box::pin(enforcer.run(waiting)));
 }
 
 struct Enforcer {
@@ -93,11 +88,11 @@ struct Enforcer {
 }
 
 impl Enforcer {
-    async fn run(mut self, mut requests: mpsc::Receiver<Waiting>) {
+    async fn run(&mut self, requests: &mut mpsc::Receiver<Waiting>) {
         let Sources { own, cluster, .. } = self.sources.clone();
         let mut own_pods = own.subscribe(&[&POD]);
         let mut changes = cluster.subscribe(&[&NETWORK_POLICY, &NAMESPACE, &POD]);
-        self.wait_for_policies(&mut requests).await;
+        self.wait_for_policies(requests).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let started = Instant::now();

@@ -59,7 +59,7 @@ impl Servers {
                     let (sender, seen) = watch::channel(health.clone());
                     let (scope, port) = (self.scope.child("health port"), *port);
                     let answer = move |_: &str| answer(&seen.borrow());
-                    scope.spawn("health port", serve(scope.clone(), port, Arc::new(answer)));
+                    start(&scope, port, Arc::new(answer));
                     self.running.insert(port, (scope, sender));
                 }
             }
@@ -71,12 +71,11 @@ impl Servers {
 pub type Answer = Arc<dyn Fn(&str) -> Response<Full<Bytes>> + Send + Sync>;
 
 /// Answers on `port` of every address until the scope stops.
-pub async fn serve(scope: Scope, port: u16, answer: Answer) {
-    let clients = Arc::new(Semaphore::new(CLIENTS_MAX));
-    tokio::select! {
-        () = scope.stopping() => (),
-        () = accept(&scope, port, &answer, &clients) => (),
-    }
+pub fn start(scope: &Scope, port: u16, answer: Answer) {
+    let state = (scope.clone(), port, answer, Arc::new(Semaphore::new(CLIENTS_MAX)));
+    scope.supervise_with("health port", state, |(scope, port, answer, clients)| {
+        Box::pin(accept(scope, *port, answer, clients))
+    });
 }
 
 /// Listens on all addresses, dual-stack or IPv4-only if the kernel lacks IPv6.
@@ -110,6 +109,7 @@ async fn accept(scope: &Scope, port: u16, answer: &Answer, clients: &Arc<Semapho
                 let answer = answer(request.uri().path());
                 async move { Ok::<_, Infallible>(answer) }
             });
+            #[expect(clippy::disallowed_methods, reason = "one request")]
             scope.spawn("health client", async move {
                 let mut http = hyper::server::conn::http1::Builder::new();
                 http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).keep_alive(false);

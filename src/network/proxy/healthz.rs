@@ -33,7 +33,7 @@ pub struct SyncStatus {
 /// Serves until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, progress: watch::Receiver<SyncStatus>) {
     let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *progress.borrow());
-    scope.spawn("proxy health", health::serve(scope.clone(), PORT, Arc::new(answer)));
+    health::start(scope, PORT, Arc::new(answer));
 }
 
 fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Response<Full<Bytes>> {

@@ -46,18 +46,13 @@ metrics! { Kubelet:
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
 pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>) {
-    scope.spawn("proxy", {
-        let stopping = scope.clone();
-        async move {
-            tokio::select! {
-                () = run(&stopping, &cache, nodes) => (),
-                () = stopping.stopping() => (),
-            }
-        }
+    scope.supervise_with("proxy", (scope.clone(), cache, nodes), |(scope, cache, nodes)| {
+        Box::pin(run(scope, cache, nodes.clone()))
     });
 }
 
 async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
+    let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
     cache.synced().await;
     let Some(main) = nodes.first() else { return };

@@ -42,7 +42,7 @@ use super::metrics::Metrics;
 use super::raft::Members;
 use super::ring::RingLimits;
 use super::watch_cache::WatchCache;
-use super::{Health, Role, Store, aging};
+use super::{Health, Role, Store};
 use election::LeaderElection;
 use follow::{Follower, read_all};
 use handle::{ElectionBackoff, READERS_MAX, serve_read_barriers};
@@ -121,23 +121,15 @@ impl Store {
         follower.publish_status();
         let time = follower.clock.clone();
         let (running, backoff) = (scope.clone(), handle.election_backoff.clone());
-        let (role, health_changes, cache, counts) =
-            (roles.subscribe(), health.subscribe(), watch_cache.clone(), metrics.clone());
-        let (watched, stop) = (watch_cache.clone(), scope.clone());
-        scope.spawn("fan-out", async move {
-            tokio::select! {
-                () = watched.fan_out.run() => (),
-                () = stop.stopping() => (),
-            }
-        });
-        scope.spawn("etcd", async move {
+        let (role, health_changes, cache) = (roles.subscribe(), health.subscribe(), watch_cache.clone());
+        watch_cache.start(scope, metrics.clone(), time);
+        scope.spawn_vital("etcd", async move {
             tokio::select! {
                 () = follower.run() => (),
                 () = lease_keeper.clone().run() => (),
                 () = lease_keeper.clone().campaign(|| backoff.is_active()) => (),
                 () = serve_read_barriers(etcd.clone(), cache.clone(), waiting) => (),
                 () = compact::run(etcd.clone(), role, health_changes, history.age) => (),
-                () = aging::run(cache.clone(), counts, time) => (),
                 () = running.stopping() => (),
             }
             let _ = tokio::time::timeout(REVOKE_TIMEOUT, lease_keeper.end()).await;

@@ -74,14 +74,7 @@ impl Peers {
             let in_flight_max = kind.in_flight_max();
             let peer =
                 PeerSender { to, in_flight_max, network: self.network.clone(), outbox, inbox: self.inbox.clone() };
-            let scope = self.scope.clone();
-            self.scope.spawn("sender", async move {
-                tokio::select! {
-                    biased;
-                    () = peer.run() => (),
-                    () = scope.stopping() => (),
-                }
-            });
+            self.scope.supervise_with("raft sender", peer, |peer| Box::pin(peer.run()));
             sender
         })
     }
@@ -111,7 +104,7 @@ struct PeerSender {
 }
 
 impl PeerSender {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let mut waiting = Vec::with_capacity(BATCH_LEN_MAX);
         let mut on_way = FuturesUnordered::new();
         let mut next = Instant::now();

@@ -55,22 +55,20 @@ impl Provider {
 
     /// Refreshes the keys until `scope` stops.
     pub fn follow(self: &Arc<Self>, scope: &Scope) {
-        let (provider, inner) = (self.clone(), scope.clone());
-        scope.spawn("issuer", async move {
-            loop {
-                let next = match provider.refresh().await {
-                    Ok(()) => REFRESH_EVERY,
-                    Err(why) => {
-                        tracing::warn!(issuer = provider.issuer, why, "cannot fetch the keys of an OIDC issuer");
-                        RETRY_EVERY
-                    }
-                };
-                tokio::select! {
-                    () = tokio::time::sleep(next) => (),
-                    () = inner.stopping() => return,
+        scope.supervise_with("issuer", self.clone(), |provider| Box::pin(provider.keep_refreshing()));
+    }
+
+    async fn keep_refreshing(&self) {
+        loop {
+            let next = match self.refresh().await {
+                Ok(()) => REFRESH_EVERY,
+                Err(why) => {
+                    tracing::warn!(issuer = self.issuer, why, "cannot fetch the keys of an OIDC issuer");
+                    RETRY_EVERY
                 }
-            }
-        });
+            };
+            tokio::time::sleep(next).await;
+        }
     }
 
     /// Fetches the keys if `id` is unknown and there was no recent fetch.

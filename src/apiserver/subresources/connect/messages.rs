@@ -40,6 +40,7 @@ pub fn send(
     let headers = websocket::accept(asked, protocol);
     let headers = headers.ok_or_else(|| Status::bad_request("Sec-WebSocket-Key is missing"))?;
     let (scope, record) = (api.scope.clone(), crate::audit::current());
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
     api.scope.spawn("messages", async move {
         let _held = (seat, record);
         let work = async {

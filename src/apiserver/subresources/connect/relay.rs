@@ -93,6 +93,7 @@ pub fn join(
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let server = hyper::upgrade::on(&mut response);
     let (scope, record) = (api.scope.clone(), crate::audit::current());
+    #[expect(clippy::disallowed_methods, reason = "one stream")]
     api.scope.spawn("relay", async move {
         let _held = (seat, record);
         let work = async {

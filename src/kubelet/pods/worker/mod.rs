@@ -142,7 +142,7 @@ impl Worker {
     }
 
     /// Runs until the pod is terminated and deleted from the API.
-    pub async fn run(mut self) {
+    pub async fn run(&mut self) {
         let mut probes = Probes::new(self.ctx.clone(), &self.scope, self.signals.wake.clone());
         let mut seen = Arc::new(Seen::default());
         let mut is_cleaned = false;

@@ -52,6 +52,7 @@ impl Driver {
         let ids = members.voters.iter().chain(&members.learners).filter(|id| **id != self.id);
         for id in ids {
             let telling = self.network.ask(*id, PeerRequest::Renewals, message.clone());
+            #[expect(clippy::disallowed_methods, reason = "one request")]
             self.scope.spawn("renewals", async move { drop(telling.await) }); // the next message contains them again
         }
     }

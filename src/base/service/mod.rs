@@ -1,27 +1,31 @@
-//! Structured concurrency: the tree of all tasks. Only this file spawns tasks.
+//! Structured concurrency: the tree of all tasks. Only this module spawns tasks.
 //!
 //! A [`Scope`] owns tasks and child scopes. Stopping a scope notifies its tasks and waits for them, so that components
-//! can stop in reverse order of their start. A supervised task that panics or fails is restarted with exponential
-//! backoff; it never ends the process.
+//! can stop in reverse order of their start. A long-lived task is supervised: after a panic it is restarted with
+//! exponential backoff, and [`status`] reports it. `clippy.toml` forbids the other ways to start one.
 //!
 //! Tasks are boxed before they are spawned. Otherwise the runtime's task code is compiled several times for each caller.
 
+#![expect(clippy::disallowed_methods, reason = "the module that others use instead")]
+
+pub mod faults;
+pub mod status;
+mod supervisor;
+
 use std::any::Any;
 use std::cell::Cell;
-use std::fmt::Display;
 use std::future::Future;
+use std::ops::Deref;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::gate::Gate;
-
-const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
-const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Blocks this thread on a future, in synchronous code that is called by a task. Other tasks continue on other threads;
 /// requires a multi-threaded runtime.
@@ -54,8 +58,8 @@ pub struct Scope {
     gate: Option<Gate>,
 }
 
-/// One run of a supervised task.
-type Run = BoxFuture<'static, Result<(), String>>;
+/// A scope that stops when it is dropped.
+pub struct OwnedScope(Scope);
 
 /// The result of blocking work, without its type.
 type Erased = Box<dyn Any + Send>;
@@ -82,60 +86,29 @@ impl Scope {
         Self { name, stop: self.stop.child_token(), tasks: TaskTracker::new(), gate: self.gate.clone() }
     }
 
-    /// Spawns `task`. It should end soon after [`Scope::stopping`] returns.
-    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_boxed(name, task.boxed());
+    /// A child for the tasks that a supervised task starts. They stop when it panics, so its next run can start them again.
+    pub fn owned_child(&self, name: &'static str) -> OwnedScope {
+        OwnedScope(self.child(name))
     }
 
-    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
+    /// Spawns a task that serves one connection or request, and that nobody misses after a panic.
+    ///
+    /// It should end soon after [`Scope::stopping`] returns.
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, task.boxed(), |_| ());
+    }
+
+    /// Spawns a task that cannot be restarted alone. If it panics, [`status::vital_task_lost`] ends the process.
+    pub fn spawn_vital(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, task.boxed(), status::lose);
+    }
+
+    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>, on_panic: fn(&'static str)) {
         let scope = self.name;
         self.start(async move {
-            if std::panic::AssertUnwindSafe(task).catch_unwind().await.is_err() {
+            if AssertUnwindSafe(task).catch_unwind().await.is_err() {
                 tracing::error!(scope, task = name, "task panicked; please report this bug");
-            }
-        });
-    }
-
-    /// Runs the task that `make` returns, and restarts it until the scope stops, with exponential backoff
-    /// after failures.
-    pub fn supervise<F, E>(&self, name: &'static str, mut make: impl FnMut() -> F + Send + 'static)
-    where
-        F: Future<Output = Result<(), E>> + Send + 'static,
-        E: Display + Send + 'static,
-    {
-        self.supervise_boxed(name, Box::new(move || make().map_err(|error| error.to_string()).boxed()));
-    }
-
-    fn supervise_boxed(&self, name: &'static str, mut make: Box<dyn FnMut() -> Run + Send>) {
-        let scope = self.clone();
-        self.start(async move {
-            let mut delay = RESTART_DELAY_MIN;
-            loop {
-                let started = tokio::time::Instant::now();
-                let run = std::panic::AssertUnwindSafe(make()).catch_unwind();
-                let ended = tokio::select! {
-                    biased;
-                    ended = run => ended,
-                    () = scope.stop.cancelled() => return,
-                };
-                match ended {
-                    Ok(Ok(())) if scope.stop.is_cancelled() => return,
-                    Ok(Ok(())) => tracing::debug!(scope = scope.name, task = name, "task ended; restarting it"),
-                    Ok(Err(error)) => {
-                        tracing::warn!(scope = scope.name, task = name, %error, "task failed; restarting it")
-                    }
-                    Err(_) => tracing::error!(scope = scope.name, task = name, "task panicked; restarting it"),
-                }
-                delay = if started.elapsed() > RESTART_DELAY_MAX {
-                    RESTART_DELAY_MIN
-                } else {
-                    (delay * 2).min(RESTART_DELAY_MAX)
-                };
-                tokio::select! {
-                    biased;
-                    () = tokio::time::sleep(delay) => (),
-                    () = scope.stop.cancelled() => return,
-                }
+                on_panic(name);
             }
         });
     }
@@ -214,25 +187,23 @@ impl Scope {
     }
 }
 
+impl Deref for OwnedScope {
+    type Target = Scope;
+
+    fn deref(&self) -> &Scope {
+        &self.0
+    }
+}
+
+impl Drop for OwnedScope {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU32, Ordering};
-
-    #[tokio::test(start_paused = true)]
-    async fn failed_tasks_restart_until_the_service_stops() {
-        let scope = Scope::root("test");
-        let runs = Arc::new(AtomicU32::new(0));
-        let seen = runs.clone();
-        scope.supervise("fails", move || {
-            let run = seen.fetch_add(1, Ordering::SeqCst);
-            async move { if run == 1 { panic!("intentional panic") } else { Err::<(), _>("on purpose") } }
-        });
-        tokio::time::sleep(Duration::from_secs(5)).await;
-        assert!(runs.load(Ordering::SeqCst) > 3);
-        assert!(scope.stop(Duration::from_secs(1)).await);
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_during_a_long_computation() {
