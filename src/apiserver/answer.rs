@@ -36,12 +36,13 @@ pub async fn read_body(body: Body) -> Result<Bytes, Status> {
 pub async fn read_body_up_to(body: Body, limit: usize) -> Result<Bytes, Status> {
     match http_body_util::Limited::new(body, limit).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<http_body_util::LengthLimitError>() => {
-            let message = format!("Request entity too large: limit is {limit}");
-            Err(Status::new(Reason::RequestEntityTooLarge, message))
-        }
+        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large(limit)),
         Err(error) => Err(Status::bad_request(format!("cannot read the body: {error}"))),
     }
+}
+
+pub(super) fn too_large(limit: usize) -> Status {
+    Status::new(Reason::RequestEntityTooLarge, format!("Request entity too large: limit is {limit}"))
 }
 
 /// Writes a body with its headers.

@@ -29,6 +29,11 @@ pub fn holding(body: Body, held: impl Send + Unpin + 'static) -> Body {
     if http_body::Body::size_hint(&body).exact().is_some_and(|bytes| bytes < GZIP_BYTES_MIN) {
         return body; // treated as sent
     }
+    holding_always(body, held)
+}
+
+/// As [`holding`], also for a small body: a client that reads nothing keeps that in memory too.
+pub fn holding_always(body: Body, held: impl Send + Unpin + 'static) -> Body {
     Body::new(GuardedBody { body, _held: held })
 }
 

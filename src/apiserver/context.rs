@@ -14,8 +14,13 @@ use http::{Method, Uri};
 use hyper::upgrade::OnUpgrade;
 use rustls_pki_types::CertificateDer;
 
+use skiff_base::listener::{Class, Place, Source};
 use skiff_object::{Status, User};
+use skiff_security::pki::SERVER_USER;
 
+use super::authn::ANONYMOUS;
+use super::authz::is_node;
+use super::costly::party;
 use super::flow::Seat;
 use super::negotiate;
 use super::request::RequestLine;
@@ -26,6 +31,20 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The TLS client certificate chain, or empty.
     pub certificates: Vec<CertificateDer<'static>>,
+    /// `None` without a listener.
+    pub place: Option<Arc<Place>>,
+}
+
+impl Peer {
+    /// Moves the connection out of the limits for anonymous clients, with the first user that has authenticated on it.
+    pub fn identify(&self, user: &User) {
+        let Some(place) = self.place.as_ref().filter(|place| place.is_anonymous() && user.name != ANONYMOUS) else {
+            return;
+        };
+        // All agents watch policies as this one user.
+        let is_member = is_node(user) || [SERVER_USER, "system:kube-proxy"].contains(&user.name.as_str());
+        place.identify(if is_member { Class::Member } else { Class::User }, Source::Account(party(user).into()));
+    }
 }
 
 /// Request state, stored in the request's extensions. Each field is set once, by its layer.

@@ -15,6 +15,7 @@ pub mod authz;
 mod body;
 mod coalescing_writer;
 pub mod context;
+mod costly;
 pub mod crd;
 pub mod discovery;
 mod encode;
@@ -25,7 +26,6 @@ pub mod flow;
 pub mod health;
 pub mod hooks;
 mod index;
-mod large_writes;
 mod layers;
 pub mod leader_forwarder;
 #[cfg(any(test, feature = "testing"))]
@@ -53,6 +53,7 @@ mod stream;
 mod streams;
 mod strict;
 pub mod subresources;
+mod uploads;
 pub mod version;
 
 pub use pipeline::{Api, Events, Setup};

@@ -1,5 +1,6 @@
 //! Resource requests, and any other path without a route.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -7,13 +8,13 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::header;
 
-use super::answer::{Answer, read_body, warn, write};
+use super::answer::{Answer, warn, write};
 use super::context::RequestContext;
 use super::pipeline::Api;
 use super::pipeline::resolved_request::{no_such_method, no_such_resource};
 use super::respond::View;
 use super::route::{check_route, has_wrong_scope};
-use super::{aggregate, audit, body, crd, endpoints, large_writes, negotiate, options, stream, subresources};
+use super::{aggregate, audit, body, costly, crd, endpoints, negotiate, options, stream, subresources};
 use skiff_object::{self as object, Call, Encoding, Status, Verb};
 use skiff_resources::{Resource, metrics};
 
@@ -57,7 +58,13 @@ pub async fn serve(api: &Arc<Api>, context: RequestContext, body: Body) -> Resul
             Ok(answer.map(|body| body::holding(body, context.seat)))
         }
         Verb::Get => api.handle_resource(&context, resource, Verb::Get, Bytes::new()).await,
-        verb => Box::pin(api.write_or_forward(&context, resource, verb, read_body(body).await?)).await,
+        verb => {
+            let write = async {
+                let (bytes, _turn) = api.uploads.read(&context.user, body).await?;
+                api.write_or_forward(&context, resource, verb, bytes).await
+            };
+            Box::pin(write).await
+        }
     }
 }
 
@@ -93,7 +100,7 @@ impl Api {
             }
             _ => Ok(Encoding::Json),
         };
-        let is_large = large_writes::is_large(&bytes, content_type);
+        let is_large = costly::is_large(&bytes, content_type);
         let body = match (patch, bytes.is_empty()) {
             (Some(kind), _) => object::Body::Patch(kind, bytes),
             (None, true) if verb.is_read() || matches!(verb, Verb::Delete | Verb::DeleteCollection) => {
@@ -109,12 +116,21 @@ impl Api {
             body,
             user_agent: context.header(header::USER_AGENT).into(),
         };
-        let answer = match is_large {
-            // Boxed, so that other requests do not pay for the size of this future.
-            true => self.large_writes.run(Box::pin(self.run_decided(call))).await?,
-            false => self.run_decided(call).await?,
-        };
-        include?; // reported only after the request has run
+        // An invalid `includeObject` is reported only after the request has run.
+        let late_error = include.err();
+
+        if is_large || self.may_be_costly(&view.resource, &call) {
+            let api = self.clone();
+            // Boxed, so that other requests do not pay for the size of these futures.
+            let work = Box::pin(async move { api.respond(call, view, late_error).await });
+            return Box::pin(self.run_costly(context.user.clone(), work)).await;
+        }
+        self.costly.measure(&context.user, pin!(self.respond(call, view, late_error))).await
+    }
+
+    async fn respond(&self, call: Call, view: View, late_error: Option<Status>) -> Result<Answer, Status> {
+        let answer = self.run_decided(call).await?;
+        late_error.map_or(Ok(()), Err)?;
         audit::reply(&answer.reply, || view.shown(&answer.reply));
         let mut response = write(view.reply(answer.reply)?);
         warn(response.headers_mut(), &answer.warnings);

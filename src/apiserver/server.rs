@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, Request};
+use http::{HeaderMap, HeaderValue, Request};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -18,12 +18,11 @@ use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt;
 
-use super::answer::{Answer, LongRunningResponse};
+use super::answer::{Answer, LongRunningResponse, text};
 use super::authz::is_node;
 use super::body;
 use super::coalescing_writer::CoalescingWriter;
@@ -31,12 +30,18 @@ use super::context::Peer;
 use super::pipeline::Api;
 use super::router;
 use super::streams::{self, Streams};
+use skiff_base::listener::{Budget, Limits, Metered, Place, rarely};
 use skiff_base::service::Scope;
+use skiff_object::User;
 use skiff_security::pki::SERVER_USER;
 
-const CONNECTIONS_MAX: usize = 10_000;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const HEADERS_MAX: Duration = Duration::from_secs(32);
+/// How long an idle connection gets to close in order.
+const CLOSE_MAX: Duration = Duration::from_secs(5);
+/// What a request holds besides its head, for the budget of anonymous clients.
+const REQUEST_BYTES: usize = 16 * 1024;
+const HEADER_OVERHEAD_BYTES: usize = 128;
 const HTTP2_STREAMS_MAX: u32 = 250;
 /// The stream limit for a node, whose connection also carries its tunnel.
 const NODE_STREAMS_MAX: u32 = 1_500;
@@ -78,15 +83,6 @@ impl From<Router> for App {
     }
 }
 
-/// The kind of client on a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientKind {
-    Other,
-    Node,
-    /// A server of the cluster. It is drained last, because other clients' requests may depend on its messages.
-    Server,
-}
-
 /// The server that a listener serves.
 pub trait RequestHandler: Send + Sync + 'static {
     fn app(self: Arc<Self>) -> App;
@@ -101,8 +97,9 @@ pub trait RequestHandler: Send + Sync + 'static {
         Duration::ZERO
     }
     fn handshake_failed(&self) {}
-    fn client_kind(&self, _certificates: &[CertificateDer<'static>]) -> ClientKind {
-        ClientKind::Other
+    /// The user of a client certificate.
+    fn user_of(&self, _certificates: &[CertificateDer<'static>]) -> Option<Arc<User>> {
+        None
     }
 }
 
@@ -123,12 +120,8 @@ impl RequestHandler for Api {
         self.settings.limits.request
     }
 
-    fn client_kind(&self, certificates: &[CertificateDer<'static>]) -> ClientKind {
-        match self.authn.authenticate(&HeaderMap::new(), certificates, "") {
-            Ok(user) if user.name == SERVER_USER => ClientKind::Server,
-            Ok(user) if is_node(&user) => ClientKind::Node,
-            _ => ClientKind::Other,
-        }
+    fn user_of(&self, certificates: &[CertificateDer<'static>]) -> Option<Arc<User>> {
+        self.authn.authenticate(&HeaderMap::new(), certificates, "").ok()
     }
 
     fn handshake_failed(&self) {
@@ -138,130 +131,181 @@ impl RequestHandler for Api {
 
 /// Serves `api` on `listener` until the scope stops. It then stops accepting, ends watches so that clients reconnect
 /// elsewhere, finishes in-flight requests, and closes peer connections last.
-pub fn serve(api: Arc<dyn RequestHandler>, listener: TcpListener, tls: Arc<ServerConfig>, scope: &Scope) {
-    // Separate root scopes, so that they can be stopped in order.
-    let (connections, peers) = (Scope::root("connections"), Scope::root("peers"));
-    let scope = scope.clone();
-    scope.clone().spawn("listener", async move {
-        let (acceptor, app) = (TlsAcceptor::from(tls), api.clone().app());
-        let seats = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        loop {
-            let Ok(seat) = seats.clone().acquire_owned().await else { break };
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = scope.stopping() => break,
-            };
-            match accepted {
-                Ok((stream, address)) => {
-                    let (api, app, acceptor) = (api.clone(), app.clone(), acceptor.clone());
-                    let scopes = (connections.clone(), peers.clone());
-                    connections.spawn("handshake", async move {
-                        accept(&*api, app, acceptor, stream, address, scopes, seat).await;
-                    });
-                }
-                Err(error) => {
-                    // Probably out of file descriptors: wait for some to be closed.
-                    tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
+pub fn serve(api: Arc<dyn RequestHandler>, socket: TcpListener, tls: Arc<ServerConfig>, limits: Limits, scope: &Scope) {
+    let listener = Arc::new(Listener {
+        app: api.clone().app(),
+        api,
+        acceptor: TlsAcceptor::from(tls),
+        budget: Budget::new("api", limits),
+        clients: Scope::root("connections"),
+        peers: Scope::root("peers"),
+    });
+    scope.supervise_to_end("api listener", (listener, Some(socket), scope.clone()), |(listener, socket, scope)| {
+        Box::pin(async move {
+            if let Some(socket) = socket {
+                listener.accept_until_stopped(socket, scope).await;
             }
+            *socket = None;
+            listener.drain().await;
+        })
+    });
+}
+
+struct Listener {
+    api: Arc<dyn RequestHandler>,
+    app: App,
+    acceptor: TlsAcceptor,
+    budget: Arc<Budget>,
+    clients: Scope,
+    /// The connections of other servers. They end last, because other clients' requests may depend on their messages.
+    peers: Scope,
+}
+
+impl Listener {
+    async fn accept_until_stopped(self: &Arc<Self>, socket: &TcpListener, scope: &Scope) {
+        loop {
+            let (stream, address, place) = tokio::select! {
+                accepted = self.budget.accept(socket) => accepted,
+                () = scope.stopping() => return,
+            };
+            #[expect(clippy::disallowed_methods, reason = "one connection")]
+            self.clients.spawn("handshake", self.clone().handshake(stream, address, place));
         }
-        drop(listener);
-        api.end_watches();
-        if !connections.stop(DRAIN_MAX).await {
+    }
+
+    async fn drain(&self) {
+        self.api.end_watches();
+        if !self.clients.stop(DRAIN_MAX).await {
             let answered = async {
-                while api.in_flight() > 0 {
+                while self.api.in_flight() > 0 {
                     tokio::time::sleep(LOOK_EVERY).await;
                 }
             };
-            let left = api.time_limit().saturating_sub(DRAIN_MAX);
+            let left = self.api.time_limit().saturating_sub(DRAIN_MAX);
             if tokio::time::timeout(left, answered).await.is_err() {
                 tracing::warn!("the server stopped with requests in flight");
             }
         }
-        peers.stop(DRAIN_MAX).await;
-    });
+        self.peers.stop(DRAIN_MAX).await;
+    }
+
+    /// Identifies the client and serves the connection in the scope for its kind.
+    async fn handshake(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: Arc<Place>) {
+        let _ = stream.set_nodelay(true);
+        let accepted = tokio::select! {
+            accepted = tokio::time::timeout(HANDSHAKE_MAX, self.acceptor.accept(place.meter(stream))) => accepted,
+            () = place.closed() => return,
+            () = self.clients.stopping() => return, // no request yet
+        };
+        let stream = match accepted {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => {
+                self.api.handshake_failed();
+                return tracing::debug!(%address, %error, "TLS handshake failed");
+            }
+            Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
+        };
+
+        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let certificates: Vec<_> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
+        let user = self.api.user_of(&certificates);
+        let peer = Arc::new(Peer { address, certificates, place: Some(place.clone()) });
+        user.iter().for_each(|user| peer.identify(user));
+
+        let scope =
+            if user.as_ref().is_some_and(|user| user.name == SERVER_USER) { &self.peers } else { &self.clients };
+        let is_of_node = user.is_some_and(|user| is_node(&user));
+        let connection = Connection { app: self.app.clone(), peer, place, is_of_node, scope: scope.clone() };
+        #[expect(clippy::disallowed_methods, reason = "one connection")]
+        scope.spawn("connection", connection.serve(stream));
+    }
 }
 
-/// Identifies the client and serves the connection in the scope for its kind.
-async fn accept(
-    api: &dyn RequestHandler,
+struct Connection {
     app: App,
-    acceptor: TlsAcceptor,
-    stream: TcpStream,
-    address: SocketAddr,
-    (clients, peers): (Scope, Scope),
-    seat: OwnedSemaphorePermit,
-) {
-    let _ = stream.set_nodelay(true);
-    let accepted = tokio::select! {
-        accepted = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)) => accepted,
-        () = clients.stopping() => return, // no request yet
-    };
-    let stream = match accepted {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => {
-            api.handshake_failed();
-            return tracing::debug!(%address, %error, "TLS handshake failed");
-        }
-        Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
-    };
-    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let certificates: Vec<_> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
-    let kind = api.client_kind(&certificates);
-    let scope = if kind == ClientKind::Server { peers } else { clients };
-    let peer = Arc::new(Peer { address, certificates });
-    scope.clone().spawn("connection", async move {
-        serve_connection(app, stream, peer, kind, scope).await;
-        drop(seat);
-    });
+    peer: Arc<Peer>,
+    place: Arc<Place>,
+    is_of_node: bool,
+    scope: Scope,
 }
 
-async fn serve_connection(app: App, stream: TlsStream<TcpStream>, peer: Arc<Peer>, kind: ClientKind, scope: Scope) {
-    let address = peer.address;
-    // Each in-flight request and unfinished response holds a reference. Long-running streams hold none: they write from
-    // the connection's task.
-    let under_way = Arc::new(());
-    let one_more = under_way.clone();
-    let service = service_fn(move |request: Request<Incoming>| {
-        let answering = app.answer(request.map(Body::new), peer.clone());
-        let one_more = one_more.clone();
+impl Connection {
+    async fn serve(self, stream: TlsStream<Metered<TcpStream>>) {
+        // Each in-flight request and unfinished response holds a reference. Long-running streams hold none: they write
+        // from the connection's task.
+        let under_way = Arc::new(());
+        let has_others = || Arc::strong_count(&under_way) > 1;
+        let service = service_fn(|request| self.answer(request, under_way.clone()));
+
+        let streams = Streams::new(self.scope.clone());
+        let builder = self.builder(streams.clone());
+        let writer = CoalescingWriter::new(stream);
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(writer.clone()), service);
+        let served = async {
+            let mut connection = std::pin::pin!(connection);
+            let is_unwanted = async {
+                tokio::select! {
+                    () = self.scope.stopping() => (),
+                    () = self.place.idle() => (),
+                }
+            };
+            tokio::select! {
+                biased;
+                ended = connection.as_mut() => return ended,
+                () = rarely(is_unwanted) => connection.as_mut().graceful_shutdown(),
+            }
+            tokio::select! {
+                ended = connection => ended,
+                () = self.place.unused_for(CLOSE_MAX) => Ok(()),
+            }
+        };
+
+        tokio::select! {
+            biased;
+            ended = writer.drive(streams.run(served), has_others) => if let Err(error) = ended {
+                tracing::debug!(address = %self.peer.address, %error, "connection ended");
+            },
+            () = rarely(self.place.closed()) => (),
+        }
+    }
+
+    fn builder(&self, streams: Streams) -> auto::Builder<Streams> {
+        let mut builder = auto::Builder::new(streams);
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(HTTP2_STREAMS_MAX)
+            .max_header_list_size(HEADERS_BYTES_MAX)
+            .keep_alive_interval(Duration::from_secs(30));
+        if self.is_of_node {
+            builder.http2().max_concurrent_streams(NODE_STREAMS_MAX).initial_connection_window_size(NODE_WINDOW_BYTES);
+        }
+        builder
+    }
+
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+        under_way: Arc<()>,
+    ) -> impl Future<Output = Result<Answer, Infallible>> + use<> {
+        let is_anonymous = self.place.is_anonymous();
+        // With header compression, the head in memory can be far larger than what was received.
+        let header_bytes = |value: &HeaderValue| value.len() + HEADER_OVERHEAD_BYTES;
+        let head_bytes: usize = if is_anonymous { request.headers().values().map(header_bytes).sum() } else { 0 };
+        let started = self.place.begin_request(REQUEST_BYTES + head_bytes);
+        let started = started.map(|in_flight| (in_flight, self.app.answer(request.map(Body::new), self.peer.clone())));
+
         async move {
+            let Some((in_flight, answering)) = started else { return Ok(text(429, "Too many requests\n")) };
             let mut answer = answering.await;
             if answer.extensions_mut().remove::<LongRunningResponse>().is_some() {
                 streams::last();
-                return Ok(answer);
+                return Ok(answer.map(|body| body::holding_always(body, in_flight)));
             }
-            Ok::<_, Infallible>(answer.map(|body| body::holding(body, one_more)))
+            let hold = if is_anonymous { body::holding_always } else { body::holding };
+            Ok(answer.map(|body| hold(body, (in_flight, under_way))))
         }
-    });
-    let streams = Streams::new(scope.clone());
-    let has_others = || Arc::strong_count(&under_way) > 2;
-    let mut builder = auto::Builder::new(streams.clone());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(HTTP2_STREAMS_MAX)
-        .max_header_list_size(HEADERS_BYTES_MAX)
-        .keep_alive_interval(Duration::from_secs(30));
-    if kind == ClientKind::Node {
-        builder.http2().max_concurrent_streams(NODE_STREAMS_MAX).initial_connection_window_size(NODE_WINDOW_BYTES);
-    }
-    let writer = CoalescingWriter::new(stream);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(writer.clone()), service);
-    let served = async {
-        let mut connection = std::pin::pin!(connection);
-        tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = scope.stopping() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        }
-    };
-    if let Err(error) = writer.drive(streams.run(served), has_others).await {
-        tracing::debug!(%address, %error, "connection ended");
     }
 }
 

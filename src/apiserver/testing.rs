@@ -110,6 +110,7 @@ async fn make(store: Store, dialer: Arc<dyn Dialer>, service_cidr: &str, admissi
     let admin = Arc::new(Peer {
         address: "192.0.2.9:1".parse().unwrap(),
         certificates: certificates(&admin.certificate).unwrap(),
+        place: None,
     });
     let world = World { api, admin, clock, _folder: folder };
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});

@@ -14,6 +14,8 @@ pub mod gate;
 pub mod hex;
 pub mod home;
 pub mod http1;
+pub mod listener;
+pub mod memory;
 pub mod metrics;
 pub mod nft;
 pub mod platform;
@@ -26,6 +28,7 @@ pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_port;
 pub mod text;
+pub mod turns;
 pub mod version;
 pub mod websocket;
 pub mod work_queue;

@@ -33,7 +33,7 @@ use std::ffi::OsString;
 use anyhow::{Context, Result, bail};
 
 use config::Task;
-use skiff_base::service::status;
+use skiff_base::service::{compute, status};
 use skiff_cluster::{certificate, dashboard, encryption, member, snapshot, token};
 pub use skiff_config as config;
 
@@ -78,5 +78,6 @@ fn small_runtime() -> Result<tokio::runtime::Runtime> {
 
 /// Few threads: tasks are short and mostly wait, and each thread costs memory.
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the runtime")
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.on_thread_start(compute::restore_priority).enable_all().build().context("cannot start the runtime")
 }

@@ -142,6 +142,7 @@ impl Setup {
             images: node.images.clone(),
             logging: self.logging(),
             listen: SocketAddr::new(everywhere(&self.ips.borrow()), node.kubelet_port),
+            connection_limits: node.containment.connection_limits(),
             tls: ServingTls {
                 serving: self.serving.clone(),
                 client: self.shown.clone(),

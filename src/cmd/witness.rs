@@ -97,7 +97,7 @@ async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     let certificates = ServerCertificates::new(pki, peer_client.clone(), None);
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: SystemClock::shared(), node, recorder: None }.start(&http);
-    skiff_apiserver::server::serve(site, listener, tls, &http);
+    skiff_apiserver::server::serve(site, listener, tls, config.node.containment.connection_limits(), &http);
     if store.is_outside() {
         cluster::join_members(&peer_client, &store, seed).await?;
     }

@@ -668,6 +668,8 @@ pub struct NodeFlags {
     pub images: super::images::ImageFlags,
     #[command(flatten)]
     pub container_logs: super::container_logs::ContainerLogFlags,
+    #[command(flatten)]
+    pub containment: super::containment::ContainmentFlags,
 }
 
 #[derive(Debug, Args)]

@@ -12,6 +12,7 @@ pub mod certificate;
 pub mod check;
 pub mod components;
 mod container_logs;
+mod containment;
 pub mod file;
 pub mod flags;
 pub mod images;
@@ -211,6 +212,7 @@ pub struct NodeConfig {
     pub pause_image: Option<String>,
     pub images: skiff_kubelet::config::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
+    pub containment: containment::ContainmentFlags,
 }
 
 impl NetworkConfig {
@@ -436,6 +438,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         ready_file: flags.ready_file,
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),
         logging: flags.container_logs.read()?,
+        containment: flags.containment,
         images: flags.images.read(flags.container_runtime_endpoint.is_none())?,
         runtime_endpoint: flags.container_runtime_endpoint,
         default_runtime: flags.default_runtime.0,

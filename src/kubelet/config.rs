@@ -39,6 +39,7 @@ pub struct Config {
     pub logging: Option<super::logs::history::Config>,
     /// Address of the kubelet's HTTPS server.
     pub listen: SocketAddr,
+    pub connection_limits: skiff_base::listener::Limits,
     pub tls: ServingTls,
     pub pods_max: u32,
     /// Created when this process first reports the node as Ready.

@@ -28,6 +28,7 @@ async fn identify(api: &Api, progress: &RequestState, headers: &HeaderMap) -> Re
     let took = api.clock.elapsed().saturating_sub(*received);
     api.metrics.authentication_seconds.with(&[result]).observe(took);
     let user = user?;
+    peer.identify(&user);
     api.metrics.authenticated.with(&[known_name(&user.name)]).add(1);
     impersonate(&api.authz, &user, &ask(&user, line), headers)
 }

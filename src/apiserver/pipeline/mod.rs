@@ -42,11 +42,11 @@ use super::alloc::Allocator;
 use super::audit::{self, Audit};
 use super::authn::Authn;
 use super::authz::{AuthorizationAttributes, Authz, Decision, ResourceRef, StoredPolicies};
+use super::costly::CostlyRequests;
 use super::crd::CustomView;
 use super::extension::Extension;
 use super::flow::Flow;
 use super::health::{Health, Page};
-use super::large_writes::LargeWrites;
 use super::leader_forwarder::{LeaderForwarder, NOT_LEADER};
 use super::metrics::Metrics;
 use super::openapi::DescriptionCache;
@@ -54,6 +54,7 @@ use super::post_start_hooks::PostStartHooks;
 use super::settings::Settings;
 use super::subresources::connect::Dialer;
 use super::subresources::metrics::UsageSource;
+use super::uploads::Uploads;
 use super::{encode, subresources};
 
 use resolved_request::{ResolvedRequest, no_such_method};
@@ -86,7 +87,8 @@ pub struct Api {
     pub audit: OnceLock<Arc<Audit>>,
     /// Field descriptions for OpenAPI.
     pub descriptions: DescriptionCache,
-    pub(super) large_writes: LargeWrites,
+    pub(super) costly: CostlyRequests,
+    pub(super) uploads: Uploads,
     /// Serializes writes that are charged to quotas.
     pub(super) quota_turn: tokio::sync::Mutex<()>,
     /// skiff-specific endpoints. Set once at startup.
@@ -140,7 +142,8 @@ impl Api {
             flow: Flow::new(seats, &metrics, store.clone(), clock.clone()),
             audit: OnceLock::new(),
             descriptions: DescriptionCache::default(),
-            large_writes: LargeWrites::default(),
+            costly: CostlyRequests::new(clock.clone()),
+            uploads: Uploads::default(),
             quota_turn: tokio::sync::Mutex::default(),
             extension: OnceLock::new(),
             usage: OnceLock::new(),

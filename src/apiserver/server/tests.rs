@@ -17,9 +17,9 @@ use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::answer::text;
 use crate::body::Parts;
 use crate::loopback;
+use skiff_base::listener::PER_SOURCE_DEFAULT;
 use skiff_security::tls;
 
 /// Answers `/sized/N` and `/chunked/N` with N bytes.
@@ -116,7 +116,7 @@ async fn a_slow_reader_receives_complete_responses() {
     let listener = socket.listen(64).unwrap();
     let address = listener.local_addr().unwrap();
     let scope = Scope::root("test");
-    serve(Arc::new(Filler), listener, acceptor.config().clone(), &scope);
+    serve(Arc::new(Filler), listener, acceptor.config().clone(), Limits::authenticating(PER_SOURCE_DEFAULT), &scope);
     let sizes = (0..16).map(|step| 1_000 + step * 21_000).chain([700_000, 1_500_000]);
     let asked = sizes.flat_map(|len| {
         [("sized", false), ("sized", true), ("chunked", false), ("chunked", true)]

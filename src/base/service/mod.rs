@@ -8,6 +8,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "the module that others use instead")]
 
+pub mod compute;
 pub mod faults;
 pub mod status;
 mod supervisor;
@@ -21,7 +22,6 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -31,22 +31,6 @@ use super::gate::Gate;
 /// requires a multi-threaded runtime.
 pub fn wait_here<T>(work: impl Future<Output = T>) -> T {
     tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work))
-}
-
-/// Runs a future that computes for long between its awaits, while other threads take over this thread's tasks.
-///
-/// `turn` is dropped when the future first waits: it may wait for something that needs a turn itself.
-pub async fn compute_aside<T>(turn: impl Sized, work: impl Future<Output = T>) -> T {
-    let has_other_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-    let mut turn = Some(turn);
-    let mut work = std::pin::pin!(work);
-
-    std::future::poll_fn(|context| {
-        let _turn = turn.take();
-        let mut poll = || work.as_mut().poll(context);
-        if has_other_threads { tokio::task::block_in_place(poll) } else { poll() }
-    })
-    .await
 }
 
 /// A group of tasks that stop together. Clones are the same group.
@@ -198,26 +182,5 @@ impl Deref for OwnedScope {
 impl Drop for OwnedScope {
     fn drop(&mut self) {
         self.0.cancel();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_run_during_a_long_computation() {
-        let scope = Scope::root("test");
-        let (finish, may_finish) = std::sync::mpsc::channel();
-        let (report, result) = tokio::sync::oneshot::channel();
-
-        let other = scope.clone();
-        let computation = async move {
-            other.spawn("other", async move { finish.send(()).unwrap() });
-            report.send(may_finish.recv_timeout(Duration::from_secs(30))).unwrap();
-        };
-        scope.spawn("computes", compute_aside((), computation));
-
-        assert_eq!(result.await.unwrap(), Ok(()));
     }
 }

@@ -14,6 +14,7 @@ use skiff_apiserver::answer::{Answer, read_body_up_to, text};
 use skiff_apiserver::context::Peer;
 use skiff_apiserver::server::{App, RequestHandler, serve};
 use skiff_base::clock::SystemClock;
+use skiff_base::listener::{Limits, PER_SOURCE_DEFAULT};
 use skiff_base::service::Scope;
 use skiff_client::remote::{Endpoint, RemoteBackend};
 use skiff_security::pki::Pki;
@@ -41,7 +42,7 @@ impl TestServer {
         let (permits, is_asked_slowly) = (Semaphore::new(0), AtomicBool::new(false));
         let server = Arc::new(Self { pki: pki.clone(), clients, join, permits, is_asked_slowly });
         let config = tls::server_config(pki.serving.current().clone(), &[pki.client_ca.der()]).unwrap();
-        serve(server.clone(), listener, config, scope);
+        serve(server.clone(), listener, config, Limits::authenticating(PER_SOURCE_DEFAULT), scope);
         (server, endpoint)
     }
 

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::{Extension, Router};
 use bytes::Bytes;
 use http::{HeaderMap, Method};
+use rustls::pki_types::CertificateDer;
 
 use super::{ADDRESS, FROM, HELLO, MESSAGES, PeerClient, RENEWALS, STATE, VERSION, peer_discovery, version};
 use crate::certificate::serve::{STAGE, stage_here};
@@ -18,8 +19,8 @@ use skiff_apiserver::extension::Reply;
 use skiff_apiserver::leader_forwarder::NOT_LEADER;
 use skiff_apiserver::negotiate::Format;
 use skiff_apiserver::server::{App, RequestHandler};
-use skiff_base::service::Scope;
-use skiff_object::{Reason, Status};
+use skiff_base::service::{Scope, status};
+use skiff_object::{Reason, Status, User};
 use skiff_security::pki::{Pki, SERVER_USER};
 use skiff_store::network::BODY_BYTES_MAX as MESSAGES_BYTES_MAX;
 use skiff_store::{PeerRequest, Store};
@@ -45,7 +46,12 @@ impl WitnessServer {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path();
         if parts.method == Method::GET && ["/livez", "/readyz", "/healthz"].contains(&path) {
-            return Ok(Reply::text("ok".to_owned()));
+            let is_failing = path == "/livez" && status::check().is_err();
+            return if is_failing {
+                Err(Status::internal("a task is restarting"))
+            } else {
+                Ok(Reply::text("ok".to_owned()))
+            };
         }
         // Servers that consider this one the leader send writes here, and retry elsewhere.
         let not_leader = || Status::new(Reason::ServiceUnavailable, NOT_LEADER);
@@ -85,6 +91,10 @@ impl WitnessServer {
 impl RequestHandler for WitnessServer {
     fn app(self: Arc<Self>) -> App {
         Router::new().fallback(answer).with_state(self).into()
+    }
+
+    fn user_of(&self, certificates: &[CertificateDer<'static>]) -> Option<Arc<User>> {
+        self.authn.authenticate(&HeaderMap::new(), certificates, "").ok()
     }
 }
 

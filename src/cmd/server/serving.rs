@@ -177,7 +177,7 @@ fn listen(
     let _ = api.extension.set(Arc::new(joining));
 
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
-    api::server::serve(api.clone(), listener, tls, http);
+    api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);
     Ok(())
 }
 

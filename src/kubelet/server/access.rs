@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
+use skiff_base::listener::Source;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree, TreePath};
@@ -50,6 +51,11 @@ impl Peer {
     pub fn of(certificate: Option<&rustls_pki_types::CertificateDer<'_>>) -> Self {
         let facts = certificate.and_then(|certificate| x509::certificate_info(certificate));
         facts.map_or_else(Self::default, |facts| Self { name: facts.common_name, groups: facts.organizations })
+    }
+
+    /// Clients with a token have no name here, and share one source.
+    pub fn source(&self) -> Source {
+        Source::Account(self.name.as_str().into())
     }
 
     pub fn is_node_or_server(&self) -> bool {

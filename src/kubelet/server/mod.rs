@@ -20,11 +20,12 @@ pub mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -44,11 +45,14 @@ use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::spec::Pod;
 use super::usage::stats;
+use skiff_base::listener::{self, Budget, Class};
 use skiff_base::service::{Scope, status};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Also the time that a connection may be idle.
+const HEADERS_LIMIT: Duration = Duration::from_secs(32);
 const RUN_LIMIT: Duration = Duration::from_secs(600);
 const LOG_CHUNKS_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
@@ -67,13 +71,15 @@ pub struct Server {
     ctx: ContextRef,
     pods: Arc<Pods>,
     access: Access,
+    budget: Arc<Budget>,
     scope: Scope,
 }
 
 impl Server {
     pub fn new(ctx: ContextRef, pods: Arc<Pods>, scope: &Scope) -> Arc<Self> {
         let access = Access::new(ctx.clone());
-        Arc::new(Self { ctx, pods, access, scope: scope.child("kubelet server") })
+        let budget = Budget::new("kubelet", ctx.config.connection_limits);
+        Arc::new(Self { ctx, pods, access, budget, scope: scope.child("kubelet server") })
     }
 
     /// Serves until the scope stops.
@@ -82,43 +88,36 @@ impl Server {
         let address = self.ctx.config.listen;
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
         loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = self.scope.stopping() => return Ok(()),
-            };
-            match accepted {
-                Ok((tcp, _)) => {
-                    let (server, acceptor) = (self.clone(), acceptor.clone());
-                    #[expect(clippy::disallowed_methods, reason = "one connection")]
-                    self.scope.spawn("kubelet connection", async move { server.connection(tcp, acceptor).await });
+            let (tcp, _, place) = self.budget.accept(&listener).await;
+            let (server, acceptor) = (self.clone(), acceptor.clone());
+            #[expect(clippy::disallowed_methods, reason = "one connection")]
+            self.scope.spawn("kubelet connection", async move {
+                tokio::select! {
+                    () = server.connection(tcp, acceptor, &place) => (),
+                    () = place.closed() => (),
+                    () = server.scope.stopping() => (),
                 }
-                Err(error) => {
-                    // Probably out of file descriptors. Wait until connections close.
-                    tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
+            });
         }
     }
 
-    async fn connection(self: Arc<Self>, tcp: TcpStream, acceptor: TlsAcceptor) {
+    async fn connection(&self, tcp: TcpStream, acceptor: TlsAcceptor, place: &Arc<listener::Place>) {
         let _ = tcp.set_nodelay(true);
-        let Ok(Ok(tls)) = tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(tcp)).await else { return };
-        let peer = Arc::new(Peer::of(tls.get_ref().1.peer_certificates().and_then(<[_]>::first)));
-        let server = self.clone();
-        let service = service_fn(move |request| {
-            let (server, peer) = (server.clone(), peer.clone());
-            async move { Ok::<_, std::convert::Infallible>(server.serve(request, &peer).await) }
-        });
-        let connection =
-            hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(tls), service).with_upgrades();
-        tokio::select! {
-            _ = connection => (),
-            () = self.scope.stopping() => (),
+        let Ok(Ok(tls)) = tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(place.meter(tcp))).await else {
+            return;
+        };
+        let peer = Peer::of(tls.get_ref().1.peer_certificates().and_then(<[_]>::first));
+        if peer.is_node_or_server() {
+            place.identify(Class::Member, peer.source());
         }
+
+        let service = service_fn(|request| self.serve(request, &peer, place).map(Ok::<_, std::convert::Infallible>));
+        let mut builder = hyper::server::conn::http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(HEADERS_LIMIT);
+        let _ = builder.serve_connection(TokioIo::new(tls), service).with_upgrades().await;
     }
 
-    async fn serve(&self, request: Request<Incoming>, peer: &Peer) -> Answer {
+    async fn serve(&self, request: Request<Incoming>, peer: &Peer, place: &listener::Place) -> Answer {
         let path = request.uri().path();
         if path == super::images::peers::PATH && peer.is_node_or_server() {
             let query = Query::parse(request.uri().query().unwrap_or_default());
@@ -127,6 +126,9 @@ impl Server {
         if let Err(failure) = self.access.check(peer, request.method(), path, request.headers()).await {
             return failure.into_answer();
         }
+        // Only now: any pod has a token that authenticates, and few have one that is authorized.
+        place.identify(Class::User, peer.source());
+
         match Route::parse(path) {
             Some(route) => self.answer(route, request).await.unwrap_or_else(Failure::into_answer),
             None => text(StatusCode::NOT_FOUND, "404 page not found\n"),

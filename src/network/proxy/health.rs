@@ -18,14 +18,16 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::model::{Health, Model};
+use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::service::Scope;
 
-/// Maximum concurrent connections per port. Others wait.
-const CLIENTS_MAX: usize = 16;
+/// For each port.
+const LIMITS: Limits = Limits::anonymous(64, 16, WhenFull::CloseOldest);
+const HEAD_BYTES_MAX: usize = 16 << 10;
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
 /// The retry interval for a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
@@ -72,7 +74,7 @@ pub type Answer = Arc<dyn Fn(&str) -> Response<Full<Bytes>> + Send + Sync>;
 
 /// Answers on `port` of every address until the scope stops.
 pub fn start(scope: &Scope, port: u16, answer: Answer) {
-    let state = (scope.clone(), port, answer, Arc::new(Semaphore::new(CLIENTS_MAX)));
+    let state = (scope.clone(), port, answer, Budget::new("health", LIMITS));
     scope.supervise_with("health port", state, |(scope, port, answer, clients)| {
         Box::pin(accept(scope, *port, answer, clients))
     });
@@ -88,34 +90,40 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
     }
 }
 
-async fn accept(scope: &Scope, port: u16, answer: &Answer, clients: &Arc<Semaphore>) {
+async fn accept(scope: &Scope, port: u16, answer: &Answer, clients: &Arc<Budget>) {
+    let listener = listen_when_free(port).await;
+    loop {
+        let (stream, _, place) = clients.accept(&listener).await;
+        let answer = answer.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let answer = answer(request.uri().path());
+            async move { Ok::<_, Infallible>(answer) }
+        });
+
+        #[expect(clippy::disallowed_methods, reason = "one request")]
+        scope.spawn("health client", async move {
+            let mut http = hyper::server::conn::http1::Builder::new();
+            http.timer(TokioTimer::new())
+                .header_read_timeout(IDLE_LIMIT)
+                .keep_alive(false)
+                .max_buf_size(HEAD_BYTES_MAX);
+            tokio::select! {
+                _ = http.serve_connection(TokioIo::new(stream), service) => (),
+                () = place.closed() => (),
+            }
+        });
+    }
+}
+
+async fn listen_when_free(port: u16) -> TcpListener {
     let mut was_told = false;
     loop {
-        let listener = match listen(port).await {
-            Ok(listener) => listener,
-            Err(error) => {
-                if !std::mem::replace(&mut was_told, true) {
-                    tracing::warn!(port, %error, "cannot listen on a health check port; trying again");
-                }
-                sleep(RETRY).await;
-                continue;
+        match listen(port).await {
+            Ok(listener) => return listener,
+            Err(error) if !std::mem::replace(&mut was_told, true) => {
+                tracing::warn!(port, %error, "cannot listen on a health check port; trying again");
             }
-        };
-        while let Ok(place) = clients.clone().acquire_owned().await {
-            // Probably out of file descriptors. The listener is recreated after a delay.
-            let Ok((stream, _)) = listener.accept().await else { break };
-            let answer = answer.clone();
-            let service = service_fn(move |request: Request<Incoming>| {
-                let answer = answer(request.uri().path());
-                async move { Ok::<_, Infallible>(answer) }
-            });
-            #[expect(clippy::disallowed_methods, reason = "one request")]
-            scope.spawn("health client", async move {
-                let mut http = hyper::server::conn::http1::Builder::new();
-                http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).keep_alive(false);
-                let _ = http.serve_connection(TokioIo::new(stream), service).await;
-                drop(place);
-            });
+            Err(_) => (),
         }
         sleep(RETRY).await;
     }

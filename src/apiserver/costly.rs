@@ -1,0 +1,139 @@
+//! Requests that can take up to a second of CPU time: to decode, merge, validate or encode a large object, or for CEL.
+//!
+//! They run on threads of low priority, and users take turns. A request whose client leaves while it waits costs nothing.
+//! What the size of a request does not tell, its user's last requests do: after a slow one, the next ones count as costly.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+
+use super::audit;
+use super::authz::MASTERS;
+use super::pipeline::Api;
+use skiff_base::clock::ClockRef;
+use skiff_base::expiring::Expiring;
+use skiff_base::service::compute;
+use skiff_base::turns::Turns;
+use skiff_object::kind::{MUTATING_ADMISSION_POLICY_BINDING, VALIDATING_ADMISSION_POLICY_BINDING};
+use skiff_object::{Call, Key, User};
+use skiff_resources::Resource;
+use skiff_store::KeyRange;
+
+/// A smaller object takes a few milliseconds at most, unless CEL is involved.
+pub const LARGE_BYTES_MIN: usize = 64 * 1024;
+/// A request that has occupied a thread for this long was costly.
+const SLOW: Duration = Duration::from_millis(10);
+const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+const REMEMBERED_MAX: usize = 1024;
+
+pub struct CostlyRequests {
+    turns: Turns,
+    /// The parties that have recently sent a slow request.
+    slow: Mutex<Expiring<String, ()>>,
+    clock: ClockRef,
+}
+
+impl CostlyRequests {
+    pub fn new(clock: ClockRef) -> Self {
+        Self { turns: compute::turns(), slow: Mutex::new(Expiring::new(REMEMBERED_MAX)), clock }
+    }
+
+    /// Runs `work` where it is, and remembers if that was a mistake.
+    pub async fn measure<T>(&self, user: &User, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+        if user.in_group(MASTERS) {
+            return work.await;
+        }
+        poll_fn(|context| {
+            let started = self.clock.elapsed();
+            let polled = work.as_mut().poll(context);
+            let now = self.clock.elapsed();
+            if now.saturating_sub(started) >= SLOW {
+                self.slow().put(party(user).to_owned(), (), now + REMEMBERED_FOR, now);
+            }
+            polled
+        })
+        .await
+    }
+
+    fn was_slow(&self, user: &User) -> bool {
+        self.slow().get(&party(user).to_owned(), self.clock.elapsed()).is_some()
+    }
+
+    fn slow(&self) -> MutexGuard<'_, Expiring<String, ()>> {
+        self.slow.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Api {
+    /// Whether a call with a small body may be costly nevertheless. Administrators are trusted not to try.
+    pub(super) fn may_be_costly(&self, resource: &Resource, call: &Call) -> bool {
+        if call.user.in_group(MASTERS) {
+            return false;
+        }
+        let (state, target) = (self.state(), &call.target);
+        let is_stored_large = || {
+            let namespace = if resource.is_namespaced() { target.namespace.as_str() } else { "" };
+            let stored = state.get(&Key::new(&resource.stored_as, namespace, &target.name));
+            stored.is_some_and(|object| object.bytes().len() >= LARGE_BYTES_MIN)
+        };
+        // A few kilobytes can use up the cost limit of rules and policies. Nodes write too often to pay for the doubt.
+        let may_run_cel = || {
+            let has_policies = [&VALIDATING_ADMISSION_POLICY_BINDING, &MUTATING_ADMISSION_POLICY_BINDING]
+                .iter()
+                .any(|kind| state.range(&KeyRange::resource(&kind.resource())).next().is_some());
+            resource.is_custom || (has_policies && !super::authz::is_node(&call.user))
+        };
+        self.costly.was_slow(&call.user)
+            || (!target.name.is_empty() && is_stored_large())
+            || (!call.verb.is_read() && may_run_cel())
+    }
+
+    pub(super) async fn run_costly<T: Send + 'static>(
+        self: &Arc<Self>,
+        user: Arc<User>,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let turn = self.costly.turns.take(party(&user)).await;
+        let api = self.clone();
+        let measured = async move { api.costly.measure(&user, std::pin::pin!(work)).await };
+        compute::poll(turn, audit::within(audit::current(), measured).boxed()).await
+    }
+}
+
+/// Who shares limits with `user`. A tenant can create any number of service accounts, so those of a namespace are one party.
+pub fn party(user: &User) -> &str {
+    let is_service_account = user.name.starts_with("system:serviceaccount:");
+    user.name.rsplit_once(':').filter(|_| is_service_account).map_or(&user.name, |(namespace, _)| namespace)
+}
+
+/// Whether a body is large, or may become so through YAML aliases or the copies of a JSON patch.
+pub fn is_large(body: &[u8], content_type: &str) -> bool {
+    body.len() >= LARGE_BYTES_MIN
+        || (content_type.contains("yaml") && body.contains(&b'&') && body.contains(&b'*'))
+        || (content_type.contains("json-patch") && body.windows(4).any(|word| word == b"copy"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+    use skiff_base::clock::ManualClock;
+
+    #[tokio::test]
+    async fn a_slow_request_marks_the_accounts_of_its_namespace_for_a_while() {
+        let clock = ManualClock::starting_at(0);
+        let costly = CostlyRequests::new(clock.clone());
+        let [slow, neighbor, other] = [("a", "x"), ("a", "y"), ("b", "x")].map(|it| User::service_account(it.0, it.1));
+
+        costly.measure(&other, pin!(async { clock.advance(SLOW / 2) })).await;
+        costly.measure(&slow, pin!(async { clock.advance(SLOW) })).await;
+        assert!(costly.was_slow(&neighbor) && !costly.was_slow(&other));
+
+        clock.advance(REMEMBERED_FOR);
+        assert!(!costly.was_slow(&slow));
+    }
+}

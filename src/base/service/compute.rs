@@ -1,0 +1,127 @@
+//! Runs CPU-heavy work for clients on threads of low priority, so that Raft, health checks and cheap requests go first.
+
+use std::num::NonZero;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rustix::process::{getpid, getpriority_process, setpriority_process};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::sync::Notify;
+
+use super::Erased;
+use crate::turns::Turns;
+
+/// Such a thread gets about a tenth of a core that another thread wants too.
+const NICENESS: i32 = 10;
+const THREADS_PER_CORE: usize = 4;
+const THREAD_IDLE_MAX: Duration = Duration::from_secs(2);
+
+static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
+
+/// Only its pool for blocking work is used.
+static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = Builder::new_current_thread();
+    builder.thread_name("compute").max_blocking_threads(THREADS_PER_CORE * *CORES).thread_keep_alive(THREAD_IDLE_MAX);
+    builder.on_thread_start(|| set_niceness(NICENESS)).build().expect("a runtime without drivers needs no resources")
+});
+
+struct Wakeup(Notify);
+
+/// Turns for heavy work. One party leaves a core free, and never has all turns.
+pub fn turns() -> Turns {
+    let each_max = (*CORES - 1).max(1);
+    Turns::new(each_max + 1, each_max)
+}
+
+/// Runs `work`, which continues if the caller is cancelled. It should own its turn.
+pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    *run_erased(Box::new(|| Box::new(work()))).await.downcast().expect("the result of this work")
+}
+
+/// Runs a future that computes for long between its awaits. If the caller is cancelled, it ends at its next await.
+///
+/// `turn` is dropped when the future first waits: it may hold a lock by then that other parties need.
+pub async fn poll<T: Send + 'static>(turn: impl Send + 'static, mut work: BoxFuture<'static, T>) -> T {
+    // With a single thread the clock may be simulated, and would run ahead of other threads.
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        drop(turn);
+        return work.await;
+    }
+
+    let wakeup = Arc::new(Wakeup(Notify::new()));
+    let mut turn = Some(turn);
+    loop {
+        let (turn, waker, runtime) = (turn.take(), Waker::from(wakeup.clone()), Handle::current());
+        let polled;
+        (polled, work) = run(move || {
+            // Timers, sockets and tasks belong to the caller's runtime.
+            let _held = (turn, runtime.enter());
+            (work.poll_unpin(&mut Context::from_waker(&waker)), work)
+        })
+        .await;
+        match polled {
+            Poll::Ready(output) => return output,
+            Poll::Pending => wakeup.0.notified().await,
+        }
+    }
+}
+
+/// For new threads of the main runtime. They inherit the low priority if heavy work happens to start them.
+pub fn restore_priority() {
+    set_niceness(0);
+}
+
+/// Of this thread, relative to the main thread.
+fn set_niceness(offset: i32) {
+    // Without the privilege, the priority stays. That costs only latency.
+    let _ = getpriority_process(Some(getpid())).and_then(|main| setpriority_process(None, main + offset));
+}
+
+fn run_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> BoxFuture<'static, Erased> {
+    let done = THREADS.spawn_blocking(work);
+    done.map(|done| done.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))).boxed()
+}
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_a_long_computation() {
+        let (finish, may_finish) = std::sync::mpsc::channel();
+        let computation = async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::spawn(async move { finish.send(()).unwrap() });
+            (may_finish.recv_timeout(Duration::from_secs(30)), getpriority_process(None).unwrap())
+        };
+
+        let (finished, niceness) = tokio::spawn(poll((), computation.boxed())).await.unwrap();
+        assert_eq!(finished, Ok(()));
+        assert_eq!(niceness, (getpriority_process(Some(getpid())).unwrap() + NICENESS).min(19));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn work_is_dropped_with_its_caller() {
+        let ((turn, turn_ended), (alive, ended)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+        let work = async move {
+            let _alive = alive;
+            std::future::pending::<()>().await;
+        };
+        let caller = tokio::spawn(poll(turn, work.boxed()));
+
+        assert!(turn_ended.await.is_err());
+        caller.abort();
+        assert!(ended.await.is_err());
+    }
+}
