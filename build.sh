@@ -64,7 +64,7 @@ train() {
 
     rm -rf "$trained/raw"
     # Not static: the profiling runtime needs symbols that a static C library lacks.
-    RUSTFLAGS="-C profile-generate=$trained/raw" \
+    RUSTFLAGS="-C profile-generate=$trained/raw --cfg skiff_instrumented" \
         cargo build --profile dist --locked --target "$target" --target-dir "$trained" --bin skiff
     LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh tests/bench/train.sh "$trained/$target/dist/skiff"
     "$merger" merge -o "$1" "$trained"/raw/*.profraw

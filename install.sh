@@ -843,10 +843,10 @@ for name in $services; do
     fi
 done
 
-# Prints the process IDs of skiff's containerd and its shims: their command lines name its socket or configuration.
+# Prints the process IDs of skiff's ingress and DNS, its containerd and the shims: their command lines name its files.
 ours() {
     for dir in /proc/[0-9]*; do
-        { tr "\0" " " <"$dir/cmdline"; } 2>/dev/null | grep -qE "^[^ ]*containerd[^ ]* .*($run/containerd|$data_dir/agent/)" && echo "${dir#/proc/}"
+        { tr "\0" " " <"$dir/cmdline"; } 2>/dev/null | grep -qE "^[^ ]*containerd[^ ]* .*($run/containerd|$data_dir/agent/)|^skiff-[a-z]* .*$run/children" && echo "${dir#/proc/}"
     done
 }
 children() { for pid in "$@"; do cat "/proc/$pid/task/"*/children 2>/dev/null; done; }
@@ -1005,11 +1005,21 @@ SCRIPT
 
 skips_start() { is_true "${SKIFF_INSTALL_SKIP_START:-}" || is_true "${SKIFF_INSTALL_SKIP_ENABLE:-}"; }
 
+# The ingress and DNS outlive the service. A version that cannot adopt them needs their ports, so this makes them end with it.
+release_children() {
+    ! "$bin_dir/skiff" "$role" --help 2>/dev/null | grep -q -e --child-memory-limit || return 0
+    described=$(describe_service "$name" 2>/dev/null) || return 0
+    run=/run/skiff
+    [ "${described#* }" = /var/lib/skiff ] || run=/run/skiff-$(printf %s "${described#* }" | sha256sum | cut -c1-8)
+    rm -rf "$run/children"
+}
+
 # Restarts the service. Fails if it does not become ready in time.
 start_service() {
     say "starting $name"
     ready_file=${SKIFF_READY_FILE:-/run/$name.ready}
     rm -f "$ready_file"
+    release_children
     case $supervisor in
     systemd)
         # The unit has no start timeout. After a failure systemd keeps trying, so the wait below decides.

@@ -1,9 +1,9 @@
-//! The executable: runs a subcommand, or the CNI plugin or a client such as kubectl if it is called by that name.
+//! The executable: runs a subcommand, or a child process, the CNI plugin or a client such as kubectl if it is called by that name.
 
 use std::process::ExitCode;
 
 use skiff::cmd::config::local::Installation;
-use skiff::{cli, cmd, network};
+use skiff::{cli, cmd, ingress, network};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -22,6 +22,11 @@ static ALLOCATOR_SETTINGS: &u8 = &concat!(
 .as_bytes()[0];
 
 fn main() -> ExitCode {
+    match std::env::args_os().next() {
+        Some(name) if name == ingress::process::KIND.program => return ingress::process::main(),
+        Some(name) if name == network::dns::server::KIND.program => return network::dns::server::main(),
+        _ => (),
+    }
     if let Some(code) = std::env::args().next().and_then(|argv0| network::cni::run_if_named(&argv0)) {
         return code;
     }

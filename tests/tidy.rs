@@ -21,6 +21,8 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
     ("k8s_cri", &["src/kubelet/", "src/cri/", "src/kubectl/crictl.rs"]),
     ("hickory_proto", &["src/network/dns/message.rs"]),
     ("hickory_resolver", &["src/base/resolver/name_server.rs"]),
+    ("landlock", &["src/base/child/sandbox.rs"]),
+    ("seccompiler", &["src/base/child/seccomp.rs"]),
     ("zbus", &["src/kubelet/cgroups/systemd.rs"]),
 ];
 
@@ -39,6 +41,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         "TcpStream::connect",
         &[
             "src/apiserver/outgoing/test_webhook.rs",
+            "src/base/child/runtime.rs",
             "src/base/resolver/",
             "src/ingress/server/pool.rs",
             "src/kubelet/images/peers.rs",
@@ -119,6 +122,7 @@ const PURE: &[&str] = &[
     "src/controllers/shared/",
     "src/controllers/helm/",
     "src/ingress/expression.rs",
+    "src/ingress/feed.rs",
     "src/ingress/matching.rs",
     "src/ingress/path.rs",
     "src/ingress/spelling.rs",

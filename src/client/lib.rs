@@ -11,6 +11,7 @@ mod custom;
 mod events;
 mod list_watch_update;
 mod metrics;
+pub mod mirror;
 mod object_view;
 mod reflector;
 pub mod remote;

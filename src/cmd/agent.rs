@@ -53,6 +53,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
 
 async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
     let clock = SystemClock::shared();
+    let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
     let joined = join::agent::join(config).await?;
     let pool = joined.credentials.backend.clone();
     let backend: Arc<dyn Backend> = pool.clone();
@@ -92,6 +93,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
         config_maps,
         clock,
         ips,
+        children,
     };
     setup.start(root);
     Ok(())

@@ -13,13 +13,16 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use crate::{ingress, kubelet, network, proxy, security, upgrade};
+use skiff_base::child::{self, Children};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_base::telemetry::LogSettings;
 use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
+use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::{PodNetwork, overlay, policy};
 use skiff_object::User;
@@ -53,6 +56,24 @@ pub struct Setup {
     pub clock: ClockRef,
     /// Current IP addresses of the node.
     pub ips: watch::Receiver<Vec<IpAddr>>,
+    pub children: Arc<Children>,
+}
+
+/// Takes over the ingress and the DNS server of the previous process, which keep serving until the node starts.
+pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> Arc<Children> {
+    Children::adopt(child::Options {
+        dir: Paths::of(data_dir).run.join("children"),
+        log_level: log.level.to_string(),
+        log_format: log.format.to_string(),
+        memory_bytes: node.containment.child_memory_bytes(),
+        parent_port: node.kubelet_port,
+    })
+}
+
+/// For a process without a node.
+pub fn end_children(children: &Children) {
+    children.end(&ingress::process::KIND);
+    children.end(&dns::server::KIND);
 }
 
 impl Setup {
@@ -66,7 +87,12 @@ impl Setup {
         let client = Client::new(self.backend.clone(), user, "kubelet");
         let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), "skiff", &self.node.name);
         if self.components.has(&TRAEFIK) {
-            self.ingress(client.clone(), recorder.clone()).start(scope);
+            self.ingress(client.clone(), recorder.clone()).start(scope, &self.children);
+        } else {
+            self.children.end(&ingress::process::KIND);
+        }
+        if !self.components.has(&COREDNS) {
+            self.children.end(&dns::server::KIND);
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
             self.upgrader(client.clone()).start(scope);
@@ -155,7 +181,7 @@ impl Setup {
             cgroup_driver: node.resources.cgroup_driver,
             version: skiff_base::version::VERSION.into(),
             host_resolv_conf: node.resolv_conf.clone().unwrap_or_else(resolv_conf),
-            other_metrics: ingress::write_metrics,
+            children: self.children.clone(),
             has_external_cni: self.network.backend == overlay::Backend::None,
         }
     }
@@ -166,6 +192,8 @@ struct NetworkPlan {
     network: NetworkConfig,
     dns: ClusterDns,
     dns_config: Arc<Cache>,
+    namespaces: Arc<Cache>,
+    children: Arc<Children>,
     bridge: String,
     table: String,
     proxies_services: bool,
@@ -182,6 +210,8 @@ impl NetworkPlan {
             network: setup.network.clone(),
             dns: ClusterDns { ips: setup.network.cluster_dns.clone(), is_own: setup.components.has(&COREDNS) },
             dns_config: setup.config_maps.clone(),
+            namespaces: setup.policies.cluster.clone(),
+            children: setup.children.clone(),
             bridge: if suffix.is_empty() { "skiff0".into() } else { format!("skiff{suffix}") },
             table: if suffix.is_empty() { "skiff".into() } else { format!("skiff-{suffix}") },
             proxies_services: setup.components.has(&KUBE_PROXY),
@@ -288,8 +318,14 @@ impl NetworkPlan {
         }
         let network = &self.network;
         let own_addresses = [network.cluster_cidrs.as_slice(), &network.service_cidrs].concat();
-        let config_maps = self.dns_config.clone();
-        network::start_dns(scope, (cache, config_maps), &network.cluster_domain, &own_addresses, &self.dns.ips);
+        let setup = dns::feed::Setup {
+            zone: Zone { domain: network.cluster_domain.to_lowercase(), own_addresses },
+            addresses: self.dns.ips.clone(),
+            cache,
+            namespaces: self.namespaces.clone(),
+            config_maps: self.dns_config.clone(),
+        };
+        setup.start(scope, &self.children);
     }
 
     fn config(&self, pod_cidrs: &[IpNet]) -> network::Config {

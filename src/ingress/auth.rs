@@ -26,6 +26,8 @@ pub enum Auth {
 pub struct BasicAuth {
     /// The value of `WWW-Authenticate`.
     pub challenge: HeaderValue,
+    /// That of the password file.
+    pub namespace: String,
     /// Password hashes by user name.
     pub users: Arc<HashMap<String, String>>,
 }

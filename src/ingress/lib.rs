@@ -1,7 +1,8 @@
 //! Ingress and Gateway API: a reverse proxy on every node, and a controller on the leader.
 //!
 //! Both run the same pure function, `translate`, from API objects to a routing table, statuses and warnings. A [`node`]
-//! serves the table. The [`controller`] writes the rest, and lets nodes read the Secrets that the table needs.
+//! learns from it which ports and objects the proxy needs, and passes them to the unprivileged [`process`] that serves
+//! the table. The [`controller`] writes the rest, and lets nodes read the Secrets that the table needs.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
 
@@ -9,10 +10,13 @@ mod auth;
 mod closed;
 pub mod controller;
 mod expression;
+mod feed;
 mod htpasswd;
 mod matching;
 pub mod node;
+mod owner;
 mod path;
+pub mod process;
 mod reservation;
 mod rule;
 mod secrets;
@@ -25,8 +29,6 @@ mod table;
 mod tests;
 mod translate;
 mod trust;
-
-pub use server::write_metrics;
 
 /// Name of the packaged IngressClass and GatewayClass.
 const CLASS: &str = "skiff";

@@ -1,15 +1,23 @@
-//! The part on every node: keeps the server's routing table in sync with the API.
+//! The part on every node: tells the proxy's process which ports to serve, and sends it the objects for them.
+//!
+//! It translates them itself for that. A process that chose its own Secrets could, once compromised, ask for any.
 
+use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use tokio::sync::watch;
 
+use super::feed;
+use super::owner::ProxyOwner;
+use super::process::{KIND, Settings};
 use super::secrets::SecretWatches;
-use super::server::{Listeners, Server};
-use super::translate::{Inputs, Memo, Network, Translation, has_gateway_api, route_kinds, translate};
+use super::server::Reporter;
+use super::translate::{Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate};
 use skiff_base::backoff::Backoff;
+use skiff_base::child::{Children, Desired, Endpoint, Protocol};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription, WatchSelector};
@@ -44,22 +52,35 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Starts the proxy in `scope`. It listens only on ports that a served Ingress or Gateway needs.
-    pub fn start(self, scope: &Scope) {
-        let inner = scope.clone();
-        scope.spawn("ingress", async move {
-            let recorder = self.recorder.reporting_as(super::COMPONENT);
-            let server = Server::new(&inner, &self.node, Box::new(move |event| recorder.record(event)));
-            let mut listeners = Listeners::new(server.clone(), Ipv6Addr::UNSPECIFIED.into());
-            tokio::select! {
-                () = self.run(&inner, &server, &mut listeners) => (),
-                () = inner.stopping() => (),
-            }
-            listeners.drain().await;
+    /// Opens the ports that a served Ingress or Gateway needs. The process starts with the first connection.
+    pub fn start(self, scope: &Scope, children: &Arc<Children>) {
+        let (desired, receiver) = watch::channel(None);
+        let recorder = self.recorder.reporting_as(super::COMPONENT);
+        let sink = recorder.clone();
+        let owner = Arc::new(ProxyOwner {
+            node: self.node.clone(),
+            reporter: Reporter::new(&self.node, Box::new(move |event| sink.record(event))),
+            port_users: Default::default(),
+            recorder,
+            desired: receiver.clone(),
         });
+
+        let settings = serde_json::to_value(self.settings()).expect("plain values");
+        children.keep(scope, &KIND, settings, receiver, owner.clone());
+        scope.supervise_with(
+            "ingress objects",
+            (self, scope.clone(), owner, desired),
+            |(setup, scope, owner, desired)| Box::pin(setup.run(scope, owner, desired)),
+        );
     }
 
-    async fn run(&self, scope: &Scope, server: &Server, listeners: &mut Listeners) {
+    fn settings(&self) -> Settings {
+        let (node, cluster_domain) = (self.node.clone(), self.cluster_domain.clone());
+        Settings { node, cluster_domain, pod_networks: self.pod_networks.clone() }
+    }
+
+    async fn run(&self, scope: &Scope, owner: &ProxyOwner, desired: &watch::Sender<Option<Desired>>) {
+        let scope = &scope.owned_child("ingress");
         let routes = if self.has_full_cache { self.cache.clone() } else { self.watch_routes(scope) };
         self.cache.synced().await;
         routes.synced().await;
@@ -70,19 +91,23 @@ impl Setup {
             has_gateway_api(snap) && (has_classes || snap.list::<Gateway>("").is_empty())
         };
         let _ = tokio::time::timeout(SYNC_TIMEOUT, routes.until(|snap| is_complete(snap).then_some(()))).await;
+        // Without the policies, a process that has served a backend all along would close it for a moment.
+        let _ =
+            tokio::time::timeout(SYNC_TIMEOUT, self.policies.until(|snap| knows_policies(snap).then_some(()))).await;
+
         let mut route_changes = routes.subscribe(&route_kinds());
         let mut other_changes = self.cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &SECRET, &CONFIG_MAP]);
         let mut policy_changes = self.policies.subscribe(&[&NETWORK_POLICY, &NAMESPACE]);
         let mut pod_changes = None;
-        let mut secrets = SecretWatches::new(scope.clone(), self.client.clone(), self.clock.clone());
+        let mut secrets = SecretWatches::new(Scope::clone(scope), self.client.clone(), self.clock.clone());
         let mut memo = Memo::default();
         // After a restart, clients should not meet the self-signed certificate.
-        self.build(server, &routes, &mut secrets, &mut memo).await;
+        self.build(owner, &routes, &mut secrets, &mut memo).await;
         let _ = tokio::time::timeout(SYNC_TIMEOUT, secrets.synced()).await;
         loop {
             let had_policies = knows_policies(&self.policies.snapshot());
-            let Translation { table, references, .. } = self.build(server, &routes, &mut secrets, &mut memo).await;
-            listeners.serve(table);
+            let (state, references) = self.build(owner, &routes, &mut secrets, &mut memo).await;
+            desired.send_replace(Some(state));
 
             // Pods change all the time, and matter only in the few clusters that combine external names and policies.
             pod_changes =
@@ -108,21 +133,19 @@ impl Setup {
     /// Translates the current objects, and watches the Secrets that they need.
     async fn build(
         &self,
-        server: &Server,
+        owner: &ProxyOwner,
         routes: &Cache,
         secrets: &mut SecretWatches,
         memo: &mut Memo,
-    ) -> Translation {
+    ) -> (Desired, References) {
         let routes = routes.snapshot();
         let services = self.cache.snapshot();
         let policies = Some(self.policies.snapshot()).filter(knows_policies);
         let watched = secrets.objects();
-        let pod_networks = self.pod_networks.clone();
-        let node = self.node.clone();
-        let cluster_domain = self.cluster_domain.clone();
+        let Settings { node, cluster_domain, pod_networks } = self.settings();
         let mut moved_memo = std::mem::take(memo);
 
-        // Compiling expressions and parsing certificates must not hold up the requests on this thread.
+        // Compiling expressions and parsing certificates must not hold up the tasks of this thread.
         let translating = Scope::blocking(move || {
             let secret = |key: &Key| services.object(key).or_else(|| watched.get(key)).cloned();
             let inputs = Inputs {
@@ -133,30 +156,30 @@ impl Setup {
                 network: Network { policies: policies.as_ref(), pod_networks: &pod_networks, node: Some(&node) },
                 addresses: None,
             };
-            (translate(inputs, &mut moved_memo), moved_memo)
+            let Translation { table, references, .. } = translate(inputs, &mut moved_memo);
+            let users = table.ports.keys().filter_map(|(port, _)| Some((*port, table.user_of(*port)?.clone())));
+            (users.collect::<BTreeMap<_, _>>(), feed::entries(inputs, &references), references, moved_memo)
         });
-        let translation;
-        (translation, *memo) = translating.await;
+        let (port_users, entries, references);
+        (port_users, entries, references, *memo) = translating.await;
 
         if !self.has_full_cache
-            && let Err(message) = secrets.watch(&translation.references.secrets)
+            && let Err(message) = secrets.watch(&references.secrets)
         {
-            server.reporter.warn_node("TooManyCertificates", message);
+            owner.reporter.warn_node("TooManyCertificates", message);
         }
-        translation
+
+        let at = |port: &u16| Endpoint { protocol: Protocol::Tcp, address: (Ipv6Addr::UNSPECIFIED, *port).into() };
+        let endpoints = port_users.keys().map(at).collect();
+        owner.port_users.store(Arc::new(port_users));
+        (Desired { endpoints, entries }, references)
     }
 
     /// A separate cache: older servers do not let nodes read these resources, and nothing else may wait for them.
     fn watch_routes(&self, scope: &Scope) -> Arc<Cache> {
         let selectors = [&INGRESS, &INGRESS_CLASS, &GATEWAY].map(WatchSelector::all).to_vec();
         let cache = Cache::start(scope, self.client.clone(), self.clock.clone(), selectors);
-        let (routes, inner) = (cache.clone(), scope.clone());
-        scope.spawn("gateway api", async move {
-            tokio::select! {
-                () = watch_gateway_api(&routes) => (),
-                () = inner.stopping() => (),
-            }
-        });
+        scope.supervise_with("gateway api", cache.clone(), |cache| Box::pin(watch_gateway_api(cache)));
         cache
     }
 }

@@ -1,7 +1,7 @@
 //! Cluster-wide settings, from annotations of the packaged IngressClass, and the parsers for annotation values.
 
 use std::net::IpAddr;
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroUsize};
 use std::str::FromStr;
 
 use ipnet::IpNet;
@@ -12,6 +12,8 @@ use skiff_object::StringMap;
 const VALUE_BYTES_MAX: usize = 4096;
 /// Each variable in a value can grow to the size of a request's head.
 const VARIABLES_MAX: usize = 16;
+/// Half of all connections: a site may be behind a proxy that nobody has declared.
+const CONNECTIONS_PER_SOURCE: usize = 5_000;
 
 pub struct Settings {
     pub http_port: u16,
@@ -22,11 +24,14 @@ pub struct Settings {
     pub proxy_protocol: Vec<IpNet>,
     /// Peers whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// Does not apply to the two kinds of proxies.
+    pub connections_per_source_max: usize,
 }
 
 impl Settings {
     pub fn read(annotations: &mut Annotations<'_>) -> Self {
         let port = |text: &str| text.parse().map(NonZeroU16::get).map_err(|_| "a port from 1 to 65535");
+        let count = |text: &str| text.parse().map(NonZeroUsize::get).map_err(|_| "a positive number");
         Self {
             http_port: annotations.take("http-port", port).unwrap_or(80),
             https_port: annotations.take("https-port", port).unwrap_or(443),
@@ -34,6 +39,7 @@ impl Settings {
             allows_external_names: annotations.take("external-names", boolean).unwrap_or(true),
             proxy_protocol: annotations.take_list("proxy-protocol", networks).unwrap_or_default(),
             trusted_proxies: annotations.take_list("trusted-proxies", networks).unwrap_or_default(),
+            connections_per_source_max: annotations.take("connections-per-ip", count).unwrap_or(CONNECTIONS_PER_SOURCE),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! verified.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -19,6 +19,9 @@ use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::tls;
 
 pub type Fingerprint = [u8; 16];
+
+static SYSTEM_ROOTS: LazyLock<Result<Arc<Bundle>, String>> =
+    LazyLock::new(|| tls::system_roots().map(Bundle::new).map_err(|error| error.to_string()));
 
 /// How to connect to a backend with TLS.
 pub struct BackendTls {
@@ -143,12 +146,13 @@ pub fn roots(pem: &str) -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
+/// Reads the system's CA certificates while the process still may. They are parsed when a backend needs them.
+pub fn read_system_roots() {
+    LazyLock::force(&SYSTEM_ROOTS);
+}
+
 fn system_roots() -> io::Result<Arc<RootCertStore>> {
-    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
-    match ROOTS.get() {
-        Some(known) => Ok(known.clone()),
-        None => tls::system_roots().map(|pem| ROOTS.get_or_init(|| roots(&pem)).clone()).map_err(io::Error::other),
-    }
+    SYSTEM_ROOTS.as_ref().map(|bundle| bundle.roots()).map_err(|error| io::Error::other(error.clone()))
 }
 
 #[derive(Debug)]

@@ -50,8 +50,8 @@ pub struct Config {
     pub cgroup_driver: Option<super::cgroups::driver::CgroupDriver>,
     /// `kubeletVersion` in the node's status.
     pub version: String,
-    /// Appends the metrics of the node's other components to `/metrics`.
-    pub other_metrics: fn(&mut String),
+    /// The ingress and the DNS server, whose metrics are part of `/metrics`.
+    pub children: Arc<skiff_base::child::Children>,
     /// The host's `resolv.conf`.
     pub host_resolv_conf: PathBuf,
     /// Whether somebody else installs the CNI plugin, where such plugins expect it.

@@ -10,17 +10,11 @@ pub mod overlay;
 pub mod policy;
 pub mod proxy;
 
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use ipnet::IpNet;
 
 use self::cni::config::Network;
-use self::dns::resolver::Resolver;
-use self::dns::zone::Zone;
-use skiff_base::service::Scope;
-use skiff_client::cache::Cache;
 
 /// Configuration of the node's pod network.
 #[derive(Clone, Debug)]
@@ -90,17 +84,4 @@ impl PodNetwork {
     pub fn cidrs(&self) -> &[IpNet] {
         &self.config.pod_cidrs
     }
-}
-
-/// Starts the DNS server on these local addresses. `config_maps` contains the server's ConfigMap.
-pub fn start_dns(
-    scope: &Scope,
-    (cache, config_maps): (Arc<Cache>, Arc<Cache>),
-    domain: &str,
-    own_addresses: &[IpNet],
-    addresses: &[IpAddr],
-) {
-    let zone = Zone { domain: domain.to_lowercase(), own_addresses: own_addresses.to_vec() };
-    let resolver = Resolver::new(zone, move || cache.snapshot());
-    dns::server::start(scope, &resolver, config_maps, addresses);
 }

@@ -1,17 +1,29 @@
 #!/bin/sh
 # train_ingress.sh BINARY - the part of train.sh that sends requests through the ingress proxy.
 #
-# The proxy is part of a node. This node has its own user and network namespaces and no container runtime, so it
+# The proxy is part of a node. This node has its own user, mount and network namespaces and no container runtime, so it
 # changes nothing on the machine. Without unshare, ip or user namespaces, the proxy stays untrained.
 set -eu
 binary=$1
 if [ "${2:-}" != isolated ]; then
-    unshare -rn ip link set lo up 2>/dev/null && exec unshare -rn sh "$0" "$binary" isolated
-    echo "not training the ingress proxy: 'unshare -rn ip link set lo up' fails" >&2
+    unshare -rmn ip link set lo up 2>/dev/null && exec unshare -rmn sh "$0" "$binary" isolated
+    echo "not training the ingress proxy: 'unshare -rmn ip link set lo up' fails" >&2
     exit 0
 fi
 dir=$(mktemp -d) address=192.0.2.1 pids=''
-trap 'kill $pids 2>/dev/null; wait; rm -rf "$dir"' EXIT
+# The proxy's process outlives the server, and writes its profile when it ends.
+stop() {
+    children=$(for socket in /run/skiff-*/children/*; do [ ! -S "$socket" ] || echo "${socket##*/}" | cut -d . -f 2; done)
+    # shellcheck disable=SC2086 # lists of numbers
+    kill $pids $children 2>/dev/null || true
+    wait
+    for child in $children; do
+        while grep -qs '^State:.[RSD]' "/proc/$child/status"; do sleep 0.1; done
+    done
+    rm -rf "$dir"
+}
+mount -t tmpfs train /run
+trap stop EXIT
 trap 'exit 1' INT TERM
 export KUBECONFIG="$dir/kubeconfig" no_proxy='*' NO_PROXY='*'
 
@@ -26,7 +38,7 @@ ip address add $address/32 dev lo
 "$binary" server --config /dev/null --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-name train --node-ip $address \
     --container-runtime-endpoint "$dir/absent.sock" --flannel-backend none >"$dir/log" 2>&1 &
 pids=$!
-# Only the server's profile counts.
+# Only the profiles of the server and its children count.
 export LLVM_PROFILE_FILE=/dev/null
 await "$binary" kubectl get ingressclass skiff
 "$binary" kubectl proxy --address $address --port 8000 >/dev/null &

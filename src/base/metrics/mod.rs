@@ -9,7 +9,7 @@ mod series;
 use std::fmt::{Display, Write as _};
 
 pub use crate::declare_metrics as metrics;
-pub use registry::{Endpoint, Metric, SECONDS, Timer, render};
+pub use registry::{Endpoint, Metric, SECONDS, Timer, render, render_only};
 pub use series::{Counter, Family, Gauge, GaugeGuard, Histogram};
 
 /// Writes the samples of one metric to a page.

@@ -76,6 +76,12 @@ impl Drop for Timer {
 /// Writes the endpoint's metrics and the resource usage of the process.
 pub fn render(endpoint: Endpoint, page: &mut String) {
     super::process::render(page);
+    render_only(endpoint, page);
+    render_only(Endpoint::Both, page);
+}
+
+/// Without the metrics that every process has. For a child, whose page becomes a part of its parent's.
+pub fn render_only(endpoint: Endpoint, page: &mut String) {
     let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
-    registered.iter().filter(|(at, _)| [endpoint, Endpoint::Both].contains(at)).for_each(|(_, render)| render(page));
+    registered.iter().filter(|(at, _)| *at == endpoint).for_each(|(_, render)| render(page));
 }

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 
 use self::config::ResolvConf;
 use self::name_server::QueryError;
-use crate::service::Scope;
+use crate::child::host_files;
 use crate::text;
 
 const DNS_PORT: u16 = 53;
@@ -119,10 +119,8 @@ async fn ask_in_turn(config: &ResolvConf, name: &str) -> Result<Vec<IpAddr>, (So
     failure.map_or(Ok(Vec::new()), Err)
 }
 
-/// As in libc, a file that cannot be read counts as empty.
 async fn read(path: &Path) -> String {
-    let path = path.to_owned();
-    let bytes = Scope::blocking(move || std::fs::read(path).unwrap_or_default()).await;
+    let bytes = host_files::read(path).await;
     String::from_utf8_lossy(&text::to_utf8(&bytes)).into_owned()
 }
 

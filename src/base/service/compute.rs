@@ -30,6 +30,11 @@ static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
 
 struct Wakeup(Notify);
 
+/// The number of cores, as the cgroup limits them. It is read once.
+pub fn cores() -> usize {
+    *CORES
+}
+
 /// Turns for heavy work. One party leaves a core free, and never has all turns.
 pub fn turns() -> Turns {
     let each_max = (*CORES - 1).max(1);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use super::{Server, Stages};
-use crate::cmd::backend::InProcessBackend;
 use crate::cmd::controller_manager::ControllerManager;
 use crate::cmd::damage::DamageReporter;
 use crate::cmd::full_disk;
@@ -14,18 +13,16 @@ use crate::cmd::manifests;
 use crate::cmd::metrics;
 use crate::cmd::node;
 use crate::cmd::server_addresses;
-use skiff_base::clock::ClockRef;
+use skiff_base::child::Children;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, EventRecorder, WatchSelector};
 use skiff_cluster::certificate_manager::CertificateManager;
 use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
-use skiff_config::ServerConfig;
 use skiff_config::addresses;
 use skiff_config::components::METRICS_SERVER;
 use skiff_network::policy;
 use skiff_object::Timestamp;
-use skiff_security::pki::Pki;
 
 /// Starts the tasks that keep this server's files, certificates and reports current.
 pub fn start_upkeep(server: &Server) -> Result<()> {
@@ -67,6 +64,9 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
 /// Starts the clients of the API, which share one cache.
 pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Result<()> {
     let Server { config, api, pki, directory, backend, client, clock, rand, .. } = server;
+    if !config.run_node {
+        node::end_children(&stages.children);
+    }
     if !(config.run_controllers || config.run_scheduler || config.run_node) {
         return Ok(());
     }
@@ -81,19 +81,14 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     loops.follow_leadership(&stages.next(root, "control plane"), api.store.role());
 
     if config.run_node {
-        start_node(&stages.next(root, "node"), config, pki, backend.clone(), cache, clock.clone())?;
+        let scope = stages.next(root, "node");
+        start_node(&scope, server, cache, stages.children.clone())?;
     }
     Ok(())
 }
 
-fn start_node(
-    scope: &Scope,
-    config: &ServerConfig,
-    pki: &Pki,
-    backend: Arc<InProcessBackend>,
-    cache: Arc<Cache>,
-    clock: ClockRef,
-) -> Result<()> {
+fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<Children>) -> Result<()> {
+    let Server { config, pki, backend, clock, .. } = server;
     let now = Timestamp::from_nanos(clock.wall_nanos()).as_secs();
     let sans = join::kubelet_sans(&config.node.name, &config.node.ips);
     let serving = pki.node(&config.node.name, sans, now)?;
@@ -107,11 +102,12 @@ fn start_node(
         shown: None,
         to_kubelets: skiff_security::tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?,
         client_ca: pki.client_ca.anchors_pem(),
-        backend,
+        backend: backend.clone(),
         policies: policy::Sources { own: cache.clone(), cluster: cache.clone(), follows_pods_on_demand: false },
         config_maps: cache.clone(),
         cache,
-        clock,
+        clock: clock.clone(),
+        children,
         ips: addresses::follow(scope, &config.node, &config.network.cluster_cidrs),
     };
     setup.start(scope);

@@ -21,6 +21,7 @@ use super::server_addresses;
 use super::signals::Signals;
 use skiff_apiserver::Api;
 use skiff_apiserver::authn::{Authn, Trust};
+use skiff_base::child::Children;
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
@@ -82,6 +83,8 @@ struct Stages {
     api: Option<Arc<Api>>,
     /// DataDirLock on the data directory if the state is in etcd. The embedded store has its own.
     lock: Option<datastore::DataDirLock>,
+    /// The ingress and the DNS server, which end five minutes after the last process has let go of them.
+    children: Arc<Children>,
 }
 
 impl Stages {
@@ -122,12 +125,13 @@ struct Server {
 }
 
 async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<Stages> {
-    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None };
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = bind(SocketAddr::new(config.bind_address, config.port)).await?;
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
     full_disk::manage_reserve(root, &config.data_dir);
 
+    let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
+    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, clock).await?;
     bootstrapping::ensure(&server).await?;

@@ -1,5 +1,6 @@
 //! Authenticates requests: against a password file, or by asking another service.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_CO
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::{Either, Full};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::super::auth::{Auth, BasicAuth, ExternalAuth, Variable};
@@ -22,7 +22,9 @@ use super::headers::{self, Origin};
 use super::report::RequestRecord;
 use skiff_base::escape::escape;
 use skiff_base::expiring::Expiring;
-use skiff_base::service::Scope;
+use skiff_base::listener::Source;
+use skiff_base::service::compute;
+use skiff_base::turns::Turns;
 
 const VERIFIED_MAX: usize = 1024;
 const VERIFIED_TTL: Duration = Duration::from_secs(300);
@@ -32,15 +34,19 @@ const HASH_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A pending authentication, with the URL as it was before rewrites.
 pub struct Check {
     auth: Arc<Auth>,
+    client: IpAddr,
     scheme: &'static str,
     host: String,
     authority: String,
     target: String,
 }
 
-/// Verifies one password at a time, so that clients cannot occupy more than one core, and remembers correct ones.
+/// Verifies passwords in turns, and remembers correct ones.
 pub struct Passwords {
-    turn: Arc<Semaphore>,
+    /// One at a time for each client of a namespace, so that a guesser is ahead of its users only once.
+    clients: Turns,
+    /// A namespace chooses the cost of its hashes, and must not delay the others with it.
+    namespaces: Turns,
     verified: Mutex<Expiring<Fingerprint, ()>>,
     started: Instant,
 }
@@ -53,7 +59,7 @@ pub async fn run(head: &mut Parts, record: &RequestRecord, effects: &mut Effects
         match &*check.auth {
             Auth::Basic(basic) => {
                 authorization = authorization.or_else(|| head.headers.remove(AUTHORIZATION));
-                if !record.connection.server.passwords.accept(basic, authorization.as_ref()).await? {
+                if !record.connection.server.passwords.accept(basic, authorization.as_ref(), check.client).await? {
                     effects.response_edits.push(HeaderEdit::Set(WWW_AUTHENTICATE, basic.challenge.clone()));
                     return Err(StatusCode::UNAUTHORIZED);
                 }
@@ -68,6 +74,7 @@ impl Check {
     pub fn new(auth: Arc<Auth>, origin: &Origin, head: &Parts) -> Self {
         Self {
             auth,
+            client: origin.client,
             scheme: if origin.is_tls { "https" } else { "http" },
             host: origin.host.clone(),
             authority: head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or(&origin.host).into(),
@@ -165,7 +172,8 @@ impl Check {
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            turn: Arc::new(Semaphore::new(1)),
+            clients: Turns::new(super::CONNECTIONS_MAX, 1),
+            namespaces: compute::turns(),
             verified: Mutex::new(Expiring::new(VERIFIED_MAX)),
             started: Instant::now(),
         }
@@ -173,7 +181,12 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    async fn accept(&self, auth: &BasicAuth, authorization: Option<&HeaderValue>) -> Result<bool, StatusCode> {
+    async fn accept(
+        &self,
+        auth: &BasicAuth,
+        authorization: Option<&HeaderValue>,
+        client: IpAddr,
+    ) -> Result<bool, StatusCode> {
         let Some((hash, password)) = authorization.and_then(|value| credentials(auth, value)) else { return Ok(false) };
         let id = fingerprint([hash.as_bytes(), &password]);
         let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
@@ -181,13 +194,16 @@ impl Passwords {
         if is_known() {
             return Ok(true);
         }
-        let turn = tokio::time::timeout(HASH_QUEUE_TIMEOUT, self.turn.clone().acquire_owned()).await;
+
+        let client = format!("{} {}", auth.namespace, Source::address(client));
+        let turns = async { (self.clients.take(&client).await, self.namespaces.take(&auth.namespace).await) };
+        let turn = tokio::time::timeout(HASH_QUEUE_TIMEOUT, turns).await;
         let turn = turn.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
         if is_known() {
             return Ok(true);
         }
         // The thread keeps the turn, also if the client leaves.
-        let (is_correct, _turn) = Scope::blocking(move || (htpasswd::verify(&hash, &password), turn)).await;
+        let (is_correct, _turn) = compute::run(move || (htpasswd::verify(&hash, &password), turn)).await;
         if is_correct {
             let now = self.started.elapsed();
             verified().put(id, (), now + VERIFIED_TTL, now);

@@ -3,23 +3,21 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::super::rule::Rule;
 use super::super::settings::contains;
 use super::super::table::{PortProtocol, Session, Tls};
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
+use skiff_base::listener::{Class, Place, Source, rarely};
 use skiff_base::service::Scope;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +25,12 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an idle connection gets to close in order.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the clients of a replaced process get to send another request, whose response tells them to reconnect.
+const DRAIN_DELAY: Duration = Duration::from_secs(5);
 const HTTP_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 const HTTP2_STREAMS_MAX: u32 = 128;
+/// For each stream of a client that reads slowly.
+const HTTP2_SEND_BYTES_MAX: usize = 64 << 10;
 
 /// A connection with or without TLS. One type for both keeps the binary small.
 pub type Stream = Box<dyn Duplex>;
@@ -45,16 +47,22 @@ pub struct Connection {
     pub port_text: HeaderValue,
     /// `None` without TLS.
     pub session: Option<Session>,
-    /// Set when a request ends.
-    pub was_used: AtomicBool,
-    _permit: OwnedSemaphorePermit,
+    pub place: Arc<Place>,
 }
 
 /// Where to relay a connection, and the bytes that were already read from it.
 type Relay = (Arc<Rule>, Vec<u8>);
 
-pub async fn serve(server: Arc<Server>, scope: Scope, stream: TcpStream, permit: OwnedSemaphorePermit) {
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(server, stream, permit))).await {
+pub async fn serve(server: Arc<Server>, scope: Scope, stream: TcpStream, place: Arc<Place>) {
+    tokio::select! {
+        biased;
+        () = serve_until_done(server, scope, stream, place.clone()) => (),
+        () = rarely(place.closed()) => (),
+    }
+}
+
+async fn serve_until_done(server: Arc<Server>, scope: Scope, stream: TcpStream, place: Arc<Place>) {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(server, stream, place))).await {
         Ok(Ok((connection, stream, None))) => http(Arc::new(connection), &scope, stream).await,
         Ok(Ok((connection, stream, Some(to)))) => tokio::select! {
             _ = relay(&connection, stream, to) => (),
@@ -68,7 +76,7 @@ pub async fn serve(server: Arc<Server>, scope: Scope, stream: TcpStream, permit:
 async fn handshake(
     server: Arc<Server>,
     mut stream: TcpStream,
-    _permit: OwnedSemaphorePermit,
+    place: Arc<Place>,
 ) -> io::Result<(Connection, Stream, Option<Relay>)> {
     let (mut peer, mut local) = (stream.peer_addr()?.ip().to_canonical(), stream.local_addr()?);
     local.set_ip(local.ip().to_canonical());
@@ -78,12 +86,15 @@ async fn handshake(
                 server.reporter.invalid_request(peer, error);
             }
         });
-        peer = client?.unwrap_or(peer).to_canonical();
+        if let Some(client) = client? {
+            peer = client.to_canonical();
+            place.identify(Class::Anonymous, Source::address(peer));
+        }
     }
     let no_route = || io::Error::other("no route for the address or the server name");
     let protocol = server.table.load().port(local).ok_or_else(no_route)?.protocol;
-    let (peer_text, port_text, was_used) = (headers::address(peer), local.port().into(), AtomicBool::new(false));
-    let mut connection = Connection { server, peer, local, peer_text, port_text, session: None, was_used, _permit };
+    let (peer_text, port_text) = (headers::address(peer), local.port().into());
+    let mut connection = Connection { server, peer, local, peer_text, port_text, session: None, place };
     let hello = match protocol {
         PortProtocol::Http => return Ok((connection, Box::new(stream), None)),
         PortProtocol::Tcp => {
@@ -112,6 +123,10 @@ async fn relay(connection: &Connection, mut client: Stream, (rule, read): Relay)
         return Ok(());
     };
     match forward::connect(&connection.server.pool, upstream, &rule.policy).await {
+        // Bytes have no header that could count the rounds.
+        Ok(backend) if backend.peer_addr()? == connection.local => {
+            connection.server.reporter.backend_failed(&rule.source, upstream, &forward::ForwardError::Loop);
+        }
         Ok(mut backend) => {
             backend.write_all(&read).await?;
             copy_bidirectional(&mut client, &mut backend).await?;
@@ -125,41 +140,37 @@ async fn http(connection: Arc<Connection>, scope: &Scope, stream: Stream) {
     let mut builder = auto::Builder::new(Executor(scope.clone()));
     builder.http1().max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
     builder.http2().max_concurrent_streams(HTTP2_STREAMS_MAX).max_header_list_size(HEAD_BYTES_MAX as u32);
+    builder.http2().max_send_buf_size(HTTP2_SEND_BYTES_MAX);
     let service = service_fn(|request| request::handle(connection.clone(), request));
     let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(served);
-    // In a set, the future has its own waker: it is not polled, with its locks, for every packet.
-    let mut closing = FuturesUnordered::from_iter([async {
+
+    let is_replaced = async {
+        connection.server.draining.cancelled().await;
+        tokio::time::sleep(DRAIN_DELAY).await;
+    };
+    let closing = rarely(async {
         tokio::select! {
-            () = idle(&connection, IDLE_INTERVAL) => (),
+            () = connection.place.unused_for(IDLE_INTERVAL) => (),
+            () = is_replaced => (),
             () = scope.stopping() => (),
         }
-    }]);
+    });
     let mut result = tokio::select! {
         biased;
         result = served.as_mut() => Some(result),
-        _ = closing.next() => None,
+        () = closing => None,
     };
     if result.is_none() {
         served.as_mut().graceful_shutdown();
         tokio::select! {
             ended = served => result = Some(ended),
-            () = idle(&connection, CLOSE_TIMEOUT) => (),
+            () = connection.place.unused_for(CLOSE_TIMEOUT) => (),
         }
     }
     if let Some(Err(error)) = result
         && error.downcast_ref().is_some_and(hyper::Error::is_parse)
     {
         connection.server.reporter.invalid_request(connection.peer, &error);
-    }
-}
-
-/// Returns after an interval without a request. This also limits the time to send a head, without a timer per request.
-async fn idle(connection: &Arc<Connection>, interval: Duration) {
-    loop {
-        tokio::time::sleep(interval).await;
-        if !connection.was_used.swap(false, Ordering::Relaxed) && Arc::strong_count(connection) == 1 {
-            return;
-        }
     }
 }

@@ -34,7 +34,7 @@ pub enum ForwardError {
     Resolve(String),
     #[error("{0} leads to pods that NetworkPolicies may close; name a Service as NAME.NAMESPACE.svc")]
     NotPermitted(SocketAddr),
-    #[error("the name leads back to an ingress, in a loop")]
+    #[error("the backend leads back to an ingress, in a loop")]
     Loop,
     #[error("cannot connect to {0}")]
     Connect(SocketAddr, #[source] io::Error),
@@ -184,7 +184,7 @@ async fn endpoints<'u>(
 }
 
 /// An external name can lead back to the proxy, and one request would then take all its connections.
-fn count_pass(headers: &mut HeaderMap) -> Result<(), ForwardError> {
+pub fn count_pass(headers: &mut HeaderMap) -> Result<(), ForwardError> {
     let values = headers.get_all(CDN_LOOP).iter();
     let names = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     if names.filter(|name| name.trim_ascii() == b"skiff").count() >= PASSES_MAX {

@@ -11,6 +11,7 @@ mod filters;
 mod forward;
 mod headers;
 mod listeners;
+mod memory;
 mod pool;
 mod proxy_protocol;
 mod report;
@@ -20,48 +21,70 @@ mod routing;
 mod tls;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 pub use listeners::Listeners;
-pub use report::write_metrics;
+pub use report::{Reporter, add_error_metrics, node_reference, write_metrics};
 
 use super::table::Table;
-use skiff_base::service::Scope;
+use skiff_base::child::ResidentMemory;
+use skiff_base::listener::{Budget, Limits, WhenFull};
+use skiff_base::service::{Scope, compute};
+use skiff_base::turns::Turns;
 
-/// Client connections of a node. More wait in the kernel's backlog.
+/// Client connections of a node.
 const CONNECTIONS_MAX: usize = 10_000;
+/// For connections and the heads of requests, unless half of the memory limit is less.
+const HELD_BYTES_MAX: u64 = 128 << 20;
 /// Mirrored requests in flight. More are not mirrored.
 const MIRRORS_MAX: usize = 128;
 /// Size of the head of a request or a response.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 pub struct Server {
-    pub reporter: report::Reporter,
+    reporter: Reporter,
     table: ArcSwap<Table>,
     pool: Arc<pool::Pool>,
     passwords: auth::Passwords,
-    connections: Arc<Semaphore>,
+    budget: Arc<Budget>,
+    /// Notified of each new connection.
+    accepted: Notify,
     mirrors: Arc<Semaphore>,
-    /// The turn to match a costly request, so that those cannot occupy more than one core.
-    costly_matching: Arc<Semaphore>,
+    /// By client, for requests that are costly to match.
+    costly_matching: Turns,
+    /// Cancelled when another process has taken over. The flag says the same without a lock.
+    draining: CancellationToken,
+    is_draining: AtomicBool,
     scope: Scope,
 }
 
 impl Server {
-    pub fn new(scope: &Scope, node: &str, events: report::EventSink) -> Arc<Self> {
+    pub fn new(scope: &Scope, node: &str, memory: ResidentMemory, events: report::EventSink) -> Arc<Self> {
         let scope = scope.child("ingress");
-        Arc::new(Self {
-            reporter: report::Reporter::new(node, events),
+        let bytes_max = HELD_BYTES_MAX.min(memory.bytes_max / 2) as usize;
+        let limits = Limits { bytes_max, ..Limits::anonymous(CONNECTIONS_MAX, CONNECTIONS_MAX, WhenFull::Refuse) };
+        let server = Arc::new(Self {
+            reporter: Reporter::new(node, events),
             table: ArcSwap::default(),
             pool: pool::Pool::new(scope.clone()),
             passwords: auth::Passwords::default(),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            budget: Budget::new("ingress", limits),
+            accepted: Notify::new(),
             mirrors: Arc::new(Semaphore::new(MIRRORS_MAX)),
-            costly_matching: Arc::new(Semaphore::new(1)),
+            costly_matching: compute::turns(),
+            draining: CancellationToken::new(),
+            is_draining: AtomicBool::new(false),
             scope,
-        })
+        });
+
+        server.scope.supervise_with("ingress memory", (server.clone(), memory), |(server, memory)| {
+            Box::pin(memory::guard(server, memory))
+        });
+        server
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use super::super::rule::{Rule, Source, Upstream};
 use super::connection::Connection;
 use super::forward::ForwardError;
 use skiff_base::error::ErrorChain;
+use skiff_base::listener::InFlight;
 use skiff_base::metrics::{Counter, Family, Histogram};
 use skiff_client::ObjectEvent;
 use skiff_object::view::Reference;
@@ -36,6 +36,19 @@ pub fn write_metrics(page: &mut String) {
     ERRORS.render(page);
 }
 
+/// Adds the errors that the parent has counted to the page of its child, which ends with the same family.
+pub fn add_error_metrics(page: &mut String) {
+    let mut own = String::new();
+    ERRORS.render(&mut own);
+    let lines = own.split_inclusive('\n').filter(|line| !line.starts_with('#') || !page.contains(line));
+    *page += &lines.collect::<String>();
+}
+
+pub fn node_reference(node: &str) -> Reference {
+    let (name, uid) = (node.to_owned(), node.to_owned());
+    Reference { api_version: "v1".into(), kind: "Node".into(), name, uid, ..Reference::default() }
+}
+
 pub type EventSink = Box<dyn Fn(ObjectEvent) + Send + Sync>;
 
 /// Records warnings at a limited rate.
@@ -56,9 +69,15 @@ impl Reporter {
     }
 
     pub fn warn_node(&self, reason: &str, message: String) {
-        let (name, uid) = (self.node.clone(), self.node.clone());
-        let node = Reference { api_version: "v1".into(), kind: "Node".into(), name, uid, ..Reference::default() };
-        self.record(ObjectEvent::warning(node, reason, message));
+        self.record(ObjectEvent::warning(node_reference(&self.node), reason, message));
+    }
+
+    pub fn too_many(&self, peer: IpAddr) {
+        let advice = "if it is a proxy, add it to ingress.skiff.io/trusted-proxies";
+        self.warn_node(
+            "TooManyConnections",
+            format!("ingress refused {peer}, which holds more than its share; {advice}"),
+        );
     }
 
     pub fn invalid_request(&self, peer: IpAddr, why: &dyn Display) {
@@ -93,11 +112,15 @@ pub struct RequestRecord {
     /// Client and request line, if the access log is on.
     pub log: Option<(IpAddr, String)>,
     started: Instant,
+    /// `None` if the budget has no room for the request.
+    pub in_flight: Option<InFlight>,
 }
 
 impl RequestRecord {
-    pub fn start(connection: Arc<Connection>) -> Self {
-        Self { connection, rule: None, status: None, bytes: 0, log: None, started: Instant::now() }
+    /// `held_bytes` count towards the budget until the response is complete.
+    pub fn start(connection: Arc<Connection>, held_bytes: usize) -> Self {
+        let in_flight = connection.place.begin_request(held_bytes);
+        Self { connection, rule: None, status: None, bytes: 0, log: None, started: Instant::now(), in_flight }
     }
 
     pub fn failed(&self, upstream: &Upstream, error: &ForwardError) {
@@ -109,7 +132,6 @@ impl RequestRecord {
 
 impl Drop for RequestRecord {
     fn drop(&mut self) {
-        self.connection.was_used.store(true, Ordering::Relaxed);
         let (took, status) = (self.started.elapsed(), self.status.as_ref().map_or("499", StatusCode::as_str));
         let source = self.rule.as_ref().map(|rule| &rule.source);
         let [kind, namespace, name] =

@@ -2,9 +2,10 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, UPGRADE};
+use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body::Body;
 use http_body_util::{BodyExt, Either, Full};
@@ -20,17 +21,30 @@ use super::forward::{self, ForwardError};
 use super::report::RequestRecord;
 use super::routing::{self, Outcome};
 use super::{Server, auth, headers};
+use skiff_base::listener::rarely;
 
 /// Requests with a larger body, or one of unknown size, are not mirrored.
 const MIRROR_BYTES_MAX: u64 = 64 << 10;
+/// What a request holds besides its head.
+const REQUEST_BYTES: usize = 8 << 10;
+const HEADER_OVERHEAD_BYTES: usize = 32;
+/// A head is in memory as it was received, prepared for the backend, and encoded.
+const HEAD_COPIES: usize = 3;
 
 pub async fn handle(
     connection: Arc<Connection>,
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let (mut head, body) = request.into_parts();
-    let (mut record, mut effects) = (RequestRecord::start(connection), Effects::default());
+    // With header compression, a head can be a thousand times as large as what the client has sent.
+    let head_bytes: usize = head.headers.values().map(|value| value.len() + HEADER_OVERHEAD_BYTES).sum();
+    let mut record = RequestRecord::start(connection, REQUEST_BYTES + HEAD_COPIES * head_bytes);
+    let (mut effects, version) = (Effects::default(), head.version);
     let is_grpc = head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    if record.in_flight.is_none() {
+        return Ok(refuse(record, is_grpc));
+    }
+
     let mut routed = match routing::route(&mut head, &mut record, &mut effects) {
         Outcome::Routed(routed) => routed,
         Outcome::Costly(origin) => {
@@ -56,7 +70,21 @@ pub async fn handle(
         Err(status) => own_response(status, is_grpc).map(Either::Left),
     };
     effects.response_edits.into_iter().for_each(|edit| filters::edit(response.headers_mut(), edit));
+
+    // Closing a connection that the client takes for open could fail its next request.
+    let is_last = record.connection.server.is_draining.load(Ordering::Relaxed) && version < Version::HTTP_2;
+    if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
     Ok(response.map(|content| ResponseBody { content, record }))
+}
+
+/// Without a body, which a client that reads nothing would keep in memory.
+fn refuse(mut record: RequestRecord, is_grpc: bool) -> Response<ResponseBody> {
+    record.connection.server.reporter.too_many(record.connection.peer);
+    record.status = Some(StatusCode::SERVICE_UNAVAILABLE);
+    let response = own_response(StatusCode::SERVICE_UNAVAILABLE, is_grpc);
+    response.map(|_| ResponseBody { content: Either::Left(Full::default()), record })
 }
 
 async fn proxy(
@@ -67,6 +95,11 @@ async fn proxy(
     request: &mut Request<RequestBody>,
     body: Incoming,
 ) -> Result<Response<Download>, ForwardError> {
+    // An EndpointSlice can name the proxy itself, just as an external name can.
+    if upstream.endpoints.binary_search(&connection.local).is_ok() {
+        forward::count_pass(request.headers_mut())?;
+    }
+
     let mut timeouts = Timeouts::start(policy);
     *request.body_mut() = match body.size_hint().exact() {
         _ if body.is_end_stream() => Either::Left(Full::default()),
@@ -93,9 +126,15 @@ async fn proxy(
 }
 
 /// Relays an upgraded connection, which still counts towards the limit of connections.
-async fn tunnel(_connection: Arc<Connection>, client: OnUpgrade, backend: OnUpgrade) {
-    if let Ok((client, backend)) = tokio::try_join!(client, backend) {
-        let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await;
+async fn tunnel(connection: Arc<Connection>, client: OnUpgrade, backend: OnUpgrade) {
+    let relay = async {
+        if let Ok((client, backend)) = tokio::try_join!(client, backend) {
+            let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await;
+        }
+    };
+    tokio::select! {
+        () = relay => (),
+        () = rarely(connection.place.closed()) => (),
     }
 }
 

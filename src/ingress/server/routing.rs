@@ -19,7 +19,8 @@ use crate::matching::Search;
 use crate::path;
 use crate::rule::{HeaderEdit, Rule, Upstream};
 use crate::table::Table;
-use skiff_base::service::Scope;
+use skiff_base::listener::Source;
+use skiff_base::service::compute;
 
 /// How long a costly request waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,11 +61,12 @@ pub async fn route_apart(
     effects: &mut Effects,
 ) -> (Parts, RequestRecord, Routed) {
     let server = record.connection.server.clone();
-    let Ok(turn) = tokio::time::timeout(QUEUE_TIMEOUT, server.costly_matching.clone().acquire_owned()).await else {
+    let client = Source::address(origin.client).to_string();
+    let Ok(turn) = tokio::time::timeout(QUEUE_TIMEOUT, server.costly_matching.take(&client)).await else {
         return (head, record, Err(StatusCode::SERVICE_UNAVAILABLE));
     };
 
-    let routing = Scope::blocking(move || {
+    let routing = compute::run(move || {
         // The thread keeps the turn, also if the client leaves.
         let _turn = turn;
         let mut effects = Effects::default();

@@ -45,17 +45,13 @@ async fn ingresses_that_may_belong_to_another_controller_are_left_alone() {
 }
 
 #[tokio::test]
-async fn a_port_is_open_only_while_it_is_needed_and_free() {
+async fn a_port_is_wanted_only_while_it_is_needed() {
     let mut proxy = Proxy::new().await;
-    let bind = async |port| tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.ok();
-    let other_server = bind(proxy.http).await.unwrap();
     proxy.apply(&ingresses(&["web/ a"]));
-    proxy.warned(&format!("i0 PortUnavailable: node n1: cannot listen on port {}", proxy.http)).await;
-    drop(other_server);
-    assert!(eventually(async || proxy.get("web/").await.contains("<a>").then_some(())).await.is_some());
-    assert!(bind(proxy.https).await.is_some(), "no Ingress has TLS");
+    assert!(proxy.translation.table.user_of(proxy.http).is_some());
+    assert!(proxy.translation.table.user_of(proxy.https).is_none(), "no Ingress has TLS");
     proxy.apply("");
-    assert!(eventually(async || bind(proxy.http).await).await.is_some());
+    assert!(proxy.translation.table.ports.is_empty());
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod addresses;
 mod auth;
 mod backend;
+mod containment;
 mod gateway;
 mod guards;
 mod ingress;
@@ -12,6 +13,7 @@ mod protocols;
 mod reservations;
 mod trust;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,8 +23,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 
+use super::feed;
+use super::process::{Settings, Tables};
 use super::server::{Listeners, Server};
 use super::translate::{Inputs, Memo, Network, Translation, translate};
+use skiff_base::child::{Endpoint, Entry, Protocol, ResidentMemory, Update};
 use skiff_base::service::Scope;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::codec::yaml;
@@ -32,6 +37,7 @@ use skiff_object::{Key, Object, Revision, Timestamp, Tree, TreePath};
 use skiff_security::tls;
 
 const NOW: i64 = 1_800_000_000;
+const MEMORY_BYTES: u64 = 32 << 20;
 
 struct Proxy {
     listeners: Listeners,
@@ -42,9 +48,13 @@ struct Proxy {
     http: u16,
     https: u16,
     events: Arc<Mutex<Vec<ObjectEvent>>>,
-    /// Of the last `apply`, without the table.
+    /// Of the last `apply`.
     translation: Translation,
     reserved: Vec<TcpSocket>,
+    /// The open ones.
+    ports: BTreeSet<u16>,
+    /// What the process has received for the last `apply`.
+    sent: BTreeMap<String, Entry>,
 }
 
 impl Proxy {
@@ -52,10 +62,12 @@ impl Proxy {
     async fn new() -> Self {
         let events = Arc::new(Mutex::new(Vec::new()));
         let sink = events.clone();
-        let server = Server::new(&Scope::root("test"), "n1", Box::new(move |event| sink.lock().unwrap().push(event)));
-        let listeners = Listeners::new(server, Ipv4Addr::LOCALHOST.into());
-        let (memo, base, translation, reserved) = Default::default();
-        let mut proxy = Self { listeners, memo, revision: 0, base, http: 0, https: 0, events, translation, reserved };
+        let sink = Box::new(move |event| sink.lock().unwrap().push(event));
+        let listeners =
+            Listeners::new(Server::new(&Scope::root("test"), "n1", ResidentMemory::unmeasured(MEMORY_BYTES), sink));
+        let (memo, base, translation, reserved, ports, sent) = Default::default();
+        let mut proxy =
+            Self { listeners, memo, revision: 0, base, http: 0, https: 0, events, translation, reserved, ports, sent };
         (proxy.http, proxy.https) = (proxy.reserve(), proxy.reserve());
         proxy.base = class("") + "- {kind: GatewayClass, name: skiff, spec: {controllerName: skiff.io/ingress}}\n";
         for name in ["a", "b", "c"] {
@@ -112,7 +124,25 @@ impl Proxy {
             addresses: Some(&addresses),
         };
         self.translation = translate(inputs, &mut self.memo);
-        self.listeners.serve(std::mem::take(&mut self.translation.table));
+
+        // As on a node, the table that is served comes only from the objects that the process is sent.
+        self.sent = feed::entries(inputs, &self.translation.references);
+        let changes = self.sent.iter().map(|(key, entry)| (key.clone(), Some(entry.clone()))).collect();
+        let settings =
+            Settings { node: "n1".into(), cluster_domain: "cluster.local".into(), pod_networks: pod_networks.into() };
+        self.listeners.serve(Tables::default().next(&Update { is_complete: true, changes }, &settings));
+        self.open_ports();
+    }
+
+    /// Ports stay open, so that a test may reuse them at once.
+    fn open_ports(&mut self) {
+        let is_reserved = |port: &u16| self.reserved.iter().any(|it| it.local_addr().unwrap().port() == *port);
+        for port in self.translation.table.ports.keys().map(|(port, _)| *port).filter(is_reserved) {
+            if self.ports.insert(port) {
+                let endpoint = Endpoint { protocol: Protocol::Tcp, address: (Ipv4Addr::LOCALHOST, port).into() };
+                self.listeners.listen(port, endpoint.bind().unwrap()).unwrap();
+            }
+        }
     }
 
     async fn raw(&self, request: &str) -> String {

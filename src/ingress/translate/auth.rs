@@ -120,7 +120,7 @@ impl Translator<'_> {
 
         let challenge = format!("Basic realm=\"{}\"", options.realm.replace('\\', "\\\\").replace('"', "\\\""));
         let challenge = challenge.try_into().map_err(|_| "auth-realm must be a single line")?;
-        Ok(Auth::Basic(BasicAuth { challenge, users: users.hashes }))
+        Ok(Auth::Basic(BasicAuth { challenge, namespace: namespace.into(), users: users.hashes }))
     }
 
     fn external_auth(

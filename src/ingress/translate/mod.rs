@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock};
 
 use http::StatusCode;
 
-pub use isolation::Network;
+pub use isolation::{Network, has_host_port};
 pub use memo::Memo;
 
 use super::CLASS;
@@ -48,7 +48,7 @@ use skiff_object::kind::{
 use skiff_object::view::gateway::KINDS;
 use skiff_object::{Key, Kind, ObjectRef, Revision, Tree};
 
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Different warnings for one object.
 const WARNINGS_MAX: usize = 32;
 
@@ -81,8 +81,8 @@ pub struct Translation {
 pub struct References {
     /// Includes ConfigMaps.
     pub secrets: BTreeSet<Key>,
-    services: HashSet<Key>,
-    has_namespaces: bool,
+    pub services: HashSet<Key>,
+    pub has_namespaces: bool,
     /// Whether a backend depends on NetworkPolicies.
     pub has_policies: bool,
     /// Whether one depends on all Services, and on the host ports of the node's pods.

@@ -150,7 +150,8 @@ impl Server {
             }
             Route::Metrics => {
                 let (ctx, pods) = (self.ctx.clone(), self.pods.clone());
-                Ok(answer::numbers(Scope::blocking(move || numbers::own(&ctx, &pods)).await))
+                let own = Scope::blocking(move || numbers::own(&ctx, &pods)).await;
+                Ok(answer::numbers(own + &self.ctx.config.children.metrics().await))
             }
             Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),
             Route::ResourceMetrics => {

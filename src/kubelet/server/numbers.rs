@@ -13,7 +13,6 @@ const NANOS: f64 = 1e9;
 /// `/metrics`: the kubelet and the other components of the node. Blocks.
 pub fn own(ctx: &Context, pods: &Pods) -> String {
     let mut text = String::new();
-    (ctx.config.other_metrics)(&mut text);
     let node = ctx.config.node_name.as_str();
     Samples::new(&mut text, "kubelet_node_name", "gauge", "The node's name. The count is always 1.")
         .add(&[("node", node)], 1);

@@ -1,72 +1,60 @@
 //! Forwards queries to a zone's upstream servers or to the host's name servers.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::config::{Forward, Policy, Target};
+use skiff_base::child::host_files::{self, RESOLV_CONF, RESOLVED_CONF};
 
 /// Timeout per server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers to try; clients time out after that.
 const SERVERS_MAX: usize = 3;
 
-/// The name servers of a `resolv.conf`. The file is read for each query, because it may change at any time.
-#[derive(Clone)]
-pub struct HostResolvers {
-    resolv_conf: PathBuf,
+/// The first response of the zone's servers, or of the host's without a zone. `number` selects the server to start with.
+pub async fn ask(forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
+    let over_tcp = over_tcp || forward.is_some_and(|forward| forward.only_tcp);
+    for server in in_order(forward, number).await.into_iter().take(SERVERS_MAX) {
+        let attempt = async { if over_tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
+        match timeout(ANSWER_TIMEOUT, attempt).await {
+            Ok(Ok(answer)) => return Some(answer),
+            Ok(Err(error)) => tracing::debug!(%server, %error, "name server failed"),
+            Err(_) => tracing::debug!(%server, "name server did not answer in time"),
+        }
+    }
+    None
 }
 
-impl HostResolvers {
-    /// Uses `/etc/resolv.conf`, or systemd-resolved's own where that one only points to its stub.
-    pub fn new() -> Self {
-        let behind_stub = Path::new("/run/systemd/resolve/resolv.conf");
-        let usual = Path::new("/etc/resolv.conf");
-        let only_stub = servers_in(&std::fs::read_to_string(usual).unwrap_or_default()).iter().all(IpAddr::is_loopback);
-        let path = if only_stub && behind_stub.exists() { behind_stub } else { usual };
-        Self { resolv_conf: path.into() }
-    }
-
-    async fn servers(&self) -> Vec<SocketAddr> {
-        let text = tokio::fs::read_to_string(&self.resolv_conf).await.unwrap_or_default();
-        servers_in(&text).into_iter().map(|ip| SocketAddr::new(ip, 53)).collect()
-    }
-
-    /// The first response of the zone's servers, or of the host's without a zone. `number` selects the server to start
-    /// with.
-    pub async fn ask(&self, forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
-        let over_tcp = over_tcp || forward.is_some_and(|forward| forward.only_tcp);
-        for server in self.in_order(forward, number).await.into_iter().take(SERVERS_MAX) {
-            let attempt =
-                async { if over_tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
-            match timeout(ANSWER_TIMEOUT, attempt).await {
-                Ok(Ok(answer)) => return Some(answer),
-                Ok(Err(error)) => tracing::debug!(%server, %error, "name server failed"),
-                Err(_) => tracing::debug!(%server, "name server did not answer in time"),
-            }
+async fn in_order(forward: Option<&Forward>, number: usize) -> Vec<SocketAddr> {
+    let Some(forward) = forward else { return host_servers().await };
+    let mut servers = Vec::new();
+    for target in &forward.to {
+        match target {
+            Target::Server(server) => servers.push(*server),
+            Target::ResolvConf => servers.extend(host_servers().await),
         }
-        None
     }
+    if forward.policy == Policy::Random && !servers.is_empty() {
+        let first = number % servers.len();
+        servers.rotate_left(first);
+    }
+    servers
+}
 
-    async fn in_order(&self, forward: Option<&Forward>, number: usize) -> Vec<SocketAddr> {
-        let Some(forward) = forward else { return self.servers().await };
-        let mut servers = Vec::new();
-        for target in &forward.to {
-            match target {
-                Target::Server(server) => servers.push(*server),
-                Target::ResolvConf => servers.extend(self.servers().await),
-            }
-        }
-        if forward.policy == Policy::Random && !servers.is_empty() {
-            let first = number % servers.len();
-            servers.rotate_left(first);
-        }
-        servers
+/// Those of `/etc/resolv.conf`, or of systemd-resolved where that file only points to its stub. They may change at any time.
+async fn host_servers() -> Vec<SocketAddr> {
+    let read =
+        |path: &'static str| host_files::read(path.as_ref()).map(|text| servers_in(&String::from_utf8_lossy(&text)));
+    let mut servers = read(RESOLV_CONF).await;
+    if servers.iter().all(IpAddr::is_loopback) {
+        servers = Some(read(RESOLVED_CONF).await).filter(|behind| !behind.is_empty()).unwrap_or(servers);
     }
+    servers.into_iter().map(|ip| SocketAddr::new(ip, 53)).collect()
 }
 
 /// Addresses on the `nameserver` lines.
@@ -122,9 +110,8 @@ mod tests {
             only_tcp: false,
             policy: Policy::Random,
         };
-        let machine = HostResolvers { resolv_conf: "/nowhere".into() };
-        assert_eq!(machine.in_order(Some(&forward), 5).await, [server(2), server(1)]);
+        assert_eq!(in_order(Some(&forward), 5).await, [server(2), server(1)]);
         forward.policy = Policy::Sequential;
-        assert_eq!(machine.in_order(Some(&forward), 5).await, [server(1), server(2)]);
+        assert_eq!(in_order(Some(&forward), 5).await, [server(1), server(2)]);
     }
 }

@@ -1,10 +1,12 @@
 //! The cluster DNS server, one per node. It is authoritative for the cluster's zone and forwards other queries.
 //!
-//! [`config`] parses the ConfigMap `coredns-custom`, [`resolver`] resolves queries, [`server`] owns the sockets.
+//! [`config`] parses the ConfigMap `coredns-custom`, [`resolver`] resolves queries, [`server`] is the
+//! process that runs both, and [`feed`] sends it objects.
 
 mod cache;
 pub mod config;
 mod corefile;
+pub mod feed;
 mod forward;
 mod hosts;
 mod message;

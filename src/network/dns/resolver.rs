@@ -4,21 +4,23 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cache::Cache;
 use super::config::{Block, Config};
-use super::forward::HostResolvers;
+use super::forward;
 use super::message::{self, Question, Verdict};
 use super::rewrite::rewritten;
 use super::zone::{self, Answer, Records, Zone};
 use skiff_base::metrics::metrics;
 use skiff_base::rand::{RandRef, SystemRand};
+use skiff_base::turns::Turns;
 use skiff_client::snapshot::Snapshot;
 
 /// Maximum concurrent forwarded queries; further ones fail immediately.
-const FORWARDS_MAX: usize = 512;
+const FORWARDS_MAX: usize = 1024;
+/// So that a pod that asks for slow names leaves room for the others.
+const FORWARDS_PER_CLIENT_MAX: usize = 512;
 
 metrics! { Kubelet:
     REQUESTS: Counter = "coredns_dns_requests_total" ["proto", "type"] "Number of DNS queries.";
@@ -32,9 +34,8 @@ metrics! { Kubelet:
 pub struct Resolver {
     zone: Zone,
     snapshot: Box<dyn Fn() -> Snapshot + Send + Sync>,
-    machine: HostResolvers,
     rules: ArcSwap<ActiveConfig>,
-    forwards: Semaphore,
+    forwards: Turns,
     rand: RandRef,
     started: Instant,
 }
@@ -107,9 +108,8 @@ impl Resolver {
         Arc::new(Self {
             zone,
             snapshot: Box::new(snapshot),
-            machine: HostResolvers::new(),
             rules: ArcSwap::from_pointee(ActiveConfig::new(Config::default())),
-            forwards: Semaphore::new(FORWARDS_MAX),
+            forwards: Turns::new(FORWARDS_MAX, FORWARDS_PER_CLIENT_MAX),
             rand: SystemRand::shared(),
             started: Instant::now(),
         })
@@ -155,7 +155,9 @@ impl Resolver {
 
     /// Forwards the query, or resolves the target of an ExternalName Service.
     pub async fn answer_later(&self, pending: &Pending) -> Vec<u8> {
-        let Ok(_place) = self.forwards.try_acquire() else { return self.respond(pending, &Verdict::Refused) };
+        let Some(_turn) = self.forwards.try_take(&pending.client.ip().to_string()) else {
+            return self.respond(pending, &Verdict::Refused);
+        };
         let Some((record, target)) = &pending.alias else {
             return match self.ask(pending).await {
                 Some(answer) => self.finish_response(pending, answer),
@@ -192,7 +194,7 @@ impl Resolver {
         let number = self.rand.next_u64();
         let forward = pending.rules.block(pending.place).forwards.iter().find(|forward| forward.is_for(&question.name));
         let query = question.with_id(number as u16);
-        let answer = self.machine.ask(forward, &query, pending.over_tcp, (number >> 16) as usize).await;
+        let answer = forward::ask(forward, &query, pending.over_tcp, (number >> 16) as usize).await;
         let key = question.for_cache(pending.over_tcp);
         let Some(mut answer) = answer else {
             let found = pending.rules.cache(pending.place)?.get_stale(&key, self.started.elapsed())?;

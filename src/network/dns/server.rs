@@ -1,64 +1,131 @@
-//! UDP and TCP listeners of the DNS server, and their limits.
+//! The DNS server's own process: its UDP and TCP listeners, and their limits.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::config::{self, CONFIG_MAP};
 use super::resolver::{Resolution, Resolver};
-use skiff_base::service::Scope;
-use skiff_client::Cache;
+use skiff_base::child::host_files::{RESOLV_CONF, RESOLVED_CONF};
+use skiff_base::child::{self, Context, Endpoint, Entry, Kind, Protocol, Service, Update};
+use skiff_base::listener::{Budget, Limits, WhenFull};
+use skiff_base::metrics;
+use skiff_base::service::{OwnedScope, Scope};
+use skiff_client::Snapshot;
+use skiff_client::mirror::{self, Mirror};
 use skiff_object::kind;
 
-const STREAMS_MAX: usize = 256;
-const STREAM_IDLE: Duration = Duration::from_secs(10);
-const PORT: u16 = 53;
+/// The ID follows that of the ingress.
+pub static KIND: Kind =
+    Kind { program: "skiff-dns", id: 65_521, uses_all_cores: false, files: &[RESOLV_CONF, RESOLVED_CONF] };
 
-/// Serves on the local `addresses` until the scope stops. `config_maps` contains the server's ConfigMap.
-pub fn start(scope: &Scope, resolver: &Arc<Resolver>, config_maps: Arc<Cache>, addresses: &[IpAddr]) {
-    for address in addresses {
-        let at = SocketAddr::from((*address, PORT));
-        let (own, tasks) = (resolver.clone(), scope.clone());
-        scope.supervise("dns-udp", move || serve_datagrams(own.clone(), at, tasks.clone()));
-        let (own, tasks) = (resolver.clone(), scope.clone());
-        scope.supervise("dns-tcp", move || serve_streams(own.clone(), at, tasks.clone()));
-    }
-    scope.supervise_with("dns-config", (resolver.clone(), config_maps), |(resolver, config_maps)| {
-        Box::pin(follow(resolver, config_maps))
-    });
+const STREAMS: Limits = Limits::anonymous(256, 128, WhenFull::CloseOldest);
+/// For each query on a stream to begin, to arrive, and for its response to be read.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct Server {
+    scope: Scope,
+    objects: Mirror,
+    snapshot: Arc<ArcSwap<Snapshot>>,
+    /// The ConfigMap that the resolver is configured with.
+    configured: Option<Entry>,
+    /// Every listener, stream and forwarded query holds a reference.
+    resolver: Arc<Resolver>,
+    streams: Arc<Budget>,
+    listeners: BTreeMap<Endpoint, OwnedScope>,
 }
 
-/// Reconfigures the resolver when the ConfigMap changes.
-async fn follow(resolver: &Resolver, config_maps: &Cache) {
-    let mut changes = config_maps.subscribe(&[&kind::CONFIG_MAP]);
-    loop {
-        for (key, change) in changes.next().await {
-            if (key.namespace(), key.name()) == CONFIG_MAP {
-                let map = change.after.as_ref().map(|map| map.tree());
-                let (config, warnings) = config::read(map.as_ref());
-                tracing::info!(warnings = warnings.len(), "the DNS server has a new configuration");
-                resolver.configure(config);
+pub fn main() -> ExitCode {
+    child::run(&KIND, || (), start)
+}
+
+fn start(Context { scope, settings, .. }: Context) -> io::Result<Box<dyn Service>> {
+    let objects = Mirror::default();
+    let snapshot = Arc::new(ArcSwap::from_pointee(objects.snapshot()));
+    let current = snapshot.clone();
+    let resolver = Resolver::new(serde_json::from_value(settings)?, move || Snapshot::clone(&current.load()));
+    let (streams, listeners) = (Budget::new("dns", STREAMS), BTreeMap::new());
+    Ok(Box::new(Server { scope, objects, snapshot, configured: None, resolver, streams, listeners }))
+}
+
+impl Service for Server {
+    fn apply(&mut self, update: Update) -> BoxFuture<'_, ()> {
+        self.objects.apply(&update);
+        let snap = self.objects.snapshot();
+
+        // Only if it has changed, because a new configuration starts with empty caches.
+        let map = snap.object(&kind::CONFIG_MAP.key(CONFIG_MAP.0, CONFIG_MAP.1));
+        if self.configured != map.map(mirror::entry) {
+            self.configured = map.map(mirror::entry);
+            let (config, warnings) = config::read(map.map(|map| map.tree()).as_ref());
+            tracing::info!(warnings = warnings.len(), "the DNS server has a new configuration");
+            self.resolver.configure(config);
+        }
+
+        self.snapshot.store(Arc::new(snap));
+        Box::pin(async {})
+    }
+
+    fn listen(&mut self, endpoint: Endpoint, socket: OwnedFd) -> io::Result<()> {
+        let scope = self.scope.owned_child("listener");
+        let (resolver, tasks) = (self.resolver.clone(), scope.clone());
+        match endpoint.protocol {
+            Protocol::Udp => {
+                let state = (resolver, Arc::new(UdpSocket::from_std(socket.into())?), tasks);
+                scope.supervise_to_end("dns-udp", state, |(resolver, socket, tasks)| {
+                    Box::pin(serve_datagrams(resolver, socket, tasks))
+                });
+            }
+            Protocol::Tcp => {
+                let state = (resolver, TcpListener::from_std(socket.into())?, self.streams.clone(), tasks);
+                scope.supervise_with("dns-tcp", state, |(resolver, listener, streams, tasks)| {
+                    Box::pin(serve_streams(resolver, listener, streams, tasks))
+                });
             }
         }
+        self.listeners.insert(endpoint, scope);
+        Ok(())
+    }
+
+    fn close(&mut self, endpoint: Endpoint) {
+        self.listeners.remove(&endpoint);
+    }
+
+    fn drain(&mut self) {
+        self.listeners.clear();
+    }
+
+    fn has_clients(&self) -> bool {
+        Arc::strong_count(&self.resolver) > 1
+    }
+
+    fn write_metrics(&self, page: &mut String) {
+        metrics::render_only(metrics::Endpoint::Kubelet, page);
     }
 }
 
-async fn serve_datagrams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) -> io::Result<()> {
-    let socket = Arc::new(UdpSocket::bind(at).await?);
+/// Stops only between queries: one that was received is not there for the next process.
+async fn serve_datagrams(resolver: &Arc<Resolver>, socket: &Arc<UdpSocket>, tasks: &Scope) {
     let mut buffer = vec![0; 4096];
     loop {
-        let (len, client) = match socket.recv_from(&mut buffer).await {
-            Ok(received) => received,
-            // An ICMP error for an earlier response; the socket still works.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
-            Err(error) => return Err(error),
+        let received = tokio::select! {
+            biased;
+            () = tasks.stopping() => return,
+            received = socket.recv_from(&mut buffer) => received,
         };
+        // An ICMP error for an earlier response; the socket still works.
+        let Ok((len, client)) = received else { continue };
+
         match resolver.answer_now(&buffer[..len], false, client) {
             Resolution::Reply(reply) => drop(socket.send_to(&reply, client).await),
             Resolution::Ignore => {}
@@ -74,32 +141,37 @@ async fn serve_datagrams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) 
     }
 }
 
-async fn serve_streams(resolver: Arc<Resolver>, at: SocketAddr, tasks: Scope) -> io::Result<()> {
-    let listener = TcpListener::bind(at).await?;
-    let streams = Arc::new(Semaphore::new(STREAMS_MAX));
+async fn serve_streams(resolver: &Arc<Resolver>, listener: &TcpListener, streams: &Arc<Budget>, tasks: &Scope) {
     loop {
-        let (stream, client) = listener.accept().await?;
-        let Ok(place) = streams.clone().try_acquire_owned() else { continue };
-        let resolver = resolver.clone();
+        let (stream, client, place) = streams.accept(listener).await;
+        let (resolver, scope) = (resolver.clone(), tasks.clone());
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         tasks.spawn("dns-stream", async move {
-            let _ = serve_stream(&resolver, stream, client).await;
-            drop(place);
+            tokio::select! {
+                _ = serve_stream(&resolver, stream, client, &scope) => (),
+                () = place.closed() => (),
+            }
         });
     }
 }
 
-async fn serve_stream(resolver: &Resolver, mut stream: TcpStream, client: SocketAddr) -> io::Result<()> {
+async fn serve_stream(resolver: &Resolver, mut stream: TcpStream, client: SocketAddr, scope: &Scope) -> io::Result<()> {
     loop {
-        let len = timeout(STREAM_IDLE, stream.read_u16()).await??;
+        let len = timeout(STREAM_TIMEOUT, stream.read_u16()).await??;
         let mut query = vec![0; usize::from(len)];
-        timeout(STREAM_IDLE, stream.read_exact(&mut query)).await??;
+        timeout(STREAM_TIMEOUT, stream.read_exact(&mut query)).await??;
+
         let reply = match resolver.answer_now(&query, true, client) {
             Resolution::Reply(reply) => reply,
             Resolution::Ignore => return Ok(()),
             Resolution::Forward(pending) => resolver.answer_later(&pending).await,
         };
-        stream.write_u16(reply.len() as u16).await?;
-        stream.write_all(&reply).await?;
+        let framed = [&(reply.len() as u16).to_be_bytes()[..], &reply].concat();
+        timeout(STREAM_TIMEOUT, stream.write_all(&framed)).await??;
+
+        // A busy client would keep a replaced process, and its outdated names.
+        if scope.is_stopping() {
+            return Ok(());
+        }
     }
 }

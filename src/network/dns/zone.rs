@@ -6,6 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use super::reversed;
 use skiff_client::{ObjectView, Snapshot};
@@ -13,10 +14,10 @@ use skiff_object::view::{Endpoint, EndpointPort, EndpointSlice, Node, Service};
 
 /// The version of the specification, which `dns-version` answers.
 const SCHEMA_VERSION: &str = "1.1.0";
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+pub(super) const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// The names for which this server is authoritative.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Zone {
     /// Such as `cluster.local`.
     pub domain: String,

@@ -1,0 +1,66 @@
+//! The node's side of the proxy's process: records its warnings, and those about ports that cannot be opened.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use arc_swap::ArcSwap;
+use tokio::sync::watch;
+
+use super::process::Warning;
+use super::rule::Source;
+use super::server::{Reporter, add_error_metrics, node_reference};
+use super::status::shorten;
+use super::translate::route_kinds;
+use skiff_base::child::{Desired, Endpoint, Owner};
+use skiff_client::{EventRecorder, ObjectEvent};
+use skiff_object::view::Reference;
+use skiff_object::{Object, Revision};
+
+const WARNING_BYTES_MAX: usize = 64 << 10;
+const REASON_BYTES_MAX: usize = 128;
+
+pub struct ProxyOwner {
+    pub node: String,
+    pub reporter: Reporter,
+    /// The first object that needs each port.
+    pub port_users: ArcSwap<BTreeMap<u16, Source>>,
+    pub recorder: EventRecorder,
+    pub desired: watch::Receiver<Option<Desired>>,
+}
+
+impl ProxyOwner {
+    /// The process may warn only of its node, and of routes that it was sent.
+    fn regarding(&self, warning: &Warning) -> Option<Reference> {
+        if warning.kind == "Node" {
+            return Some(node_reference(&self.node));
+        }
+        let kind = route_kinds().into_iter().find(|kind| kind.kind == warning.kind)?;
+        let key = kind.key(&warning.namespace, &warning.name);
+        let entry = self.desired.borrow().as_ref()?.entries.get(key.as_str())?.clone();
+        Some(Reference::to(kind, &Object::new(key, Revision(entry.revision), entry.bytes)))
+    }
+}
+
+impl Owner for ProxyOwner {
+    fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
+        let port = endpoint.address.port();
+        if let Some(source) = self.port_users.load().get(&port) {
+            let advice = "free the port, choose another one, or start the servers with --disable traefik";
+            self.reporter.warn(source, "PortUnavailable", format!("cannot listen on port {port}: {error}; {advice}"));
+        }
+    }
+
+    fn reported(&self, message: &[u8]) {
+        let warning = (message.len() <= WARNING_BYTES_MAX).then(|| serde_json::from_slice::<Warning>(message));
+        if let Some(Ok(warning)) = warning
+            && warning.reason.len() <= REASON_BYTES_MAX
+            && let Some(regarding) = self.regarding(&warning)
+        {
+            self.recorder.record(ObjectEvent::warning(regarding, &warning.reason, shorten(&warning.message)));
+        }
+    }
+
+    fn add_metrics(&self, page: &mut String) {
+        add_error_metrics(page);
+    }
+}

@@ -1,0 +1,172 @@
+//! The node's side of the DNS server's process: sends it the objects that names come from.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::config::CONFIG_MAP;
+use super::server::KIND;
+use super::zone::{SERVICE_NAME_LABEL, Zone};
+use skiff_base::child::{Children, Desired, Endpoint, Entry, Owner, Protocol};
+use skiff_base::service::Scope;
+use skiff_client::mirror::{entry, reduced_entry};
+use skiff_client::{Cache, Change, ObjectView, Snapshot};
+use skiff_object::kind::{self, ENDPOINT_SLICE, NAMESPACE, NODE, SERVICE};
+use skiff_object::tree::json;
+use skiff_object::view::{Node, Service};
+use skiff_object::{Key, ObjectRef, Revision, Tree};
+
+const PORT: u16 = 53;
+/// How long the first answers wait for namespaces and the configuration. Older servers do not let nodes read them.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Dependencies of the DNS server on a node.
+pub struct Setup {
+    pub zone: Zone,
+    /// Local addresses to serve on.
+    pub addresses: Vec<IpAddr>,
+    /// Watches Services, EndpointSlices and Nodes.
+    pub cache: Arc<Cache>,
+    pub namespaces: Arc<Cache>,
+    /// Contains the server's ConfigMap.
+    pub config_maps: Arc<Cache>,
+}
+
+struct DnsOwner;
+
+impl Setup {
+    /// Opens the sockets. The process starts with the first query.
+    pub fn start(self, scope: &Scope, children: &Arc<Children>) {
+        let (desired, receiver) = watch::channel(None);
+        let settings = serde_json::to_value(&self.zone).expect("plain values");
+        children.keep(scope, &KIND, settings, receiver, Arc::new(DnsOwner));
+        scope.supervise_with("dns objects", (self, desired), |(setup, desired)| Box::pin(setup.follow(desired)));
+    }
+
+    async fn follow(&self, desired: &watch::Sender<Option<Desired>>) {
+        // A name that is missing for a moment would be NXDOMAIN, which clients remember.
+        self.cache.synced().await;
+        let has_namespaces = |snap: &Snapshot| snap.has_reached(&NAMESPACE.resource(), Revision(1)).then_some(());
+        let rest = async { tokio::join!(self.namespaces.until(has_namespaces), self.config_maps.synced()) };
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, rest).await;
+
+        let mut objects = self.cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &NODE]);
+        let mut namespaces = self.namespaces.subscribe(&[&NAMESPACE]);
+        let mut config_maps = self.config_maps.subscribe(&[&kind::CONFIG_MAP]);
+        let mut entries = BTreeMap::new();
+        for existing in [objects.take(), namespaces.take(), config_maps.take()] {
+            apply(&mut entries, &self.cache.snapshot(), &existing);
+        }
+        let at = |ip: &IpAddr| {
+            [Protocol::Udp, Protocol::Tcp].map(|protocol| Endpoint { protocol, address: (*ip, PORT).into() })
+        };
+        desired.send_replace(Some(Desired { endpoints: self.addresses.iter().flat_map(at).collect(), entries }));
+
+        loop {
+            let changes = tokio::select! {
+                changes = objects.next() => changes,
+                changes = namespaces.next() => changes,
+                changes = config_maps.next() => changes,
+            };
+            let snap = self.cache.snapshot();
+            desired
+                .send_if_modified(|desired| desired.as_mut().is_some_and(|it| apply(&mut it.entries, &snap, &changes)));
+        }
+    }
+}
+
+impl Owner for DnsOwner {
+    fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
+        tracing::warn!(%endpoint, %error, "the DNS server cannot listen; retrying");
+    }
+}
+
+/// Returns whether an entry has changed.
+fn apply(entries: &mut BTreeMap<String, Entry>, snap: &Snapshot, changes: &[(Key, Change)]) -> bool {
+    let mut has_changed = false;
+    let mut set = |key: &Key, entry: Option<Entry>| {
+        has_changed |= entries.get(key.as_str()) != entry.as_ref();
+        match entry {
+            Some(entry) => entries.insert(key.as_str().to_owned(), entry),
+            None => entries.remove(key.as_str()),
+        };
+    };
+
+    for (key, change) in changes {
+        set(key, change.after.as_ref().and_then(|object| needed(snap, object)));
+
+        // Its slices may be older than the Service, or stay after it.
+        if change.states().filter_map(ObjectView::<Service>::new).any(|service| service.is_headless()) {
+            let prefix = ENDPOINT_SLICE.resource().namespace_prefix(key.namespace());
+            for slice in snap.range(&prefix).filter(|it| it.meta().label(SERVICE_NAME_LABEL) == Some(key.name())) {
+                set(slice.key(), needed(snap, slice));
+            }
+        }
+    }
+    has_changed
+}
+
+/// What the server needs of an object.
+fn needed(snap: &Snapshot, object: &ObjectRef) -> Option<Entry> {
+    let key = object.key();
+    match key.resource() {
+        resource if SERVICE.is(resource) => Some(entry(object)),
+        resource if NAMESPACE.is(resource) => Some(reduced_entry(&json!({}))),
+        resource if ENDPOINT_SLICE.is(resource) => {
+            let service = snap.find::<Service>(key.namespace(), object.meta().label(SERVICE_NAME_LABEL)?)?;
+            service.is_headless().then(|| entry(object))
+        }
+        resource if NODE.is(resource) => {
+            let node = object.view::<Node>();
+            let known = node.status.addresses.iter();
+            let addresses: Vec<Tree> = known.map(|it| json!({"type": it.kind, "address": it.address})).collect();
+            Some(reduced_entry(&json!({"status": {"addresses": addresses}})))
+        }
+        _ => ((key.namespace(), key.name()) == CONFIG_MAP).then(|| entry(object)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::{Object, Timestamp};
+
+    fn object(key: &str, revision: u64, tree: Tree) -> ObjectRef {
+        Object::new(Key::parse(key).unwrap(), Revision(revision), tree.to_string().into())
+    }
+
+    fn change(before: Option<&ObjectRef>, after: Option<&ObjectRef>) -> [(Key, Change); 1] {
+        [(before.or(after).unwrap().key().clone(), Change { before: before.cloned(), after: after.cloned() })]
+    }
+
+    #[test]
+    fn slices_are_sent_while_their_service_is_headless() {
+        let labels = json!({"metadata": {"labels": {"kubernetes.io/service-name": "db"}}});
+        let slice = object("endpointslices.discovery.k8s.io/a/db-1", 1, labels);
+        let service = object("services/a/db", 2, json!({"spec": {"clusterIP": "None", "clusterIPs": ["None"]}}));
+        let snap = |objects: &[&ObjectRef]| Snapshot::of(objects.iter().copied().cloned(), Timestamp::UNIX_EPOCH);
+        let mut entries = BTreeMap::new();
+
+        assert!(!apply(&mut entries, &snap(&[&slice]), &change(None, Some(&slice))));
+        assert!(apply(&mut entries, &snap(&[&slice, &service]), &change(None, Some(&service))));
+        assert_eq!(Vec::from_iter(entries.keys()), [slice.key().as_str(), service.key().as_str()]);
+        assert!(apply(&mut entries, &snap(&[&slice]), &change(Some(&service), None)));
+        assert!(entries.is_empty());
+    }
+
+    #[test]
+    fn other_config_maps_and_heartbeats_of_nodes_are_not_sent() {
+        let snap = Snapshot::of([], Timestamp::UNIX_EPOCH);
+        let node =
+            |revision| object("nodes//n1", revision, json!({"metadata": {"resourceVersion": format!("{revision}")}}));
+        let mut entries = BTreeMap::new();
+
+        assert!(apply(&mut entries, &snap, &change(None, Some(&node(1)))));
+        assert!(!apply(&mut entries, &snap, &change(Some(&node(1)), Some(&node(2)))));
+        assert!(!apply(&mut entries, &snap, &change(None, Some(&object("configmaps/a/private", 3, json!({}))))));
+    }
+}
