@@ -115,6 +115,7 @@ const PURE: &[&str] = &[
     "src/apiserver/flow/shares.rs",
     "src/apiserver/flow/shuffle.rs",
     "src/apiserver/flow/width.rs",
+    "src/client/quarantine/suspects.rs",
     "src/client/snapshot.rs",
     "src/controllers/addons/declarations.rs",
     "src/controllers/addons/draft.rs",

@@ -13,6 +13,7 @@ mod list_watch_update;
 mod metrics;
 pub mod mirror;
 mod object_view;
+pub mod quarantine;
 mod reflector;
 pub mod remote;
 pub mod snapshot;

@@ -15,7 +15,7 @@ use reach::OwnNode;
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
-use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector};
+use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
 use skiff_cluster::join::{self, PROXY_USER};
 use skiff_config::AgentConfig;
@@ -36,6 +36,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     let config = Arc::new(config);
     let root = Scope::root("skiff");
     super::full_disk::manage_reserve(&root, &config.data_dir);
+    let _running = quarantine::open(&root, &config.data_dir.join(super::data_dir::CRASHES));
     let mut signals = Signals::listen()?;
     tokio::select! {
         started = start(&root, &config) => started?,
@@ -62,11 +63,12 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
     let recorder = EventRecorder::start(root, reader.clone(), clock.clone(), "skiff", &config.node.name);
     let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());
     let node = config.node.name.clone();
-    CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder) }.start(root);
+    CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder.clone()) }.start(root);
     // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
+    quarantine::start_reporting(root, cache.clone(), recorder);
     let servers = pool.clone();
     let ips = addresses::follow_with(root, &config.node, &joined.network.cluster_cidrs, move || servers.disconnect());
     let reader = Client::new(backend.clone(), User::named(PROXY_USER, &[]), "skiff-agent");

@@ -9,6 +9,9 @@ use anyhow::{Context, Result};
 
 use skiff_base::fs;
 
+/// The record of crashes, which may be deleted at any time.
+pub const CRASHES: &str = "crashes";
+
 /// Creates the directory if it is missing. `part` is `server` or `agent`, which is created too.
 pub fn prepare(data_dir: &Path, part: &str) -> Result<()> {
     fs::private_dir(&data_dir.join(part)).context("cannot create --data-dir")?;

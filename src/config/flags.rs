@@ -585,6 +585,9 @@ pub struct ComponentFlags {
     /// Disable the scheduler
     #[arg(long, env = "SKIFF_DISABLE_SCHEDULER")]
     pub disable_scheduler: bool,
+    /// Start only the store and the API, to repair or delete an object that crashes the rest. Containers keep running
+    #[arg(long, env = "SKIFF_SAFE_MODE", conflicts_with = "witness")]
+    pub safe_mode: bool,
 }
 
 impl ComponentFlags {

@@ -112,6 +112,8 @@ pub struct ServerConfig {
     /// Where volumes of storage class `local-path` lie on nodes.
     pub local_storage_path: PathBuf,
     pub helm_job_image: String,
+    /// Run only the store and the API. The next three are false then.
+    pub is_safe_mode: bool,
     pub run_controllers: bool,
     pub run_scheduler: bool,
     /// Run a node in this process.
@@ -294,6 +296,12 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
         None => default_kubeconfig(&data_dir),
     };
     let limits = limits(&flags.requests)?;
+    let is_safe_mode = flags.components.safe_mode;
+    if is_safe_mode {
+        warnings.push(
+            "safe mode: this server runs no controllers, scheduler or node until it starts without --safe-mode".into(),
+        );
+    }
     load_balancer::check(ServerConfig {
         limits,
         log: log(flags.common, warnings),
@@ -339,9 +347,10 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
             Some(path) => absolute(&path)?,
             None => data_dir.join("storage"),
         },
-        run_controllers: !flags.components.disable_controller_manager,
-        run_scheduler: !flags.components.disable_scheduler,
-        run_node: !flags.components.disable_agent,
+        is_safe_mode,
+        run_controllers: !is_safe_mode && !flags.components.disable_controller_manager,
+        run_scheduler: !is_safe_mode && !flags.components.disable_scheduler,
+        run_node: !is_safe_mode && !flags.components.disable_agent,
         node,
         tokens,
         authentication,

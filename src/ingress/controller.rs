@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use super::rule::Source;
+use super::translate::unless_quarantined;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, addresses, has_gateway_api, route_kinds, translate,
 };
@@ -143,6 +144,7 @@ impl State {
             cluster_domain,
             network,
             addresses: Some(&addresses),
+            enter: &unless_quarantined,
         };
         let Translation { statuses, mut warnings, references, services, .. } = translate(inputs, &mut self.memo);
         let mut writes = secret_access(snap, &references.secrets);

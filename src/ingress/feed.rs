@@ -20,6 +20,8 @@ pub const FACTS: &str = "facts";
 pub struct Facts {
     /// Otherwise the lack of NetworkPolicies means nothing.
     pub knows_policies: bool,
+    /// The keys of the objects that would crash the translation.
+    pub skipped: BTreeSet<String>,
 }
 
 /// With these entries, a translation has the same table as the one of `inputs` that found `references`.
@@ -54,7 +56,7 @@ pub fn entries(inputs: Inputs<'_>, references: &References) -> BTreeMap<String, 
         entries.insert(pod.key().as_str().to_owned(), reduced_entry(&ports_of(&pod.tree())));
     }
 
-    let facts = Facts { knows_policies: network.policies.is_some() };
+    let facts = Facts { knows_policies: network.policies.is_some(), skipped: references.skipped.clone() };
     let bytes = serde_json::to_vec(&facts).expect("plain values").into();
     entries.insert(FACTS.to_owned(), Entry { revision: 0, bytes });
     entries

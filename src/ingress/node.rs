@@ -15,7 +15,9 @@ use super::owner::ProxyOwner;
 use super::process::{KIND, Settings};
 use super::secrets::SecretWatches;
 use super::server::Reporter;
-use super::translate::{Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate};
+use super::translate::{
+    Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate, unless_quarantined,
+};
 use skiff_base::backoff::Backoff;
 use skiff_base::child::{Children, Desired, Endpoint, Protocol};
 use skiff_base::clock::ClockRef;
@@ -155,6 +157,7 @@ impl Setup {
                 cluster_domain: &cluster_domain,
                 network: Network { policies: policies.as_ref(), pod_networks: &pod_networks, node: Some(&node) },
                 addresses: None,
+                enter: &unless_quarantined,
             };
             let Translation { table, references, .. } = translate(inputs, &mut moved_memo);
             let users = table.ports.keys().filter_map(|(port, _)| Some((*port, table.user_of(*port)?.clone())));

@@ -94,6 +94,7 @@ impl Tables {
             cluster_domain: &settings.cluster_domain,
             network: Network { policies, pod_networks: &settings.pod_networks, node: Some(&settings.node) },
             addresses: None,
+            enter: &|object| (!self.facts.skipped.contains(object.key().as_str())).then(Default::default),
         };
         translate(inputs, &mut self.memo).table
     }

@@ -21,7 +21,7 @@ use super::preempt::{self, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, ObjectView};
+use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, ObjectView, quarantine};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Pod, Reference};
@@ -30,6 +30,7 @@ use skiff_object::{Key, Kind, PatchKind, Reason, Status, Tree, TreePath};
 /// Maximum pods scheduled before new changes are processed.
 const BATCH_PODS_MAX: usize = 64;
 const BINDINGS_MAX: usize = 512;
+const COMPONENT: &str = "scheduler";
 
 /// Starts scheduling in a task of `scope`. `client` acts as `system:kube-scheduler`.
 pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, rand: &RandRef) {
@@ -78,7 +79,10 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
                 break;
             }
             let Some(pod) = state.queue.pop(context.cache.elapsed()) else { break };
-            in_flight.push(state.try_pod(&context, pod));
+            match quarantine::enter(COMPONENT, pod.pod.object()) {
+                Some(_working) => in_flight.push(state.try_pod(&context, pod)),
+                None => state.queue.remove(pod.pod.key()),
+            }
         }
         let may_try = state.queue.has_active() && in_flight.len() < BINDINGS_MAX;
         let timer = state.queue.next_timer().map(|at| at.saturating_sub(context.cache.elapsed()));
@@ -152,6 +156,8 @@ impl State {
         let changed = before.is_some_and(|before| {
             before.meta().generation != pod.meta().generation || before.meta().labels != pod.meta().labels
         });
+        // Only pods that wait can be skipped. Those on nodes take room, whatever they have crashed.
+        let Some(_working) = quarantine::enter(COMPONENT, pod.object()) else { return self.queue.remove(key) };
         let info = PodInfo::new(pod);
         if !info.pod.status.nominated_node_name.is_empty() {
             self.cluster.nominate(info.clone(), &info.pod.status.nominated_node_name);

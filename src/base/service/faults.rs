@@ -1,7 +1,7 @@
 //! Faults on request, for the tests of recovery. Optimized builds have none.
 //!
 //! `SKIFF_TEST_FAULTS` names a directory. A file `panic/TASK` in it makes a supervised task of that name panic, and is
-//! removed. A file `abort` with the key of an object aborts the process whenever it works on that object.
+//! removed. A file `abort` with `COMPONENT KEY` aborts the process whenever that component works on that object.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -17,8 +17,9 @@ fn dir() -> Option<&'static PathBuf> {
 }
 
 /// Aborts the process if a test has asked for that.
-pub fn abort_if_requested(key: &str) {
-    if dir().is_some_and(|dir| std::fs::read_to_string(dir.join("abort")).is_ok_and(|wanted| wanted == key)) {
+pub fn abort_if_requested(component: &str, key: &str) {
+    let wanted = dir().and_then(|dir| std::fs::read_to_string(dir.join("abort")).ok());
+    if wanted.is_some_and(|wanted| wanted == format!("{component} {key}")) {
         std::process::abort();
     }
 }

@@ -15,7 +15,7 @@ use crate::cmd::node;
 use crate::cmd::server_addresses;
 use skiff_base::child::Children;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, EventRecorder, WatchSelector};
+use skiff_client::{Cache, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::CertificateManager;
 use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
@@ -40,7 +40,7 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
     }
     let node = config.node.name.as_str().into();
     DamageReporter { store: store.clone(), client: client.clone(), node, clock: clock.clone() }.start(http);
-    if config.components.has(&METRICS_SERVER) {
+    if config.components.has(&METRICS_SERVER) && !config.is_safe_mode {
         metrics::start(api, http, clock.clone());
     }
 
@@ -64,14 +64,18 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
 /// Starts the clients of the API, which share one cache.
 pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Result<()> {
     let Server { config, api, pki, directory, backend, client, clock, rand, .. } = server;
-    if !config.run_node {
+    // In safe mode they keep serving what they know, as the containers do.
+    if !config.run_node && !config.is_safe_mode {
         node::end_children(&stages.children);
     }
     if !(config.run_controllers || config.run_scheduler || config.run_node) {
         return Ok(());
     }
-    let cache = Cache::start(&stages.next(root, "cache"), client.clone(), clock.clone(), WatchSelector::built_in());
+    let scope = stages.next(root, "cache");
+    let cache = Cache::start(&scope, client.clone(), clock.clone(), WatchSelector::built_in());
     cache.follow_custom_resources();
+    let recorder = EventRecorder::start(&scope, client.clone(), clock.clone(), "skiff", &config.node.name);
+    quarantine::start_reporting(&scope, cache.clone(), recorder);
 
     let scope = stages.next(root, "manifests");
     manifests::start(&scope, config, backend.clone(), cache.clone(), directory.clone(), clock.clone(), rand.clone());

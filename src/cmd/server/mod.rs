@@ -26,7 +26,7 @@ use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
-use skiff_client::Client;
+use skiff_client::{Client, quarantine};
 use skiff_cluster::certificate_manager::ServerCertificates;
 use skiff_cluster::cluster::{Member, MemberDirectory, PeerClient};
 use skiff_cluster::datastore;
@@ -85,6 +85,7 @@ struct Stages {
     lock: Option<datastore::DataDirLock>,
     /// The ingress and the DNS server, which end five minutes after the last process has let go of them.
     children: Arc<Children>,
+    _running: quarantine::Running,
 }
 
 impl Stages {
@@ -98,8 +99,8 @@ impl Stages {
         if let Some(store) = &self.store {
             store.resign().await;
         }
-        let requests = self.api.map_or(Duration::ZERO, |api| api.settings.limits.request);
-        for scope in self.scopes.into_iter().rev() {
+        let requests = self.api.as_ref().map_or(Duration::ZERO, |api| api.settings.limits.request);
+        for scope in self.scopes.iter().rev() {
             if !scope.stop(STOP_LIMIT.max(requests + STOP_LIMIT / 2)).await {
                 tracing::warn!(?STOP_LIMIT, "a component did not stop in time");
             }
@@ -130,8 +131,9 @@ async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<St
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
     full_disk::manage_reserve(root, &config.data_dir);
 
+    let _running = quarantine::open(root, &config.data_dir.join(super::data_dir::CRASHES));
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
-    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children };
+    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, clock).await?;
     bootstrapping::ensure(&server).await?;

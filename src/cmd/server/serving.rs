@@ -153,7 +153,10 @@ fn start_backup(server: &Server, keyring: &Arc<Keyring>, tokens: &Arc<JoinTokens
     if let Some(former) = server.directory.stored(api.store.id()).filter(|member| member.name != config.node.name) {
         backup.adopt_snapshots_of(&former.name);
     }
-    backup.start(&server.http);
+    // Snapshots of the state that needs repair must not displace the older ones.
+    if !config.is_safe_mode {
+        backup.start(&server.http);
+    }
     Ok(backup)
 }
 

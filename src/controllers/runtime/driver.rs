@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::{Controller, Settings, Wake};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
-use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription};
+use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription, quarantine};
 use skiff_object::{Key, Kind, Reason, User};
 
 /// Maximum concurrent reconciles per controller.
@@ -139,6 +140,11 @@ impl Driver {
     }
 
     fn wake(&self, snap: &Snapshot, key: &Key, change: &Change, queue: &mut WorkQueue<Key>) {
+        let working = change.latest().map(|object| quarantine::enter(self.controller.name, object));
+        if matches!(working, Some(None)) {
+            return;
+        }
+
         let resource = key.resource();
         if self.controller.kind.is_some_and(|kind| kind.is(resource)) {
             queue.add(key.clone());
@@ -164,7 +170,20 @@ impl Driver {
         is_mine.then(|| mine.key(object.key().namespace(), &owner.name))
     }
 
+    /// Does nothing for an object that has crashed this controller.
     async fn turn(&self, key: Key, failure: Option<Failure>, attempts: Attempts) -> ReconcileResult {
+        let object = self.cache.snapshot().object(&key).cloned();
+        let reconciling = pin!(self.reconcile(key.clone(), failure, attempts));
+        let result = quarantine::guard(self.controller.name, || object.clone(), reconciling).await;
+        result.unwrap_or_else(|| ReconcileResult {
+            key,
+            again_after: None,
+            failure: None,
+            attempts: Attempts::default(),
+        })
+    }
+
+    async fn reconcile(&self, key: Key, failure: Option<Failure>, attempts: Attempts) -> ReconcileResult {
         let _timer = WORK.timer(&[self.controller.name]);
         let snap = self.cache.snapshot();
         let mut plan = Plan::new(self.settings.clone(), failure);

@@ -34,6 +34,25 @@ async fn only_the_objects_that_routes_use_are_sent() {
 }
 
 #[tokio::test]
+async fn a_skipped_ingress_or_route_closes_its_hosts() {
+    let mut proxy = Proxy::new().await;
+    proxy.apply(&(ingresses(&["web/ a", "shop/ b"]) + &ingress("skipped", "web/admin a", "")));
+    proxy.check(&[("web/admin", "503"), ("shop/", "<b>")]).await;
+
+    let listener = "{name: plain, port: $http, protocol: HTTP}";
+    let mut objects =
+        format!("- {{kind: Gateway, name: gw, spec: {{gatewayClassName: skiff, listeners: [{listener}]}}}}\n");
+    for (name, hosts) in [("open", "web, shop"), ("skipped", "web")] {
+        let spec = format!(
+            "parentRefs: [{{name: gw}}], hostnames: [{hosts}], rules: [{{backendRefs: [{{name: a, port: 80}}]}}]"
+        );
+        objects += &format!("- {{kind: HTTPRoute, name: {name}, spec: {{{spec}}}}}\n");
+    }
+    proxy.apply(&objects);
+    proxy.check(&[("web/", "500"), ("shop/", "<a>")]).await;
+}
+
+#[tokio::test]
 async fn a_source_has_a_limit_of_connections_unless_it_is_a_proxy() {
     let mut proxy = Proxy::new().await;
     let settings = class("ingress.skiff.io/connections-per-ip: '2', ingress.skiff.io/trusted-proxies: 127.0.0.3");

@@ -122,6 +122,7 @@ impl Proxy {
             cluster_domain: "cluster.local",
             network: Network { policies: Some(&snap), pod_networks: &pod_networks, node: Some("n1") },
             addresses: Some(&addresses),
+            enter: &|object| (object.key().name() != "skipped").then(Default::default),
         };
         self.translation = translate(inputs, &mut self.memo);
 

@@ -43,11 +43,14 @@ impl Translator<'_> {
         let (classes, mut parents) = (self.gateway_classes(), Vec::new());
         for source in self.oldest_first(&[&GATEWAY]) {
             let spec = &source.object.view::<Gateway>().spec;
-            if let Some(class) = classes.iter().find(|class| class.key().name() == spec.gateway_class_name) {
+            if let Some(class) = classes.iter().find(|class| class.key().name() == spec.gateway_class_name)
+                && let Some(_working) = self.enter(&source)
+            {
                 parents.push(self.gateway(&source, spec, class, parents.len()));
             }
         }
         for source in self.oldest_first(&[&LISTENER_SET]) {
+            let Some(_working) = self.enter(&source) else { continue };
             parents.extend(self.listener_set(&source, &parents));
         }
         parents.iter_mut().for_each(|parent| self.reserve_listeners(parent, ingresses));

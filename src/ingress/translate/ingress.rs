@@ -131,6 +131,10 @@ impl Translator<'_> {
                 continue;
             }
 
+            let Some(_working) = self.enter(&source) else {
+                self.close_skipped(&source);
+                continue;
+            };
             let (options, problems) = annotations::read(&source.object.meta().annotations);
             problems.into_iter().for_each(|problem| self.warn(&source, problem));
             self.read_host_guards(&source);
@@ -147,9 +151,16 @@ impl Translator<'_> {
 
     pub(super) fn ingresses(&mut self, served: Served) {
         let mut claims = Claims::new();
-        served.canaries.iter().for_each(|source| self.read_canary(source));
+        for source in &served.canaries {
+            if let Some(_working) = self.enter(source) {
+                self.read_canary(source);
+            }
+        }
         for (source, options) in served.others {
-            self.ingress(&source, options, &mut claims);
+            match self.enter(&source) {
+                Some(_working) => self.ingress(&source, options, &mut claims),
+                None => self.close_skipped(&source),
+            }
             self.status(&source, status::of_ingress);
         }
         self.report_unused_canaries();
@@ -170,7 +181,7 @@ impl Translator<'_> {
         let spec = &source.object.view::<Ingress>().spec;
         if let Err(problem) = self.usage.reserve(source, Limit::Routes, table_entries(spec)) {
             self.warn(source, problem);
-            return self.close_hosts(source, spec, &options);
+            return self.close_hosts(source, if options.has_guards() { Route::overriding } else { Route::fallback });
         }
 
         options.password = self.password_filter(source, &options.auth);
@@ -222,10 +233,19 @@ impl Translator<'_> {
         }
     }
 
-    /// Answers 503 in place of an Ingress that is too large. Other Ingresses keep their paths, unless it has guards.
-    fn close_hosts(&mut self, source: &Source, spec: &IngressSpec, options: &Options) {
-        let rule = self.closed_rule(source, StatusCode::SERVICE_UNAVAILABLE);
-        let route = if options.has_guards() { Route::overriding(rule) } else { Route::fallback(rule) };
+    /// Without reading its annotations, which may be what has crashed, and which may be guards.
+    fn close_skipped(&mut self, source: &Source) {
+        self.listen(source, false);
+        if !source.object.view::<Ingress>().spec.tls.is_empty() {
+            self.listen(source, true);
+        }
+        self.close_hosts(source, Route::overriding);
+    }
+
+    /// Answers 503 in place of an Ingress. `place` decides whether other Ingresses keep their paths on its hosts.
+    fn close_hosts(&mut self, source: &Source, place: fn(Arc<Rule>) -> Route) {
+        let route = place(self.closed_rule(source, StatusCode::SERVICE_UNAVAILABLE));
+        let spec = &source.object.view::<Ingress>().spec;
         for host in spec.rules.iter().map(|rule| rule.host.as_str()).collect::<BTreeSet<_>>() {
             if self.usage.reserve(source, Limit::ClosedHosts, 1).is_ok() {
                 self.out.table.ingress_routes.add(host, route.clone());

@@ -40,6 +40,7 @@ use super::settings::{Annotations, Settings, Unused};
 use super::status::shorten;
 use super::table::Table;
 use super::trust::{Bundle, Fingerprint};
+use skiff_client::quarantine::{self, Working};
 use skiff_client::{Change, ObjectEvent, Snapshot};
 use skiff_object::kind::{
     CONFIG_MAP, CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, NETWORK_POLICY, POD,
@@ -64,6 +65,8 @@ pub struct Inputs<'a> {
     pub network: Network<'a>,
     /// The addresses to publish. `None` skips statuses and warnings, which nodes do not need.
     pub addresses: Option<&'a [IpAddr]>,
+    /// Begins the work on an Ingress, a Gateway or a route. `None` skips it, which closes its hosts.
+    pub enter: &'a dyn Fn(&ObjectRef) -> Option<Working>,
 }
 
 #[derive(Default)]
@@ -87,6 +90,8 @@ pub struct References {
     pub has_policies: bool,
     /// Whether one depends on all Services, and on the host ports of the node's pods.
     pub has_closed_addresses: bool,
+    /// The keys of the objects that were skipped.
+    pub skipped: BTreeSet<String>,
 }
 
 /// Reason and message of a false condition or a warning.
@@ -115,6 +120,11 @@ struct Translator<'a> {
     usage: limits::Usage,
     /// The messages of the warnings for each object.
     warned: HashMap<Key, HashSet<String>>,
+}
+
+/// For [`Inputs::enter`] in a server or an agent.
+pub fn unless_quarantined(object: &ObjectRef) -> Option<Working> {
+    quarantine::enter("ingress", object)
 }
 
 pub fn route_kinds() -> Vec<&'static Kind> {
@@ -185,6 +195,14 @@ impl Translator<'_> {
         for Unused { reason, message, .. } in annotations.unused() {
             self.warn(&Source { kind: &INGRESS_CLASS, object: class.clone() }, Problem(reason, message));
         }
+    }
+
+    fn enter(&mut self, source: &Source) -> Option<Working> {
+        let working = (self.inputs.enter)(&source.object);
+        if working.is_none() {
+            self.out.references.skipped.insert(source.object.key().as_str().to_owned());
+        }
+        working
     }
 
     fn oldest_first(&self, kinds: &[&'static Kind]) -> Vec<Source> {

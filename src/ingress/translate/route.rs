@@ -68,7 +68,12 @@ impl Translator<'_> {
             return;
         }
 
-        let state = match self.usage.reserve(source, Limit::Routes, table_entries(&view.spec, &attached)) {
+        let working = self.enter(source);
+        let reserved = match working {
+            Some(_) => self.usage.reserve(source, Limit::Routes, table_entries(&view.spec, &attached)),
+            None => Err(Problem("Skipped", "skiff has crashed repeatedly while working on this route".into())),
+        };
+        let state = match reserved {
             Ok(()) => self.attach_rules(source, &view.spec, &attached, served),
             Err(problem) => self.close_route(source, &view.spec, &attached, served, problem),
         };
@@ -97,7 +102,7 @@ impl Translator<'_> {
         state
     }
 
-    /// Rejects a route that is too large. If it has a filter that may restrict access, its hosts get status 500.
+    /// Rejects a route. If it is skipped, or has a filter that may restrict access, its hosts get status 500.
     fn close_route<'s>(
         &mut self,
         source: &'s Source,
@@ -106,7 +111,8 @@ impl Translator<'_> {
         served: &[Parent],
         Problem(_, why): Problem,
     ) -> RouteState<'s> {
-        let has_guards = spec.rules.iter().flat_map(all_filters).any(|filter| !is_supported(filter));
+        let is_skipped = self.out.references.skipped.contains(source.object.key().as_str());
+        let has_guards = is_skipped || spec.rules.iter().flat_map(all_filters).any(|filter| !is_supported(filter));
         let closed = [Route::overriding(self.closed_rule(source, StatusCode::INTERNAL_SERVER_ERROR))];
         for &(index, listener) in attached.iter().filter(|_| has_guards) {
             if self.usage.reserve(source, Limit::ClosedHosts, spec.hostnames.len().max(1)).is_ok() {

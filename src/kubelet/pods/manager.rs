@@ -1,6 +1,7 @@
 //! Manages pod workers: follows the pods of this node and container events.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,10 +23,11 @@ use crate::spec::Pod;
 use crate::volumes;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_client::Change;
+use skiff_client::{Change, quarantine};
 use skiff_object::kind::{CONFIG_MAP, NODE, POD, SECRET};
 use skiff_object::{Key, ObjectRef, StringMap, Timestamp, Tree, TreePath, view};
 
+const COMPONENT: &str = "kubelet";
 /// How often to look for orphaned pods.
 const SWEEP_PERIOD: Duration = Duration::from_secs(120);
 /// How often to reread ConfigMaps and Secrets on nodes that do not watch them.
@@ -122,7 +124,10 @@ impl Pods {
             changes.sort_by_key(|(_, change)| created(change.latest()));
             for (key, change) in &changes {
                 match key.resource() {
-                    "pods" => self.pod_changed(key, change).await,
+                    "pods" => {
+                        quarantine::guard(COMPONENT, || change.after.clone(), pin!(self.pod_changed(key, change)))
+                            .await;
+                    }
                     _ => self.source_changed(key),
                 }
             }
@@ -257,13 +262,19 @@ impl Pods {
         update: PodUpdate,
     ) {
         let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
-        self.scope.supervise_with("pod", (worker, self.clone(), uid.to_owned()), |(worker, pods, uid)| {
-            Box::pin(async {
-                worker.run().await;
-                pods.lock().remove(uid);
-            })
-        });
+        self.scope.supervise_with(
+            "pod",
+            (worker, self.clone(), key.clone(), uid.to_owned()),
+            |(worker, pods, key, uid)| Box::pin(pods.run_worker(worker, key, uid)),
+        );
         workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, desired });
+    }
+
+    /// A pod that has to be skipped only loses its worker. While the API has it, nothing removes its containers or volumes.
+    async fn run_worker(&self, worker: &mut Worker, key: &Key, uid: &str) {
+        let object = || self.ctx.cache.snapshot().object(key).filter(|pod| pod.meta().uid() == uid).cloned();
+        quarantine::guard(COMPONENT, object, pin!(worker.run())).await;
+        self.lock().remove(uid);
     }
 
     /// Pod admission. Pods that were started before a restart of the kubelet are not checked again.

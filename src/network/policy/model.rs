@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::blocks;
-use skiff_client::{ObjectView, Snapshot};
+use skiff_client::{ObjectView, Snapshot, quarantine};
 use skiff_object::StringMap;
 use skiff_object::view::{
     IntOrPercent, LabelSelector, Namespace, NetworkPolicy, Pod, PolicyPeer, PolicyPort, PolicyRule,
@@ -169,6 +169,9 @@ impl Pods<'_> {
         direction: Direction,
         local: &[ObjectView<Pod>],
     ) -> Vec<Allowed> {
+        // A policy that has to be skipped still isolates its pods, and allows nothing.
+        let Some(_working) = quarantine::enter("network policies", policy.object()) else { return Vec::new() };
+
         let namespace = policy.namespace();
         let rules = match direction {
             Direction::Ingress => &policy.spec.ingress,

@@ -9,6 +9,7 @@ use super::model::{
     Endpoint, Endpoints, Health, HostPort, LoadBalancer, Model, Node, NodePortAddress, Protocol, ServicePort,
 };
 use skiff_base::nft::Family;
+use skiff_client::quarantine;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::{self, EndpointHints, EndpointSlice, Named, Pod, Service, servicelb};
 
@@ -61,6 +62,8 @@ pub fn model(snap: &Snapshot, node: &Node) -> Model {
         if skipped || node.cluster_dns.is_some_and(|dns| cluster_ips(&service, family).contains(&dns)) {
             continue;
         }
+        let Some(_working) = quarantine::enter("proxy", service.object()) else { continue };
+
         let key = (service.namespace().to_owned(), service.name().to_owned());
         let slices = slices.get(&key).map_or(&[][..], Vec::as_slice);
         if service.spec.health_check_node_port != 0 && service.spec.external_traffic_policy == "Local" {
