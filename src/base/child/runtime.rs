@@ -72,6 +72,7 @@ pub struct ResidentMemory {
     pub bytes_max: u64,
     /// `/proc/self/statm`, opened before the sandbox.
     statm: Option<File>,
+    page_bytes: u64,
 }
 
 struct Child {
@@ -129,7 +130,12 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
     let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     control.set_nonblocking(true)?;
     let dir = File::open(&options.dir)?;
-    let memory = ResidentMemory { bytes_max: options.memory_bytes, statm: File::open("/proc/self/statm").ok() };
+    let memory = ResidentMemory {
+        bytes_max: options.memory_bytes,
+        statm: File::open("/proc/self/statm").ok(),
+        // The sandbox denies the calls that find it out.
+        page_bytes: rustix::param::page_size() as u64,
+    };
     // The number of cores is read from the files of the cgroup.
     let mut builder = if kind.uses_all_cores { Builder::new_multi_thread() } else { Builder::new_current_thread() };
     builder.worker_threads(crate::service::compute::cores()).enable_all();
@@ -156,7 +162,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
 impl ResidentMemory {
     /// Only the limit, for a service in a test.
     pub fn unmeasured(bytes_max: u64) -> Self {
-        Self { bytes_max, statm: None }
+        Self { bytes_max, statm: None, page_bytes: 0 }
     }
 
     /// Without the pages of the executable, which the parent shares.
@@ -165,7 +171,7 @@ impl ResidentMemory {
         let len = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
         let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse::<u64>);
         let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
-        Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+        Some(resident.saturating_sub(shared) * self.page_bytes)
     }
 }
 
