@@ -6,17 +6,19 @@ use skiff_object::quantity::Quantity;
 use skiff_object::view::{self, Container, PodSpec};
 
 /// CPU in millicores, memory and storage in bytes, everything else in whole units.
+///
+/// A request may have any 64-bit value, so sums need more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
-    pub cpu_millis: i64,
-    pub memory: i64,
-    pub storage: i64,
-    pub others: BTreeMap<String, i64>,
+    pub cpu_millis: i128,
+    pub memory: i128,
+    pub storage: i128,
+    pub others: BTreeMap<String, i128>,
 }
 
 /// The default requests for scoring a container that has none.
-const ASSUMED_CPU_MILLIS: i64 = 100;
-const ASSUMED_MEMORY: i64 = 200 * 1024 * 1024;
+const ASSUMED_CPU_MILLIS: i128 = 100;
+const ASSUMED_MEMORY: i128 = 200 * 1024 * 1024;
 
 impl Amounts {
     pub fn of(amounts: &view::Amounts) -> Self {
@@ -24,11 +26,11 @@ impl Amounts {
         for (name, text) in amounts {
             let Ok(quantity) = Quantity::parse(text) else { continue };
             match name {
-                "cpu" => sum.cpu_millis = quantity.millis(),
-                "memory" => sum.memory = quantity.value(),
-                "ephemeral-storage" => sum.storage = quantity.value(),
+                "cpu" => sum.cpu_millis = quantity.millis().into(),
+                "memory" => sum.memory = quantity.value().into(),
+                "ephemeral-storage" => sum.storage = quantity.value().into(),
                 "pods" => (),
-                other => drop(sum.others.insert(other.to_owned(), quantity.value())),
+                other => drop(sum.others.insert(other.to_owned(), quantity.value().into())),
             }
         }
         sum
@@ -114,6 +116,13 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sum_of_huge_requests_is_not_negative() {
+        let container = r#"{"resources": {"requests": {"memory": "4Ei"}}}"#;
+        let spec: PodSpec = serde_json::from_str(&format!(r#"{{"containers": [{container}, {container}]}}"#)).unwrap();
+        assert_eq!(requests(&spec).memory, 1 << 63);
+    }
 
     #[test]
     fn init_containers_count_beside_the_sidecars_before_them() {

@@ -52,7 +52,8 @@ impl Candidate {
             pool: node.meta().label(POOL_LABEL).map(str::to_owned),
             internal: addresses("InternalIP"),
             external: addresses("ExternalIP"),
-            kubelet_port: node.status.daemon_endpoints.kubelet_endpoint.port,
+            // The API does not validate it.
+            kubelet_port: node.status.daemon_endpoints.kubelet_endpoint.port.try_into().unwrap_or_default(),
         }
     }
 }

@@ -14,6 +14,8 @@ use skiff_object::quantity::Quantity;
 /// The period of the CPU quota.
 pub const PERIOD_US: i64 = 100_000;
 const QUOTA_US_MIN: i64 = 1_000;
+/// The kernel refuses more.
+const QUOTA_US_MAX: i64 = (1 << 44) - 1;
 pub const SHARES_MIN: i64 = 2;
 const SHARES_MAX: i64 = 262_144;
 
@@ -46,11 +48,11 @@ pub struct CgroupFeatures {
 }
 
 pub fn cpu_shares(millis: i64) -> i64 {
-    (millis * 1024 / 1000).clamp(SHARES_MIN, SHARES_MAX)
+    (millis.saturating_mul(1024) / 1000).clamp(SHARES_MIN, SHARES_MAX)
 }
 
 fn cpu_quota_us(millis: i64) -> i64 {
-    (millis * PERIOD_US / 1000).max(QUOTA_US_MIN)
+    (millis.saturating_mul(PERIOD_US) / 1000).clamp(QUOTA_US_MIN, QUOTA_US_MAX)
 }
 
 /// The quantity of `name` in thousandths; 0 if it is missing.
@@ -148,8 +150,8 @@ fn oom_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
     let memory = |container: &Container| whole(&container.resources.requests, "memory");
     let unassigned = unassigned_memory(spec);
     let score = |requested: i64| {
-        let share = 1000 * i128::from(requested + unassigned) / i128::from(memory_capacity.max(1));
-        1000 - share as i64
+        let share = 1000 * i128::from(requested.saturating_add(unassigned)) / i128::from(memory_capacity.max(1));
+        1000 - share.min(1000) as i64
     };
     let own = score(memory(container));
     // A sidecar is not killed before the main containers.

@@ -56,7 +56,7 @@ fields! {
 
     Port {
         #[serde(rename = "Port")]
-        port: u16,
+        port: i32,
     }
 
     AttachedVolume {

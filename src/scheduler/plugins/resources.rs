@@ -13,7 +13,7 @@ pub fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
         short.push("Too many pods".into());
     }
     let (want, have, used) = (&attempt.pod.requests, &info.allocatable, &info.requested);
-    let mut compare = |name: &str, want: i64, have: i64, used: i64| {
+    let mut compare = |name: &str, want: i128, have: i128, used: i128| {
         if want > 0 && want > have - used {
             short.push(format!("Insufficient {name}").into());
             hopeless |= want > have;
@@ -23,7 +23,7 @@ pub fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
     compare("memory", want.memory, have.memory, used.memory);
     compare("ephemeral-storage", want.storage, have.storage, used.storage);
     for (name, want) in &want.others {
-        let of = |amounts: &std::collections::BTreeMap<String, i64>| amounts.get(name).copied().unwrap_or(0);
+        let of = |amounts: &std::collections::BTreeMap<String, i128>| amounts.get(name).copied().unwrap_or(0);
         compare(name, *want, of(&have.others), of(&used.others));
     }
     if short.is_empty() { Ok(()) } else { Err(Refusal { reasons: short, resolvable: !hopeless }) }
@@ -32,11 +32,11 @@ pub fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
 /// Prefers nodes with more free resources, weighting CPU and memory equally.
 pub fn least_allocated(attempt: &CycleState, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
     let want = &attempt.pod.assumed;
-    let left = |want: i64, have: i64, used: i64| {
-        if have == 0 {
+    let left = |want: i128, have: i128, used: i128| {
+        if have <= 0 {
             None
         } else {
-            Some(if used + want > have { 0 } else { (have - used - want) * SCORE_MAX / have })
+            Some(if used + want > have { 0 } else { ((have - used - want) * i128::from(SCORE_MAX) / have) as i64 })
         }
     };
     let rate = |info: &&NodeInfo| {
@@ -57,8 +57,8 @@ pub fn best_balanced(attempt: &CycleState, nodes: &[&NodeInfo]) -> Option<Vec<i6
     }
     let rate = |info: &&NodeInfo| {
         let (have, used) = (&info.allocatable, &info.requested);
-        let balance = |cpu: i64, memory: i64| {
-            let part = |amount: i64, of: i64| (of > 0).then(|| (amount as f64 / of as f64).min(1.0));
+        let balance = |cpu: i128, memory: i128| {
+            let part = |amount: i128, of: i128| (of > 0).then(|| (amount as f64 / of as f64).min(1.0));
             let deviation = match (part(cpu, have.cpu_millis), part(memory, have.memory)) {
                 (Some(cpu), Some(memory)) => ((cpu - memory) / 2.0).abs(),
                 _ => 0.0,
