@@ -9,7 +9,7 @@ pub mod cluster;
 pub mod cycle;
 mod driver;
 pub mod framework;
-mod info;
+pub mod info;
 mod metrics;
 mod plugins;
 mod pod_label_index;

@@ -8,11 +8,13 @@ mod api;
 mod authorization;
 mod backup;
 mod bad_input;
+mod containment;
 mod crash;
 mod encryption;
 mod etcd;
 #[path = "../../src/store/tests/etcd_server.rs"]
 mod etcd_server;
+mod extremes;
 mod helm;
 mod ingress;
 mod joining;

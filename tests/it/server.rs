@@ -14,6 +14,7 @@ pub struct Server {
     port: u16,
     name: String,
     pub args: Vec<String>,
+    pub variables: Vec<(&'static str, String)>,
     process: Option<Child>,
 }
 
@@ -38,7 +39,7 @@ impl Server {
     fn stopped(name: &str, args: &[String]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let port = skiff_base::test_port::reserve();
-        Self { dir, port, name: name.to_owned(), args: args.to_vec(), process: None }
+        Self { dir, port, name: name.to_owned(), args: args.to_vec(), variables: Vec::new(), process: None }
     }
 
     /// Starts another server that joins this one.
@@ -105,6 +106,7 @@ impl Server {
         command
             .args(["server", "--disable-agent", "--node-name", &self.name])
             .args(&self.args)
+            .envs(self.variables.clone())
             .arg("--data-dir")
             .arg(self.data())
             .arg("--write-kubeconfig")

@@ -1,5 +1,6 @@
 //! Pods on several nodes: real skiffs, real containers, real kernel.
 
+mod containment;
 mod images;
 mod ingress;
 mod load_balancer;

@@ -180,8 +180,20 @@ impl Site {
             .args(&self.machines[number - 1].arguments)
             .env_remove("KUBECONFIG")
             .env("SKIFF_LOG_LEVEL", "info,skiff::network=debug");
+        if self.faults(number).exists() {
+            command.env("SKIFF_TEST_FAULTS", self.faults(number));
+        }
         let process = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.machines[number - 1].process = Some(process);
+    }
+
+    pub fn pid(&self, number: usize) -> i32 {
+        self.machines[number - 1].process.as_ref().expect("a running skiff").id().cast_signed()
+    }
+
+    /// If this directory exists at its launch, an unoptimized skiff takes requests for faults from it.
+    pub fn faults(&self, number: usize) -> PathBuf {
+        self.dir.path().join(format!("faults{number}"))
     }
 
     /// Kills the skiff of a machine. Its pods keep running.
@@ -224,9 +236,13 @@ impl Site {
     }
 
     pub fn containerd_socket(&self, number: usize) -> String {
+        format!("{}/containerd/containerd.sock", self.run_dir(number).display())
+    }
+
+    pub fn run_dir(&self, number: usize) -> PathBuf {
         let digest = sha2::Sha256::digest(self.data_dir(number).as_os_str().as_encoded_bytes());
         let digest: String = digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        format!("/run/skiff-{digest}/containerd/containerd.sock")
+        format!("/run/skiff-{digest}").into()
     }
 
     fn import(&self, number: usize, archive: &Path) {
