@@ -18,6 +18,8 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// Timeout of calls without their own.
 const CALL_LIMIT: Duration = Duration::from_secs(120);
+/// Ten years. A pod may ask for more than gRPC's header or the runtime's 64-bit nanoseconds can hold.
+const WAIT_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[derive(Debug, thiserror::Error)]
 pub enum CriError {
@@ -177,7 +179,7 @@ impl Cri {
 
     /// Sends the stop signal, then SIGKILL after `grace_seconds`. Succeeds if the container does not exist.
     pub async fn stop_container(&self, id: &str, grace_seconds: i64) -> CriResult<()> {
-        let grace_seconds = grace_seconds.max(0);
+        let grace_seconds = grace_seconds.clamp(0, WAIT_MAX.as_secs() as i64);
         let mut request = tonic::Request::new(StopContainerRequest { container_id: id.into(), timeout: grace_seconds });
         request.set_timeout(CALL_LIMIT + Duration::from_secs(grace_seconds as u64));
         match call!(self.runtime, stop_container(request)) {
@@ -189,7 +191,8 @@ impl Cri {
 
     /// Runs a command in a container and waits for it, at most `limit`.
     pub async fn exec_sync(&self, id: &str, cmd: &[String], limit: Duration) -> CriResult<ExecSyncResponse> {
-        let timeout = i64::try_from(limit.as_secs()).unwrap_or(i64::MAX);
+        let limit = limit.min(WAIT_MAX);
+        let timeout = limit.as_secs() as i64;
         let mut request = tonic::Request::new(ExecSyncRequest { container_id: id.into(), cmd: cmd.to_vec(), timeout });
         request.set_timeout(CALL_LIMIT + limit);
         Ok(call!(self.runtime, exec_sync(request))?.into_inner())

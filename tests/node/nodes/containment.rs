@@ -239,6 +239,19 @@ fn an_object_that_crashes_the_node_is_skipped() {
     site.wait("the changed policy", is_reached);
 }
 
+#[test]
+fn a_pod_with_the_longest_grace_period_can_be_deleted() {
+    let site = Site::start(0, &[]);
+    site.run_pod("patient", "n1", "sleep 1000");
+    let is_running = |site: &Site| site.kubectl("get --raw /api/v1/nodes/n1/proxy/runningpods/").contains("patient");
+
+    site.kubectl(&format!("delete pod patient --wait=false --grace-period={}", i64::MAX / 2_000_000));
+    site.wait("the signal", |site| site.kubectl("get events").contains("Stopping container"));
+    site.kubectl("delete pod patient --force --grace-period=0 --ignore-not-found");
+    site.wait("its end", |site| !is_running(site));
+    assert!(!fs::read_to_string(site.log(1)).unwrap().contains("panicked"));
+}
+
 /// Restarts the server as systemd would.
 fn crash_until_skipped(site: &mut Site, work: &str, object: &str) {
     fs::create_dir_all(site.faults(1)).unwrap();
