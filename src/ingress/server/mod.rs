@@ -39,7 +39,7 @@ use skiff_base::turns::Turns;
 /// Client connections of a node.
 const CONNECTIONS_MAX: usize = 10_000;
 /// For connections and the heads of requests, unless half of the memory limit is less.
-const HELD_BYTES_MAX: u64 = 128 << 20;
+const HELD_BYTES_MAX: u64 = 96 << 20;
 /// Mirrored requests in flight. More are not mirrored.
 const MIRRORS_MAX: usize = 128;
 /// Size of the head of a request or a response.
