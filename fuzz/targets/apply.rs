@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::patch::apply::{FieldManager, Set, Versions};
-use skiff::object::schema::{Schema, builtin, decode};
-use skiff::object::{Gvk, Timestamp, Tree};
+use skiff_object::patch::apply::{FieldManager, Set, Versions};
+use skiff_object::schema::{Schema, builtin, decode};
+use skiff_object::{Gvk, Timestamp, Tree};
 
 struct Builtin;
 

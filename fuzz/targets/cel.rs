@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::cel::{Budget, Env, Program, Scope, Type, Value};
-use skiff::object::tree::json;
+use skiff_object::cel::{Budget, Env, Program, Scope, Type, Value};
+use skiff_object::tree::json;
 
 fuzz_target!(|source: &str| {
     let Ok(program) = Program::compile(source, &["self", "oldSelf", "object"]) else { return };

@@ -2,10 +2,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::patch::apply::Set;
-use skiff::object::pick::pick;
-use skiff::object::schema::decode_untyped;
-use skiff::object::{Tree, TreePath};
+use skiff_object::patch::apply::Set;
+use skiff_object::pick::pick;
+use skiff_object::schema::decode_untyped;
+use skiff_object::{Tree, TreePath};
 
 fuzz_target!(|input: &[u8]| {
     let cut = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());

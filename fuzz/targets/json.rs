@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::codec::json;
-use skiff::object::schema::{builtin, decode, decode_untyped};
+use skiff_object::codec::json;
+use skiff_object::schema::{builtin, decode, decode_untyped};
 
 const KINDS: &[(&str, &str)] = &[
     ("v1", "Pod"),

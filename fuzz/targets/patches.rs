@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::patch::{json, merge, strategic};
-use skiff::object::schema::{builtin, decode, decode_untyped};
+use skiff_object::patch::{json, merge, strategic};
+use skiff_object::schema::{builtin, decode, decode_untyped};
 
 const POD: &[u8] = br#"{"kind":"Pod","apiVersion":"v1","metadata":{"name":"p","labels":{"a":"b"},"finalizers":["x/y"]},
 "spec":{"containers":[{"name":"c","image":"i","ports":[{"containerPort":80,"protocol":"TCP"}],"env":[{"name":"A","value":"1"}]},

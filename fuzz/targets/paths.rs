@@ -2,10 +2,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::api::negotiate;
-use skiff::api::request::RequestLine;
-use skiff::object::tree::json;
-use skiff::object::jsonpath;
+use skiff_apiserver::negotiate;
+use skiff_apiserver::request::RequestLine;
+use skiff_object::tree::json;
+use skiff_object::jsonpath;
 
 fuzz_target!(|text: &str| {
     let mut parts = text.splitn(3, '\n');

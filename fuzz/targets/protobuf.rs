@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::codec::protobuf::{Envelope, MAGIC, encode};
-use skiff::object::schema::builtin;
+use skiff_object::codec::protobuf::{Envelope, MAGIC, encode};
+use skiff_object::schema::builtin;
 
 const KINDS: &[(&str, &str)] = &[
     ("v1", "Pod"),

@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::cron::Schedule;
-use skiff::object::{Quantity, Timestamp};
+use skiff_object::cron::Schedule;
+use skiff_object::{Quantity, Timestamp};
 
 fuzz_target!(|text: &str| {
     if let Ok(quantity) = Quantity::parse(text) {

@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::FieldErrors;
-use skiff::object::schema::custom::{Props, check_lists, settle, types_of, validate};
-use skiff::object::schema::decode_untyped;
+use skiff_object::FieldErrors;
+use skiff_object::schema::custom::{Props, check_lists, settle, types_of, validate};
+use skiff_object::schema::decode_untyped;
 
 // The first line is the schema, the rest is the object.
 fuzz_target!(|input: &[u8]| {

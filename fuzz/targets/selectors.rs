@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::selector::{LabelQuery, field_terms};
+use skiff_object::selector::{LabelQuery, field_terms};
 
 fuzz_target!(|text: &str| {
     if let Ok(query) = LabelQuery::parse(text) {

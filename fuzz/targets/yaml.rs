@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use skiff::object::codec::yaml;
-use skiff::object::schema::decode_untyped;
+use skiff_object::codec::yaml;
+use skiff_object::schema::decode_untyped;
 
 fuzz_target!(|text: &[u8]| {
     let _ = yaml::documents(text);

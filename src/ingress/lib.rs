@@ -25,6 +25,8 @@ mod settings;
 mod spelling;
 mod status;
 mod table;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod translate;

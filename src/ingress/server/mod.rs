@@ -13,7 +13,7 @@ mod headers;
 mod listeners;
 mod memory;
 mod pool;
-mod proxy_protocol;
+pub mod proxy_protocol;
 mod report;
 mod request;
 mod resolver;

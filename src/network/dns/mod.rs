@@ -9,7 +9,7 @@ mod corefile;
 pub mod feed;
 mod forward;
 mod hosts;
-mod message;
+pub mod message;
 pub mod resolver;
 mod rewrite;
 pub mod server;
