@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # tests/bench/ingress.sh BINARY - the ingress proxy against nginx, with the same backend, certificate and load.
 #
-# Runs in its own network namespace. Needs root, containerd, kubectl, nginx, wrk, curl, openssl and python3.
+# Runs in its own network namespace. Needs root, containerd, kubectl, nginx, wrk, curl, busybox, openssl and python3.
 # DURATION is the seconds of each load (4), ROUTES the number of Ingresses (1000).
 set -euo pipefail
 binary=$(realpath "${1:?usage: tests/bench/ingress.sh BINARY}")
-for program in containerd kubectl nginx wrk curl openssl python3; do
+for program in containerd kubectl nginx wrk curl busybox openssl python3; do
   command -v $program >/dev/null || { echo "$program is not installed" >&2; exit 1; }
 done
 [ "${2:-}" = isolated ] || exec unshare --net bash "$0" "$binary" isolated
@@ -23,7 +23,11 @@ stop() {
 trap stop EXIT
 
 row() { printf '| %-52s | %16s | %10s |\n' "$1" "$2" "${3:-}"; }
-rss() { awk '/^VmRSS/ { printf "%.1f MiB", $2 / 1024 }' "/proc/$server/status"; }
+# Of the server and its children, which share the executable's pages.
+pss() {
+  for pid in "$server" $(pgrep -P "$server" '^skiff-'); do cat "/proc/$pid/smaps_rollup"; done |
+    awk '/^Pss:/ { kib += $2 } END { printf "%.1f MiB", kib / 1024 }'
+}
 await() {
   for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done
   tail "$dir/log" >&2; echo "timed out: $*" >&2; exit 1
@@ -71,13 +75,16 @@ items:
    addressType: IPv4, ports: [{port: 8000}], endpoints: [{addresses: [$address]}]}
 EOF
 for url in https://localhost https://localhost:8443 http://127.0.0.1:8001/version; do await curl -f --cacert "$dir/crt" $url; done
+# Starts the other child too.
+await busybox nslookup -type=a web.default.svc.cluster.local 10.43.0.10
+sleep 10
 
 row what measured target
 row --- --- ---
-row "RSS of the server, 1 route" "$(rss)"
+row "PSS of the idle server and its children, 1 route" "$(pss)"
 python3 tests/bench/ingress_routes.py create "$routes"
 sleep 3
-row "RSS of the server, $routes routes" "$(rss)"
+row "the same, $routes routes" "$(pss)"
 for _ in 1 2 3; do
   load 8443 >>"$dir/nginx.rates"
   load 443 >>"$dir/skiff.rates"
