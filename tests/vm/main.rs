@@ -6,6 +6,7 @@
 //! on machines that are up, and leaves them running.
 
 mod cluster;
+mod containment;
 #[path = "../e2e/image.rs"]
 mod image;
 mod machine;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, image, offline, recovery, release};
+use super::{cluster, containment, image, offline, recovery, release};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -40,6 +40,13 @@ pub const STEPS: &[(&str, Step)] = &[
     ("upgrade_agent", recovery::upgrade_agent),
     ("full_disk", recovery::full_disk),
     ("lost_server", recovery::lost_server),
+    ("children", containment::install),
+    ("children_restart", containment::restart),
+    ("children_upgrade", containment::upgrade),
+    ("children_rollback", containment::rollback),
+    ("watchdog", containment::watchdog),
+    ("hostile_clients", containment::hostile_clients),
+    ("uninstall_children", containment::uninstall),
 ];
 
 fn install(m: &Machine) {
