@@ -85,8 +85,7 @@ pub struct RequestContext {
     pub method: Method,
     pub headers: HeaderMap,
     pub user: Arc<User>,
-    /// The flow control seat. A handler that continues after the response has started keeps it.
-    pub seat: Option<Seat>,
+    seat: Mutex<Option<Seat>>,
     /// The connection, if the client requested a protocol upgrade.
     pub upgrade: Option<OnUpgrade>,
 }
@@ -118,10 +117,15 @@ impl RequestContext {
             method: parts.method.clone(),
             headers: std::mem::take(&mut parts.headers),
             user: progress.user(),
-            seat,
+            seat: Mutex::new(seat),
             upgrade: parts.extensions.remove(),
             progress,
         }
+    }
+
+    /// The flow control seat, to keep it after the response has started, or to give it up early.
+    pub fn take_seat(&self) -> Option<Seat> {
+        self.seat.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     pub fn header(&self, name: impl header::AsHeaderName) -> &str {

@@ -10,27 +10,38 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
+use super::answer::Answer;
 use super::audit;
 use super::authz::MASTERS;
+use super::body;
+use super::context::RequestContext;
+use super::negotiate::{Format, Shape};
 use super::pipeline::Api;
 use skiff_base::clock::ClockRef;
 use skiff_base::expiring::Expiring;
 use skiff_base::service::compute;
-use skiff_base::turns::Turns;
+use skiff_base::turns::{Turn, Turns};
 use skiff_object::kind::{MUTATING_ADMISSION_POLICY_BINDING, VALIDATING_ADMISSION_POLICY_BINDING};
-use skiff_object::{Call, Key, User};
+use skiff_object::status::Details;
+use skiff_object::{Call, Encoding, Key, Reason, Status, User, Verb};
 use skiff_resources::Resource;
 use skiff_store::KeyRange;
 
 /// A smaller object takes a few milliseconds at most, unless CEL is involved.
 pub const LARGE_BYTES_MIN: usize = 64 * 1024;
-/// A request that has occupied a thread for this long was costly.
+/// A request that has computed for this long at a stretch was costly.
 const SLOW: Duration = Duration::from_millis(10);
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 const REMEMBERED_MAX: usize = 1024;
+/// Requests of one party that have given up their seat of priority and fairness.
+const SEATLESS_MAX: usize = 64;
+
+/// As the total of [`Turns`] that limit only each party.
+pub const UNLIMITED: usize = 1 << 24;
 
 pub struct CostlyRequests {
     turns: Turns,
+    seatless: Turns,
     /// The parties that have recently sent a slow request.
     slow: Mutex<Expiring<String, ()>>,
     clock: ClockRef,
@@ -38,7 +49,12 @@ pub struct CostlyRequests {
 
 impl CostlyRequests {
     pub fn new(clock: ClockRef) -> Self {
-        Self { turns: compute::turns(), slow: Mutex::new(Expiring::new(REMEMBERED_MAX)), clock }
+        Self {
+            turns: compute::turns(),
+            seatless: Turns::new(UNLIMITED, SEATLESS_MAX),
+            slow: Mutex::new(Expiring::new(REMEMBERED_MAX)),
+            clock,
+        }
     }
 
     /// Runs `work` where it is, and remembers if that was a mistake.
@@ -47,15 +63,26 @@ impl CostlyRequests {
             return work.await;
         }
         poll_fn(|context| {
-            let started = self.clock.elapsed();
+            let (started, used_before) = (self.clock.elapsed(), self.clock.thread_cpu_time());
             let polled = work.as_mut().poll(context);
             let now = self.clock.elapsed();
-            if now.saturating_sub(started) >= SLOW {
+
+            // Elapsed time alone would blame the victims of a busy machine.
+            if now.saturating_sub(started) >= SLOW && self.clock.thread_cpu_time().saturating_sub(used_before) >= SLOW {
                 self.slow().put(party(user).to_owned(), (), now + REMEMBERED_FOR, now);
             }
             polled
         })
         .await
+    }
+
+    /// A request that would wait behind those of its own party must not keep a seat from others. It gets this in exchange.
+    fn place_without_seat(&self, party: &str) -> Result<Option<Turn>, Status> {
+        if self.turns.demand(party) == 0 {
+            return Ok(None);
+        }
+        let refusal = || too_many(format!("{party} already has {SEATLESS_MAX} costly requests in progress"));
+        self.seatless.try_take(party).map(Some).ok_or_else(refusal)
     }
 
     fn was_slow(&self, user: &User) -> bool {
@@ -69,7 +96,7 @@ impl CostlyRequests {
 
 impl Api {
     /// Whether a call with a small body may be costly nevertheless. Administrators are trusted not to try.
-    pub(super) fn may_be_costly(&self, resource: &Resource, call: &Call) -> bool {
+    pub(super) fn may_be_costly(&self, resource: &Resource, call: &Call, format: Format) -> bool {
         if call.user.in_group(MASTERS) {
             return false;
         }
@@ -87,20 +114,38 @@ impl Api {
             resource.is_custom || (has_policies && !super::authz::is_node(&call.user))
         };
         self.costly.was_slow(&call.user)
+            || parses_collection(call.verb, format)
             || (!target.name.is_empty() && is_stored_large())
             || (!call.verb.is_read() && may_run_cel())
     }
 
-    pub(super) async fn run_costly<T: Send + 'static>(
+    pub(super) async fn run_costly(
         self: &Arc<Self>,
-        user: Arc<User>,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> T {
-        let turn = self.costly.turns.take(party(&user)).await;
-        let api = self.clone();
+        context: &RequestContext,
+        work: impl Future<Output = Result<Answer, Status>> + Send + 'static,
+    ) -> Result<Answer, Status> {
+        let (api, user, party) = (self.clone(), context.user.clone(), party(&context.user));
+        let place = self.costly.place_without_seat(party)?;
+        if place.is_some() {
+            drop(context.take_seat());
+        }
+
         let measured = async move { api.costly.measure(&user, std::pin::pin!(work)).await };
-        compute::poll(turn, audit::within(audit::current(), measured).boxed()).await
+        let answer =
+            compute::poll(&self.costly.turns, party, audit::within(audit::current(), measured).boxed()).await?;
+        // The response is in memory until the client has read it.
+        Ok(if place.is_some() { answer.map(|body| body::holding(body, place)) } else { answer })
     }
+}
+
+pub fn too_many(message: String) -> Status {
+    Status::new(Reason::TooManyRequests, message).with_details(Details { retry_after_seconds: 1, ..Details::default() })
+}
+
+/// Only a list in compact JSON is streamed from the stored bytes.
+fn parses_collection(verb: Verb, format: Format) -> bool {
+    let is_streamed = format.encoding == Encoding::Json && !format.pretty && format.shape != Shape::Table;
+    verb == Verb::DeleteCollection || (verb == Verb::List && !is_streamed)
 }
 
 /// Who shares limits with `user`. A tenant can create any number of service accounts, so those of a namespace are one party.
@@ -121,7 +166,33 @@ mod tests {
     use std::pin::pin;
 
     use super::*;
-    use skiff_base::clock::ManualClock;
+    use skiff_base::clock::{ManualClock, SystemClock};
+
+    #[test]
+    fn a_party_that_queues_gives_up_its_seats_up_to_a_limit() {
+        let costly = CostlyRequests::new(ManualClock::starting_at(0));
+        let _running = costly.turns.try_take("greedy").unwrap();
+        let places: Vec<_> = (0..SEATLESS_MAX).map(|_| costly.place_without_seat("greedy").unwrap()).collect();
+
+        assert!(places.iter().all(Option::is_some));
+        assert_eq!(costly.place_without_seat("greedy").err().unwrap().code(), 429);
+        assert!(costly.place_without_seat("other").unwrap().is_none());
+    }
+
+    #[test]
+    fn lists_are_costly_unless_they_are_streamed() {
+        let (yaml, table) =
+            (Format { encoding: Encoding::Yaml, ..Format::JSON }, Format { shape: Shape::Table, ..Format::JSON });
+        assert_eq!([Format::JSON, yaml, table].map(|it| parses_collection(Verb::List, it)), [false, true, true]);
+        assert!(!parses_collection(Verb::Get, yaml));
+    }
+
+    #[tokio::test]
+    async fn a_request_whose_thread_does_not_run_is_not_slow() {
+        let (costly, user) = (CostlyRequests::new(SystemClock::shared()), User::service_account("a", "x"));
+        costly.measure(&user, pin!(async { std::thread::sleep(2 * SLOW) })).await;
+        assert!(!costly.was_slow(&user));
+    }
 
     #[tokio::test]
     async fn a_slow_request_marks_the_accounts_of_its_namespace_for_a_while() {

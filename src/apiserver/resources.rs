@@ -55,12 +55,12 @@ pub async fn serve(api: &Arc<Api>, context: RequestContext, body: Body) -> Resul
         // A list is encoded while it is sent, which is most of its work.
         Verb::List => {
             let answer = api.handle_resource(&context, resource, Verb::List, Bytes::new()).await?;
-            Ok(answer.map(|body| body::holding(body, context.seat)))
+            Ok(answer.map(|body| body::holding(body, context.take_seat())))
         }
         Verb::Get => api.handle_resource(&context, resource, Verb::Get, Bytes::new()).await,
         verb => {
             let write = async {
-                let (bytes, _turn) = api.uploads.read(&context.user, body).await?;
+                let (bytes, _turn) = api.uploads.read(&context.user, body, || drop(context.take_seat())).await?;
                 api.write_or_forward(&context, resource, verb, bytes).await
             };
             Box::pin(write).await
@@ -119,11 +119,11 @@ impl Api {
         // An invalid `includeObject` is reported only after the request has run.
         let late_error = include.err();
 
-        if is_large || self.may_be_costly(&view.resource, &call) {
+        if is_large || self.may_be_costly(&view.resource, &call, view.format) {
             let api = self.clone();
             // Boxed, so that other requests do not pay for the size of these futures.
             let work = Box::pin(async move { api.respond(call, view, late_error).await });
-            return Box::pin(self.run_costly(context.user.clone(), work)).await;
+            return Box::pin(self.run_costly(context, work)).await;
         }
         self.costly.measure(&context.user, pin!(self.respond(call, view, late_error))).await
     }

@@ -67,16 +67,17 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
     let mut writer = Writer { view, columns_sent: false };
     let api_clock = api.clone();
     let watching = api.flow.estimates().watching(&context.line);
-    let frames = InitializingWatch { events: api.watch_authorized(call)?, seat: context.seat }.map(move |event| {
-        let _held = (&watching, &counted);
-        if writer.view.format.shape == Shape::Table {
-            writer.view.now = api_clock.now();
-        }
-        let frame = writer.event(event);
-        sent.add(1);
-        sizes.observe_number(frame.len() as f64);
-        frame
-    });
+    let frames =
+        InitializingWatch { events: api.watch_authorized(call)?, seat: context.take_seat() }.map(move |event| {
+            let _held = (&watching, &counted);
+            if writer.view.format.shape == Shape::Table {
+                writer.view.now = api_clock.now();
+            }
+            let frame = writer.event(event);
+            sent.add(1);
+            sizes.observe_number(frame.len() as f64);
+            frame
+        });
     let chunks = Joined(frames.fuse());
     let content_type = match format.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch".into(),

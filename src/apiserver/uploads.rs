@@ -1,6 +1,6 @@
 //! Reads the bodies of writes. Only a few large or slow ones are in memory at a time, and users take turns.
 //!
-//! A request keeps its seat of priority and fairness while it waits here, so a user may have only so many waiting.
+//! Such a request gives up its seat of priority and fairness, which others need. Instead, a user may have only so many.
 
 use std::time::Duration;
 
@@ -11,10 +11,9 @@ use http_body_util::BodyExt;
 use super::answer::{BODY_BYTES_MAX, too_large};
 use super::authz::MASTERS;
 use super::body::Body;
-use super::costly::{LARGE_BYTES_MIN, party};
+use super::costly::{LARGE_BYTES_MIN, party, too_many};
 use skiff_base::turns::{Turn, Turns};
-use skiff_object::status::Details;
-use skiff_object::{Reason, Status, User};
+use skiff_object::{Status, User};
 
 /// Bodies of up to 3 MiB each.
 const TURNS_MAX: usize = 16;
@@ -40,7 +39,12 @@ impl Default for Uploads {
 
 impl Uploads {
     /// The body, and the turn to keep for as long as it is in memory.
-    pub async fn read(&self, user: &User, body: Body) -> Result<(Bytes, Option<Turn>), Status> {
+    pub async fn read(
+        &self,
+        user: &User,
+        body: Body,
+        leave_seat: impl FnOnce(),
+    ) -> Result<(Bytes, Option<Turn>), Status> {
         let mut reader = Reader { body, first: Bytes::new(), joined: BytesMut::new() };
         let mut turn = None;
         if !user.in_group(MASTERS) {
@@ -49,6 +53,7 @@ impl Uploads {
             if is_complete {
                 return Ok((reader.finish(), None));
             }
+            leave_seat();
             turn = Some(self.take_turn(party(user)).await?);
         }
 
@@ -60,9 +65,9 @@ impl Uploads {
 
     async fn take_turn(&self, party: &str) -> Result<Turn, Status> {
         if self.0.demand(party) >= DEMAND_PER_USER_MAX {
-            let message = format!("{party} already has {DEMAND_PER_USER_MAX} large or slow writes in progress");
-            let details = Details { retry_after_seconds: 1, ..Details::default() };
-            return Err(Status::new(Reason::TooManyRequests, message).with_details(details));
+            return Err(too_many(format!(
+                "{party} already has {DEMAND_PER_USER_MAX} large or slow writes in progress"
+            )));
         }
         Ok(self.0.take(party).await)
     }
@@ -107,12 +112,12 @@ mod tests {
     #[tokio::test]
     async fn bodies_are_joined_up_to_the_limit() {
         let (uploads, user) = (Uploads::default(), User::service_account("a", "x"));
-        let (small, turn) = uploads.read(&user, chunks(3, 2)).await.unwrap();
+        let (small, turn) = uploads.read(&user, chunks(3, 2), || ()).await.unwrap();
         assert_eq!((&small[..], turn.is_some()), (&[0, 0, 1, 1, 2, 2][..], false));
 
-        let (large, turn) = uploads.read(&user, chunks(3, 1 << 20)).await.unwrap();
+        let (large, turn) = uploads.read(&user, chunks(3, 1 << 20), || ()).await.unwrap();
         assert_eq!((large.len(), turn.is_some()), (BODY_BYTES_MAX, true));
-        assert_eq!(uploads.read(&user, chunks(4, 1 << 20)).await.err().unwrap().code(), 413);
+        assert_eq!(uploads.read(&user, chunks(4, 1 << 20), || ()).await.err().unwrap().code(), 413);
     }
 
     #[tokio::test(start_paused = true)]
@@ -120,12 +125,13 @@ mod tests {
         let uploads = Uploads::default();
         let accounts: Vec<_> = (0..40).map(|number| User::service_account("a", &number.to_string())).collect();
         let endless = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
-        let mut stalled: stream::FuturesUnordered<_> = accounts.iter().map(|it| uploads.read(it, endless())).collect();
+        let mut stalled: stream::FuturesUnordered<_> =
+            accounts.iter().map(|it| uploads.read(it, endless(), || ())).collect();
 
         for _ in DEMAND_PER_USER_MAX..accounts.len() {
             assert_eq!(stalled.next().await.unwrap().err().unwrap().code(), 429);
         }
         let other = User::service_account("b", "x");
-        assert!(uploads.read(&other, chunks(2, 1 << 20)).now_or_never().unwrap().is_ok());
+        assert!(uploads.read(&other, chunks(2, 1 << 20), || ()).now_or_never().unwrap().is_ok());
     }
 }

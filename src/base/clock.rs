@@ -19,6 +19,11 @@ pub trait Clock: Send + Sync + 'static {
     /// Monotonic time since an arbitrary moment.
     fn elapsed(&self) -> Duration;
 
+    /// The CPU time that this thread has used. The system's clock needs a system call for it.
+    fn thread_cpu_time(&self) -> Duration {
+        self.elapsed()
+    }
+
     /// Returns when the wall clock is set after the call, or the machine resumes from sleep. The default implementation
     /// never returns.
     fn set(&self) -> BoxFuture<'static, ()> {
@@ -47,6 +52,10 @@ impl Clock for SystemClock {
 
     fn elapsed(&self) -> Duration {
         self.0.elapsed()
+    }
+
+    fn thread_cpu_time(&self) -> Duration {
+        nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or_else(|_| self.elapsed(), Duration::from)
     }
 
     fn set(&self) -> BoxFuture<'static, ()> {

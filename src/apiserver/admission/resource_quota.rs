@@ -32,7 +32,7 @@ impl Api {
             return self.propose(command).await;
         }
         // Serialize: concurrent writes would update the same quotas, and all but one would conflict.
-        let _turn = self.quota_turn.lock().await;
+        let _turn = self.quota_turns.take(resolved.namespace()).await;
         for _ in 0..ATTEMPTS_MAX {
             let mut command = command.clone();
             command.writes.extend(self.charges(resolved, operation, old, new)?);

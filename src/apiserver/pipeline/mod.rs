@@ -27,6 +27,7 @@ use futures_util::future::BoxFuture;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::{self, RandRef};
 use skiff_base::service::Scope;
+use skiff_base::turns::Turns;
 use skiff_object::schema::decode_untyped;
 use skiff_object::{Answer, Call, ObjectRef, Reason, Status, Timestamp, Tree, TreePath, Verb};
 use skiff_resources::{Registry, Resource};
@@ -42,7 +43,7 @@ use super::alloc::Allocator;
 use super::audit::{self, Audit};
 use super::authn::Authn;
 use super::authz::{AuthorizationAttributes, Authz, Decision, ResourceRef, StoredPolicies};
-use super::costly::CostlyRequests;
+use super::costly::{CostlyRequests, UNLIMITED};
 use super::crd::CustomView;
 use super::extension::Extension;
 use super::flow::Flow;
@@ -89,8 +90,8 @@ pub struct Api {
     pub descriptions: DescriptionCache,
     pub(super) costly: CostlyRequests,
     pub(super) uploads: Uploads,
-    /// Serializes writes that are charged to quotas.
-    pub(super) quota_turn: tokio::sync::Mutex<()>,
+    /// Serializes writes that are charged to the quotas of a namespace.
+    pub(super) quota_turns: Turns,
     /// skiff-specific endpoints. Set once at startup.
     pub extension: OnceLock<Arc<dyn Extension>>,
     /// Resource usage of nodes and pods, if the built-in metrics API is enabled.
@@ -144,7 +145,7 @@ impl Api {
             descriptions: DescriptionCache::default(),
             costly: CostlyRequests::new(clock.clone()),
             uploads: Uploads::default(),
-            quota_turn: tokio::sync::Mutex::default(),
+            quota_turns: Turns::new(UNLIMITED, 1),
             extension: OnceLock::new(),
             usage: OnceLock::new(),
             leader_forwarder: OnceLock::new(),

@@ -48,18 +48,16 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 
 /// Runs a future that computes for long between its awaits. If the caller is cancelled, it ends at its next await.
 ///
-/// `turn` is dropped when the future first waits: it may hold a lock by then that other parties need.
-pub async fn poll<T: Send + 'static>(turn: impl Send + 'static, mut work: BoxFuture<'static, T>) -> T {
+/// Each poll takes a turn of `party`. None is held while the future waits, perhaps for a lock of another party.
+pub async fn poll<T: Send + 'static>(turns: &Turns, party: &str, mut work: BoxFuture<'static, T>) -> T {
     // With a single thread the clock may be simulated, and would run ahead of other threads.
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
-        drop(turn);
         return work.await;
     }
 
     let wakeup = Arc::new(Wakeup(Notify::new()));
-    let mut turn = Some(turn);
     loop {
-        let (turn, waker, runtime) = (turn.take(), Waker::from(wakeup.clone()), Handle::current());
+        let (turn, waker, runtime) = (turns.take(party).await, Waker::from(wakeup.clone()), Handle::current());
         let polled;
         (polled, work) = run(move || {
             // Timers, sockets and tasks belong to the caller's runtime.
@@ -111,22 +109,42 @@ mod tests {
             (may_finish.recv_timeout(Duration::from_secs(30)), getpriority_process(None).unwrap())
         };
 
-        let (finished, niceness) = tokio::spawn(poll((), computation.boxed())).await.unwrap();
+        let (finished, niceness) =
+            tokio::spawn(async { poll(&turns(), "a", computation.boxed()).await }).await.unwrap();
         assert_eq!(finished, Ok(()));
         assert_eq!(niceness, (getpriority_process(Some(getpid())).unwrap() + NICENESS).min(19));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn work_is_dropped_with_its_caller() {
-        let ((turn, turn_ended), (alive, ended)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+        let ((started, has_started), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
         let work = async move {
             let _alive = alive;
+            started.send(()).unwrap();
             std::future::pending::<()>().await;
         };
-        let caller = tokio::spawn(poll(turn, work.boxed()));
+        let caller = tokio::spawn(async { poll(&turns(), "a", work.boxed()).await });
 
-        assert!(turn_ended.await.is_err());
+        has_started.await.unwrap();
         caller.abort();
         assert!(ended.await.is_err());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn every_poll_has_a_turn_and_a_waiting_future_has_none() {
+        let turns = Arc::new(Turns::new(1, 1));
+        let ((started, has_started), (resume, resumed)) = (oneshot::channel(), oneshot::channel());
+        let (inner, outer) = (turns.clone(), turns.clone());
+        let work = async move {
+            started.send(()).unwrap();
+            resumed.await.unwrap();
+            inner.try_take("b").is_none()
+        };
+        let caller = tokio::spawn(async move { poll(&outer, "a", work.boxed()).await });
+
+        has_started.await.unwrap();
+        drop(turns.take("b").await);
+        resume.send(()).unwrap();
+        assert!(caller.await.unwrap(), "the second poll had no turn");
     }
 }
