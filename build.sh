@@ -85,7 +85,7 @@ elif is_for_release; then
 
     # Named after its content: cargo rebuilds when the profile changes.
     profile=$trained/$(cksum <"$recorded" | cut -d ' ' -f 1).profdata
-    cp "$recorded" "$profile"
+    [ -f "$profile" ] || cp "$recorded" "$profile"
     flags="$flags -C profile-use=$profile"
 fi
 
