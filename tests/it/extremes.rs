@@ -59,7 +59,7 @@ async fn extreme_values_cause_no_panic() {
         for Leaf { object, path, values } in &leaves {
             let value = values[rand.next_u64() as usize % values.len()];
             let mut changed = objects[*object].clone();
-            *path.iter().fold(&mut changed, child) = serde_json::from_str(value).unwrap();
+            *path.iter().map(String::as_str).fold(&mut changed, child) = serde_json::from_str(value).unwrap();
             let Ok(valid) = validate(&world, changed).await else { continue };
 
             accepted += 1;
@@ -124,10 +124,10 @@ fn collection(tree: &Tree) -> String {
     format!("/{root}/{}{namespace}/{}", kind.api_version(), kind.plural)
 }
 
-fn child<'a>(tree: &'a mut Tree, step: &String) -> &'a mut Tree {
+fn child<'a>(tree: &'a mut Tree, step: &str) -> &'a mut Tree {
     match tree {
         Tree::Array(items) => &mut items[step.parse::<usize>().unwrap()],
-        object => &mut object[step.as_str()],
+        object => &mut object[step],
     }
 }
 
