@@ -19,6 +19,7 @@ use tokio::time::{Instant, interval, timeout};
 
 use super::channel::{self, Frame, Message, Receiver};
 use super::{Endpoint, Entry, Kind, Launch, Options, host_files, lock, sandbox};
+use crate::rand::SystemRand;
 use crate::service::{OwnedScope, Scope};
 use crate::telemetry::{self, LogSettings};
 
@@ -139,6 +140,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
     // The number of cores is read from the files of the cgroup.
     let mut builder = if kind.uses_all_cores { Builder::new_multi_thread() } else { Builder::new_current_thread() };
     builder.worker_threads(crate::service::compute::cores()).enable_all();
+    open_random_sources();
     prepare();
 
     let lacking = sandbox::enter(kind, &options)?;
@@ -157,6 +159,13 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
     });
     runtime.shutdown_background();
     served
+}
+
+/// In a static binary, `getrandom` cannot look up libc's function, and keeps `/dev/urandom` open from its first use on.
+/// We and hickory use different versions of that crate.
+fn open_random_sources() {
+    SystemRand::shared().next_u64();
+    std::hint::black_box(hickory_resolver::proto::op::Message::query());
 }
 
 impl ResidentMemory {
