@@ -76,7 +76,7 @@ items:
 EOF
 for url in https://localhost https://localhost:8443 http://127.0.0.1:8001/version; do await curl -f --cacert "$dir/crt" $url; done
 # Starts the other child too.
-await busybox nslookup -type=a web.default.svc.cluster.local 10.43.0.10
+await timeout 1 busybox nslookup -type=a web.default.svc.cluster.local 10.43.0.10
 sleep 10
 
 row what measured target
