@@ -26,7 +26,8 @@ use self::pool::{Pool, Slot};
 use crate::memory;
 use crate::metrics::metrics;
 
-pub const PER_SOURCE_DEFAULT: usize = 512;
+/// Handshakes count, and all clients behind a NAT reconnect at once after a restart.
+pub const PER_SOURCE_DEFAULT: usize = 2_048;
 const ANONYMOUS_MAX: usize = 2_048;
 const ANONYMOUS_BYTES_MAX: usize = 32 << 20;
 const USERS_MAX: usize = 10_000;
