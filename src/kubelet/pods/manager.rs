@@ -329,7 +329,7 @@ impl Pods {
     fn gone(&self, key: &Key, kept_uid: Option<&str>) {
         for worker in self.lock().values() {
             if worker.key == *key && kept_uid != Some(uid_of(worker).as_str()) {
-                worker.handle.updates.send_modify(|update| update.is_gone = true);
+                worker.handle.updates.send_modify(PodUpdate::mark_gone);
             }
         }
     }
@@ -338,7 +338,7 @@ impl Pods {
     fn end_deleted(&self) {
         let live = self.live_uids();
         for (_, worker) in self.lock().iter().filter(|(uid, _)| !live.contains(*uid)) {
-            worker.handle.updates.send_modify(|update| update.is_gone = true);
+            worker.handle.updates.send_modify(PodUpdate::mark_gone);
         }
     }
 

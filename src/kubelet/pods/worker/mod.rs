@@ -56,6 +56,14 @@ pub struct PodUpdate {
 }
 
 impl PodUpdate {
+    /// A pod that disappears while it terminates was deleted by force. The update that says so may have been skipped.
+    pub fn mark_gone(&mut self) {
+        self.is_gone = true;
+        if self.pod.metadata.is_deleting() {
+            Arc::make_mut(&mut self.pod).metadata.deletion_grace_period_seconds = Some(0);
+        }
+    }
+
     /// Whether the pod counts as active.
     pub fn takes_room(&self) -> bool {
         !self.is_gone && self.rejected.is_none() && !self.pod.is_terminal()
