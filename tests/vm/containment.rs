@@ -82,7 +82,9 @@ pub fn hostile_clients(m: &Machine) {
 
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&kubeconfig, m.run("sed s/127.0.0.1/10.77.0.1/ $KUBECONFIG")).unwrap();
-    let mut attack = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bench/hostile.py"));
+    // Outside the machines' network namespace, their address would be somebody else's.
+    let mut attack = Command::new("ip");
+    attack.args(["netns", "exec", "skiffvm"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bench/hostile.py"));
     attack.args(["--seconds=45", "--ingress-port=80", "--kubeconfig"]).arg(kubeconfig.path());
     let has_passed = attack.status().unwrap().success();
 
