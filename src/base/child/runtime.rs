@@ -165,7 +165,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
 /// We and hickory use different versions of that crate.
 fn open_random_sources() {
     SystemRand::shared().next_u64();
-    std::hint::black_box(hickory_resolver::proto::op::Message::query());
+    crate::resolver::seed_query_ids();
 }
 
 impl ResidentMemory {

@@ -13,7 +13,7 @@ use hickory_resolver::config::{NameServerConfig, ResolverOpts};
 use hickory_resolver::net::runtime::{DnsUdpSocket, RuntimeProvider, TokioHandle, TokioRuntimeProvider, TokioTime};
 use hickory_resolver::net::xfer::FirstAnswer;
 use hickory_resolver::net::{DnsError, DnsHandle, NetError};
-use hickory_resolver::proto::op::{DnsRequestOptions, Query, ResponseCode};
+use hickory_resolver::proto::op::{DnsRequestOptions, Message, Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
 use tokio::net::UdpSocket;
@@ -131,4 +131,9 @@ impl DnsUdpSocket for ConnectedUdp {
     fn poll_send_to(&self, cx: &mut Context<'_>, buffer: &[u8], _server: SocketAddr) -> Poll<io::Result<usize>> {
         self.0.poll_send(cx, buffer)
     }
+}
+
+/// Makes hickory use its random number generator, which opens its source then.
+pub fn seed_query_ids() {
+    std::hint::black_box(Message::query());
 }
