@@ -35,7 +35,8 @@ fn leaves<'a>(tree: &'a mut Tree, found: &mut Vec<&'a mut Tree>) {
 
 fn mutate(leaf: &mut Tree) {
     let mut bytes = leaf.as_str().map_or_else(|| leaf.to_string(), str::to_owned).into_bytes();
-    let (len, len_max) = (bytes.len(), bytes.len() + 64);
+    let len = bytes.len();
+    let len_max = bytes.len() + 64;
     bytes.resize(len_max, 0);
     let len = fuzzer_mutate(&mut bytes, len, len_max);
     match leaf {

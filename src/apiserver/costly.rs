@@ -36,9 +36,6 @@ const REMEMBERED_MAX: usize = 1024;
 /// Requests of one party that have given up their seat of priority and fairness.
 const SEATLESS_MAX: usize = 64;
 
-/// As the total of [`Turns`] that limit only each party.
-pub const UNLIMITED: usize = 1 << 24;
-
 pub struct CostlyRequests {
     turns: Turns,
     seatless: Turns,
@@ -51,7 +48,7 @@ impl CostlyRequests {
     pub fn new(clock: ClockRef) -> Self {
         Self {
             turns: compute::turns(),
-            seatless: Turns::new(UNLIMITED, SEATLESS_MAX),
+            seatless: Turns::for_each(SEATLESS_MAX),
             slow: Mutex::new(Expiring::new(REMEMBERED_MAX)),
             clock,
         }
@@ -63,7 +60,8 @@ impl CostlyRequests {
             return work.await;
         }
         poll_fn(|context| {
-            let (started, used_before) = (self.clock.elapsed(), self.clock.thread_cpu_time());
+            let started = self.clock.elapsed();
+            let used_before = self.clock.thread_cpu_time();
             let polled = work.as_mut().poll(context);
             let now = self.clock.elapsed();
 
@@ -100,7 +98,8 @@ impl Api {
         if call.user.in_group(MASTERS) {
             return false;
         }
-        let (state, target) = (self.state(), &call.target);
+        let state = self.state();
+        let target = &call.target;
         let is_stored_large = || {
             let namespace = if resource.is_namespaced() { target.namespace.as_str() } else { "" };
             let stored = state.get(&Key::new(&resource.stored_as, namespace, &target.name));
@@ -124,7 +123,9 @@ impl Api {
         context: &RequestContext,
         work: impl Future<Output = Result<Answer, Status>> + Send + 'static,
     ) -> Result<Answer, Status> {
-        let (api, user, party) = (self.clone(), context.user.clone(), party(&context.user));
+        let api = self.clone();
+        let user = context.user.clone();
+        let party = party(&context.user);
         let place = self.costly.place_without_seat(party)?;
         if place.is_some() {
             drop(context.take_seat());
@@ -189,7 +190,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_whose_thread_does_not_run_is_not_slow() {
-        let (costly, user) = (CostlyRequests::new(SystemClock::shared()), User::service_account("a", "x"));
+        let costly = CostlyRequests::new(SystemClock::shared());
+        let user = User::service_account("a", "x");
         costly.measure(&user, pin!(async { std::thread::sleep(2 * SLOW) })).await;
         assert!(!costly.was_slow(&user));
     }

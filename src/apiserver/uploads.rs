@@ -111,7 +111,8 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_are_joined_up_to_the_limit() {
-        let (uploads, user) = (Uploads::default(), User::service_account("a", "x"));
+        let uploads = Uploads::default();
+        let user = User::service_account("a", "x");
         let (small, turn) = uploads.read(&user, chunks(3, 2), || ()).await.unwrap();
         assert_eq!((&small[..], turn.is_some()), (&[0, 0, 1, 1, 2, 2][..], false));
 

@@ -26,6 +26,11 @@ impl Turns {
         Self { shared: Arc::new(Semaphore::new(total_max)), each_max, parties: Mutex::default() }
     }
 
+    /// Limits only each party.
+    pub fn for_each(each_max: usize) -> Self {
+        Self::new(Semaphore::MAX_PERMITS, each_max)
+    }
+
     /// Cancel-safe.
     pub async fn take(&self, party: &str) -> Turn {
         let own = self.semaphore_of(party).acquire_owned().await.expect("it is never closed");

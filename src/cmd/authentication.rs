@@ -28,7 +28,8 @@ pub fn start(
     issuers.follow(&issuer_tasks);
     api.authn.set_issuers(issuers);
     let Some((path, text)) = authentication.file.clone() else { return Ok(()) };
-    let (api, own_issuers) = (api.clone(), own_issuers.to_vec());
+    let api = api.clone();
+    let own_issuers = own_issuers.to_vec();
     let reloader = AuthenticationReloader { api, own_issuers, scope: scope.clone(), issuer_tasks, text };
     scope.supervise_with("authentication configuration", (reloader, path), |(reloader, path)| {
         Box::pin(async {

@@ -277,7 +277,9 @@ impl NetworkPlan {
             return self.start_dns(scope, api.cache);
         }
         let pod_cidrs = self.pod_cidrs(&api.cache, failure).await;
-        let (plan, now, cidrs) = (self, &ips, &pod_cidrs);
+        let plan = self;
+        let now = &ips;
+        let cidrs = &pod_cidrs;
         let set_up = || async move {
             let ips = now.borrow().clone();
             PodNetwork::set_up(plan.config(cidrs), overlay::pod_mtu(&plan.overlay, &ips).await).await

@@ -77,7 +77,8 @@ impl Setup {
     }
 
     fn settings(&self) -> Settings {
-        let (node, cluster_domain) = (self.node.clone(), self.cluster_domain.clone());
+        let node = self.node.clone();
+        let cluster_domain = self.cluster_domain.clone();
         Settings { node, cluster_domain, pod_networks: self.pod_networks.clone() }
     }
 

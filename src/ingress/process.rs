@@ -104,7 +104,8 @@ impl Service for Proxy {
     fn apply(&mut self, update: Update) -> BoxFuture<'_, ()> {
         Box::pin(async {
             // Compiling expressions and parsing certificates must not hold up requests.
-            let (mut tables, settings) = (std::mem::take(&mut self.tables), self.settings.clone());
+            let mut tables = std::mem::take(&mut self.tables);
+            let settings = self.settings.clone();
             let table;
             (table, self.tables) = Scope::blocking(move || (tables.next(&update, &settings), tables)).await;
             self.listeners.serve(table);

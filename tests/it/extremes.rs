@@ -44,8 +44,10 @@ struct Leaf {
 #[tokio::test]
 async fn extreme_values_cause_no_panic() {
     let seed = std::env::var("SKIFF_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let (world, rand) = (world().await, SystemRand::seeded(seed));
-    let (mut objects, mut leaves) = (cluster(&world).await, Vec::new());
+    let world = world().await;
+    let rand = SystemRand::seeded(seed);
+    let mut objects = cluster(&world).await;
+    let mut leaves = Vec::new();
     for (object, tree) in objects.iter().enumerate() {
         let schema = builtin().kind(tree.text("apiVersion"), tree.text("kind")).unwrap();
         find_leaves(schema, Some(tree), &mut Vec::new(), &mut |path, values| {
@@ -53,7 +55,8 @@ async fn extreme_values_cause_no_panic() {
         });
     }
 
-    let (mut accepted, mut failures) = (0, Vec::new());
+    let mut accepted = 0;
+    let mut failures = Vec::new();
     for _ in 0..ROUNDS {
         leaves.sort_by_cached_key(|_| rand.next_u64());
         for Leaf { object, path, values } in &leaves {
@@ -92,7 +95,8 @@ async fn cluster(world: &World) -> Vec<Tree> {
 
 /// The object as the API would store it, or why it would not.
 async fn validate(world: &World, mut tree: Tree) -> Result<Tree, Tree> {
-    let (path, name) = (collection(&tree), tree.text("metadata.name").to_owned());
+    let path = collection(&tree);
+    let name = tree.text("metadata.name").to_owned();
     let send = async |line: String, body| match world.send(&line, body).await {
         (200..300, object) => Ok(object),
         (400..500, status) => Err(status),
@@ -190,7 +194,8 @@ fn run_components(trees: &[Tree]) {
 
 /// What the kubelet computes to start the pod, and for it while it runs, after a failure, and when it ends.
 fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
-    let (paths, features) = (Paths::of("/unused".as_ref()), Default::default());
+    let paths = Paths::of("/unused".as_ref());
+    let features = Default::default();
     admit::requests_of(&[pod, pod]);
     allocate::allocate(pod.clone(), &allocate::held_by_status(pod), &[pod], &Default::default());
     amounts::of_pod(&pod.spec);
@@ -220,8 +225,12 @@ fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
         for ending in [None, Some(&Ending::Deleted), Some(&Ending::DeadlineExceeded)] {
             let memory = Memory::default();
             let steps = plan::next_steps(pod, ending, &seen, &memory, now);
-            let (seen, memory, steps) = (&seen, &memory, &steps);
-            let (pending, host_ips, runtime) = (None, &[][..], "containerd");
+            let seen = &seen;
+            let memory = &memory;
+            let steps = &steps;
+            let pending = None;
+            let host_ips = &[][..];
+            let runtime = "containerd";
             let start_time = pod.start_time().unwrap_or(now);
             status::status_of(&status::Facts {
                 pod,

@@ -43,7 +43,7 @@ use super::alloc::Allocator;
 use super::audit::{self, Audit};
 use super::authn::Authn;
 use super::authz::{AuthorizationAttributes, Authz, Decision, ResourceRef, StoredPolicies};
-use super::costly::{CostlyRequests, UNLIMITED};
+use super::costly::CostlyRequests;
 use super::crd::CustomView;
 use super::extension::Extension;
 use super::flow::Flow;
@@ -145,7 +145,7 @@ impl Api {
             descriptions: DescriptionCache::default(),
             costly: CostlyRequests::new(clock.clone()),
             uploads: Uploads::default(),
-            quota_turns: Turns::new(UNLIMITED, 1),
+            quota_turns: Turns::for_each(1),
             extension: OnceLock::new(),
             usage: OnceLock::new(),
             leader_forwarder: OnceLock::new(),

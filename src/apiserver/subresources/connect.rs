@@ -91,7 +91,8 @@ pub async fn serve(
     mut context: RequestContext,
     body: Body,
 ) -> Result<Answer, Status> {
-    let (upgrade, seat) = (context.upgrade.take(), context.take_seat());
+    let upgrade = context.upgrade.take();
+    let seat = context.take_seat();
     let context = &context;
     create::check(api, connect, context).await?;
     // The backend's response is relayed unchanged, without admission warnings.

@@ -158,7 +158,8 @@ impl Receiver {
 
     fn parse(&mut self) -> io::Result<Option<Frame>> {
         while let Some(mut lengths) = self.buffer.get(..LENGTHS_BYTES) {
-            let (message_len, payload_len) = (lengths.get_u32() as usize, lengths.get_u32() as usize);
+            let message_len = lengths.get_u32() as usize;
+            let payload_len = lengths.get_u32() as usize;
             if message_len > MESSAGE_BYTES_MAX || payload_len > PAYLOAD_BYTES_MAX {
                 return Err(invalid("a message is too large"));
             }
@@ -167,7 +168,8 @@ impl Receiver {
 
             // Copied, so that a small entry does not keep a large buffer.
             let (message, payload) = frame.split_at(message_len);
-            let (message, payload) = (serde_json::from_slice(message), Bytes::copy_from_slice(payload));
+            let message = serde_json::from_slice(message);
+            let payload = Bytes::copy_from_slice(payload);
             self.buffer.advance(frame_len);
             if self.buffer.is_empty() {
                 self.buffer = BytesMut::new();
@@ -202,7 +204,8 @@ mod tests {
     #[tokio::test]
     async fn sockets_and_large_payloads_arrive_in_order() {
         let (ours, theirs) = UnixStream::pair().unwrap();
-        let (mut sender, mut receiver) = (split(ours).0, split(theirs).1);
+        let mut sender = split(ours).0;
+        let mut receiver = split(theirs).1;
         let endpoint = Endpoint { protocol: Protocol::Udp, address: "127.0.0.1:0".parse().unwrap() };
         let sockets = [(); 2].map(|()| Arc::new(endpoint.bind().unwrap()));
 

@@ -140,7 +140,8 @@ mod tests {
     async fn a_port_is_open_while_it_is_wanted_and_free() {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, crate::test_port::reserve()));
         let wanted = BTreeSet::from([Endpoint { protocol: Protocol::Tcp, address }]);
-        let (mut sockets, errors) = (Sockets::default(), Cell::new(0));
+        let mut sockets = Sockets::default();
+        let errors = Cell::new(0);
         let mut other_server = TcpListener::bind(address).ok();
 
         while sockets.open.is_empty() {

@@ -48,7 +48,8 @@ pub async fn read(path: &Path) -> Bytes {
     };
 
     // One reader in a second asks. The others neither wait nor wake it.
-    let (mut received, mut is_stale) = (copies.subscribe(), false);
+    let mut received = copies.subscribe();
+    let mut is_stale = false;
     copies.send_if_modified(|copies| {
         if let Some(copy) = copies.get_mut(path).filter(|copy| copy.at.elapsed() >= FRESH_FOR) {
             (copy.at, is_stale) = (Instant::now(), true);

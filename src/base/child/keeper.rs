@@ -129,7 +129,8 @@ impl Keeper {
                 continue;
             }
             let greeting = timeout(GREETING_TIMEOUT, greeting(&mut process, &mut self.sockets)).await;
-            let (program, pid) = (self.setup.kind.program, process.pid());
+            let program = self.setup.kind.program;
+            let pid = process.pid();
             match greeting.unwrap_or_else(|late| Err(late.into())) {
                 Ok(endpoints) if self.current.is_none() && build.as_ref().is_ok_and(|it| process.has_build(it)) => {
                     tracing::info!(program, pid, "adopted a child process");
@@ -282,7 +283,8 @@ impl Keeper {
 
 impl Current {
     fn new(process: Process, endpoints: BTreeSet<Endpoint>) -> Self {
-        let (since, scrapes) = (Instant::now(), Vec::new());
+        let since = Instant::now();
+        let scrapes = Vec::new();
         Self { process, since, entries: None, endpoints, ping_due: since + PING_INTERVAL, awaits_ping: false, scrapes }
     }
 

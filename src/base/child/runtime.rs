@@ -152,7 +152,8 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
     let served = runtime.block_on(async {
         let scope = Scope::root("child");
         let service = start(Context { scope: scope.clone(), settings, memory })?;
-        let (sockets, orphaned_at) = (BTreeMap::new(), Instant::now());
+        let sockets = BTreeMap::new();
+        let orphaned_at = Instant::now();
         let child =
             Child { options, dir, scope, service, sockets, parent: None, orphaned_at, foreign_checks: 0, end_by: None };
         child.run(control.try_into()?).await
@@ -179,7 +180,8 @@ impl ResidentMemory {
         let mut text = [0; 128];
         let len = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
         let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse::<u64>);
-        let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+        let resident = pages.next()?.ok()?;
+        let shared = pages.next()?.ok()?;
         Some(resident.saturating_sub(shared) * self.page_bytes)
     }
 }

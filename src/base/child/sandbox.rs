@@ -89,7 +89,8 @@ fn become_user(id: u32) -> io::Result<()> {
     }
 
     // With libc, which changes all threads: the allocator has started one.
-    let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
+    let uid = Uid::from_raw(id);
+    let gid = Gid::from_raw(id);
     unistd::setgroups(&[])?;
     unistd::setresgid(gid, gid, gid)?;
     Ok(unistd::setresuid(uid, uid, uid)?)

@@ -69,7 +69,8 @@ fn neither_anonymous_clients_nor_users_displace_members() {
 #[test]
 fn bytes_come_from_the_source_that_holds_the_most() {
     let budget = budget(WhenFull::Refuse);
-    let (greedy, other) = (admit(&budget, "192.0.2.1"), admit(&budget, "192.0.2.2"));
+    let greedy = admit(&budget, "192.0.2.1");
+    let other = admit(&budget, "192.0.2.2");
     let held = greedy.begin_request(900).unwrap();
     assert!(greedy.begin_request(200).is_none());
     assert!(!is_closed(&greedy));
@@ -85,7 +86,8 @@ async fn an_unfinished_head_counts_until_the_client_authenticates() {
     let budget = budget(WhenFull::CloseOldest);
     let read =
         async |place: &Arc<Place>, len| place.meter(&vec![0; len][..]).read_to_end(&mut Vec::new()).await.unwrap();
-    let (user, anonymous) = (admit(&budget, "192.0.2.1"), admit(&budget, "192.0.2.1"));
+    let user = admit(&budget, "192.0.2.1");
+    let anonymous = admit(&budget, "192.0.2.1");
 
     read(&user, 600).await;
     user.identify(Class::User, Source::Account("u".into()));
@@ -102,7 +104,8 @@ async fn an_unfinished_head_counts_until_the_client_authenticates() {
 async fn idle_timeouts_depend_on_the_class_and_spare_running_requests() {
     let budget = budget(WhenFull::CloseOldest);
     let idle_secs = async |class, has_request: bool| {
-        let (place, started) = (admit(&budget, "192.0.2.1"), Instant::now());
+        let place = admit(&budget, "192.0.2.1");
+        let started = Instant::now();
         place.identify(class, Source::Account("u".into()));
         let _request = has_request.then(|| place.begin_request(0));
         let ended = tokio::time::timeout(Duration::from_secs(3_600), place.idle()).await;

@@ -57,7 +57,9 @@ pub async fn poll<T: Send + 'static>(turns: &Turns, party: &str, mut work: BoxFu
 
     let wakeup = Arc::new(Wakeup(Notify::new()));
     loop {
-        let (turn, waker, runtime) = (turns.take(party).await, Waker::from(wakeup.clone()), Handle::current());
+        let turn = turns.take(party).await;
+        let waker = Waker::from(wakeup.clone());
+        let runtime = Handle::current();
         let polled;
         (polled, work) = run(move || {
             // Timers, sockets and tasks belong to the caller's runtime.
@@ -117,7 +119,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn work_is_dropped_with_its_caller() {
-        let ((started, has_started), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        let (started, has_started) = oneshot::channel();
+        let (alive, ended) = oneshot::channel::<()>();
         let work = async move {
             let _alive = alive;
             started.send(()).unwrap();
@@ -133,8 +136,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn every_poll_has_a_turn_and_a_waiting_future_has_none() {
         let turns = Arc::new(Turns::new(1, 1));
-        let ((started, has_started), (resume, resumed)) = (oneshot::channel(), oneshot::channel());
-        let (inner, outer) = (turns.clone(), turns.clone());
+        let (started, has_started) = oneshot::channel();
+        let (resume, resumed) = oneshot::channel();
+        let inner = turns.clone();
+        let outer = turns.clone();
         let work = async move {
             started.send(()).unwrap();
             resumed.await.unwrap();

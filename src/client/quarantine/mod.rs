@@ -91,7 +91,8 @@ pub fn start_reporting(scope: &Scope, cache: Arc<Cache>, recorder: EventRecorder
 pub fn enter(component: &'static str, object: &ObjectRef) -> Option<Working> {
     let mut entry = None;
     if IS_ACTIVE.load(Relaxed) {
-        let (work, mut state) = (Work::on(component, object), lock());
+        let work = Work::on(component, object);
+        let mut state = lock();
         if state.suspects.is_skipped(&work) {
             if state.suspects.mark_reported(&work) {
                 state.unreported.push((component, object.clone()));
@@ -158,7 +159,8 @@ async fn report(cache: &Cache, recorder: &EventRecorder) {
             SKIPPED.with(&[component]).add(1);
 
             // Agents watch routes and policies in other caches.
-            let (snap, resource) = (cache.snapshot(), object.key().resource());
+            let snap = cache.snapshot();
+            let resource = object.key().resource();
             let of_gateways = || gateway::KINDS.into_iter().find(|kind| kind.is(resource));
             if let Some(kind) =
                 snap.kind_of(object.key()).or(skiff_object::Kind::built_in(resource).or_else(of_gateways))

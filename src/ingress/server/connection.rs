@@ -93,7 +93,8 @@ async fn handshake(
     }
     let no_route = || io::Error::other("no route for the address or the server name");
     let protocol = server.table.load().port(local).ok_or_else(no_route)?.protocol;
-    let (peer_text, port_text) = (headers::address(peer), local.port().into());
+    let peer_text = headers::address(peer);
+    let port_text = local.port().into();
     let mut connection = Connection { server, peer, local, peer_text, port_text, session: None, place };
     let hello = match protocol {
         PortProtocol::Http => return Ok((connection, Box::new(stream), None)),

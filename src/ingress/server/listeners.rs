@@ -41,7 +41,8 @@ impl Listeners {
 
     pub fn listen(&mut self, port: u16, socket: OwnedFd) -> io::Result<()> {
         let listener = TcpListener::from_std(socket.into())?;
-        let (accepting, connections) = (self.server.scope.owned_child("port"), self.server.scope.child("clients"));
+        let accepting = self.server.scope.owned_child("port");
+        let connections = self.server.scope.child("clients");
         let state = (self.server.clone(), connections.clone(), listener, port);
         accepting.supervise_with("accept", state, |(server, scope, listener, port)| {
             Box::pin(accept(server, scope, listener, *port))

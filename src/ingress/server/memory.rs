@@ -33,7 +33,8 @@ pub async fn guard(server: &Server, memory: &ResidentMemory) {
             && let Some(source) = server.budget.shed()
         {
             last_shed = Some((Instant::now(), bytes));
-            let (used, limit) = (bytes >> 20, memory.bytes_max >> 20);
+            let used = bytes >> 20;
+            let limit = memory.bytes_max >> 20;
             let message = format!(
                 "the ingress uses {used} of {limit} MiB and closes connections of {source}; see --child-memory-limit"
             );

@@ -45,7 +45,8 @@ pub fn add_error_metrics(page: &mut String) {
 }
 
 pub fn node_reference(node: &str) -> Reference {
-    let (name, uid) = (node.to_owned(), node.to_owned());
+    let name = node.to_owned();
+    let uid = node.to_owned();
     Reference { api_version: "v1".into(), kind: "Node".into(), name, uid, ..Reference::default() }
 }
 

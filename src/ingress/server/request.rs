@@ -39,7 +39,8 @@ pub async fn handle(
     // With header compression, a head can be a thousand times as large as what the client has sent.
     let head_bytes: usize = head.headers.values().map(|value| value.len() + HEADER_OVERHEAD_BYTES).sum();
     let mut record = RequestRecord::start(connection, REQUEST_BYTES + HEAD_COPIES * head_bytes);
-    let (mut effects, version) = (Effects::default(), head.version);
+    let mut effects = Effects::default();
+    let version = head.version;
     let is_grpc = head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     if record.in_flight.is_none() {
         return Ok(refuse(record, is_grpc));

@@ -89,7 +89,8 @@ impl Server {
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
         loop {
             let (tcp, _, place) = self.budget.accept(&listener).await;
-            let (server, acceptor) = (self.clone(), acceptor.clone());
+            let server = self.clone();
+            let acceptor = acceptor.clone();
             #[expect(clippy::disallowed_methods, reason = "one connection")]
             self.scope.spawn("kubelet connection", async move {
                 tokio::select! {

@@ -54,7 +54,8 @@ fn start(Context { scope, settings, .. }: Context) -> io::Result<Box<dyn Service
     let snapshot = Arc::new(ArcSwap::from_pointee(objects.snapshot()));
     let current = snapshot.clone();
     let resolver = Resolver::new(serde_json::from_value(settings)?, move || Snapshot::clone(&current.load()));
-    let (streams, listeners) = (Budget::new("dns", STREAMS), BTreeMap::new());
+    let streams = Budget::new("dns", STREAMS);
+    let listeners = BTreeMap::new();
     Ok(Box::new(Server { scope, objects, snapshot, configured: None, resolver, streams, listeners }))
 }
 
@@ -78,7 +79,8 @@ impl Service for Server {
 
     fn listen(&mut self, endpoint: Endpoint, socket: OwnedFd) -> io::Result<()> {
         let scope = self.scope.owned_child("listener");
-        let (resolver, tasks) = (self.resolver.clone(), scope.clone());
+        let resolver = self.resolver.clone();
+        let tasks = scope.clone();
         match endpoint.protocol {
             Protocol::Udp => {
                 let state = (resolver, Arc::new(UdpSocket::from_std(socket.into())?), tasks);
@@ -144,7 +146,8 @@ async fn serve_datagrams(resolver: &Arc<Resolver>, socket: &Arc<UdpSocket>, task
 async fn serve_streams(resolver: &Arc<Resolver>, listener: &TcpListener, streams: &Arc<Budget>, tasks: &Scope) {
     loop {
         let (stream, client, place) = streams.accept(listener).await;
-        let (resolver, scope) = (resolver.clone(), tasks.clone());
+        let resolver = resolver.clone();
+        let scope = tasks.clone();
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         tasks.spawn("dns-stream", async move {
             tokio::select! {

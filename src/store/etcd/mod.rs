@@ -121,7 +121,9 @@ impl Store {
         follower.publish_status();
         let time = follower.clock.clone();
         let (running, backoff) = (scope.clone(), handle.election_backoff.clone());
-        let (role, health_changes, cache) = (roles.subscribe(), health.subscribe(), watch_cache.clone());
+        let role = roles.subscribe();
+        let health_changes = health.subscribe();
+        let cache = watch_cache.clone();
         watch_cache.start(scope, metrics.clone(), time);
         scope.spawn_vital("etcd", async move {
             tokio::select! {
