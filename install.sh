@@ -927,7 +927,28 @@ for name in $services; do
     rm -f "/var/log/$name.log" "$etc_dir/$name.env" "$etc_dir/$name.run" "$etc_dir/$name.upgrade"
 done
 [ "$supervisor" = systemd ] && systemctl daemon-reload
-rm -rf "$data_dir"
+
+# Removes a tree, but nothing that is mounted in it. Not `rm --one-file-system`, which enters bind mounts.
+remove_tree() {
+    if [ ! -L "$1" ] && mount_points | below=$1/ awk 'index($0, ENVIRON["below"]) == 1 { found = 1 } END { exit !found }'; then
+        for entry in "$1"/* "$1"/.[!.]* "$1"/..?*; do
+            if mount_points | grep -qxF -- "$entry"; then
+                echo "[skiff] kept $entry: a file system is mounted there"
+            else
+                remove_tree "$entry"
+            fi
+        done
+    else
+        rm -rf "$1"
+    fi
+}
+mount_points() { awk '{ print $2 }' /proc/self/mounts | sed 's/\\/\\0/g' | while read -r point; do printf '%b\n' "$point"; done; }
+[ -r /proc/self/mounts ] || { echo "cannot read /proc/self/mounts, so $data_dir stays" >&2; exit 1; }
+if [ "$data_dir" = /var/lib/skiff ] && [ -L /var/lib/kubelet ]; then
+    case $(readlink /var/lib/kubelet) in skiff/agent/kubelet | "$data_dir/agent/kubelet") rm -f /var/lib/kubelet ;; esac
+fi
+# The mount table has no links in its paths.
+if parent=$(cd "$(dirname "$data_dir")" 2>/dev/null && pwd -P); then remove_tree "${parent%/}/$(basename "$data_dir")"; fi
 rm -f "$kubeconfig"
 if [ "$data_dir" = /var/lib/skiff ]; then rm -rf "$etc_dir" /var/log/pods /var/log/containers; fi
 rmdir "$etc_dir" /opt/containerd/bin /opt/containerd/lib /opt/containerd 2>/dev/null
