@@ -1,6 +1,7 @@
 //! Pod GC: pods that no kubelet will ever finish deleting.
 //!
-//! Those bound to a node that does not exist, and those deleted before they were bound.
+//! Those bound to a node that does not exist, deleted ones on a node that is out of service, and those deleted before they
+//! were bound.
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
@@ -20,9 +21,15 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn pods_of_lost_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let lost = change.before.as_ref().filter(|_| change.after.is_none());
+    let is_lost = change.after.as_ref().is_none_or(|node| is_off(&node.view::<Node>()));
+    let lost = change.latest().filter(|_| is_lost);
     let pods = lost.map(|node| snap.pods_on_node(node.key().name())).unwrap_or_default();
     pods.iter().map(|pod| pod.key().clone()).collect()
+}
+
+/// The taint alone is not enough: a kubelet that still reports would go on running the pod.
+fn is_off(node: &Node) -> bool {
+    node.is_out_of_service() && !node.is_ready()
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
@@ -36,7 +43,14 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         }
         return;
     }
-    if snap.find::<Node>("", &pod.spec.node_name).is_some() {
+    if let Some(node) = snap.find::<Node>("", &pod.spec.node_name) {
+        if pod.is_deleting() && is_off(&node) {
+            if !pod.is_terminal() {
+                let body = json!({"metadata": {"uid": pod.uid()}, "status": {"phase": "Failed"}});
+                plan.patch_status(&POD, pod.key(), PatchKind::Strategic, body);
+            }
+            delete_now(&pod, plan);
+        }
         return;
     }
     // The cache may see the pod before its node: confirm with the API server that the node does not exist.
@@ -91,5 +105,20 @@ mod tests {
         );
         check(&CONTROLLER, "pod web", expect![[""]]);
         check(&CONTROLLER, "pod web deleting metadata.deletionGracePeriodSeconds=0 finalizer=a/b", expect![[""]]);
+    }
+
+    #[test]
+    fn a_deleted_pod_is_removed_from_a_node_that_is_off_and_out_of_service() {
+        const TAINT: &str = r#"spec.taints=[{"key":"node.kubernetes.io/out-of-service","effect":"NoExecute"}]"#;
+        for (node, pod, is_removed) in [
+            (TAINT, "deleting", true),
+            (TAINT, "", false),
+            ("", "deleting", false),
+            (&format!("{TAINT} ready"), "deleting", false),
+        ] {
+            let situation = format!("node n1 {node}\n pod p node=n1 {pod}");
+            let plan = crate::testing::plan_of(&CONTROLLER, &POD.key("default", "p"), &situation);
+            assert_eq!(plan.contains("delete pod/p"), is_removed, "{situation}: {plan}");
+        }
     }
 }

@@ -86,6 +86,11 @@ impl Node {
         self.condition("Ready").is_some_and(Condition::is_true)
     }
 
+    /// Whether an administrator has declared that the machine is switched off.
+    pub fn is_out_of_service(&self) -> bool {
+        self.spec.taints.iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")
+    }
+
     /// The first address of the type, such as `InternalIP`.
     pub fn address(&self, kind: &str) -> Option<&str> {
         self.status.addresses.iter().find(|address| address.kind == kind).map(|address| address.address.as_str())
