@@ -18,6 +18,7 @@ mod reflector;
 pub mod remote;
 pub mod snapshot;
 mod subscription;
+pub mod volumes;
 
 pub use backend::{Backend, WatchStream};
 pub use cache::{Cache, WatchSelector};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::{HashMap, OrdMap, OrdSet};
 
 use super::object_view::ObjectView;
+use super::volumes::index::{self, SizeIndex};
 use skiff_object::view::{Lease, Pod};
 use skiff_object::{GroupResource, Key, Kind, ObjectRef, Revision, Timestamp, View};
 
@@ -19,7 +20,9 @@ pub struct Stale;
 #[derive(Clone, Default)]
 pub struct State {
     objects: OrdMap<Key, ObjectRef>,
+    /// By the UIDs of owners. Other relations have names that begin with a slash.
     by_owner: HashMap<Arc<str>, OrdSet<Key>>,
+    by_size: SizeIndex,
     by_node: HashMap<Arc<str>, OrdSet<Key>>,
     followed: OrdMap<GroupResource, WatchedKinds>,
     /// When each lease was last updated, according to this machine's clock.
@@ -117,6 +120,10 @@ impl State {
         if let Some(node) = node_of(object) {
             add(&mut self.by_node, &node, object.key());
         }
+        for relation in index::relations(object) {
+            add(&mut self.by_owner, &relation.name(), object.key());
+        }
+        self.by_size.add(object);
     }
 
     fn unindex(&mut self, object: &ObjectRef) {
@@ -129,6 +136,10 @@ impl State {
         if let Some(node) = node_of(object) {
             take(&mut self.by_node, &node, object.key());
         }
+        for relation in index::relations(object) {
+            take(&mut self.by_owner, &relation.name(), object.key());
+        }
+        self.by_size.remove(object);
     }
 }
 
@@ -225,6 +236,10 @@ impl Snapshot {
     pub fn owned_by<V: View>(&self, uid: &str) -> Vec<ObjectView<V>> {
         let mine = self.dependents(uid).filter(|object| object.meta().is_controlled_by(uid));
         mine.filter_map(ObjectView::new).collect()
+    }
+
+    pub(super) fn by_size(&self) -> &SizeIndex {
+        &self.state.by_size
     }
 
     /// When a lease was last updated, according to this machine's clock: other clocks may be wrong.

@@ -1,7 +1,7 @@
 //! VolumeAttributesClass protection: keeps a class while a claim or volume references it.
 
 use crate::runtime::{Controller, Plan, Wake};
-use crate::volumes::unprotect;
+use crate::volumes::protection::unprotect;
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::Key;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, VOLUME_ATTRIBUTES_CLASS};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use crate::runtime::{Controller, Plan, Wake};
-use crate::volumes::unprotect;
+use crate::volumes::protection::unprotect;
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::kind::{SERVICE, SERVICE_CIDR};
 use skiff_object::tree::json;

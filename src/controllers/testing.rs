@@ -1,7 +1,8 @@
 //! Text fixtures and expected plans for controller tests.
 //!
 //! One object a line: kind, name, then marks. `path=value` sets a field (a JSON value, or text);
-//! the short forms are in [`MARKS`]. Objects are a minute old unless they say otherwise.
+//! a field at the top is `.name=value`, and the short forms are in [`MARKS`].
+//! Objects are a minute old unless they say otherwise.
 //!
 //! ```text
 //! rs  web    replicas=2 spec.minReadySeconds=5
@@ -174,7 +175,7 @@ fn object_of(line: &str, revision: u64, others: &[ObjectRef]) -> ObjectRef {
                     "mark {mark}?"
                 );
                 let value = serde_json::from_str(value).unwrap_or_else(|_| Tree::from(value));
-                set_path(&mut tree, mark, value);
+                set_path(&mut tree, mark.trim_start_matches('.'), value);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use super::info::{NodeInfo, PodInfo, PodRef};
 use super::pod_label_index::PodLabelIndex;
+use super::prebind::AssumedVolumes;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::{Node, Pod};
 use skiff_object::{ObjectRef, Timestamp};
@@ -26,6 +27,7 @@ pub struct Cluster {
     nominated: HashMap<String, Vec<PodRef>>,
     /// How many nodes have each image.
     pub image_nodes: HashMap<String, i64>,
+    pub assumed_volumes: AssumedVolumes,
     live_count: usize,
 }
 
@@ -40,6 +42,7 @@ impl Cluster {
             with_affinity: HashMap::new(),
             nominated: HashMap::new(),
             image_nodes: HashMap::new(),
+            assumed_volumes: AssumedVolumes::default(),
             live_count: 0,
         }
     }

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use super::cluster::Cluster;
 use super::framework::{CycleState, FilterFailure, SCORES};
 use super::info::{NodeInfo, PodRef};
-use skiff_object::Key;
+use super::prebind::Binding;
 
 pub enum Decision {
-    /// `claims` must get the selected node and be bound before the pod is bound.
+    /// The claims in `bindings` must be bound before the pod is.
     Place {
         node: String,
-        claims: Vec<Key>,
+        bindings: Vec<Binding>,
         next_start: usize,
     },
     Refused(Diagnosis),
@@ -47,7 +47,7 @@ pub fn schedule(cluster: &Cluster, pod: &PodRef, start: usize, tie: u64) -> Deci
         Err(why) => return Decision::Refused(Diagnosis { total, general: Some(why), nodes: Vec::new() }),
     };
     if let Some(info) = nominated_node(&attempt).filter(|info| fits(&attempt, info).is_ok()) {
-        return Decision::Place { node: info.name.clone(), claims: attempt.volumes.keys(), next_start: start };
+        return place(&attempt, info, start);
     }
     let wanted = enough(total);
     let (mut fitting, mut refused, mut seen) = (Vec::new(), Vec::new(), 0);
@@ -62,13 +62,15 @@ pub fn schedule(cluster: &Cluster, pod: &PodRef, start: usize, tie: u64) -> Deci
         }
     }
     match choose(&attempt, &fitting, tie) {
-        Some(info) => Decision::Place {
-            node: info.name.clone(),
-            claims: attempt.volumes.keys(),
-            next_start: (start + seen) % total.max(1),
-        },
+        Some(info) => place(&attempt, info, (start + seen) % total.max(1)),
         None => Decision::Refused(Diagnosis { total, general: None, nodes: refused }),
     }
+}
+
+fn place(attempt: &CycleState, info: &NodeInfo, next_start: usize) -> Decision {
+    // The node has passed the filter that asks the same question.
+    let bindings = info.node.as_ref().and_then(|node| attempt.volumes.bindings(attempt.cluster, node).ok());
+    Decision::Place { node: info.name.clone(), bindings: bindings.unwrap_or_default(), next_start }
 }
 
 fn nominated_node<'a>(attempt: &CycleState<'a>) -> Option<&'a NodeInfo> {

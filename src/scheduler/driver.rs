@@ -16,13 +16,17 @@ use super::cycle::{Decision, Diagnosis, schedule};
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
-use super::plugins::volumes::SELECTED_NODE;
+use super::prebind::{Binding, Placed, Progress, WaitingPods};
 use super::preempt::{self, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
+use skiff_client::volumes::{SELECTED_NODE, Volume};
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, ObjectView, quarantine};
-use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS};
+use skiff_object::kind::{
+    CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS,
+    VOLUME_ATTACHMENT,
+};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Pod, Reference};
 use skiff_object::{Key, Kind, PatchKind, Reason, Status, Tree, TreePath};
@@ -58,22 +62,41 @@ enum Done {
     Bound(PodRef),
     /// The pod has to be tried again, if it still exists.
     NotBound(PodRef),
+    /// The bindings of its claims are written and in the cache, unless there is an error.
+    Reserved(Placed, Vec<Binding>, Result<(), Status>),
     /// A scheduling failure was reported.
     Reported,
 }
 
-const FOLLOWED: &[&Kind] = &[&NODE, &POD, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME, &STORAGE_CLASS];
+const FOLLOWED: &[&Kind] = &[
+    &NODE,
+    &POD,
+    &PERSISTENT_VOLUME_CLAIM,
+    &PERSISTENT_VOLUME,
+    &STORAGE_CLASS,
+    &CSI_DRIVER,
+    &CSI_NODE,
+    &CSI_STORAGE_CAPACITY,
+    &VOLUME_ATTACHMENT,
+];
 
 async fn run(context: Arc<Context>) -> Result<(), Infallible> {
     context.cache.synced().await;
     let mut changes = context.cache.subscribe(FOLLOWED);
-    let mut state = State { cluster: Cluster::new(context.cache.snapshot()), queue: Queue::default(), start: 0 };
+    let mut state = State {
+        cluster: Cluster::new(context.cache.snapshot()),
+        queue: Queue::default(),
+        start: 0,
+        waiting: WaitingPods::default(),
+        to_review: Vec::new(),
+    };
     let mut in_flight: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
     loop {
         let updates = changes.take();
         if !updates.is_empty() {
             state.handle_changes(&context, updates).await;
         }
+        in_flight.extend(state.review_waiting(&context));
         for _ in 0..BATCH_PODS_MAX {
             if in_flight.len() >= BINDINGS_MAX {
                 break;
@@ -85,7 +108,8 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
             }
         }
         let may_try = state.queue.has_active() && in_flight.len() < BINDINGS_MAX;
-        let timer = state.queue.next_timer().map(|at| at.saturating_sub(context.cache.elapsed()));
+        let timers = state.queue.next_timer().into_iter().chain(state.waiting.next_timeout().map(|(at, _)| at));
+        let timer = timers.min().map(|at| at.saturating_sub(context.cache.elapsed()));
         let pause = if may_try { Some(Duration::ZERO) } else { timer };
         tokio::select! {
             Some(done) = in_flight.next() => state.finish(&context, done),
@@ -100,20 +124,82 @@ struct State {
     queue: Queue,
     /// The node index at which the next search starts.
     start: usize,
+    waiting: WaitingPods,
+    /// Pods that may be waiting, and whose claims or node have changed.
+    to_review: Vec<Key>,
 }
 
 impl State {
     async fn handle_changes(&mut self, context: &Context, updates: Vec<(Key, Change)>) {
         self.cluster.snap = context.cache.snapshot();
         let now = context.cache.elapsed();
+        let mut has_volumes = false;
         for (key, change) in updates {
             tokio::task::consume_budget().await;
             match key.resource() {
                 "nodes" => self.handle_node(&key, &change, now),
                 "pods" => self.handle_pod(&key, &change, now),
-                _ => self.queue.on_event(ClusterEvent::Volumes, now),
+                _ => {
+                    has_volumes = true;
+                    self.handle_storage(&key, &change);
+                }
             }
         }
+        if has_volumes {
+            self.queue.on_event(ClusterEvent::Volumes, now);
+        }
+    }
+
+    fn handle_storage(&mut self, key: &Key, change: &Change) {
+        if PERSISTENT_VOLUME_CLAIM.is(key.resource()) {
+            self.review_pods_of(key.namespace(), key.name());
+        }
+        for volume in change.states().filter_map(Volume::new) {
+            if let Some(claim) = &volume.spec.claim_ref {
+                self.review_pods_of(&claim.namespace, &claim.name);
+            }
+        }
+    }
+
+    fn review_pods_of(&mut self, namespace: &str, claim: &str) {
+        if !self.waiting.is_empty() {
+            let pods = self.cluster.snap.pods_with_claim(namespace, claim);
+            self.to_review.extend(pods.iter().map(|pod| pod.key().clone()));
+        }
+    }
+
+    /// Binds the waiting pods whose claims are bound, and requeues those whose claims will not be.
+    fn review_waiting<'c>(&mut self, context: &'c Context) -> Vec<BoxFuture<'c, Done>> {
+        let now = context.cache.elapsed();
+        let overdue = self.waiting.next_timeout().filter(|(at, _)| *at <= now).map(|(_, pod)| pod.clone());
+
+        let mut bindings = Vec::new();
+        for key in std::mem::take(&mut self.to_review).into_iter().chain(overdue) {
+            let Some(placed) = self.waiting.take(&key) else { continue };
+            // The pod was deleted meanwhile.
+            if !self.cluster.is_placed(placed.pod.uid()) {
+                continue;
+            }
+            match placed.progress(&self.cluster, now) {
+                Progress::Waiting => self.waiting.add(placed),
+                Progress::Bound => bindings.push(self.bind(context, placed)),
+                Progress::Failed(why) => self.give_up(context, &placed.pod, &why),
+            }
+        }
+        bindings
+    }
+
+    fn bind<'c>(&self, context: &'c Context, Placed { pod, node, started, .. }: Placed) -> BoxFuture<'c, Done> {
+        let first_attempt = self.queue.first_attempt(pod.pod.key()).unwrap_or(started);
+        Box::pin(context.bind(pod, node, started, first_attempt))
+    }
+
+    /// Frees the place of a pod whose claims were not bound.
+    fn give_up(&mut self, context: &Context, pod: &PodRef, why: &str) {
+        let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");
+        context.record_event(ObjectEvent::warning(reference(pod), "FailedScheduling", message), "Scheduling");
+        self.finish(context, Done::NotBound(pod.clone()));
+        self.queue.on_event(ClusterEvent::PodGone, context.cache.elapsed());
     }
 
     fn handle_node(&mut self, key: &Key, change: &Change, now: Duration) {
@@ -132,7 +218,7 @@ impl State {
                     self.queue.on_event(ClusterEvent::NodeAllocatable, now);
                 }
             }
-            (_, None) => (),
+            (_, None) => self.to_review.extend(self.waiting.on_node(key.name())),
         }
     }
 
@@ -148,6 +234,10 @@ impl State {
             _ => (),
         }
         let Some(pod) = after.filter(|pod| !pod.is_scheduled() && pod.is_active() && is_ours(pod)) else {
+            if let Some(placed) = self.waiting.take(key) {
+                self.unassume(&placed.pod);
+                self.queue.on_event(ClusterEvent::PodGone, now);
+            }
             return self.queue.remove(key);
         };
         if self.cluster.is_placed(pod.uid()) {
@@ -171,17 +261,21 @@ impl State {
         let took = context.cache.elapsed() - started;
         metrics::ALGORITHM_SECONDS.with(&[]).observe(took);
         match decision {
-            Decision::Place { node, claims, next_start } => {
+            Decision::Place { node, bindings, next_start } => {
                 self.start = next_start;
-                if !claims.is_empty() {
-                    // The pod is retried once its claims are bound, and then fits only this node.
-                    self.queue.park(pod.pod.key(), vec!["VolumeBinding"], context.cache.elapsed());
-                    return Box::pin(context.choose_node_for(claims, node));
-                }
                 self.cluster.denominate(pod.uid());
                 self.cluster.assume(pod.clone(), &node);
-                let first_attempt = self.queue.first_attempt(pod.pod.key()).unwrap_or(started);
-                Box::pin(context.bind(pod, node, started, first_attempt))
+
+                let claims = bindings.iter().map(|binding| binding.claim().key().clone()).collect();
+                let placed = Placed { pod, node, started, claims };
+                if bindings.is_empty() {
+                    return self.bind(context, placed);
+                }
+                self.cluster.assumed_volumes.assume(&bindings, &placed.node);
+                Box::pin(async move {
+                    let result = context.reserve(&bindings, &placed.node).await;
+                    Done::Reserved(placed, bindings, result)
+                })
             }
             Decision::Refused(diagnosis) => {
                 metrics::attempt("unschedulable", took);
@@ -199,18 +293,34 @@ impl State {
         match done {
             Done::Bound(pod) => self.queue.remove(pod.pod.key()),
             Done::NotBound(pod) => {
-                let is_bound_after_all = self
-                    .cluster
-                    .snap
-                    .get::<Pod>(pod.pod.key())
-                    .is_some_and(|seen| seen.uid() == pod.uid() && seen.is_scheduled());
-                if !is_bound_after_all {
-                    self.cluster.forget(pod.uid());
+                if self.unassume(&pod) {
                     self.queue.retry(pod.pod.key(), context.cache.elapsed());
                 }
             }
+            Done::Reserved(placed, bindings, result) => {
+                self.cluster.snap = context.cache.snapshot();
+                self.cluster.assumed_volumes.forget(&bindings);
+                let claims = placed.claims.clone();
+                match result {
+                    Ok(()) if self.cluster.is_placed(placed.pod.uid()) => self.waiting.add(placed),
+                    Ok(()) => (),
+                    Err(status) => self.give_up(context, &placed.pod, &status.message),
+                }
+                // Other pods may have relied on these bindings.
+                claims.iter().for_each(|claim| self.review_pods_of(claim.namespace(), claim.name()));
+            }
             Done::Reported => (),
         }
+    }
+
+    /// Takes the pod off the node on which it was assumed. Returns `false` if it is bound after all.
+    fn unassume(&mut self, pod: &PodRef) -> bool {
+        let seen = self.cluster.snap.get::<Pod>(pod.pod.key());
+        let is_bound = seen.is_some_and(|seen| seen.uid() == pod.uid() && seen.is_scheduled());
+        if !is_bound {
+            self.cluster.forget(pod.uid());
+        }
+        !is_bound
     }
 }
 
@@ -245,17 +355,22 @@ impl Context {
         }
     }
 
-    async fn choose_node_for(&self, claims: Vec<Key>, node: String) -> Done {
-        let mut annotations = json!({});
-        annotations[SELECTED_NODE] = node.as_str().into();
-        let body = json!({"metadata": {"annotations": annotations}});
-        for claim in claims {
-            let result = self.client.patch(&PERSISTENT_VOLUME_CLAIM, &claim, "", PatchKind::Merge, &body).await;
-            if let Err(status) = result {
-                tracing::info!(%claim, node, %status, "cannot set the selected node of a claim");
-            }
+    /// Begins the bindings, and waits until the cache has them. Each write fails if its object has changed.
+    async fn reserve(&self, bindings: &[Binding], node: &str) -> Result<(), Status> {
+        for binding in bindings {
+            let (kind, object) = match binding {
+                Binding::Take(claim, volume) => (&PERSISTENT_VOLUME, volume.given_to(claim)),
+                Binding::Provision(claim) => {
+                    let mut object = claim.object().tree();
+                    object["metadata"]["annotations"][SELECTED_NODE] = node.into();
+                    (&PERSISTENT_VOLUME_CLAIM, object)
+                }
+                Binding::Wait(_) => continue,
+            };
+            let written = self.client.update(kind, object).await?;
+            self.cache.reached(&kind.resource(), written.revision()).await;
         }
-        Done::Reported
+        Ok(())
     }
 
     /// Reports the pod as unschedulable and preempts any victims.

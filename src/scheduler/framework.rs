@@ -82,7 +82,9 @@ pub static FILTERS: &[Filter] = &[
     Filter { name: "NodePorts", fits: basic::has_ports, helped_by: &[NodeAppeared, PodGone] },
     Filter { name: "NodeResourcesFit", fits: resources::fits, helped_by: &[NodeAppeared, NodeAllocatable, PodGone] },
     Filter { name: "VolumeRestrictions", fits: volumes::is_only_user, helped_by: &[NodeAppeared, Volumes, PodGone] },
+    Filter { name: "NodeVolumeLimits", fits: volumes::is_within_limits, helped_by: &[NodeAppeared, Volumes, PodGone] },
     Filter { name: "VolumeBinding", fits: volumes::reaches, helped_by: &[NodeAppeared, NodeLabels, Volumes, PodGone] },
+    Filter { name: "VolumeZone", fits: volumes::is_in_zones, helped_by: &[NodeAppeared, NodeLabels, Volumes] },
     Filter {
         name: "PodTopologySpread",
         fits: spread::keeps_balance,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::amounts::{Amounts, assumed_requests, requests};
 use skiff_client::ObjectView;
 use skiff_object::quantity::Quantity;
-use skiff_object::view::{Affinity, Node, Pod, PodTerm};
+use skiff_object::view::{Affinity, IscsiLun, Node, Pod, PodTerm};
 
 pub type PodRef = Arc<PodInfo>;
 
@@ -19,6 +19,8 @@ pub struct PodInfo {
     pub ports: Vec<HostPort>,
     /// The names of its PersistentVolumeClaims.
     pub claims: Box<[String]>,
+    /// Those that it names itself, not through a claim.
+    pub iscsi: Box<[IscsiLun]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +45,8 @@ impl PodInfo {
         let has_pod_affinity =
             affinity.is_some_and(|affinity| affinity.pod_affinity.is_some() || affinity.pod_anti_affinity.is_some());
         let claims = pod.spec.volumes.iter().filter_map(|volume| volume.claim_name(pod.name())).collect();
-        Arc::new(Self { requests, assumed, ports, claims, has_pod_affinity, pod: pod.unread() })
+        let iscsi = pod.spec.volumes.iter().filter_map(|volume| volume.iscsi.as_deref().cloned()).collect();
+        Arc::new(Self { requests, assumed, ports, claims, iscsi, has_pod_affinity, pod: pod.unread() })
     }
 
     pub fn uid(&self) -> &str {

@@ -1,8 +1,8 @@
 //! The scheduler: chooses a node for each pod.
 //!
 //! [`cluster`] is the incrementally updated cache. [`cycle`] is one pure scheduling cycle over the plugins in
-//! [`framework`]. [`preempt`] finds victims when a cycle fails. [`queue`] orders pending pods. [`driver`] connects them
-//! to the API.
+//! [`framework`]. [`preempt`] finds victims when a cycle fails. [`queue`] orders pending pods. [`prebind`] holds those
+//! that wait for volumes. [`driver`] connects them to the API.
 
 mod amounts;
 pub mod cluster;
@@ -13,10 +13,13 @@ pub mod info;
 mod metrics;
 mod plugins;
 mod pod_label_index;
+pub mod prebind;
 pub mod preempt;
 mod queue;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod volume_tests;
 
 pub use driver::start;
 

@@ -5,20 +5,31 @@ use expect_test::{Expect, expect};
 use super::cluster::Cluster;
 use super::cycle::{Decision, schedule};
 use super::info::PodInfo;
+use super::prebind::Binding;
 use super::preempt;
 use skiff_controllers::testing::snapshot;
 
 /// Schedules all pending pods in name order and compares their placements.
 #[track_caller]
 fn check(situation: &str, expect: Expect) {
+    expect.assert_eq(&placements(situation));
+}
+
+pub fn placements(situation: &str) -> String {
     let snap = snapshot(situation);
     let mut cluster = Cluster::of(&snap);
     let mut output = String::new();
     for pod in snap.list::<skiff_object::view::Pod>("").into_iter().filter(|pod| !pod.is_scheduled()) {
         let info = PodInfo::new(pod);
         match schedule(&cluster, &info, 0, 0) {
-            Decision::Place { node, .. } => {
+            Decision::Place { node, bindings, .. } => {
                 output.push_str(&format!("{} → {node}\n", info.pod.name()));
+                for binding in &bindings {
+                    if let Binding::Take(claim, volume) = binding {
+                        output.push_str(&format!("  {} takes {}\n", claim.name(), volume.name()));
+                    }
+                }
+                cluster.assumed_volumes.assume(&bindings, &node);
                 cluster.assume(info, &node);
             }
             Decision::Refused(diagnosis) => {
@@ -33,7 +44,7 @@ fn check(situation: &str, expect: Expect) {
             }
         }
     }
-    expect.assert_eq(&output);
+    output
 }
 
 const ROOM: &str = r#"status.allocatable={"cpu":"2","memory":"4Gi","pods":"10"}"#;

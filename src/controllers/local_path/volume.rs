@@ -60,7 +60,7 @@ pub fn new(
 ) -> Result<Option<NewVolume>, String> {
     // Before a node is selected, so that a claim without a pod gets the event too. A volume populator fills the volume
     // of another claim, and then binds it to this one.
-    if let Some(DataSource { kind, name }) = claim.data_source() {
+    if let Some(DataSource { kind, name, .. }) = claim.data_source() {
         return Err(format!(
             "cannot fill a local volume from {kind} {name:?}: the claim waits for a volume populator, or for a \
              PersistentVolume whose claimRef names it"

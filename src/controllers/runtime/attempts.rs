@@ -33,6 +33,15 @@ impl Attempts {
         self.0.get(action).map_or(Revision::ZERO, |last| last.cause)
     }
 
+    /// The time since the last attempt, if there was one.
+    pub fn age(&self, action: &str, now: Timestamp) -> Option<Duration> {
+        self.0.get(action).map(|last| now.since(last.at))
+    }
+
+    pub fn forget(&mut self, action: &str) {
+        self.0.remove(action);
+    }
+
     pub fn record(&mut self, action: &str, cause: Revision, now: Timestamp) {
         let count = self.0.get(action).map_or(1, |last| last.count.saturating_add(1));
         self.0.insert(action.to_owned(), Attempt { count, at: now, cause });

@@ -67,6 +67,7 @@ fields! {
         persistent_volume_claim: Option<ClaimVolume>,
         ephemeral: Option<Raw>,
         config_map: Option<Named>,
+        iscsi: Option<Box<super::storage::IscsiLun>>,
     }
 
     ClaimVolume {

@@ -1,26 +1,48 @@
-//! Volumes that only some nodes can reach, or that only one pod may use.
+//! Volumes that only some nodes can reach or have room for, or that only one pod may use.
+
+use std::collections::{HashMap, HashSet};
 
 use crate::cluster::Cluster;
 use crate::framework::{CycleState, Refusal};
 use crate::info::{NodeInfo, PodRef};
+use crate::prebind::{Assumed, Binding};
+use skiff_client::volumes::attachment::AttachableId;
+use skiff_client::volumes::matching::{self, is_in_zone, is_reachable};
+use skiff_client::volumes::{Claim, Volume, local};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::Key;
-use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
-use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, StorageClass};
+use skiff_object::view::{
+    CsiDriver, CsiNode, CsiStorageCapacity, Node, PersistentVolume, PersistentVolumeClaim, StorageClass,
+};
+
+const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 
 /// The pod's claims.
 #[derive(Clone, Default)]
 pub struct PodClaims {
-    bound: Vec<ObjectView<PersistentVolume>>,
-    /// Claims that are bound once a node is chosen.
-    pub unbound: Vec<ObjectView<PersistentVolumeClaim>>,
+    bound: Vec<Volume>,
+    /// Claims that are bound once a node is chosen, the smallest first.
+    unbound: Vec<OpenClaim>,
     /// The names of the claims with the access mode `ReadWriteOncePod`.
     exclusive: Vec<String>,
     /// The nodes on which other pods use one of these.
     occupied_on: Vec<String>,
+    /// Those that count against the limit of a CSI driver.
+    disks: HashSet<AttachableId>,
 }
 
-pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+#[derive(Clone)]
+struct OpenClaim {
+    claim: Claim,
+    class: ObjectView<StorageClass>,
+    /// What the attempt for another pod, or an earlier one, has decided.
+    decided: Option<Assumed>,
+    reserved: Option<Volume>,
+    /// Those with room for the claim. `None` if its provisioner publishes no capacity.
+    capacities: Option<Vec<ObjectView<CsiStorageCapacity>>>,
+    /// The data that a local volume is filled from.
+    source: Option<local::Source>,
+}
 
 impl PodClaims {
     /// Fails with a user-facing message if the claims rule out every node.
@@ -54,8 +76,10 @@ impl PodClaims {
             if claim.spec.access_modes.iter().any(|mode| mode == "ReadWriteOncePod") {
                 wanted.exclusive.push(name);
             }
-            wanted.add_claim(claim, snap)?;
+            wanted.disks.extend(disk_of(snap, &claim));
+            wanted.add_claim(claim, cluster)?;
         }
+        wanted.unbound.sort_by_key(|open| open.claim.requested_bytes());
 
         // The cluster, not the snapshot: it has the pods whose binding is still in flight.
         if !wanted.exclusive.is_empty() {
@@ -72,35 +96,110 @@ impl PodClaims {
             && other.uid() != pod.uid()
     }
 
-    fn add_claim(&mut self, claim: ObjectView<PersistentVolumeClaim>, snap: &Snapshot) -> Result<(), String> {
-        let is_bound = claim.meta().annotation("pv.kubernetes.io/bind-completed").is_some();
-        if is_bound && !claim.spec.volume_name.is_empty() {
+    fn add_claim(&mut self, claim: Claim, cluster: &Cluster) -> Result<(), String> {
+        let snap = &cluster.snap;
+        if claim.is_bound() {
             let volume = snap.find::<PersistentVolume>("", &claim.spec.volume_name);
-            return match volume {
-                Some(volume) => {
-                    self.bound.push(volume);
-                    Ok(())
-                }
-                None => Err("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)".into()),
-            };
+            self.bound.push(volume.ok_or("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")?);
+            return Ok(());
         }
-        let class = claim.spec.storage_class_name.as_deref().and_then(|name| snap.find::<StorageClass>("", name));
-        let waits = class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"));
-        if !waits {
-            return Err("pod has unbound immediate PersistentVolumeClaims".into());
+
+        let class = claim.class(snap).filter(|class| class.binds_late() && claim.spec.volume_name.is_empty());
+        let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
+        // Two volumes of a pod may name the same claim.
+        if self.unbound.iter().all(|open| open.claim.key() != claim.key()) {
+            self.unbound.push(OpenClaim::new(claim, class, cluster));
         }
-        self.unbound.push(claim);
         Ok(())
     }
 
-    /// The claims that need the selected node before the pod can be bound.
-    pub fn keys(&self) -> Vec<Key> {
-        self.unbound.iter().map(|claim| PERSISTENT_VOLUME_CLAIM.key(claim.namespace(), claim.name())).collect()
+    /// How each unbound claim gets a volume on the node.
+    pub fn bindings(&self, cluster: &Cluster, node: &ObjectView<Node>) -> Result<Vec<Binding>, Refusal> {
+        let mut bindings = Vec::new();
+        for open in &self.unbound {
+            let is_taken = |key: &Key| {
+                cluster.assumed_volumes.is_taken(key) || bindings.iter().any(|other: &Binding| other.takes(key))
+            };
+            let binding = open.binding(&cluster.snap, node, &is_taken)?;
+            bindings.push(binding);
+        }
+        Ok(bindings)
     }
 }
 
-/// Refuses all nodes while another pod uses one of the pod's `ReadWriteOncePod` claims.
+impl OpenClaim {
+    fn new(claim: Claim, class: ObjectView<StorageClass>, cluster: &Cluster) -> Self {
+        let snap = &cluster.snap;
+
+        // Without a provisioner the annotation means nothing. Older versions have set it nevertheless.
+        let selected = claim.selected_node().filter(|_| class.has_provisioner()).map(|node| Assumed::Node(node.into()));
+        let decided = cluster.assumed_volumes.of(claim.key()).cloned().or(selected);
+
+        let driver = snap.find::<CsiDriver>("", &class.provisioner).filter(|driver| driver.spec.storage_capacity);
+        let capacities = driver.map(|_| {
+            let all = snap.capacities_of(class.name()).into_iter();
+            all.filter(|capacity| capacity.volume_bytes_max() >= claim.requested_bytes()).collect()
+        });
+
+        // The provisioner reports a source that is not there, and asks for another node once it is.
+        let source = claim.data_source().filter(|_| class.provisioner == local::PROVISIONER);
+        let source = source.and_then(|source| local::Source::find(snap, claim.namespace(), source).ok());
+
+        Self { reserved: matching::reserved_volume(snap, &claim), claim, class, decided, capacities, source }
+    }
+
+    fn binding(
+        &self,
+        snap: &Snapshot,
+        node: &ObjectView<Node>,
+        is_taken: &dyn Fn(&Key) -> bool,
+    ) -> Result<Binding, Refusal> {
+        let claim = self.claim.clone();
+        let is_settled_here = match (&self.reserved, &self.decided) {
+            (Some(volume), _) | (None, Some(Assumed::Volume(volume))) => Some(is_reachable(volume, node)),
+            (None, Some(Assumed::Node(selected))) => Some(selected == node.name()),
+            (None, None) => None,
+        };
+        if let Some(is_here) = is_settled_here {
+            return if is_here { Ok(Binding::Wait(claim)) } else { Err(Refusal::unresolvable(NO_VOLUME)) };
+        }
+        if let Some(volume) = matching::free_volume(snap, &claim, Some(node), is_taken) {
+            return Ok(Binding::Take(claim, volume));
+        }
+
+        let labels = &node.meta().labels;
+        let has_source = self.source.as_ref().is_none_or(|source| source.is_on(node));
+        if !self.class.has_provisioner() || !self.class.allows(labels) || !has_source {
+            return Err(Refusal::unresolvable(NO_VOLUME));
+        }
+        let serves_node = |capacity: &ObjectView<CsiStorageCapacity>| {
+            capacity.node_topology.as_ref().is_some_and(|topology| topology.matches(labels))
+        };
+        if self.capacities.as_ref().is_some_and(|capacities| !capacities.iter().any(serves_node)) {
+            return Err(Refusal::unresolvable("node(s) did not have enough free storage"));
+        }
+        Ok(Binding::Provision(claim))
+    }
+}
+
+/// The CSI volume that a claim has or will have.
+fn disk_of(snap: &Snapshot, claim: &Claim) -> Option<AttachableId> {
+    match snap.find::<PersistentVolume>("", &claim.spec.volume_name) {
+        Some(volume) => AttachableId::of(&volume).filter(|id| id.driver().is_some()),
+        None => Some(AttachableId::Csi { driver: claim.class(snap)?.provisioner.clone(), handle: claim.uid().into() }),
+    }
+}
+
+/// Refuses a node on which another pod has one of the pod's iSCSI targets, unless both only read. Refuses all nodes while
+/// another pod uses one of the pod's `ReadWriteOncePod` claims.
 pub fn is_only_user(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
+    for lun in &attempt.pod.iscsi {
+        let mut others = info.pods.values().flat_map(|other| &other.iscsi);
+        if others.any(|other| other.iqn == lun.iqn && !(other.read_only && lun.read_only)) {
+            return Err(Refusal::resolvable("node(s) had no available disk"));
+        }
+    }
+
     let claims = &attempt.volumes;
     if claims.exclusive.is_empty() {
         return Ok(());
@@ -118,43 +217,51 @@ pub fn is_only_user(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal
     Ok(())
 }
 
-pub fn reaches(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
-    let Some(node) = &info.node else { return Ok(()) };
-    let reachable = |volume: &ObjectView<PersistentVolume>| {
-        let affinity = volume.spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
-        affinity.is_none_or(|required| required.matches(&node.meta().labels, &info.name))
+/// Keeps the volumes of each driver within the number that the node's CSINode allows.
+pub fn is_within_limits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
+    let snap = &attempt.cluster.snap;
+    let wanted = &attempt.volumes.disks;
+    let Some(node) = (!wanted.is_empty()).then(|| snap.find::<CsiNode>("", &info.name)).flatten() else {
+        return Ok(());
     };
-    if !attempt.volumes.bound.iter().all(reachable) {
-        return Err(Refusal::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
+    let limits = node.spec.drivers.iter().filter_map(|it| Some((it.name.as_str(), it.allocatable.as_ref()?.count?)));
+    let limits: HashMap<&str, i64> = limits.collect();
+    if limits.is_empty() {
+        return Ok(());
     }
-    for claim in &attempt.volumes.unbound {
-        let chosen = claim.meta().annotation(SELECTED_NODE);
-        if chosen.is_some_and(|chosen| chosen != info.name) {
-            return Err(Refusal::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
-        }
-        if !can_be_bound(&attempt.cluster.snap, claim, &reachable) {
-            return Err(Refusal::unresolvable("node(s) didn't find available persistent volumes to bind"));
+
+    let mut present = HashSet::new();
+    for pod in info.pods.values() {
+        let claims = pod.claims.iter().filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.pod.namespace(), name));
+        present.extend(claims.filter_map(|claim| disk_of(snap, &claim)));
+    }
+    // The volume of a deleted pod takes its place until it is detached.
+    for attachment in snap.attachments_on(&info.name) {
+        let volume = snap.find::<PersistentVolume>("", &attachment.spec.source.persistent_volume_name);
+        present.extend(volume.and_then(|volume| AttachableId::of(&volume)));
+    }
+
+    for driver in wanted.difference(&present).filter_map(AttachableId::driver) {
+        let count = present.union(wanted).filter(|id| id.driver() == Some(driver)).count();
+        if limits.get(driver).is_some_and(|limit| count as i64 > *limit) {
+            return Err(Refusal::resolvable("node(s) exceed max volume count"));
         }
     }
     Ok(())
 }
 
-/// Whether the claim can be provisioned, or an available volume is accessible from the node.
-fn can_be_bound(
-    snap: &Snapshot,
-    claim: &ObjectView<PersistentVolumeClaim>,
-    reachable: &dyn Fn(&ObjectView<PersistentVolume>) -> bool,
-) -> bool {
-    let class_name = claim.spec.storage_class_name.as_deref().unwrap_or("");
-    let class = snap.find::<StorageClass>("", class_name);
-    if class.is_some_and(|class| class.provisioner != "kubernetes.io/no-provisioner") {
-        return true;
+pub fn reaches(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
+    let Some(node) = &info.node else { return Ok(()) };
+    if !attempt.volumes.bound.iter().all(|volume| is_reachable(volume, node)) {
+        return Err(Refusal::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
     }
-    snap.list::<PersistentVolume>("").iter().any(|volume| {
-        let free = match &volume.spec.claim_ref {
-            None => true,
-            Some(reference) => reference.name == claim.name() && reference.namespace == claim.namespace(),
-        };
-        free && volume.spec.storage_class_name == class_name && reachable(volume)
-    })
+    attempt.volumes.bindings(attempt.cluster, node).map(drop)
+}
+
+pub fn is_in_zones(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
+    let Some(node) = &info.node else { return Ok(()) };
+    if !attempt.volumes.bound.iter().all(|volume| is_in_zone(volume, node)) {
+        return Err(Refusal::unresolvable("node(s) had no available volume zone"));
+    }
+    Ok(())
 }

@@ -1,0 +1,17 @@
+//! The controllers of PersistentVolumes. The rules that they share with the scheduler are in [`skiff_client::volumes`].
+//!
+//! A binding has four writes: the volume's `claimRef`, its phase, the claim's `volumeName`, its phase. The [`matcher`] or
+//! the scheduler makes the first for a free volume, and a provisioner for a new one. [`claims`] makes the others.
+
+pub mod attach;
+pub mod claims;
+pub mod expand;
+pub mod matcher;
+pub mod protection;
+pub mod reclaim;
+#[cfg(test)]
+mod tests;
+
+/// The identity of the controllers that upstream has as one.
+const BINDER: &str = "persistent-volume-binder";
+const BINDER_COMPONENT: &str = "persistentvolume-controller";

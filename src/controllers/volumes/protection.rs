@@ -1,0 +1,68 @@
+//! The finalizers that keep a deleted object while it is in use.
+
+use crate::runtime::Plan;
+use crate::runtime::plan::Step;
+use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_object::kind::POD;
+use skiff_object::tree::json;
+use skiff_object::view::{PersistentVolumeClaim, Pod};
+use skiff_object::{Key, TreePath, View};
+
+pub(super) const PROTECTION: &str = "kubernetes.io/pvc-protection";
+
+/// A deleted claim waits for the last pod that uses it.
+pub(super) fn deleted_claims_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key> {
+    let mut keys = Vec::new();
+    // Both states: one change may replace a pod by another of the same name.
+    for pod in change.states().filter_map(ObjectView::<Pod>::new) {
+        let names = pod.spec.volumes.iter().filter_map(|volume| volume.claim_name(pod.name()));
+        let claims = names.filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.namespace(), &name));
+        keys.extend(claims.filter(ObjectView::is_deleting).map(|claim| claim.key().clone()));
+    }
+    keys
+}
+
+/// Removes the claim's protection finalizer once no pod uses it.
+pub(super) fn release_claim(snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>, plan: &mut Plan) {
+    if !claim.meta().finalizers.iter().any(|name| name == PROTECTION) {
+        return;
+    }
+    if snap.pods_with_claim(claim.namespace(), claim.name()).iter().any(|pod| uses(pod, claim)) {
+        return;
+    }
+
+    // The cache may have the claim's deletion, but not yet a pod that was bound just before it.
+    let pods = snap.list::<Pod>(claim.namespace());
+    plan.steps.push(Step::AbortIfCacheStale {
+        kind: POD.clone(),
+        namespace: claim.namespace().to_owned(),
+        until: claim.object().revision(),
+        seen: pods.iter().map(|pod| (pod.key().clone(), pod.object().revision())).collect(),
+    });
+    unprotect(claim, PROTECTION, plan);
+}
+
+/// Whether the pod may have the claim's volume mounted.
+fn uses(pod: &ObjectView<Pod>, claim: &ObjectView<PersistentVolumeClaim>) -> bool {
+    // The scheduler places no pod whose claim is being deleted, so an unscheduled one would keep it forever.
+    if !pod.is_scheduled() || pod.is_terminal() {
+        return false;
+    }
+
+    // In a foreground deletion, the pod waits for its own claims. They must not wait for it once it is shut down.
+    let is_shut_down = pod.meta().deletion_grace_period_seconds() == Some(0);
+    let holds_ephemeral = claim.meta().is_controlled_by(pod.uid()) && !is_shut_down;
+
+    let mut volumes = pod.spec.volumes.iter().filter(|volume| volume.ephemeral.is_none() || holds_ephemeral);
+    volumes.any(|volume| volume.claim_name(pod.name()).is_some_and(|name| name == claim.name()))
+}
+
+pub fn unprotect<V: View>(seen: &ObjectView<V>, finalizer: &str, plan: &mut Plan) {
+    let finalizers = &seen.meta().finalizers;
+    if finalizers.iter().any(|name| name == finalizer) {
+        let kept: Vec<_> = finalizers.iter().filter(|name| *name != finalizer).collect();
+        plan.update(seen, |object| {
+            object.set("metadata.finalizers", json!(kept));
+        });
+    }
+}
