@@ -41,13 +41,13 @@ pub use skiff_config as config;
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
     match config::parse(args)? {
         Task::Server(config) if config.witness => small_runtime()?.block_on(until_lost(witness::run(*config))),
-        Task::Server(config) => runtime()?.block_on(async move {
+        Task::Server(config) => run_node(async move {
             match &config.reset {
                 Some(reset) => snapshot::reset(&config, reset).await,
                 None => until_lost(server::run(*config)).await,
             }
         }),
-        Task::Agent(config) => runtime()?.block_on(agent::run(*config)),
+        Task::Agent(config) => run_node(agent::run(*config)),
         Task::PrintToken { data_dir } => token::print(&data_dir),
         Task::Check(flags) => small_runtime()?.block_on(check::run(flags)),
         Task::Token(command) => runtime()?.block_on(token::run(command)),
@@ -61,6 +61,14 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
         }
         Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
     }
+}
+
+fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
+    let runtime = runtime()?;
+    let result = runtime.block_on(node);
+    // A thread on a dead mount never returns, and one that copies a volume may take hours.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    result
 }
 
 /// Fails when the store has panicked. Only a new process recovers its state from the disk.

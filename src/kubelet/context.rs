@@ -36,6 +36,12 @@ pub struct Context {
     pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
     pub mounts: super::volumes::metrics::Mounts,
+    /// The kubelet's directory, at the path that plugins use.
+    pub plugin_root: std::path::PathBuf,
+    pub csi_drivers: super::csi::Drivers,
+    pub volume_locks: super::volumes::holds::Locks,
+    /// Notified when the volumes in use have changed.
+    pub volumes_changed: tokio::sync::Notify,
     pub cpu_rates: super::usage::rates::CpuRates,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.

@@ -8,12 +8,14 @@ pub mod cgroups;
 pub mod config;
 pub mod containerd;
 pub mod context;
+pub mod csi;
 pub mod evict;
 pub mod images;
 pub mod logs;
 pub mod metrics;
 pub mod node;
 mod permissions;
+pub mod plugins;
 pub mod pods;
 pub mod probes;
 pub mod registries;
@@ -123,6 +125,10 @@ fn start_loops(scope: &Scope, ctx: ContextRef) {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
     });
 
+    scope.supervise_with("plugin registration", ctx.clone(), |ctx| Box::pin(plugins::run(ctx)));
+    scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(ctx)));
+    scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(ctx)));
+
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     let parts = (ctx.clone(), pods.clone(), Arc::new(images::collect::Collector::default()));
     scope.supervise_with("log rotation", parts.clone(), |(ctx, pods, _)| {
@@ -201,6 +207,10 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         allocatable: config.reserved.allocatable(facts),
         pressures: pressures.clone(),
         mounts: Default::default(),
+        plugin_root: plugins::layout::plugin_root(config),
+        csi_drivers: Default::default(),
+        volume_locks: Default::default(),
+        volumes_changed: Default::default(),
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),

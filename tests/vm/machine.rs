@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 /// How long anything may take on an emulated processor.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// For the storage steps. They go into the disk image when that is built.
+const PACKAGES: &str = "nfs-kernel-server,tgt,open-iscsi,e2fsprogs";
 
 pub struct Machine {
     script: PathBuf,
@@ -48,7 +50,7 @@ impl Machine {
     }
 
     fn script(&self, args: &[&str]) -> Output {
-        let output = Command::new(&self.script).args(args).output().unwrap();
+        let output = Command::new(&self.script).args(args).env("SKIFF_VM_PACKAGES", PACKAGES).output().unwrap();
         assert!(output.status.success(), "{} {args:?}: {}", self.script.display(), said(&output));
         output
     }

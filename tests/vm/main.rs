@@ -14,6 +14,7 @@ mod offline;
 mod recovery;
 mod release;
 mod steps;
+mod storage;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, containment, image, offline, recovery, release};
+use super::{cluster, containment, image, offline, recovery, release, storage};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -40,6 +40,12 @@ pub const STEPS: &[(&str, Step)] = &[
     ("upgrade_agent", recovery::upgrade_agent),
     ("full_disk", recovery::full_disk),
     ("lost_server", recovery::lost_server),
+    ("storage", storage::install),
+    ("storage_shared", storage::shared),
+    ("storage_refusals", storage::refusals),
+    ("storage_power_cut", storage::power_cut),
+    ("storage_dead_server", storage::dead_server),
+    ("uninstall_storage", storage::uninstall),
     ("children", containment::install),
     ("children_restart", containment::restart),
     ("children_upgrade", containment::upgrade),

@@ -403,12 +403,15 @@ impl Pods {
     /// Terminates orphaned pods and removes orphaned directories.
     async fn sweep(self: &Arc<Self>) {
         self.ctx.cache.synced().await;
+        let mut drivers = self.ctx.csi_drivers.subscribe();
         loop {
-            if let Err(error) = self.adopt_orphans().await {
-                tracing::debug!(%error, "cannot list pod sandboxes");
+            match self.adopt_orphans().await {
+                // Only now is it known which directories have no containers.
+                Ok(()) => self.remove_orphan_dirs().await,
+                Err(error) => tracing::debug!(%error, "cannot list pod sandboxes"),
             }
-            self.remove_orphan_dirs().await;
-            tokio::time::sleep(SWEEP_PERIOD).await;
+            // A driver may be what an orphaned volume has been waiting for.
+            let _ = tokio::time::timeout(SWEEP_PERIOD, drivers.changed()).await;
         }
     }
 
@@ -452,15 +455,18 @@ impl Pods {
 
     async fn remove_orphan_dirs(&self) {
         let dir = self.ctx.paths.pods();
-        for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
-            let uid = entry.file_name().to_string_lossy().into_owned();
-            if self.lock().contains_key(&uid) || self.live_uids().contains(&uid) {
-                continue;
+        let uids = std::fs::read_dir(&dir).into_iter().flatten().flatten();
+        let uids = uids.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let orphans = uids.filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
+
+        // Side by side, and not for ever: a volume may be on a dead mount.
+        let removals = orphans.map(|uid| async move {
+            let removed = tokio::time::timeout(SWEEP_PERIOD, volumes::tear_down(&self.ctx, &uid)).await;
+            if let Ok(Err(error)) = removed {
+                tracing::warn!(uid, %error, "cannot remove the directory of an orphaned pod");
             }
-            if let Err(error) = volumes::tear_down(&self.ctx, &uid).await {
-                tracing::warn!(dir = %entry.path().display(), %error, "cannot remove the directory of an orphaned pod");
-            }
-        }
+        });
+        futures_util::future::join_all(removals).await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, WorkerEntry>> {

@@ -146,12 +146,15 @@ impl Server {
             Route::RunningPods => Ok(answer::json(&self.running_pods())),
             Route::Configuration => Ok(answer::json(&configuration::of(&self.ctx))),
             Route::Summary => {
-                let measured = stats::take(&self.ctx, &self.pods, !query.flag("only_cpu_and_memory")).await;
-                Ok(answer::json(&summary::summary(&self.ctx, &measured.map_err(internal)?)))
+                let has_disks = !query.flag("only_cpu_and_memory");
+                let measured = stats::take(&self.ctx, &self.pods, has_disks).await.map_err(internal)?;
+                let claims = if has_disks { self.ctx.mounts.measure(&self.ctx).await } else { Vec::new() };
+                Ok(answer::json(&summary::summary(&self.ctx, &measured, &claims)))
             }
             Route::Metrics => {
                 let (ctx, pods) = (self.ctx.clone(), self.pods.clone());
-                let own = Scope::blocking(move || numbers::own(&ctx, &pods)).await;
+                let claims = ctx.mounts.measure(&ctx).await;
+                let own = Scope::blocking(move || numbers::own(&ctx, &pods, &claims)).await;
                 Ok(answer::numbers(own + &self.ctx.config.children.metrics().await))
             }
             Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),

@@ -5,13 +5,14 @@ use crate::context::Context;
 use crate::pods::manager::Pods;
 use crate::pods::seen::State;
 use crate::usage::stats::{PodStats, StatsSnapshot};
+use crate::volumes::metrics::ClaimUse;
 use skiff_base::metrics::{self, Endpoint, Samples};
 use skiff_object::Timestamp;
 
 const NANOS: f64 = 1e9;
 
 /// `/metrics`: the kubelet and the other components of the node. Blocks.
-pub fn own(ctx: &Context, pods: &Pods) -> String {
+pub fn own(ctx: &Context, pods: &Pods, claims: &[ClaimUse]) -> String {
     let mut text = String::new();
     let node = ctx.config.node_name.as_str();
     Samples::new(&mut text, "kubelet_node_name", "gauge", "The node's name. The count is always 1.")
@@ -43,7 +44,7 @@ pub fn own(ctx: &Context, pods: &Pods) -> String {
         Samples::new(&mut text, name, "gauge", help).add(&[], count);
     }
     ctx.counts.write(&mut text);
-    ctx.mounts.write(&mut text);
+    ctx.mounts.write(claims, &mut text);
     metrics::render(Endpoint::Kubelet, &mut text);
     Samples::new(&mut text, "kubernetes_build_info", "gauge", "Version of the kubelet.")
         .add(&[("git_version", &ctx.config.version)], 1);

@@ -6,10 +6,11 @@ use crate::usage::group::GroupUse;
 use crate::usage::network::{self, Interface};
 use crate::usage::rates;
 use crate::usage::stats::{PodStats, StatsSnapshot};
+use crate::volumes::metrics::ClaimUse;
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
 
-pub fn summary(ctx: &Context, shot: &StatsSnapshot) -> Tree {
+pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse]) -> Tree {
     let (node_disk, image_disk) = (Disk::of(&ctx.paths.kubelet), Disk::of(&ctx.paths.containerd));
     let mut memory = memory(&shot.node, shot.at);
     memory["availableBytes"] = shot.available_bytes.into();
@@ -23,11 +24,11 @@ pub fn summary(ctx: &Context, shot: &StatsSnapshot) -> Tree {
             "fs": fs(node_disk, shot.at),
             "runtime": { "imageFs": fs(image_disk, shot.at), "containerFs": fs(image_disk, shot.at) },
         },
-        "pods": shot.pods.iter().map(|pod| of_pod(ctx, pod, shot.at, node_disk)).collect::<Vec<_>>(),
+        "pods": shot.pods.iter().map(|pod| of_pod(ctx, pod, shot.at, node_disk, claims)).collect::<Vec<_>>(),
     })
 }
 
-fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> Tree {
+fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>, claims: &[ClaimUse]) -> Tree {
     let pod = &shot.pod;
     let local = shot.local.clone().unwrap_or_default();
     let used_fs = |bytes: u64| {
@@ -50,6 +51,12 @@ fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> 
             })
         })
         .collect();
+    let claims = claims.iter().filter(|used| used.pod_uid == pod.uid()).map(|used| {
+        let mut tree = fs(Some(used.disk), at);
+        tree["name"] = used.volume.as_str().into();
+        tree["pvcRef"] = json!({ "namespace": used.claim[0], "name": used.claim[1] });
+        tree
+    });
     let volumes: Vec<Tree> = local
         .empty_dirs
         .iter()
@@ -58,6 +65,7 @@ fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>) -> 
             tree["name"] = name.as_str().into();
             tree
         })
+        .chain(claims)
         .collect();
     let mut tree = json!({
         "podRef": { "name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid() },

@@ -1,6 +1,9 @@
 //! Volume sources that the kubelet supports.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::container::{FieldRef, ResourceFieldRef};
 use skiff_object::Tree;
@@ -19,8 +22,12 @@ pub struct Volume {
     pub persistent_volume_claim: Option<ClaimSource>,
     pub ephemeral: Option<Tree>,
     pub image: Option<ImageSource>,
-    pub nfs: Option<Tree>,
-    pub csi: Option<Tree>,
+    pub nfs: Option<Box<NfsSource>>,
+    pub iscsi: Option<Box<IscsiSource>>,
+    pub csi: Option<Box<CsiSource>>,
+    /// A source that the kubelet does not support.
+    #[serde(flatten)]
+    pub other: BTreeMap<String, IgnoredAny>,
 }
 
 impl Volume {
@@ -142,4 +149,48 @@ pub struct HostPath {
 pub struct ClaimSource {
     pub claim_name: String,
     pub read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NfsSource {
+    pub server: String,
+    pub path: String,
+    pub read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IscsiSource {
+    pub target_portal: String,
+    pub portals: Vec<String>,
+    pub iqn: String,
+    pub lun: u32,
+    pub iscsi_interface: String,
+    pub initiator_name: String,
+    pub fs_type: String,
+    pub read_only: bool,
+    pub chap_auth_session: bool,
+    pub secret_ref: Option<SecretRef>,
+}
+
+/// Of a pod or a PersistentVolume. Only the latter has a handle, and Secrets for staging and expansion.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CsiSource {
+    pub driver: String,
+    pub volume_handle: String,
+    pub read_only: bool,
+    pub fs_type: String,
+    pub volume_attributes: BTreeMap<String, String>,
+    pub node_publish_secret_ref: Option<SecretRef>,
+    pub node_stage_secret_ref: Option<SecretRef>,
+    pub node_expand_secret_ref: Option<SecretRef>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SecretRef {
+    pub name: String,
+    pub namespace: String,
 }

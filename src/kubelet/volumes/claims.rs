@@ -1,11 +1,11 @@
 //! Resolves PersistentVolumeClaims to PersistentVolumes.
 
-use std::path::PathBuf;
-
 use super::VolumeError;
+use super::wanted::{Source, Wanted};
 use crate::context::Context;
 use crate::spec::{Pod, Volume};
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+use skiff_object::tree::from_tree;
 use skiff_object::view::{Node, NodeSelector};
 use skiff_object::{StringMap, Tree, TreePath};
 
@@ -14,27 +14,8 @@ const PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Annotation with a supplemental group for access to the volume.
 const GROUP: &str = "pv.beta.kubernetes.io/gid";
 
-/// A PersistentVolume for a pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
-    pub name: String,
-    pub source: Source,
-    /// `volumeMode: Block`.
-    pub is_block: bool,
-    /// `ReadWriteOncePod`.
-    pub is_exclusive: bool,
-    pub read_only: bool,
-    pub mount_options: Vec<String>,
-    /// Supplemental group for access to the volume.
-    pub group: Option<i64>,
-}
-
-/// Supported volume types.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
-    HostPath { path: PathBuf, kind: String },
-    Local { path: PathBuf },
-}
+/// The fields of a PersistentVolume's spec that are objects, but not its source.
+const NOT_SOURCES: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
 
 /// The claim of a `persistentVolumeClaim` or `ephemeral` volume.
 pub fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
@@ -45,7 +26,7 @@ pub fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
 }
 
 /// Finds the PersistentVolume of a claim.
-pub async fn find(ctx: &Context, pod: &Pod, volume: &Volume, claim: &str) -> Result<Claimed, VolumeError> {
+pub async fn find(ctx: &Context, pod: &Pod, volume: &Volume, claim: &str) -> Result<Wanted, VolumeError> {
     let refuse = |why: String| VolumeError::Claim { claim: format!("{}/{claim}", pod.namespace()), why };
     let failed = |status: skiff_object::Status| refuse(status.message);
     let found = ctx.client.get(&PERSISTENT_VOLUME_CLAIM, pod.namespace(), claim).await.map_err(failed)?.tree();
@@ -80,14 +61,12 @@ fn claimed(
     volume: &Volume,
     node_labels: Option<&StringMap>,
     node_name: &str,
-) -> Result<Claimed, String> {
+) -> Result<Wanted, String> {
     let name = persistent.text("metadata.name");
     if persistent.text("spec.claimRef.uid") != claim.text("metadata.uid") {
         return Err(format!("PV {name} is bound to another claim"));
     }
-    let required = persistent
-        .at("spec.nodeAffinity.required")
-        .and_then(|tree| skiff_object::tree::from_tree::<NodeSelector>(tree).ok());
+    let required = persistent.at("spec.nodeAffinity.required").and_then(|tree| from_tree::<NodeSelector>(tree).ok());
     if let (Some(required), Some(labels)) = (required, node_labels)
         && !required.matches(labels, node_name)
     {
@@ -105,27 +84,46 @@ fn claimed(
     if !is_block && is_device {
         return Err(format!("volume {} has volumeMode Filesystem, but is specified in volumeDevices", volume.name));
     }
-    let (host_path, local) = (persistent.text("spec.hostPath.path"), persistent.text("spec.local.path"));
-    let source = match (host_path, local) {
-        ("", "") => return Err(format!("PV {name} is of a type that this node cannot mount")),
-        ("", path) => Source::Local { path: path.into() },
-        (..) if is_block => return Err(format!("PV {name}: hostPath volumes cannot be block devices")),
-        (path, _) => Source::HostPath { path: path.into(), kind: persistent.text("spec.hostPath.type").to_owned() },
-    };
+    let source = source_of(persistent)?;
+    if is_block && matches!(source, Source::HostPath { .. } | Source::Nfs(_)) {
+        return Err(format!("PV {name}: hostPath and NFS volumes cannot be block devices"));
+    }
+
     let options = persistent.items("spec.mountOptions").iter().filter_map(Tree::as_str);
     let mount_options: Vec<String> = options.map(str::to_owned).collect();
     let by_claim = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only);
     let group = persistent.map("metadata.annotations").and_then(|all| all.get(GROUP)).and_then(Tree::as_str);
     let mut modes = claim.items("spec.accessModes").iter().chain(persistent.items("spec.accessModes"));
-    Ok(Claimed {
+    Ok(Wanted {
         name: name.to_owned(),
         is_exclusive: modes.any(|mode| mode.as_str() == Some("ReadWriteOncePod")),
-        source,
+        claim: Some(claim.text("metadata.name").to_owned()),
+        access_modes: persistent.items("spec.accessModes").iter().filter_map(Tree::as_str).map(str::to_owned).collect(),
         is_block,
-        read_only: by_claim || mount_options.iter().any(|option| option.split(',').any(|one| one == "ro")),
+        read_only: by_claim || source.is_read_only() || super::mounts::is_read_only(&mount_options),
+        source,
         mount_options,
         group: group.and_then(|text| text.parse().ok()),
     })
+}
+
+fn source_of(persistent: &Tree) -> Result<Source, String> {
+    let name = persistent.text("metadata.name");
+    let mut fields = persistent.map("spec").into_iter().flatten();
+    let (kind, source) = fields
+        .find(|(field, value)| value.is_object() && !NOT_SOURCES.contains(&field.as_str()))
+        .ok_or_else(|| format!("PV {name} has no source"))?;
+
+    let path = source.text("path").into();
+    let parsed = match kind.as_str() {
+        "hostPath" => Ok(Source::HostPath { path, kind: source.text("type").to_owned() }),
+        "local" => Ok(Source::Local { path, fs_type: source.text("fsType").to_owned() }),
+        "nfs" => from_tree(source).map(Source::Nfs),
+        "iscsi" => from_tree(source).map(Source::Iscsi),
+        "csi" => from_tree(source).map(Source::Csi),
+        other => return Err(format!("PV {name}: {}", VolumeError::Unsupported(other.to_owned()))),
+    };
+    parsed.map_err(|error| format!("PV {name}: {error}"))
 }
 
 #[cfg(test)]
@@ -158,7 +156,7 @@ mod tests {
         assert_eq!(check(&named, going), Ok("pv".into()));
     }
 
-    fn found(spec: Tree, container: Tree) -> Result<Claimed, String> {
+    fn found(spec: Tree, container: Tree) -> Result<Wanted, String> {
         let pod = pod(json!({"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": true}}), container);
         let mut persistent = json!({"metadata": {"name": "pv", "annotations": {GROUP: "77"}}, "spec": spec});
         persistent["spec"]["claimRef"] = json!({"uid": "c1"});
@@ -172,12 +170,17 @@ mod tests {
         let (mount, device) = (json!({"volumeMounts": [{"name": "v"}]}), json!({"volumeDevices": [{"name": "v"}]}));
         let local = |mode: &str| json!({"local": {"path": "/disk"}, "volumeMode": mode});
         let volume = found(local("Filesystem"), mount.clone()).unwrap();
-        assert_eq!((volume.source, volume.group), (Source::Local { path: "/disk".into() }, Some(77)));
+        assert_eq!(
+            (volume.source, volume.group),
+            (Source::Local { path: "/disk".into(), fs_type: "".into() }, Some(77))
+        );
         assert!(volume.read_only && !volume.is_block);
         assert!(found(local("Block"), device.clone()).unwrap().is_block);
         assert!(found(local("Block"), mount.clone()).unwrap_err().contains("has volumeMode Block"));
         assert!(found(local("Filesystem"), device).unwrap_err().contains("has volumeMode Filesystem"));
-        assert!(found(json!({"nfs": {}}), mount.clone()).unwrap_err().contains("cannot mount"));
+        assert!(
+            found(json!({"fc": {}}), mount.clone()).unwrap_err().contains("skiff does not support volumes of type fc")
+        );
         let mut elsewhere = local("Filesystem");
         let zone = json!({"key": "zone", "operator": "In", "values": ["b"]});
         elsewhere["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}});

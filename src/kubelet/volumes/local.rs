@@ -1,12 +1,12 @@
 //! `local` volumes: existing directories and disks of the machine.
 //!
-//! The pod's directory contains a link to the volume, or a mount point if the volume has mount options. It is created
-//! last, after `fsGroup` was applied.
+//! The volume is bind-mounted into the pod's directory, where backup tools read it. That is done last, after `fsGroup` was
+//! applied. Older versions have put a link there.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -20,7 +20,7 @@ pub const PLUGIN: &str = "kubernetes.io~local-volume";
 pub enum LocalError {
     #[error("path {path:?} does not exist")]
     Missing { path: PathBuf },
-    #[error("path {path:?} is not a directory: file systems on devices are not mounted by this node")]
+    #[error("path {path:?} is neither a directory nor a block device")]
     NoDirectory { path: PathBuf },
     #[error("path {path:?} is not a block device")]
     NoDevice { path: PathBuf },
@@ -31,10 +31,10 @@ pub enum LocalError {
 }
 
 /// Setup parameters of a local volume.
-pub struct Wanted<'a> {
+pub struct Directory<'a> {
     /// The path of the volume.
     pub path: &'a Path,
-    /// The link or mount point in the pod's directory.
+    /// The mount point in the pod's directory.
     pub entry: &'a Path,
     /// Contains the directories of all pods.
     pub pods: &'a Path,
@@ -61,24 +61,23 @@ pub fn device(path: &Path) -> Result<PathBuf, LocalError> {
 }
 
 /// Sets up a volume for a pod. Idempotent. Blocks on file I/O and concurrent setups of the same volume.
-pub fn set_up(wanted: &Wanted) -> Result<Ready, LocalError> {
+pub fn set_up(wanted: &Directory) -> Result<Ready, LocalError> {
     let path = wanted.path;
     if !stat_path(path)?.is_dir() {
         return Err(LocalError::NoDirectory { path: path.to_owned() });
     }
     let flags = mounts::flags(wanted.mount_options)?;
+    // Containers get the path itself where they can, with what is mounted below it.
     let shown = if flags.is_empty() { path } else { wanted.entry }.to_owned();
     let failed = |source| LocalError::Io { path: path.to_owned(), source };
     let _alone = SetupLock::with(path);
-    let is_ready = match flags.is_empty() {
-        true => fs::symlink_metadata(wanted.entry).is_ok(),
-        false => mounts::is_mounted(wanted.entry).map_err(failed)?,
-    };
-    if is_ready {
+    if mounts::is_mounted(wanted.entry).map_err(failed)? {
         return Ok(Ready { path: shown, other_group: None });
     }
+
+    let has_link = wanted.entry.is_symlink();
     let mut other_group = None;
-    if let Some(owner) = wanted.owner {
+    if let Some(owner) = wanted.owner.filter(|_| !has_link) {
         let root = path.canonicalize().and_then(|path| Dir::open(&path)).map_err(failed)?;
         if is_used(wanted.pods, wanted.entry) {
             let group = root.as_file().metadata().map_err(failed)?.gid();
@@ -99,11 +98,8 @@ fn stat_path(path: &Path) -> Result<fs::Metadata, LocalError> {
 }
 
 fn enter(entry: &Path, path: &Path, flags: mounts::Flags) -> io::Result<()> {
-    if let Some(parent) = entry.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    if flags.is_empty() {
-        return symlink(path, entry);
+    if entry.is_symlink() {
+        fs::remove_file(entry)?;
     }
     fs::create_dir_all(entry)?;
     mounts::bind(path, entry, flags)

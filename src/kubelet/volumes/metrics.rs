@@ -2,14 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::{MountedVolume, claims};
+use crate::context::Context;
+use crate::csi::Driver;
+use crate::csi::proto::{Capability, Unit, VolumeStats};
+use crate::csi::publish::Publication;
 use crate::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 use crate::spec::{Pod, Volume};
 use crate::usage::disk::Disk;
 use skiff_base::metrics::Samples;
+use skiff_base::service::Scope;
+
+/// A volume that takes longer is left out: its server may be gone.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type DiskMetric = (&'static str, &'static str, fn(&Disk) -> u64);
 
@@ -29,8 +39,27 @@ pub struct Mounts(Mutex<BTreeMap<[String; 2], Mount>>);
 #[derive(Clone, Default)]
 struct Mount {
     is_mounted: bool,
-    /// Namespace and name of its claim, and its directory.
-    claim: Option<([String; 2], PathBuf)>,
+    gauge: Option<Gauge>,
+}
+
+/// How to measure a claim's volume.
+#[derive(Clone)]
+struct Gauge {
+    /// Namespace and name.
+    claim: [String; 2],
+    path: PathBuf,
+    publication: Option<Publication>,
+    /// Held by the thread that measures, so that a dead mount blocks only one.
+    busy: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The usage of a claim's volume.
+pub struct ClaimUse {
+    pub pod_uid: String,
+    pub volume: String,
+    /// Namespace and name.
+    pub claim: [String; 2],
+    pub disk: Disk,
 }
 
 impl Mounts {
@@ -44,24 +73,37 @@ impl Mounts {
         STORAGE_ERRORS.with(&["volume_mount", &plugin]).add(u64::from(mounted.is_none()));
         let mut mounts = self.lock();
         let mount = mounts.entry([pod.uid().into(), volume.name.clone()]).or_default();
-        if let Some(MountedVolume { path, is_device, .. }) = mounted {
-            let claim = claim.filter(|_| !is_device).map(|claim| ([pod.namespace().into(), claim], path.clone()));
-            *mount = Mount { is_mounted: true, claim };
+        if let Some(mounted) = mounted.filter(|_| !mount.is_mounted) {
+            let gauge = claim.filter(|_| !mounted.is_device || mounted.publication.is_some()).map(|claim| Gauge {
+                claim: [pod.namespace().into(), claim],
+                path: mounted.path.clone(),
+                publication: mounted.publication.clone(),
+                busy: Arc::default(),
+            });
+            *mount = Mount { is_mounted: true, gauge };
         }
+    }
+
+    pub async fn measure(&self, ctx: &Context) -> Vec<ClaimUse> {
+        let gauges: Vec<_> =
+            self.lock().iter().filter_map(|(key, mount)| Some((key.clone(), mount.gauge.clone()?))).collect();
+        let each = gauges.into_iter().map(|([pod_uid, volume], gauge)| async move {
+            let disk = tokio::time::timeout(MEASURE_TIMEOUT, gauge.read(ctx)).await.ok()??;
+            Some(ClaimUse { pod_uid, volume, claim: gauge.claim, disk })
+        });
+        join_all(each).await.into_iter().flatten().collect()
     }
 
     pub fn forget(&self, pod_uid: &str) {
         self.lock().retain(|[uid, _], _| uid != pod_uid);
     }
 
-    /// Blocks.
-    pub fn write(&self, page: &mut String) {
+    pub fn write(&self, claims: &[ClaimUse], page: &mut String) {
         let mounts: Vec<Mount> = self.lock().values().cloned().collect();
         let mut samples = Samples::new(page, "volume_manager_total_volumes", "gauge", "Number of volumes.");
         samples.add(&[("state", "desired_state_of_world")], mounts.len());
         samples.add(&[("state", "actual_state_of_world")], mounts.iter().filter(|mount| mount.is_mounted).count());
-        let claims = mounts.into_iter().filter_map(|mount| mount.claim);
-        let disks: BTreeMap<_, _> = claims.filter_map(|(claim, path)| Some((claim, Disk::of(&path)?))).collect();
+        let disks: BTreeMap<_, _> = claims.iter().map(|used| (&used.claim, used.disk)).collect();
         for (name, help, value) in DISK_METRICS {
             let mut samples = Samples::new(page, name, "gauge", help);
             for ([namespace, claim], disk) in &disks {
@@ -72,5 +114,32 @@ impl Mounts {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<[String; 2], Mount>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Gauge {
+    async fn read(&self, ctx: &Context) -> Option<Disk> {
+        let Some(publication) = &self.publication else {
+            let busy = self.busy.clone().lock_owned().await;
+            let path = self.path.clone();
+            return Scope::blocking(move || (Disk::of(&path), busy).0).await;
+        };
+
+        let driver = Driver::connect(ctx, &publication.driver).await.ok()?;
+        driver.capabilities().await.ok().filter(|all| all.has(Capability::VolumeStats))?;
+        let request = publication.at(&publication.target_path);
+        let stats: VolumeStats = driver.call("/csi.v1.Node/NodeGetVolumeStats", request).await.ok()?;
+
+        let usage = |unit: Unit| stats.usage.iter().find(|usage| usage.unit == unit as i32).cloned();
+        let bytes = usage(Unit::Bytes)?;
+        let inodes = usage(Unit::Inodes).unwrap_or_default();
+        let count = |number: i64| u64::try_from(number).unwrap_or(0);
+        Some(Disk {
+            capacity_bytes: count(bytes.total),
+            available_bytes: count(bytes.available),
+            used_bytes: count(bytes.used),
+            inodes: count(inodes.total),
+            inodes_free: count(inodes.available),
+        })
     }
 }

@@ -7,30 +7,35 @@ pub mod atomic;
 mod claims;
 mod empty_dir;
 mod exclusive;
+pub mod holds;
 mod host_path;
 pub mod image;
+pub mod in_use;
 mod local;
 pub mod metrics;
 pub mod mounts;
 mod ownership;
 pub mod payload;
+mod persistent;
 pub mod provision;
 mod quota;
+mod remote;
 pub mod subpath;
 pub mod tokens;
+pub mod wanted;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use self::claims::{Claimed, Source};
 use self::empty_dir::Medium;
-use self::ownership::Owner;
 use self::payload::PodSize;
 use self::tokens::Tokens;
+use self::wanted::Wanted;
 use super::context::Context;
+use super::csi::publish::Publication;
 use super::pods::downward::OnNode;
-use super::pods::sources::{self, Wanted};
+use super::pods::sources;
 use super::spec::{Pod, Volume};
 use skiff_base::service::Scope;
 
@@ -48,12 +53,15 @@ pub struct MountedVolume {
     pub is_device: bool,
     /// Supplemental group for access to the volume.
     pub group: Option<i64>,
+    /// Whether its driver has to be called periodically.
+    pub needs_refresh: bool,
+    pub publication: Option<Publication>,
 }
 
 impl MountedVolume {
     /// A writable directory or file.
     pub fn at(path: PathBuf) -> Self {
-        Self { path, read_only: false, is_device: false, group: None }
+        Self { path, read_only: false, is_device: false, group: None, needs_refresh: false, publication: None }
     }
 }
 
@@ -65,7 +73,7 @@ pub enum VolumeError {
     HostPath(#[from] host_path::HostPathError),
     #[error("{0}")]
     Api(#[from] skiff_object::Status),
-    #[error("cannot set up {}: {source}", path.display())]
+    #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("error processing PVC {claim}: {why}")]
     Claim { claim: String, why: String },
@@ -77,8 +85,16 @@ pub enum VolumeError {
     MountOptions(String),
     #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
     InUse,
-    #[error("no volume plugin matched")]
-    Unsupported,
+    #[error("skiff does not support volumes of type {0}: use a CSI driver for it")]
+    Unsupported(String),
+    #[error("{0}")]
+    Csi(#[from] super::csi::CsiError),
+    #[error("{0}")]
+    Remote(#[from] remote::RemoteError),
+    #[error("the volume is not attached to this node yet: see the events of its pods, and its VolumeAttachment")]
+    NotAttached,
+    #[error("the pod has an inline volume with the name of one of its PersistentVolumes: rename it")]
+    NameInUse,
 }
 
 /// A failed volume setup.
@@ -101,18 +117,33 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
     table.into_iter().find(|(is_it, _)| *is_it).map(|(_, name)| name)
 }
 
-/// Mounts or updates all volumes that containers of the pod use.
-pub async fn set_up(ctx: &Context, pod: &Pod, on_node: &OnNode, tokens: &mut Tokens) -> Result<Mounted, SetUpError> {
-    let mut mounted = Mounted::new();
+/// Mounts or updates all volumes that containers of the pod use, and adds them to `mounted`. Returns the failures.
+pub async fn set_up(
+    ctx: &Context,
+    pod: &Pod,
+    on_node: &OnNode,
+    tokens: &mut Tokens,
+    mounted: &mut Mounted,
+) -> Vec<SetUpError> {
     let size = PodSize::default();
-    for volume in used(pod) {
+    let mut errors = Vec::new();
+
+    // Tokens and Secrets first: they must not wait for a driver.
+    let mut volumes: Vec<&Volume> = used(pod).collect();
+    volumes.sort_by_key(|volume| !volume.shows_api_data());
+    for volume in volumes {
+        if mounted.get(&volume.name).is_some_and(|ready| !ready.needs_refresh && plugin(volume).is_none()) {
+            continue;
+        }
         let started = ctx.clock.elapsed();
         let ready = one(ctx, pod, volume, on_node, tokens, &size).await;
         ctx.mounts.record(pod, volume, ready.as_ref().ok(), ctx.clock.elapsed() - started);
-        let ready = ready.map_err(|source| SetUpError { volume: volume.name.clone(), source })?;
-        mounted.insert(volume.name.clone(), ready);
+        match ready {
+            Ok(ready) => drop(mounted.insert(volume.name.clone(), ready)),
+            Err(source) => errors.push(SetUpError { volume: volume.name.clone(), source }),
+        }
     }
-    Ok(mounted)
+    errors
 }
 
 /// The volumes to set up before the pod starts. Image volumes are mounted with their containers.
@@ -130,14 +161,20 @@ async fn one(
     size: &PodSize,
 ) -> Result<MountedVolume, VolumeError> {
     if let Some(host_path) = &volume.host_path {
-        let path = PathBuf::from(&host_path.path);
-        host_path::check(&path, host_path.r#type.as_deref().unwrap_or_default())?;
-        return Ok(MountedVolume::at(path));
+        let kind = host_path.r#type.as_deref().unwrap_or_default();
+        return persistent::checked_host_path(host_path.path.as_ref(), kind).await.map(MountedVolume::at);
     }
-    if let Some(claim) = claims::claim_name(pod, volume) {
-        return persistent(ctx, pod, claims::find(ctx, pod, volume, &claim).await?).await;
+    let wanted = match claims::claim_name(pod, volume) {
+        Some(claim) => Some(claims::find(ctx, pod, volume, &claim).await?),
+        None => Wanted::of_pod(volume),
+    };
+    if let Some(wanted) = wanted {
+        // Boxed, so that the workers of all other pods stay small.
+        return Box::pin(persistent::set_up(ctx, pod, &wanted)).await;
     }
-    let dir = ctx.paths.volume(pod.uid(), plugin(volume).ok_or(VolumeError::Unsupported)?, &volume.name);
+
+    let unsupported = || VolumeError::Unsupported(volume.other.keys().next().cloned().unwrap_or_default());
+    let dir = ctx.paths.volume(pod.uid(), plugin(volume).ok_or_else(unsupported)?, &volume.name);
     let medium = match &volume.empty_dir {
         Some(dir) => Medium::of(dir, pod, &ctx.allocatable).map_err(VolumeError::Medium)?,
         None if volume.config_map.is_some() => Medium::Disk,
@@ -147,7 +184,10 @@ async fn one(
     let (group, now) = (fs_group(pod), ctx.now());
     let path = dir.clone();
     let pods = ctx.paths.pods();
+    // The write of a cancelled refresh may still be running.
+    let lock = ctx.volume_locks.lock(&dir.to_string_lossy()).await;
     let set_up = move || {
+        let _alone = lock;
         crate::permissions::close_pods(&pods).map_err(|error| error.into_parts().2)?;
         empty_dir::make(&dir, medium, group)?;
         files.map_or(Ok(false), |files| atomic::write(&dir, &files, group, now))
@@ -158,55 +198,16 @@ async fn one(
     }
 }
 
-/// Sets up a PersistentVolume.
-async fn persistent(ctx: &Context, pod: &Pod, claimed: Claimed) -> Result<MountedVolume, VolumeError> {
-    if claimed.is_exclusive {
-        let pods = ctx.paths.pods();
-        let uid = pod.uid().to_owned();
-        let name = claimed.name.clone();
-        Scope::blocking(move || exclusive::acquire(&pods, &uid, &name)).await?;
-    }
-
-    let Claimed { read_only, group, is_block, .. } = claimed;
-    let path = match claimed.source {
-        Source::HostPath { .. } if !claimed.mount_options.is_empty() => {
-            return Err(VolumeError::MountOptions(claimed.name));
-        }
-        Source::HostPath { path, kind } => {
-            host_path::check(&path, &kind)?;
-            path
-        }
-        Source::Local { path } if is_block => local::device(&path)?,
-        Source::Local { path } => {
-            let owner = fs_group(pod).filter(|_| !read_only).map(|group| Owner {
-                group,
-                only_on_root_mismatch: pod.spec.security_context.fs_group_change_policy.as_deref()
-                    == Some("OnRootMismatch"),
-            });
-            let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &claimed.name);
-            let (pods, mount_options) = (ctx.paths.pods(), claimed.mount_options);
-            let set_up = move || {
-                let wanted =
-                    local::Wanted { path: &path, entry: &entry, pods: &pods, mount_options: &mount_options, owner };
-                local::set_up(&wanted)
-            };
-            let ready = Scope::blocking(set_up).await?;
-            if let (Some(owner), Some(other)) = (owner, ready.other_group) {
-                let (requested, name) = (owner.group, &claimed.name);
-                let message = format!(
-                    "The requested fsGroup is {requested}, but the volume {name} has GID {other}. \
-                     The volume may not be shareable."
-                );
-                ctx.record_event(pod, None, true, "AlreadyMountedVolume", message);
-            }
-            ready.path
-        }
-    };
-    Ok(MountedVolume { path, read_only, is_device: is_block, group })
+/// Runs file operations on a thread. An error is reported for `path`.
+pub async fn blocking<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, VolumeError> {
+    let path = path.to_owned();
+    Scope::blocking(move || work(&path).map_err(|source| VolumeError::Io { path, source })).await
 }
 
-/// `fsGroup` and its change policy.
-fn fs_group(pod: &Pod) -> Option<u32> {
+pub fn fs_group(pod: &Pod) -> Option<u32> {
     pod.spec.security_context.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 
@@ -218,7 +219,7 @@ async fn payload(
     tokens: &mut Tokens,
     size: &PodSize,
 ) -> Result<Option<Vec<atomic::File>>, VolumeError> {
-    let sources = sources::fetch(&ctx.client, pod.namespace(), &Wanted::by_volume(volume)).await?;
+    let sources = sources::fetch(&ctx.client, pod.namespace(), &sources::Wanted::by_volume(volume)).await?;
     let tokens = tokens.of_volume(ctx, pod, volume).await?;
     let bundles = trust_bundles(ctx, volume).await?;
     let inputs = payload::Inputs {
@@ -258,20 +259,21 @@ fn only_user(pod: &Pod) -> Option<u32> {
 }
 
 /// Removes all volumes and the directory of a pod.
-pub async fn tear_down(ctx: &Context, uid: &str) -> io::Result<()> {
-    image::release(ctx, uid).await?;
-    let dir = ctx.paths.pod(uid);
-    Scope::blocking(move || mounts::remove_all(&dir)).await
+pub async fn tear_down(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+    unmount(ctx, uid).await?;
+    blocking(&ctx.paths.pod(uid), mounts::remove_all).await
 }
 
 /// Unmounts and removes the volumes of a terminated pod, but keeps its directory.
-pub async fn unmount(ctx: &Context, uid: &str) -> io::Result<()> {
-    image::release(ctx, uid).await?;
-    let pod_dir = ctx.paths.pod(uid);
-    Scope::blocking(move || {
-        mounts::remove_all(&pod_dir.join("volume-subpaths"))?;
-        mounts::remove_all(&pod_dir.join("volumes"))?;
-        mounts::remove_all(&pod_dir.join(exclusive::DIR))
+pub async fn unmount(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+    let dir = ctx.paths.pod(uid);
+    image::release(ctx, uid).await.map_err(|source| VolumeError::Io { path: dir.clone(), source })?;
+
+    // They keep the file systems of their volumes busy.
+    blocking(&dir.join("volume-subpaths"), mounts::remove_all).await?;
+    Box::pin(persistent::release_all(ctx, uid)).await?;
+    blocking(&dir, |dir| {
+        ["volumes", wanted::DEVICES_DIR, exclusive::DIR].iter().try_for_each(|name| mounts::remove_all(&dir.join(name)))
     })
     .await
 }

@@ -39,6 +39,10 @@ pub fn flags(options: &[String]) -> Result<Flags, UnknownOption> {
     .collect()
 }
 
+pub fn is_read_only(options: &[String]) -> bool {
+    options.iter().flat_map(|option| option.split(',')).any(|option| option.trim() == "ro")
+}
+
 /// Mounts a world-writable tmpfs, with `noswap` if the kernel supports it (6.4).
 pub fn tmpfs(dir: &Path, size_bytes: u64, group: Option<u32>) -> io::Result<()> {
     let owner = group.map_or("mode=1777".to_owned(), |group| format!("mode=3777,gid={group}"));
@@ -76,21 +80,51 @@ pub fn is_mounted(dir: &Path) -> io::Result<bool> {
     Ok(mount_points()?.contains(&dir))
 }
 
-/// Unmounts everything in `dir`, the deepest mount first.
+/// The mount points in `dir`, including itself, in mount order.
+pub fn mounted_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let Some(dir) = real(dir)? else { return Ok(Vec::new()) };
+    Ok(mount_points()?.into_iter().filter(|point| point.starts_with(&dir)).collect())
+}
+
+/// Unmounts everything in `dir`, the deepest mount first. Does not wait for a server that is gone.
 pub fn unmount_all(dir: &Path) -> io::Result<()> {
-    let Some(dir) = real(dir)? else { return Ok(()) };
-    let below = || -> io::Result<Vec<PathBuf>> {
-        let mut found: Vec<PathBuf> = mount_points()?.into_iter().filter(|point| point.starts_with(&dir)).collect();
-        found.reverse();
-        Ok(found)
-    };
-    for point in below()? {
-        let _ = umount2(&point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+    for point in mounted_in(dir)?.iter().rev() {
+        let _ = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
     }
-    match below()?.first() {
+    match mounted_in(dir)?.last() {
         None => Ok(()),
         Some(left) => Err(io::Error::new(io::ErrorKind::ResourceBusy, format!("{} stays mounted", left.display()))),
     }
+}
+
+/// Writes the data of a file system and unmounts it. Fails while it is in use.
+pub fn unmount_now(dir: &Path) -> io::Result<()> {
+    if is_mounted(dir)? {
+        // A container that has mounted the kubelet's directory may keep a copy of the mount. After an I/O error there is
+        // nothing left to save.
+        let _ = fs::File::open(dir).map(rustix::fs::syncfs);
+        umount2(dir, MntFlags::UMOUNT_NOFOLLOW)?;
+    }
+    Ok(())
+}
+
+/// Makes the mount that has `path` shared, which mount propagation requires. Without systemd, none is by default.
+pub fn share(path: &Path) -> io::Result<()> {
+    // The runtime creates a missing directory.
+    let Some(path) = path.ancestors().find_map(|existing| existing.canonicalize().ok()) else { return Ok(()) };
+    match private_mount_of(&mount_table()?, &path) {
+        Some(point) => Ok(mount(None::<&str>, &point, None::<&str>, Flags::MS_SHARED, None::<&str>)?),
+        None => Ok(()),
+    }
+}
+
+/// The mount point above `path`, unless that mount is shared.
+fn private_mount_of(table: &str, path: &Path) -> Option<PathBuf> {
+    let mounts = table.lines().filter_map(|line| Some((PathBuf::from(unescape(line.split(' ').nth(4)?)), line)));
+    let (point, line) =
+        mounts.filter(|(point, _)| path.starts_with(point)).max_by_key(|(point, _)| point.iter().count())?;
+    let mut tags = line.split(' ').skip(6).take_while(|field| *field != "-");
+    (!tags.any(|tag| tag.starts_with("shared:"))).then_some(point)
 }
 
 /// Unmounts everything in `dir` and removes it. Never removes files in mounted file systems.
@@ -112,10 +146,13 @@ fn real(dir: &Path) -> io::Result<Option<PathBuf>> {
     }
 }
 
+fn mount_table() -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?).into_owned())
+}
+
 /// All mount points, in mount order.
 fn mount_points() -> io::Result<Vec<PathBuf>> {
-    let table = fs::read("/proc/self/mountinfo")?;
-    let table = String::from_utf8_lossy(&table);
+    let table = mount_table()?;
     Ok(table.lines().filter_map(|line| line.split(' ').nth(4)).map(|field| PathBuf::from(unescape(field))).collect())
 }
 
@@ -145,5 +182,12 @@ mod tests {
         assert!(
             !is_mounted(&dir.path().join("root/etc")).unwrap() && !is_mounted(&dir.path().join("no/proc")).unwrap()
         );
+    }
+
+    #[test]
+    fn only_a_mount_that_is_not_shared_has_to_be() {
+        let table = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 8:2 / /var/my\\040lib rw shared:7 - ext4 /dev/b rw\n";
+        assert_eq!(private_mount_of(table, Path::new("/var/my lib/kubelet")), None);
+        assert_eq!(private_mount_of(table, Path::new("/var/lib")), Some("/".into()));
     }
 }

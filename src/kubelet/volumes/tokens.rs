@@ -8,7 +8,7 @@ use crate::spec::volume::TokenProjection;
 use crate::spec::{Pod, Volume};
 use skiff_object::kind::SERVICE_ACCOUNT;
 use skiff_object::tree::json;
-use skiff_object::{Status, Timestamp, TreePath};
+use skiff_object::{Status, Timestamp, Tree, TreePath};
 
 /// Renew after this part of the lifetime.
 const RENEW_AFTER_PERCENT: u32 = 80;
@@ -59,28 +59,33 @@ impl Tokens {
     }
 }
 
-async fn request(ctx: &Context, pod: &Pod, wanted: &TokenProjection) -> Result<Token, Status> {
+/// Requests a token that is bound to the pod. Returns the status of the TokenRequest.
+pub async fn issue(ctx: &Context, pod: &Pod, audience: &str, expiration_seconds: Option<i64>) -> Result<Tree, Status> {
     let account = match pod.spec.service_account_name.as_str() {
         "" => "default",
         name => name,
     };
-    let audiences: Vec<&str> = Some(wanted.audience.as_str()).filter(|text| !text.is_empty()).into_iter().collect();
+    let audiences: Vec<&str> = Some(audience).filter(|text| !text.is_empty()).into_iter().collect();
     let body = json!({
         "apiVersion": "authentication.k8s.io/v1",
         "kind": "TokenRequest",
         "spec": {
             "audiences": audiences,
-            "expirationSeconds": wanted.expiration_seconds.unwrap_or(3600),
+            "expirationSeconds": expiration_seconds.unwrap_or(3600),
             "boundObjectRef": {
                 "apiVersion": "v1", "kind": "Pod", "name": pod.name(), "uid": pod.uid(),
             },
         },
     });
     let key = SERVICE_ACCOUNT.key(pod.namespace(), account);
-    let answer = ctx.client.post(&SERVICE_ACCOUNT, &key, "token", body).await?;
+    Ok(ctx.client.post(&SERVICE_ACCOUNT, &key, "token", body).await?["status"].take())
+}
+
+async fn request(ctx: &Context, pod: &Pod, wanted: &TokenProjection) -> Result<Token, Status> {
+    let status = issue(ctx, pod, &wanted.audience, wanted.expiration_seconds).await?;
     let now = ctx.now();
-    let expires_at = Timestamp::parse(answer.text("status.expirationTimestamp")).unwrap_or(now);
+    let expires_at = Timestamp::parse(status.text("expirationTimestamp")).unwrap_or(now);
     let life = expires_at.since(now);
     let renew_in = (life * RENEW_AFTER_PERCENT / 100).clamp(Duration::from_secs(10), AGE_MAX);
-    Ok(Token { text: answer.text("status.token").to_owned(), renew_at: now + renew_in })
+    Ok(Token { text: status.text("token").to_owned(), renew_at: now + renew_in })
 }

@@ -1,6 +1,8 @@
 //! Pods on several nodes: real skiffs, real containers, real kernel.
 
 mod containment;
+mod csi;
+mod csi_driver;
 mod images;
 mod ingress;
 mod load_balancer;

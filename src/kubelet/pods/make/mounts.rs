@@ -12,6 +12,7 @@ use crate::config::Paths;
 use crate::pods::expand::{self, Budget, TooLarge};
 use crate::spec::container::VolumeDevice;
 use crate::spec::{Container, Pod, VolumeMount};
+use crate::volumes::mounts::share;
 use crate::volumes::{Mounted, subpath};
 
 /// Maximum length of termination messages. Of longer files, the end is used.
@@ -32,6 +33,8 @@ pub enum MountError {
     Expression { names: String },
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
+    #[error("cannot make the mount of {} shared: {source}", path.display())]
+    Share { path: PathBuf, source: io::Error },
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
@@ -67,6 +70,9 @@ pub fn of_container(pod: &Pod, container: &Container, around: &MountInputs) -> R
                 MountError::SubPath { volume: mount.name.clone(), container: container.name.clone() }
             })?
         };
+        if propagation(mount) != MountPropagation::PropagationPrivate {
+            share(&host_path).map_err(|source| MountError::Share { path: host_path.clone(), source })?;
+        }
         mounts.push(Mount {
             container_path: absolute(&mount.mount_path),
             host_path: host_path.to_string_lossy().into_owned(),

@@ -87,7 +87,7 @@ impl Worker {
                 if !self.volumes_ready(pod, seen, false).await {
                     return false;
                 }
-                let mounted = self.volumes.lock().await.mounted.clone().unwrap_or_default();
+                let mounted = self.volumes.lock().await.mounted.clone();
                 if let Some(State::Exited(exit)) = seen.newest(name).map(|last| &last.state) {
                     lock(&self.memory).restarts.tried(name, exit.finished_at, ctx.now());
                 }

@@ -10,12 +10,15 @@ use skiff_base::service::Scope;
 
 impl Worker {
     /// Unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
-    pub(super) async fn clean(&self, update: &PodUpdate) -> bool {
+    pub(super) async fn clean(&self, update: &PodUpdate, failures: u32) -> bool {
         let pod = &update.pod;
-        self.volumes.lock().await.mounted = None;
+        self.volumes.lock().await.mounted.clear();
         self.ctx.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {
-            tracing::warn!(pod = %pod.display(), %error, "cannot unmount a pod's volumes");
+            if failures == 0 {
+                tracing::warn!(pod = %pod.display(), %error, "cannot unmount a pod's volumes; trying again");
+            }
+            self.ctx.record_event(pod, None, true, "FailedUnMount", format!("UnmountVolume.TearDown failed: {error}"));
             return false;
         }
         if let Some(cgroups) = &self.ctx.cgroups {

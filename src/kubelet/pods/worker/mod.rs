@@ -26,6 +26,7 @@ use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
 use crate::probes::Probes;
 use crate::spec::Pod;
+use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_object::{Timestamp, Tree};
 
@@ -39,6 +40,7 @@ const LAG_STEP_MAX: Duration = Duration::from_millis(240);
 /// Poll interval while CRI does not report the state of an event.
 const LAG_PERIOD: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
+const CLEAN_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 
 /// The desired state of a pod.
@@ -82,6 +84,7 @@ pub struct Signals {
     pub wake: Arc<Notify>,
     /// IDs of exited containers that CRI may still report as running.
     ended: Mutex<HashSet<String>>,
+    exited: Notify,
     /// IDs of all sandboxes and containers of the pod.
     known_ids: Mutex<HashSet<String>>,
     sources_changed: std::sync::atomic::AtomicBool,
@@ -91,7 +94,14 @@ pub struct Signals {
 impl Signals {
     pub fn container_ended(&self, id: &str) {
         lock(&self.ended).insert(id.to_owned());
+        self.exited.notify_one();
         self.wake.notify_one();
+    }
+
+    async fn until_container_ends(&self) {
+        while lock(&self.ended).is_empty() {
+            self.exited.notified().await;
+        }
     }
 
     pub fn knows(&self, id: &str) -> bool {
@@ -154,6 +164,7 @@ impl Worker {
         let mut probes = Probes::new(self.ctx.clone(), &self.scope, self.signals.wake.clone());
         let mut seen = Arc::new(Seen::default());
         let mut is_cleaned = false;
+        let mut clean_failures = 0;
         let mut kill_began: Option<Duration> = None;
         let mut told_waits = std::collections::BTreeMap::new();
         let mut applied = resize::Applied::default();
@@ -211,10 +222,11 @@ impl Worker {
             self.publish(&update, &seen, &steps, ending.as_ref()).await;
 
             if steps.is_over && !is_cleaned {
-                is_cleaned = self.clean(&update).await;
+                is_cleaned = self.clean(&update, clean_failures).await;
                 kill_began = None;
                 if !is_cleaned {
-                    tokio::time::sleep(FAILURE_PAUSE).await;
+                    clean_failures += 1;
+                    tokio::time::sleep(CLEAN_RETRY.delay(clean_failures)).await;
                     continue;
                 }
             }
@@ -362,7 +374,8 @@ impl Worker {
             limit = limit.min(until(deadline));
         }
         let volumes = self.volumes.lock().await;
-        if let Some(at) = volumes.tokens.renew_at().filter(|_| !steps.is_over) {
+        // What is overdue has just failed, or waits for a running container.
+        if let Some(at) = volumes.due_at().filter(|at| *at > now && !steps.is_over) {
             limit = limit.min(until(at));
         }
         drop(volumes);

@@ -1,0 +1,133 @@
+//! CSI on the node: the registered drivers, and the calls that stage, publish, expand and measure their volumes.
+
+mod expand;
+pub mod node_info;
+pub mod proto;
+pub mod publish;
+mod request;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use self::proto::{Capabilities, NodeInfo};
+use crate::context::Context;
+use crate::plugins::connection::{CallError, Connection, Empty};
+use crate::plugins::{PluginInfo, REGISTRY, RegisterError};
+
+/// Of every call, as upstream.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The registered drivers, the newest last. During an update, two pods may register the same one.
+#[derive(Default)]
+pub struct Drivers(watch::Sender<Vec<Registered>>);
+
+#[derive(Clone)]
+pub struct Registered {
+    name: String,
+    /// In the registry.
+    socket: PathBuf,
+    endpoint: PathBuf,
+    info: NodeInfo,
+}
+
+/// A connection to a driver.
+pub struct Driver(Connection);
+
+#[derive(Debug, thiserror::Error)]
+pub enum CsiError {
+    #[error(
+        "driver name {driver} not found in the list of registered CSI drivers; its pod on this node must create a socket in {}",
+        registry.display()
+    )]
+    NotRegistered { driver: String, registry: PathBuf },
+    #[error("{method}: {source}")]
+    Call { method: &'static str, source: CallError },
+    #[error(
+        "volume mode {mode:?} not supported by driver {driver}: its CSIDriver must list it in volumeLifecycleModes"
+    )]
+    LifecycleMode { driver: String, mode: &'static str },
+}
+
+impl Drivers {
+    pub fn remove(&self, socket: &Path) {
+        self.0.send_if_modified(|all| {
+            let gone: Vec<_> = all.extract_if(.., |driver| driver.socket == socket).collect();
+            gone.iter().for_each(|driver| tracing::info!(driver = driver.name, "unregistered a CSI driver"));
+            !gone.is_empty()
+        });
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Vec<Registered>> {
+        self.0.subscribe()
+    }
+
+    /// One for each name.
+    fn current(&self) -> Vec<Registered> {
+        let mut all: Vec<Registered> = self.0.borrow().iter().rev().cloned().collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.dedup_by(|a, b| a.name == b.name);
+        all
+    }
+
+    fn endpoint(&self, name: &str) -> Option<PathBuf> {
+        self.0.borrow().iter().rfind(|driver| driver.name == name).map(|driver| driver.endpoint.clone())
+    }
+}
+
+pub async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
+    let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
+    if !plugin.supported_versions.iter().any(is_supported) {
+        return Err(RegisterError::Version(plugin.supported_versions.clone()));
+    }
+
+    let endpoint = match plugin.endpoint.trim_start_matches("unix://") {
+        "" => socket.to_owned(),
+        path => path.into(),
+    };
+    let info = Connection::open(&endpoint).await?.call("/csi.v1.Node/NodeGetInfo", Empty {}, TIMEOUT).await?;
+    let driver = Registered { name: plugin.name.clone(), socket: socket.to_owned(), endpoint, info };
+
+    node_info::add(ctx, &driver).await?;
+    tracing::info!(driver = driver.name, "registered a CSI driver");
+    ctx.csi_drivers.0.send_modify(|all| {
+        all.retain(|other| other.socket != socket);
+        all.push(driver);
+    });
+    Ok(())
+}
+
+impl Driver {
+    pub async fn connect(ctx: &Context, name: &str) -> Result<Self, CsiError> {
+        let missing = || CsiError::NotRegistered { driver: name.to_owned(), registry: ctx.plugin_root.join(REGISTRY) };
+        let endpoint = ctx.csi_drivers.endpoint(name).ok_or_else(missing)?;
+        Connection::open(&endpoint).await.map(Self).map_err(|source| CsiError::Call { method: "connect", source })
+    }
+
+    pub async fn capabilities(&self) -> Result<Capabilities, CsiError> {
+        self.call("/csi.v1.Node/NodeGetCapabilities", Empty {}).await
+    }
+
+    pub async fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, CsiError>
+    where
+        Q: prost::Message + 'static,
+        R: prost::Message + Default + 'static,
+    {
+        let method = path.rsplit('/').next().unwrap_or(path);
+        self.0.call(path, request, TIMEOUT).await.map_err(|source| CsiError::Call { method, source })
+    }
+}
+
+impl CsiError {
+    fn code(&self) -> Option<tonic::Code> {
+        match self {
+            Self::Call { source, .. } => Some(source.code),
+            Self::NotRegistered { .. } | Self::LifecycleMode { .. } => None,
+        }
+    }
+
+    fn is_final(&self) -> bool {
+        !matches!(self, Self::Call { source, .. } if !source.is_final())
+    }
+}

@@ -1,0 +1,98 @@
+//! Sets up a PersistentVolume or its inline counterpart by its type, and releases those of a pod.
+
+use std::path::{Path, PathBuf};
+
+use futures_util::future::join_all;
+
+use super::holds::{self, Backing, Held, Hold};
+use super::wanted::{Source, Wanted};
+use super::{MountedVolume, VolumeError, blocking, exclusive, host_path, local, remote};
+use crate::context::Context;
+use crate::csi;
+use crate::spec::Pod;
+use skiff_base::service::Scope;
+
+pub async fn set_up(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
+    if wanted.is_exclusive {
+        let pods = ctx.paths.pods();
+        let uid = pod.uid().to_owned();
+        let name = wanted.name.clone();
+        Scope::blocking(move || exclusive::acquire(&pods, &uid, &name)).await?;
+    }
+
+    match &wanted.source {
+        Source::HostPath { .. } if !wanted.mount_options.is_empty() => {
+            Err(VolumeError::MountOptions(wanted.name.clone()))
+        }
+        Source::HostPath { path, kind } => Ok(wanted.mounted_at(checked_host_path(path, kind).await?)),
+        Source::Local { path, fs_type } => local_volume(ctx, pod, wanted, path, fs_type).await,
+        Source::Nfs(source) => remote::nfs(ctx, pod, wanted, source).await,
+        Source::Iscsi(source) => remote::iscsi(ctx, pod, wanted, source).await,
+        Source::Csi(source) => csi::publish::set_up(ctx, pod, wanted, source).await,
+    }
+}
+
+/// On a thread, since the path may be on a dead mount.
+pub async fn checked_host_path(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
+    let path = path.to_owned();
+    let kind = kind.to_owned();
+    Ok(Scope::blocking(move || host_path::check(&path, &kind).map(|()| path)).await?)
+}
+
+async fn local_volume(
+    ctx: &Context,
+    pod: &Pod,
+    wanted: &Wanted,
+    path: &Path,
+    fs_type: &str,
+) -> Result<MountedVolume, VolumeError> {
+    let path = path.to_owned();
+    let (device, path) = Scope::blocking(move || (local::device(&path), path)).await;
+    if wanted.is_block {
+        let device = device?;
+        wanted.link_device(ctx, pod, local::PLUGIN, &device).await?;
+        return Ok(wanted.mounted_at(device));
+    }
+    if let Ok(device) = device {
+        return remote::local_disk(ctx, pod, wanted, &device, fs_type).await;
+    }
+
+    let owner = wanted.owner(pod);
+    let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
+    let pods = ctx.paths.pods();
+    let options = wanted.mount_options.clone();
+    let ready = Scope::blocking(move || {
+        local::set_up(&local::Directory { path: &path, entry: &entry, pods: &pods, mount_options: &options, owner })
+    })
+    .await?;
+
+    if let (Some(owner), Some(other)) = (owner, ready.other_group) {
+        let message = format!(
+            "The requested fsGroup is {}, but the volume {} has GID {other}. The volume may not be shareable.",
+            owner.group, wanted.name
+        );
+        ctx.record_event(pod, None, true, "AlreadyMountedVolume", message);
+    }
+    Ok(wanted.mounted_at(ready.path))
+}
+
+/// Undoes what the pod's records say. One driver that hangs does not keep the volumes of others.
+pub async fn release_all(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+    let holds = blocking(&ctx.paths.pod(uid), holds::of_pod).await?;
+    join_all(holds.into_iter().map(|(file, hold)| release(ctx, file, hold))).await.into_iter().collect()
+}
+
+async fn release(ctx: &Context, file: PathBuf, hold: Hold) -> Result<(), VolumeError> {
+    let mut held = Held::lock(ctx, file, hold).await?;
+    match held.hold.backing.clone() {
+        Backing::Csi(publication) => csi::publish::tear_down(ctx, &publication, &mut held).await?,
+        Backing::Nfs | Backing::Iscsi { .. } | Backing::Device { .. } => remote::tear_down(&held).await?,
+    }
+
+    let was_reported = held.hold.in_use.is_some();
+    held.remove().await?;
+    if was_reported {
+        ctx.volumes_changed.notify_one();
+    }
+    Ok(())
+}

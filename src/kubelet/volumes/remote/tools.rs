@@ -1,0 +1,118 @@
+//! Runs the host's programs for storage. Blocks.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use skiff_cri::paths::{find_program, search_path};
+
+/// Of a program's output in an Event.
+const OUTPUT_BYTES_MAX: u64 = 1024;
+const POLL_PAUSE: Duration = Duration::from_millis(20);
+
+/// The package that has a program, on the usual distributions.
+const PACKAGES: &[(&str, &str)] = &[
+    ("mount.nfs", "nfs-common (Debian, Ubuntu) or nfs-utils"),
+    ("iscsiadm", "open-iscsi or iscsi-initiator-utils"),
+    ("blkid", "util-linux or blkid"),
+    ("mount", "mount or util-linux"),
+    ("mkfs.ext", "e2fsprogs"),
+    ("e2fsck", "e2fsprogs"),
+    ("mkfs.xfs", "xfsprogs"),
+    ("mkfs.btrfs", "btrfs-progs"),
+];
+
+#[derive(Debug, thiserror::Error)]
+pub enum ToolError {
+    #[error("{program} is not installed on this node: install {package}")]
+    Missing { program: String, package: String },
+    #[error("cannot run {program}: {source}")]
+    Io { program: String, source: io::Error },
+    #[error("{program} did not finish within {timeout:?}: {output}")]
+    Timeout { program: String, timeout: Duration, output: String },
+    /// Without the arguments, which may include a password.
+    #[error("{program} failed ({status}): {output}")]
+    Failed { program: String, status: ExitStatus, output: String },
+}
+
+impl ToolError {
+    pub fn exit_code(&self) -> Option<i32> {
+        match self {
+            Self::Failed { status, .. } => status.code(),
+            _ => None,
+        }
+    }
+}
+
+pub fn require(program: &str) -> Result<std::path::PathBuf, ToolError> {
+    find_program(program).ok_or_else(|| {
+        let known = PACKAGES.iter().find(|(prefix, _)| program.starts_with(prefix));
+        let package = known.map_or("the package that has it".to_owned(), |(_, name)| format!("the package {name}"));
+        ToolError::Missing { program: program.to_owned(), package }
+    })
+}
+
+/// Returns the output. After `timeout`, the program is killed with its children.
+pub fn run(program: &str, args: &[impl AsRef<OsStr>], timeout: Option<Duration>) -> Result<String, ToolError> {
+    let failed = |source| ToolError::Io { program: program.to_owned(), source };
+    // Not a pipe: a daemon that the program starts would keep that open.
+    let mut log = File::from(memfd_create("output", MemfdFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?);
+
+    let mut command = Command::new(require(program)?);
+    command.args(args).env_clear().env("PATH", search_path()).env("LC_ALL", "C").process_group(0);
+    command.stdin(Stdio::null()).stdout(log.try_clone().map_err(failed)?).stderr(log.try_clone().map_err(failed)?);
+    let status = command.spawn().and_then(|child| wait(child, timeout)).map_err(failed)?;
+
+    let mut bytes = Vec::new();
+    log.rewind().and_then(|()| log.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)).map_err(failed)?;
+    let output = String::from_utf8_lossy(&bytes).trim().to_owned();
+    let program = program.to_owned();
+    match status {
+        Some(status) if status.success() => Ok(output),
+        Some(status) => Err(ToolError::Failed { program, status, output }),
+        None => Err(ToolError::Timeout { program, timeout: timeout.unwrap_or_default(), output }),
+    }
+}
+
+/// `None` if it was killed.
+fn wait(mut child: Child, timeout: Option<Duration>) -> io::Result<Option<ExitStatus>> {
+    let Some(timeout) = timeout else { return child.wait().map(Some) };
+    let started = Instant::now();
+    while started.elapsed() < timeout {
+        if let Some(status) = child.try_wait()? {
+            return Ok(Some(status));
+        }
+        std::thread::sleep(POLL_PAUSE);
+    }
+    kill_process_group(Pid::from_child(&child), Signal::KILL)?;
+    child.wait().map(|_| None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_hangs_is_killed_with_its_children() {
+        let error = run("sh", &["-c", "sleep 600 & wait"], Some(Duration::from_millis(100))).unwrap_err();
+        assert!(matches!(error, ToolError::Timeout { .. }), "{error}");
+    }
+
+    #[test]
+    fn an_error_has_the_output_but_not_the_arguments() {
+        let error = run("sh", &["-c", "echo refused >&2; exit 24", "password"], None).unwrap_err();
+        assert_eq!(error.to_string(), "sh failed (exit status: 24): refused");
+    }
+
+    #[test]
+    fn a_missing_program_is_reported_with_its_package() {
+        let error = require("mount.nfs.absent").unwrap_err();
+        assert!(error.to_string().contains("install the package nfs-common"), "{error}");
+    }
+}

@@ -1,0 +1,118 @@
+//! NFS, iSCSI and disks, with the kernel's clients. The machine is its own server.
+
+use super::machine::Machine;
+use super::steps::{IMAGE, install_with};
+
+const TARGET: &str = "iqn.2026-01.test.skiff:disks";
+const ISCSI: &str = "iscsi: {targetPortal: 127.0.0.1, iqn: 'iqn.2026-01.test.skiff:disks', lun: 1, chapAuthSession: true, secretRef: {name: chap}}";
+const NFS: &str = "nfs: {server: 127.0.0.1, path: /srv/nfs}";
+
+pub fn install(m: &Machine) {
+    install_with(m, "");
+    assert_eq!(m.run("readlink /var/lib/kubelet"), "skiff/agent/kubelet");
+
+    m.run("mkdir -p /srv/nfs && echo '/srv/nfs 127.0.0.1(rw,no_root_squash,no_subtree_check)' >/etc/exports && exportfs -r");
+    let target = format!("<target {TARGET}>\nbacking-store /srv/lun\nincominguser me secret-secret\n</target>");
+    m.run(&format!("truncate -s 64M /srv/lun /srv/disk && echo '{target}' >/etc/tgt/conf.d/skiff.conf"));
+    m.run("systemctl restart tgt nfs-server && sync");
+    let login = "--from-literal=node.session.auth.username=me --from-literal=node.session.auth.password=secret-secret";
+    m.run(&format!("kubectl create secret generic chap {login}"));
+}
+
+/// Two pods share each volume, and it outlives both.
+pub fn shared(m: &Machine) {
+    let device = m.run("losetup --find --show /srv/disk");
+    let here = "nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}";
+    let local = format!("local: {{path: {device}}}, {here}");
+
+    for (name, source) in [("nfs", NFS), ("iscsi", ISCSI), ("disk", &local)] {
+        claim(m, name, source);
+        run_pods(m, &[(&format!("{name}-a"), &of_claim(name)), (&format!("{name}-b"), &of_claim(name))]);
+        m.run(&format!("kubectl exec {name}-a -- sh -c 'echo {name} >/v/file' && kubectl delete pod {name}-a"));
+        assert_eq!(m.run(&format!("kubectl exec {name}-b -- cat /v/file")), name);
+        m.run(&format!("kubectl delete pod {name}-b"));
+    }
+    m.run("! iscsiadm -m session && ! iscsiadm -m node && ! grep /var/lib/skiff/agent/kubelet /proc/mounts");
+
+    run_pods(m, &[("disk", &of_claim("disk"))]);
+    assert_eq!(m.run("kubectl exec disk -- cat /v/file"), "disk");
+    m.run(&format!("kubectl delete pod disk && losetup -d {device}"));
+}
+
+pub fn refusals(m: &Machine) {
+    let before = m.run("cksum /srv/lun");
+    m.run("mv /sbin/mount.nfs /root");
+    apply(
+        m,
+        &[pod("no-tool", NFS), pod("other-type", &ISCSI.replace("lun: 1", "lun: 1, fsType: xfs"))].join("\n---\n"),
+    );
+
+    m.wait("kubectl get events | grep 'install the package nfs-common'");
+    m.wait("kubectl get events | grep 'not formatted as xfs, because it already contains ext4'");
+    m.run("mv /root/mount.nfs /sbin && kubectl delete pod no-tool other-type");
+    assert_eq!(m.run("cksum /srv/lun"), before);
+}
+
+pub fn power_cut(m: &Machine) {
+    run_pods(m, &[("nfs", NFS), ("iscsi", &of_claim("iscsi"))]);
+    m.run("kubectl exec iscsi -- sh -c 'echo later >>/v/file' && sync && sync");
+    m.cut_power();
+    m.boot();
+
+    assert_eq!(m.wait("kubectl exec iscsi -- cat /v/file"), "iscsi\nlater");
+    assert_eq!(m.wait("kubectl exec nfs -- cat /v/file"), "nfs");
+}
+
+pub fn dead_server(m: &Machine) {
+    run_pods(m, &[("measured", &of_claim("nfs"))]);
+    m.run("systemctl stop nfs-server");
+
+    let metrics = m.run("timeout 60 kubectl get --raw /api/v1/nodes/vm1/proxy/metrics");
+    assert!(metrics.contains(r#"claim="iscsi""#) && !metrics.contains(r#"claim="nfs""#));
+    m.run("timeout 80 systemctl restart skiff");
+    m.wait("kubectl get --raw /readyz");
+    run_pods(m, &[("other", "emptyDir: {}")]);
+    m.run("kubectl delete pod measured --timeout=200s");
+
+    m.run("systemctl start nfs-server");
+    assert_eq!(m.wait("kubectl exec nfs -- cat /v/file"), "nfs");
+}
+
+/// While a pod has the volume mounted.
+pub fn uninstall(m: &Machine) {
+    m.run("kubectl delete pod iscsi");
+    super::steps::uninstall(m);
+    assert_eq!(m.run("test ! -L /var/lib/kubelet && cat /srv/nfs/file"), "nfs");
+}
+
+fn apply(m: &Machine, manifest: &str) {
+    m.run(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND"));
+}
+
+fn claim(m: &Machine, name: &str, source: &str) {
+    let head = format!("apiVersion: v1, metadata: {{name: {name}}}");
+    let spec = format!("accessModes: [ReadWriteOnce], storageClassName: {name}");
+    let volume = format!("{{kind: PersistentVolume, {head}, spec: {{{spec}, capacity: {{storage: 1Mi}}, {source}}}}}");
+    let claim =
+        format!("{{kind: PersistentVolumeClaim, {head}, spec: {{{spec}, resources: {{requests: {{storage: 1Mi}}}}}}}}");
+    apply(m, &format!("---\n{volume}\n---\n{claim}"));
+}
+
+fn of_claim(name: &str) -> String {
+    format!("persistentVolumeClaim: {{claimName: {name}}}")
+}
+
+fn pod(name: &str, volume: &str) -> String {
+    let container =
+        format!("{{name: c, image: '{IMAGE}', command: [sleep, 1d], volumeMounts: [{{name: v, mountPath: /v}}]}}");
+    let spec =
+        format!("{{terminationGracePeriodSeconds: 1, containers: [{container}], volumes: [{{name: v, {volume}}}]}}");
+    format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}")
+}
+
+fn run_pods(m: &Machine, pods: &[(&str, &str)]) {
+    apply(m, &pods.iter().map(|(name, volume)| pod(name, volume)).collect::<Vec<_>>().join("\n---\n"));
+    for (name, _) in pods {
+        m.run(&format!("kubectl wait --for=condition=Ready pod/{name} --timeout=200s"));
+    }
+}
