@@ -22,6 +22,12 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims, persistentvolumeclaims/status]
   verbs: [get, patch]
+- apiGroups: [snapshot.storage.k8s.io]
+  resources: [volumesnapshots, volumesnapshots/status, volumesnapshotcontents/status]
+  verbs: [get, patch]
+- apiGroups: [snapshot.storage.k8s.io]
+  resources: [volumesnapshotcontents]
+  verbs: [create, delete, get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -42,6 +42,7 @@ pub struct Context {
     pub volume_locks: super::volumes::holds::Locks,
     /// Notified when the volumes in use have changed.
     pub volumes_changed: tokio::sync::Notify,
+    pub volume_copies: Arc<super::volumes::copies::Copies>,
     pub cpu_rates: super::usage::rates::CpuRates,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.

@@ -211,6 +211,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         csi_drivers: Default::default(),
         volume_locks: Default::default(),
         volumes_changed: Default::default(),
+        volume_copies: Default::default(),
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),

@@ -9,6 +9,8 @@ pub const PATH: &str = "/localVolumes";
 #[serde(rename_all = "lowercase")]
 pub enum Action {
     Create,
+    /// Creates a directory with a copy of `source`. Repeated until it is no longer in progress.
+    Copy,
     /// Changes the limit of a volume that exists.
     Expand,
     /// Removes a volume with its data.
@@ -24,6 +26,9 @@ pub struct LocalVolume {
     /// The base directory above `path`, created if needed. Empty for `delete`.
     #[serde(default)]
     pub base: String,
+    /// The directory to copy.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub source: String,
     /// The size limit.
     #[serde(default)]
     pub bytes: u64,
@@ -43,4 +48,26 @@ pub struct Done {
     /// Why the size is not enforced although the file system could; empty otherwise.
     #[serde(default)]
     pub unlimited: String,
+    /// The request has not been executed yet, because of a copy.
+    #[serde(default)]
+    pub is_in_progress: bool,
+    /// Whether a copy shares the blocks of all files with its source.
+    #[serde(default)]
+    pub has_reflinks: bool,
+}
+
+impl LocalVolume {
+    /// A request with the defaults for all other fields.
+    pub fn new(action: Action, path: String) -> Self {
+        Self {
+            action,
+            path,
+            base: String::new(),
+            source: String::new(),
+            bytes: 0,
+            user: String::new(),
+            group: String::new(),
+            mode: String::new(),
+        }
+    }
 }

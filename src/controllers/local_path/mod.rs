@@ -2,11 +2,13 @@
 //!
 //! Compatible with the ConfigMap and parameters of k3s's provisioner, but needs no helper pods: the selected node's
 //! kubelet creates, limits and removes the directory. If it cannot, the claim gets an event and another node may be
-//! selected. This file does the IO; [`volume`], [`reclaim`], [`config`] and [`pattern`] decide.
+//! selected. This file does the IO; [`volume`], [`reclaim`], [`snapshot`], [`config`] and [`pattern`] decide.
 
 mod config;
 mod pattern;
 mod reclaim;
+mod snapshot;
+mod snapshotter;
 mod volume;
 
 use std::collections::HashMap;
@@ -22,19 +24,21 @@ use self::config::Config;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
+use skiff_client::volumes::local::{self, PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
+use skiff_client::volumes::{SELECTED_NODE, matching};
 use skiff_client::{Cache, Client, DeleteOptions, EventRecorder, EventType, ObjectEvent, ObjectView, Snapshot};
 use skiff_object::kind::{CONFIG_MAP, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
-use skiff_object::local_volume::{Done, LocalVolume};
+use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::{Tree, json};
 use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, Reference, StorageClass};
 use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Status, User, View};
 
-const PROVISIONER: &str = "rancher.io/local-path";
 const ACCOUNT: &str = "local-path-provisioner-service-account";
 const CONFIG: (&str, &str) = ("kube-system", "local-path-config");
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const PARALLEL_KEYS_MAX: usize = 8;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
+/// How often to ask for the end of a copy.
+const COPY_PAUSE: Duration = Duration::from_secs(1);
 /// The status code of a kubelet that cannot provide the volume.
 const REFUSED: u16 = 422;
 
@@ -53,9 +57,12 @@ struct Provisioner {
     usual: Config,
 }
 
-/// A failed sync, already reported to users.
-struct Failure {
-    why: String,
+/// Why a sync has to be repeated.
+enum Failure {
+    /// Users have been told, if it concerns them.
+    Error(String),
+    /// The node is still copying.
+    InProgress,
 }
 
 /// The claims and volumes to sync after a change.
@@ -92,8 +99,15 @@ pub fn start(
 impl Provisioner {
     async fn run(&self) -> Result<(), Infallible> {
         self.cache.synced().await;
-        let kinds: [&Kind; 4] = [&CONFIG_MAP, &STORAGE_CLASS, &PERSISTENT_VOLUME_CLAIM, &PERSISTENT_VOLUME];
-        let mut changes = self.cache.subscribe(&kinds);
+        let mut changes = self.cache.subscribe(&[
+            &CONFIG_MAP,
+            &STORAGE_CLASS,
+            &PERSISTENT_VOLUME_CLAIM,
+            &PERSISTENT_VOLUME,
+            &VOLUME_SNAPSHOT,
+            &SNAPSHOT_CONTENT,
+            &SNAPSHOT_CLASS,
+        ]);
         let mut queue = WorkQueue::default();
         let mut failures: HashMap<Key, u32> = HashMap::new();
         let mut running = FuturesUnordered::new();
@@ -124,7 +138,8 @@ impl Provisioner {
                     queue.done(&key);
                     match result {
                         Ok(()) => drop(failures.remove(&key)),
-                        Err(Failure { why }) => {
+                        Err(Failure::InProgress) => queue.add_at(key, self.cache.elapsed() + COPY_PAUSE),
+                        Err(Failure::Error(why)) => {
                             let count = failures.entry(key.clone()).or_default();
                             *count += 1;
                             tracing::debug!(%key, why, count, "cannot sync a local volume; retrying");
@@ -155,6 +170,12 @@ impl Provisioner {
                 AffectedKeys { keys: claim.into_iter().chain([key.clone()]).collect(), is_news: false }
             }
             StorageClass::RESOURCE => AffectedKeys { keys: waiting(snap), is_news: true },
+            resource if resource.ends_with(&*VOLUME_SNAPSHOT.group) => {
+                let mut keys = snapshot::affected(snap, key, object);
+                keys.extend(waiting(snap));
+                // Their status has the last error, so their own changes must not end a back-off.
+                AffectedKeys { keys, is_news: SNAPSHOT_CLASS.is(resource) }
+            }
             _ if (key.namespace(), key.name()) == CONFIG => {
                 self.read_config(snap);
                 AffectedKeys { keys: waiting(snap), is_news: true }
@@ -194,6 +215,8 @@ impl Provisioner {
             (Some(claim), _) if claim.spec.volume_name.is_empty() => self.provision(&snap, &claim).await,
             (Some(claim), _) => self.expand(&snap, &claim).await,
             (_, Some(volume)) => self.reclaim(&snap, &volume).await,
+            _ if VOLUME_SNAPSHOT.is(key.resource()) => self.execute(snapshot::next_for_snapshot(&snap, &key)).await,
+            _ if SNAPSHOT_CONTENT.is(key.resource()) => self.execute(snapshot::next_for_content(&snap, &key)).await,
             _ => Ok(()),
         };
         (key, result)
@@ -202,8 +225,11 @@ impl Provisioner {
     async fn provision(&self, snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>) -> Result<(), Failure> {
         let Some(class) = volume::class_of(snap, claim) else { return Ok(()) };
         let name = volume::name_for(claim);
-        if snap.find::<PersistentVolume>("", &name).is_some() {
+        if snap.find::<PersistentVolume>("", &name).is_some() || matching::needs_no_provisioning(snap, claim) {
             return Ok(()); // the binder takes over
+        }
+        if volume::is_apart_from_source(snap, claim) {
+            self.choose_another_node(claim).await;
         }
         let failed = |why: &str| {
             let why = format!("failed to provision volume with StorageClass {:?}: {why}", class.name());
@@ -214,7 +240,7 @@ impl Provisioner {
                 "ProvisioningFailed",
                 why.clone(),
             );
-            Failure { why }
+            Failure::Error(why)
         };
         let new = match volume::new(snap, claim, &class, &self.config()) {
             Ok(Some(new)) => new,
@@ -222,6 +248,7 @@ impl Provisioner {
             Err(why) => return Err(failed(&why)),
         };
         let done = match self.nodes.ask(&new.node, &new.request).await {
+            Ok(done) if done.is_in_progress => return Err(Failure::InProgress),
             Ok(done) => done,
             Err(status) => {
                 let failure = failed(&format!("node {}: {}", new.node, status.message));
@@ -237,6 +264,15 @@ impl Provisioner {
             Err(status) => return Err(failed(&status.message)),
         }
         let mut message = format!("Successfully provisioned volume {name}");
+        if let Some(source) = claim.data_source().filter(|_| new.request.action == Action::Copy) {
+            let is_live = source.api_group.is_empty() && snapshot::is_in_use(snap, claim.namespace(), &source.name);
+            message.push_str(&format!(
+                " from {} {:?} {}",
+                source.kind,
+                source.name,
+                snapshot::describe(&done, is_live)
+            ));
+        }
         if !done.unlimited.is_empty() {
             message.push_str(&format!("; its size is not enforced: {}", done.unlimited));
         }
@@ -264,7 +300,8 @@ impl Provisioner {
     /// Expands a bound claim to its requested size.
     async fn expand(&self, snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>) -> Result<(), Failure> {
         let wanted = volume::bytes(&claim.spec.resources.requests);
-        let Some(volume) = snap.find::<PersistentVolume>("", &claim.spec.volume_name).filter(volume::is_ours) else {
+        let Some(volume) = snap.find::<PersistentVolume>("", &claim.spec.volume_name).filter(local::is_provisioned)
+        else {
             return Ok(());
         };
         if claim.status.phase != "Bound" || wanted <= volume::bytes(&claim.status.capacity) {
@@ -278,7 +315,7 @@ impl Provisioner {
                 "VolumeResizeFailed",
                 why.clone(),
             );
-            Failure { why }
+            Failure::Error(why)
         };
         let size = claim.spec.resources.requests.get("storage").unwrap_or_default();
         if wanted > volume::bytes(&volume.spec.capacity) {
@@ -319,7 +356,7 @@ impl Provisioner {
                 "VolumeFailedDelete",
                 why.clone(),
             );
-            Failure { why }
+            Failure::Error(why)
         };
         self.confirm_unwanted(volume).await?;
 
@@ -329,7 +366,9 @@ impl Provisioner {
                 self.record_event(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "DirectoryKept", message);
             } else {
                 let removed = self.nodes.ask(&node, &request).await;
-                removed.map_err(|status| failed(format!("node {node}: {}", status.message)))?;
+                if removed.map_err(|status| failed(format!("node {node}: {}", status.message)))?.is_in_progress {
+                    return Err(Failure::InProgress);
+                }
             }
         }
 
@@ -341,7 +380,7 @@ impl Provisioner {
 
     /// Fails unless the API server agrees with the cache, which may lack a new claim or a change to `Retain`.
     async fn confirm_unwanted(&self, volume: &ObjectView<PersistentVolume>) -> Result<(), Failure> {
-        let failed = |status: Status| Failure { why: status.message };
+        let failed = |status: Status| Failure::Error(status.message);
         let current = self.client.get(&PERSISTENT_VOLUME, "", volume.name()).await.map_err(failed)?;
         let mut is_stale = current.revision() != volume.object().revision();
 
@@ -349,7 +388,7 @@ impl Provisioner {
             let claim = self.client.find(&PERSISTENT_VOLUME_CLAIM, &reference.namespace, &reference.name).await;
             is_stale |= claim.map_err(failed)?.is_some_and(|claim| claim.meta().uid() == reference.uid);
         }
-        if is_stale { Err(Failure { why: "the cache is stale".into() }) } else { Ok(()) }
+        if is_stale { Err(Failure::Error("the cache is stale".into())) } else { Ok(()) }
     }
 
     fn record_event(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
@@ -359,6 +398,5 @@ impl Provisioner {
 
 /// Claims without a volume.
 fn waiting(snap: &Snapshot) -> Vec<Key> {
-    let claims = snap.list::<PersistentVolumeClaim>("").into_iter();
-    claims.filter(|claim| claim.spec.volume_name.is_empty()).map(|claim| claim.key().clone()).collect()
+    snap.claims_naming("").iter().map(|claim| claim.key().clone()).collect()
 }

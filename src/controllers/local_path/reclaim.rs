@@ -4,10 +4,9 @@
 
 use std::path::Path;
 
+use skiff_client::volumes::local::{is_provisioned, path_of};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::{Node, PersistentVolume, PersistentVolumeClaim};
-
-use super::volume::{is_ours, path_of};
 
 /// Whether the volume is to be deleted: its policy says so, and the claim that it was bound to is gone.
 ///
@@ -19,7 +18,7 @@ pub fn is_unwanted(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bo
     let claim = snap.find::<PersistentVolumeClaim>(&reference.namespace, &reference.name);
     let has_claim = claim.is_some_and(|claim| claim.uid() == reference.uid);
 
-    is_ours(volume) && volume.spec.persistent_volume_reclaim_policy == "Delete" && !has_claim
+    is_provisioned(volume) && volume.spec.persistent_volume_reclaim_policy == "Delete" && !has_claim
 }
 
 /// A volume whose data would be lost if `path` were erased on `node`.

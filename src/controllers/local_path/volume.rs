@@ -1,20 +1,19 @@
 //! Builds the kubelet request and the PersistentVolume for a claim. Pure.
 
-use super::PROVISIONER;
 use super::config::Config;
 use super::pattern::PatternData;
 use super::reclaim;
+use skiff_client::volumes::local::{PROVISIONER, Source, path_of};
+use skiff_client::volumes::{Claim, PROVISIONED_BY};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::local_volume::{Action, LocalVolume};
 use skiff_object::tree::json;
-use skiff_object::view::{Amounts, DataSource, Node, PersistentVolume, PersistentVolumeClaim, StorageClass};
-use skiff_object::{Quantity, Tree, TreePath};
+use skiff_object::view::{Amounts, Node, PersistentVolume, PersistentVolumeClaim, StorageClass, storage_bytes};
+use skiff_object::{Tree, TreePath};
 
 const HOST_NAME: &str = "kubernetes.io/hostname";
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// The annotation in which k3s's provisioner also records the node.
 const NODE: &str = "local.path.provisioner/selected-node";
-const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
 /// A volume to provision for a claim.
 #[derive(Debug, PartialEq)]
@@ -25,19 +24,8 @@ pub struct NewVolume {
 }
 
 /// The claim's storage class, if it uses this provisioner.
-pub fn class_of(snap: &Snapshot, claim: &PersistentVolumeClaim) -> Option<ObjectView<StorageClass>> {
-    let name = claim.spec.storage_class_name.as_deref().filter(|name| !name.is_empty())?;
-    snap.find::<StorageClass>("", name).filter(|class| class.provisioner == PROVISIONER)
-}
-
-pub fn is_ours(volume: &ObjectView<PersistentVolume>) -> bool {
-    volume.meta().annotation(PROVISIONED_BY) == Some(PROVISIONER)
-}
-
-/// The directory of a `local` or `hostPath` volume.
-pub fn path_of(volume: &PersistentVolume) -> Option<String> {
-    let source = volume.spec.local.as_ref().or(volume.spec.host_path.as_ref())?;
-    Some(source.tree().text("path").to_owned()).filter(|path| !path.is_empty())
+pub fn class_of(snap: &Snapshot, claim: &Claim) -> Option<ObjectView<StorageClass>> {
+    claim.class(snap).filter(|class| class.provisioner == PROVISIONER)
 }
 
 /// The name of the volume that is made for a claim, as external provisioners choose it.
@@ -47,8 +35,7 @@ pub fn name_for(claim: &ObjectView<PersistentVolumeClaim>) -> String {
 
 /// Bytes of a `storage` amount.
 pub fn bytes(amounts: &Amounts) -> u64 {
-    let quantity = amounts.get("storage").and_then(|text| Quantity::parse(text).ok());
-    quantity.map_or(0, |quantity| u64::try_from(quantity.value()).unwrap_or_default())
+    u64::try_from(storage_bytes(amounts)).unwrap_or_default()
 }
 
 /// The volume for an unbound claim, or `None` until a node is selected. Fails if it cannot be provisioned.
@@ -58,19 +45,13 @@ pub fn new(
     class: &ObjectView<StorageClass>,
     config: &Config,
 ) -> Result<Option<NewVolume>, String> {
-    // Before a node is selected, so that a claim without a pod gets the event too. A volume populator fills the volume
-    // of another claim, and then binds it to this one.
-    if let Some(DataSource { kind, name, .. }) = claim.data_source() {
-        return Err(format!(
-            "cannot fill a local volume from {kind} {name:?}: the claim waits for a volume populator, or for a \
-             PersistentVolume whose claimRef names it"
-        ));
-    }
+    // Before a node is selected, so that a claim without a pod gets the event too.
+    let source = source_path(snap, claim)?;
 
     let is_shared = config.is_shared(class.name());
-    let node = match claim.meta().annotation(SELECTED_NODE) {
+    let node = match claim.selected_node() {
         Some(node) => node.to_owned(),
-        None if class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer") => return Ok(None),
+        None if class.binds_late() => return Ok(None),
         None if is_shared => ready_node(snap).ok_or("no node is ready")?,
         None => {
             return Err(format!(
@@ -103,8 +84,13 @@ pub fn new(
     if let Some(earlier) = reclaim::about_to_erase(snap, &node, &path) {
         return Err(format!("{path} belongs to volume {} until that has been deleted", earlier.name()));
     }
+    // Otherwise, files that are there could be those of an earlier claim as well as a finished copy.
+    if source.is_some() && !folder.contains(&name) {
+        return Err("a claim with a data source needs a pathPattern that contains {{ .PVName }}".into());
+    }
     let request = LocalVolume {
-        action: Action::Create,
+        action: if source.is_some() { Action::Copy } else { Action::Create },
+        source: source.unwrap_or_default(),
         path: path.clone(),
         base: base.path,
         bytes: bytes(&claim.spec.resources.requests),
@@ -146,9 +132,34 @@ pub fn new(
     Ok(Some(NewVolume { node, request, volume }))
 }
 
+/// Whether the data source is on another node than the one selected for the claim, which was done before it existed.
+pub fn is_apart_from_source(snap: &Snapshot, claim: &Claim) -> bool {
+    let source = claim.data_source().and_then(|source| Source::find(snap, claim.namespace(), source).ok());
+    let node = claim.selected_node().and_then(|name| snap.find::<Node>("", name));
+    source.zip(node).is_some_and(|(source, node)| !source.is_on(&node))
+}
+
+/// The directory whose files the claim's volume must have.
+fn source_path(snap: &Snapshot, claim: &Claim) -> Result<Option<String>, String> {
+    let Some(wanted) = claim.data_source() else { return Ok(None) };
+    let refusal = |why: &str| format!("cannot fill a local volume from {} {:?}: {why}", wanted.kind, wanted.name);
+
+    let source = Source::find(snap, claim.namespace(), wanted).map_err(|error| refusal(&error.to_string()))?;
+    if source.bytes() > claim.requested_bytes() {
+        return Err(refusal("it is larger than the claim"));
+    }
+    if is_apart_from_source(snap, claim) {
+        return Err(refusal("it is on another node"));
+    }
+    source.path().map(Some).ok_or_else(|| refusal("it is not a directory"))
+}
+
 fn refuse_unsupported(claim: &PersistentVolumeClaim, is_shared: bool) -> Result<(), String> {
     if claim.spec.volume_mode.as_deref() == Some("Block") {
         return Err("volumeMode Block is not supported: local volumes are directories".into());
+    }
+    if claim.spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        return Err("volumeAttributesClassName is not supported".into());
     }
     if is_shared {
         return Ok(());
@@ -204,15 +215,7 @@ pub fn removal(
         Some(required) => nodes.iter().find(|node| required.matches(&node.meta().labels, node.name())),
         None => nodes.iter().find(|node| is_ready(node)),
     };
-    let request = LocalVolume {
-        action: Action::Delete,
-        path,
-        base: String::new(),
-        bytes: 0,
-        user: String::new(),
-        group: String::new(),
-        mode: String::new(),
-    };
+    let request = LocalVolume::new(Action::Delete, path);
     match node {
         Some(node) => Ok(Some((node.name().to_owned(), request))),
         None if required.is_some() => Ok(None),
@@ -226,7 +229,7 @@ pub fn expansion(snap: &Snapshot, volume: &ObjectView<PersistentVolume>, bytes: 
     Some((node, LocalVolume { action: Action::Expand, bytes, ..request }))
 }
 
-fn ready_node(snap: &Snapshot) -> Option<String> {
+pub fn ready_node(snap: &Snapshot) -> Option<String> {
     snap.list::<Node>("").iter().find(|node| is_ready(node)).map(|node| node.name().to_owned())
 }
 
@@ -237,6 +240,7 @@ fn is_ready(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skiff_client::volumes::SELECTED_NODE;
     use skiff_object::{Key, Object, Revision, Timestamp};
 
     fn object(resource: &str, namespace: &str, name: &str, mut tree: Tree) -> skiff_object::ObjectRef {

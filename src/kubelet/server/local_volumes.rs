@@ -1,5 +1,5 @@
-//! `/localVolumes`: creates, resizes and removes local volume directories. Requires the permission to run commands in
-//! every container of the node.
+//! `/localVolumes`: creates, copies, resizes and removes local volume directories. Requires the permission to run
+//! commands in every container of the node.
 
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -22,7 +22,8 @@ pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, 
     let body = body.map_err(|error| Failure::bad_request(error.to_string()))?.to_bytes();
     let volume: LocalVolume = serde_json::from_slice(&body).map_err(|error| Failure::bad_request(error.to_string()))?;
     let state = ctx.paths.kubelet.clone();
-    let done = Scope::blocking(move || provision::execute(&volume, &state)).await;
+    let copies = ctx.volume_copies.clone();
+    let done = Scope::blocking(move || provision::execute(&volume, &state, &copies)).await;
     let done = done.map_err(|error| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
     Ok(json(&to_tree(&done)))
 }

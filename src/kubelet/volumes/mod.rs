@@ -5,6 +5,8 @@
 
 pub mod atomic;
 mod claims;
+pub mod copies;
+mod copy;
 mod empty_dir;
 mod exclusive;
 pub mod holds;

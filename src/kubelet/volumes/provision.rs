@@ -1,4 +1,4 @@
-//! Creates, resizes and removes local volume directories (`rancher.io/local-path`) for the provisioner.
+//! Creates, copies, resizes and removes local volume directories (`rancher.io/local-path`) for the provisioner.
 //!
 //! Requests that this node cannot satisfy fail with the cause, which the provisioner reports on the claim.
 
@@ -6,9 +6,11 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
+use super::copies::{self, Copies, Progress};
 use super::quota::{self, Projects};
 use skiff_base::beneath::Dir;
 use skiff_object::Quantity;
@@ -31,30 +33,53 @@ pub enum ProvisionError {
 }
 
 /// Executes the request. Idempotent and blocking. `state` is the directory that stores the quota project IDs.
-pub fn execute(request: &LocalVolume, state: &Path) -> Result<Done, ProvisionError> {
+pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Result<Done, ProvisionError> {
     // Never delete a top-level directory such as `/home`.
     let path = checked(&request.path, 2)?;
     let projects = Projects::in_dir(state);
+    let in_progress = Done { is_in_progress: true, ..Done::default() };
+
+    let mut done = Done::default();
     match request.action {
-        Action::Create => {
-            let base = checked(&request.base, 1)?;
-            if !path.starts_with(&base) || path == base {
-                return Err(ProvisionError::Path { path: request.path.clone() });
+        Action::Create => create_volume(&prepare_base(request, &path)?, &path, request)?,
+        Action::Copy => {
+            let source = checked(&request.source, 2)?;
+            create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path))?;
+            let progress = copies.advance(&source, &path);
+            match progress.map_err(|error| ProvisionError::Io { what: "copy", path: source, source: error })? {
+                Progress::Running => return Ok(in_progress),
+                Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
             }
-            create_base(&base)?;
-            check_space(&base, request.bytes)?;
-            create_volume(&base, &path, request)?;
         }
         Action::Expand => check_space(&path, request.bytes)?,
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
-            remove(&path).map_err(failed)?;
+            if !copies.release(&path).map_err(failed)? {
+                return Ok(in_progress);
+            }
+            copies::remove(&path).map_err(failed)?;
             quota::release(&path, &projects);
-            return Ok(Done::default());
+            return Ok(done);
         }
     }
-    let unlimited = quota::limit(&path, request.bytes, &projects).err().map(|error| error.to_string());
-    Ok(Done { unlimited: unlimited.unwrap_or_default() })
+
+    // A snapshot has no size: nothing writes to it.
+    if request.bytes > 0
+        && let Err(error) = quota::limit(&path, request.bytes, &projects)
+    {
+        done.unlimited = error.to_string();
+    }
+    Ok(done)
+}
+
+fn prepare_base(request: &LocalVolume, path: &Path) -> Result<PathBuf, ProvisionError> {
+    let base = checked(&request.base, 1)?;
+    if !path.starts_with(&base) || path == base {
+        return Err(ProvisionError::Path { path: request.path.clone() });
+    }
+    create_base(&base)?;
+    check_space(&base, request.bytes)?;
+    Ok(base)
 }
 
 /// Validates that `path` is absolute, has no `..`, and is at least `depth` levels below the root.
@@ -123,18 +148,7 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
             .map_err(|_| ProvisionError::Number { name: "permissions", value: text.to_owned() })?,
     };
 
-    // No link below the base is followed: with a pathPattern, the path may lead through a volume that a pod wrote.
-    let mut dir = base.canonicalize().and_then(|base| Dir::open(&base)).map_err(failed("create"))?;
-    let mut reached = base.to_owned();
-    for step in path.components().skip(base.components().count()) {
-        reached.push(step);
-        let entry = dir.at(step).map_err(failed("create"))?;
-        if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) {
-            return Err(ProvisionError::NoDirectory { path: reached });
-        }
-        dir = fs::create_dir_all(&entry).and_then(|()| dir.enter(step)).map_err(failed("create"))?;
-    }
-
+    let dir = create_dirs(base, path)?;
     // An existing directory with data keeps its owner and permissions.
     if fs::read_dir(dir.handle()).map_err(failed("read"))?.next().is_some() {
         return Ok(());
@@ -146,24 +160,37 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
     Ok(())
 }
 
-fn remove(path: &Path) -> io::Result<()> {
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
-    match parent.canonicalize().and_then(|parent| Dir::open(&parent)) {
-        Ok(parent) => parent.remove(name),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
+fn create_dirs(base: &Path, path: &Path) -> Result<Dir, ProvisionError> {
+    let failed = |what| move |source| ProvisionError::Io { what, path: path.to_owned(), source };
+
+    // No link below the base is followed: with a pathPattern, the path may lead through a volume that a pod wrote.
+    let mut dir = base.canonicalize().and_then(|base| Dir::open(&base)).map_err(failed("create"))?;
+    let mut reached = base.to_owned();
+    for step in path.components().skip(base.components().count()) {
+        reached.push(step);
+        let entry = dir.at(step).map_err(failed("create"))?;
+        if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) {
+            return Err(ProvisionError::NoDirectory { path: reached });
+        }
+        dir = fs::create_dir_all(&entry).and_then(|()| dir.enter(step)).map_err(failed("create"))?;
     }
+    Ok(dir)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn execute(request: &LocalVolume, state: &Path) -> Result<Done, ProvisionError> {
+        super::execute(request, state, &Arc::default())
+    }
+
     fn request(action: Action, base: &Path, name: &str) -> LocalVolume {
         LocalVolume {
             action,
             path: base.join(name).display().to_string(),
             base: base.display().to_string(),
+            source: String::new(),
             bytes: 1 << 20,
             user: String::new(),
             group: String::new(),

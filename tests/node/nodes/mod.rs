@@ -11,6 +11,7 @@ mod monitoring;
 mod servers;
 mod services;
 mod site;
+mod snapshots;
 
 use site::{IMAGE, Site};
 

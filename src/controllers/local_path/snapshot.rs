@@ -1,0 +1,339 @@
+//! VolumeSnapshots of local volumes: the next step for a snapshot or its content. Pure.
+//!
+//! A snapshot is a copy in the directory `.snapshots` beside its volume. The content is created first and says where, so
+//! that no copy exists without an object. The names, and the finalizer of the content, are those of upstream's snapshot
+//! controller, which may run too.
+
+use std::path::Path;
+
+use super::volume;
+use skiff_client::Snapshot;
+use skiff_client::volumes::Volume;
+use skiff_client::volumes::local::{
+    self, PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, SnapshotHandle, SourceError, VOLUME_SNAPSHOT,
+};
+use skiff_object::local_volume::{Action, Done, LocalVolume};
+use skiff_object::tree::json;
+use skiff_object::view::{Node, PersistentVolume};
+use skiff_object::{Key, ObjectRef, Quantity, Timestamp, Tree, TreePath};
+
+const FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
+const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
+/// The handle that the content will have.
+const LOCATION: &str = "local.path.provisioner/snapshot-handle";
+const DIR: &str = ".snapshots";
+
+#[derive(Debug)]
+pub enum Step {
+    Nothing,
+    CreateContent(Tree),
+    UpdateContent(Tree),
+    /// Merges this into the status of a snapshot or content.
+    SetStatus(ObjectRef, Tree),
+    /// Reports an error in the status, and tries again.
+    Fail(ObjectRef, String),
+    /// Sets the status afterwards. `is_live`: a pod may be writing.
+    Copy {
+        content: ObjectRef,
+        node: String,
+        request: LocalVolume,
+        status: Tree,
+        is_live: bool,
+    },
+    /// Deletes the content, if the API server confirms that its snapshot is gone.
+    DeleteContent(ObjectRef),
+    /// Erases the copy, if any, and then updates the content, again after that confirmation.
+    Release {
+        content: ObjectRef,
+        erase: Option<(String, LocalVolume)>,
+        released: Tree,
+    },
+}
+
+/// The keys to sync after a change of a snapshot, a content or a class.
+pub fn affected(snap: &Snapshot, key: &Key, object: Option<&ObjectRef>) -> Vec<Key> {
+    match object {
+        Some(snapshot) if VOLUME_SNAPSHOT.is(key.resource()) => {
+            vec![key.clone(), SNAPSHOT_CONTENT.key("", &local::content_name(snapshot))]
+        }
+        Some(content) if SNAPSHOT_CONTENT.is(key.resource()) => vec![key.clone(), snapshot_key(&content.tree())],
+        _ => snap.range(&VOLUME_SNAPSHOT.resource().prefix()).map(|snapshot| snapshot.key().clone()).collect(),
+    }
+}
+
+pub fn snapshot_key(content: &Tree) -> Key {
+    VOLUME_SNAPSHOT.key(content.text("spec.volumeSnapshotRef.namespace"), content.text("spec.volumeSnapshotRef.name"))
+}
+
+pub fn is_in_use(snap: &Snapshot, namespace: &str, claim: &str) -> bool {
+    snap.pods_with_claim(namespace, claim).iter().any(|pod| pod.is_scheduled() && !pod.is_terminal())
+}
+
+/// How a copy was made, and what that means for its consistency.
+pub fn describe(done: &Done, is_live: bool) -> &'static str {
+    match (done.has_reflinks, is_live) {
+        (true, false) => "with reflinks",
+        (false, false) => "by copying",
+        (true, true) => {
+            "with reflinks while a pod had it mounted: each file is consistent, but not all with each other"
+        }
+        (false, true) => "by copying while a pod had it mounted: files that it wrote meanwhile may be inconsistent",
+    }
+}
+
+pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
+    let Some(snapshot) = snap.object(key).filter(|snapshot| !snapshot.meta().is_deleting()) else {
+        return Step::Nothing;
+    };
+    let tree = snapshot.tree();
+    let name = local::content_name(snapshot);
+
+    let Some(mut content) = snap.object(&SNAPSHOT_CONTENT.key("", &name)).map(|content| content.tree()) else {
+        // A snapshot that had a content is of that moment. It must not be taken again.
+        let is_new = tree.has("spec.source.persistentVolumeClaimName") && !tree.has("status.creationTime");
+        return if is_new { take(snap, snapshot, &tree) } else { Step::Nothing };
+    };
+    if content.text("spec.driver") != PROVISIONER || snapshot_key(&content) != *key {
+        return Step::Nothing;
+    }
+
+    match content.text("spec.volumeSnapshotRef.uid") {
+        "" => {
+            content.set("spec.volumeSnapshotRef.uid", snapshot.meta().uid());
+            Step::UpdateContent(content)
+        }
+        uid if uid == snapshot.meta().uid() => report(snapshot, &tree, &content),
+        _ => Step::Nothing,
+    }
+}
+
+fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
+    let fail = |why: String| Step::Fail(snapshot.clone(), why);
+    let claim = tree.text("spec.source.persistentVolumeClaimName");
+    let source = local::volume_of(snap, snapshot.key().namespace(), claim);
+
+    let class = match tree.text("spec.volumeSnapshotClassName") {
+        "" => default_class(snap),
+        name => match snap.object(&SNAPSHOT_CLASS.key("", name)).map(|class| class.tree()) {
+            Some(class) if class.text("driver") == PROVISIONER => Some(class),
+            _ if source.is_ok() => {
+                return fail(format!("no VolumeSnapshotClass {name:?} has the driver {PROVISIONER}"));
+            }
+            _ => return Step::Nothing,
+        },
+    };
+    let volume = match source {
+        Ok(volume) => volume,
+        // Without a class, the snapshot may be meant for another driver.
+        Err(SourceError::Foreign) if !tree.has("spec.volumeSnapshotClassName") => return Step::Nothing,
+        Err(error) => return fail(format!("cannot take a snapshot of claim {claim:?}: {error}")),
+    };
+    let name = local::content_name(snapshot);
+    let Some(handle) = location(snap, &volume, &name) else {
+        return fail(format!("the node of volume {} is gone", volume.name()));
+    };
+
+    let mut spec = json!({
+        "driver": PROVISIONER,
+        "deletionPolicy": class.as_ref().map_or("Delete", |class| class.text("deletionPolicy")),
+        "source": {"volumeHandle": volume.name()},
+        "sourceVolumeMode": "Filesystem",
+        "volumeSnapshotRef": {
+            "apiVersion": VOLUME_SNAPSHOT.api_version(), "kind": "VolumeSnapshot", "uid": snapshot.meta().uid(),
+            "namespace": snapshot.key().namespace(), "name": snapshot.key().name(),
+        },
+    });
+    if let Some(class) = &class {
+        spec.set("volumeSnapshotClassName", class.text("metadata.name"));
+    }
+    let metadata = json!({"name": name, "finalizers": [FINALIZER], "annotations": {LOCATION: handle.to_string()}});
+    Step::CreateContent(json!({"metadata": metadata, "spec": spec}))
+}
+
+fn default_class(snap: &Snapshot) -> Option<Tree> {
+    let prefix = SNAPSHOT_CLASS.resource().prefix();
+    let defaults = snap.range(&prefix).filter(|class| class.meta().annotation(DEFAULT_CLASS) == Some("true"));
+    defaults.map(|class| class.tree()).find(|class| class.text("driver") == PROVISIONER)
+}
+
+fn location(snap: &Snapshot, volume: &Volume, name: &str) -> Option<SnapshotHandle> {
+    let (node, request) = volume::removal(snap, volume).ok()??;
+    let path = Path::new(&request.path).parent()?.join(DIR).join(name).display().to_string();
+    Some(SnapshotHandle { node: if volume.required_nodes().is_some() { node } else { String::new() }, path })
+}
+
+/// Copies the status of the content to its snapshot.
+fn report(snapshot: &ObjectRef, tree: &Tree, content: &Tree) -> Step {
+    let mut status = json!({
+        "boundVolumeSnapshotContentName": content.text("metadata.name"),
+        "readyToUse": content.flag("status.readyToUse") == Some(true),
+        "error": content.at("status.error"),
+    });
+    if let Some(nanos) = content.int("status.creationTime") {
+        status.set("creationTime", Timestamp::from_nanos(nanos.into()).to_string());
+    }
+    if let Some(bytes) = content.int("status.restoreSize") {
+        status.set("restoreSize", Quantity::from_bytes(bytes).to_string());
+    }
+
+    // Only these, since upstream's controller may spell the others differently.
+    let fields = ["boundVolumeSnapshotContentName", "readyToUse", "error.message"];
+    let is_same = |field: &&str| tree.at(&format!("status.{field}")) == status.at(field);
+    if fields.iter().all(is_same) { Step::Nothing } else { Step::SetStatus(snapshot.clone(), status) }
+}
+
+pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
+    let Some(content) = snap.object(key) else { return Step::Nothing };
+    let mut tree = content.tree();
+    if tree.text("spec.driver") != PROVISIONER {
+        return Step::Nothing;
+    }
+    let given = Some(tree.text("spec.source.snapshotHandle")).filter(|handle| !handle.is_empty());
+    let handle = given.or(content.meta().annotation(LOCATION)).and_then(SnapshotHandle::parse);
+    // Nothing else is ever erased, whatever a handle says.
+    let handle = handle.filter(|handle| Path::new(&handle.path).parent().is_some_and(|dir| dir.ends_with(DIR)));
+
+    let uid = tree.text("spec.volumeSnapshotRef.uid");
+    let has_snapshot = snap.object(&snapshot_key(&tree)).is_some_and(|it| it.meta().uid() == uid);
+    let is_protected = content.meta().finalizers.iter().any(|name| name == FINALIZER);
+    if content.meta().is_deleting() {
+        return if is_protected && !is_wanted(snap, &tree) { release(snap, content, handle) } else { Step::Nothing };
+    }
+    if !uid.is_empty() && !has_snapshot {
+        let is_deleted = tree.text("spec.deletionPolicy") == "Delete";
+        return if is_deleted { Step::DeleteContent(content.clone()) } else { Step::Nothing };
+    }
+    if !is_protected {
+        let finalizers = content.meta().finalizers.iter().map(|name| name.to_string()).chain([FINALIZER.to_owned()]);
+        tree.set("metadata.finalizers", json!(finalizers.collect::<Vec<_>>()));
+        return Step::UpdateContent(tree);
+    }
+    if tree.flag("status.readyToUse") == Some(true) {
+        return Step::Nothing;
+    }
+
+    let Some(handle) = handle else {
+        return Step::Fail(content.clone(), format!("a snapshotHandle has the form NODE:/DIRECTORY/{DIR}/NAME"));
+    };
+    let status = json!({
+        "snapshotHandle": handle.to_string(), "readyToUse": true, "error": null,
+        "creationTime": i64::try_from(snap.now().as_nanos()).unwrap_or_default(),
+    });
+    if given.is_some() { Step::SetStatus(content.clone(), status) } else { copy(snap, content, &handle, status) }
+}
+
+/// Whether the content's snapshot exists and stays.
+fn is_wanted(snap: &Snapshot, content: &Tree) -> bool {
+    snap.object(&snapshot_key(content)).is_some_and(|snapshot| keeps(snapshot, content))
+}
+
+/// Upstream's controller holds a deleted snapshot until its content is gone.
+pub fn keeps(snapshot: &ObjectRef, content: &Tree) -> bool {
+    snapshot.meta().uid() == content.text("spec.volumeSnapshotRef.uid") && !snapshot.meta().is_deleting()
+}
+
+fn node_for(snap: &Snapshot, handle: &SnapshotHandle) -> Option<String> {
+    match handle.node.as_str() {
+        "" => volume::ready_node(snap),
+        name => snap.find::<Node>("", name).map(|_| name.to_owned()),
+    }
+}
+
+fn copy(snap: &Snapshot, content: &ObjectRef, handle: &SnapshotHandle, mut status: Tree) -> Step {
+    let volume = snap.find::<PersistentVolume>("", content.tree().text("spec.source.volumeHandle"));
+    let source = volume.as_deref().and_then(local::path_of);
+    let (Some(volume), Some(source), Some(node)) = (volume, source, node_for(snap, handle)) else {
+        return Step::Fail(content.clone(), "the volume or its node is gone".into());
+    };
+
+    let base = Path::new(&handle.path).parent().map(|dir| dir.display().to_string()).unwrap_or_default();
+    let request = LocalVolume { base, source, ..LocalVolume::new(Action::Copy, handle.path.clone()) };
+    let is_live = volume.spec.claim_ref.as_ref().is_some_and(|claim| is_in_use(snap, &claim.namespace, &claim.name));
+    status.set("restoreSize", volume.bytes());
+    Step::Copy { content: content.clone(), node, request, status, is_live }
+}
+
+fn release(snap: &Snapshot, content: &ObjectRef, handle: Option<SnapshotHandle>) -> Step {
+    let mut released = content.tree();
+    let erase = match handle.filter(|_| released.text("spec.deletionPolicy") == "Delete") {
+        None => None,
+        Some(handle) => match node_for(snap, &handle) {
+            Some(node) => Some((node, LocalVolume::new(Action::Delete, handle.path))),
+            None if handle.node.is_empty() => return Step::Fail(content.clone(), "no node is ready".into()),
+            None => None,
+        },
+    };
+
+    let kept: Vec<_> = content.meta().finalizers.iter().filter(|name| *name != FINALIZER).collect();
+    released.set("metadata.finalizers", json!(kept));
+    Step::Release { content: content.clone(), erase, released }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::situation;
+    use skiff_object::{Object, Revision};
+
+    const VOLUME: &str = concat!(
+        "node n1\n pvc data spec.volumeName=a\n pv a spec.local.path=/srv/a spec.claimRef.uid=pvc-data ",
+        "annotations=pv.kubernetes.io/provisioned-by:rancher.io/local-path ",
+        r#"spec.nodeAffinity.required.nodeSelectorTerms=[{"matchExpressions":[{"key":"x","operator":"DoesNotExist"}]}]"#,
+    );
+
+    fn snapshot_key() -> Key {
+        VOLUME_SNAPSHOT.key("default", "monday")
+    }
+
+    fn snapshot() -> Tree {
+        json!({"metadata": {"uid": "s1"}, "spec": {"source": {"persistentVolumeClaimName": "data"}}})
+    }
+
+    fn cluster(snapshot: Option<&Tree>, content: Option<&Tree>) -> Snapshot {
+        let custom = [(snapshot_key(), snapshot), (SNAPSHOT_CONTENT.key("", "snapcontent-s1"), content)];
+        let custom =
+            custom.into_iter().filter_map(|(key, tree)| Some(Object::new(key, Revision(9), tree?.to_string().into())));
+        Snapshot::of(situation(VOLUME).into_iter().chain(custom), Timestamp::UNIX_EPOCH)
+    }
+
+    fn content() -> Tree {
+        match next_for_snapshot(&cluster(Some(&snapshot()), None), &snapshot_key()) {
+            Step::CreateContent(content) => content,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn next(snapshot: Option<&Tree>, content: &Tree) -> Step {
+        next_for_content(&cluster(snapshot, Some(content)), &SNAPSHOT_CONTENT.key("", "snapcontent-s1"))
+    }
+
+    #[test]
+    fn a_snapshot_is_a_copy_beside_its_volume() {
+        let Step::Copy { node, request, status, .. } = next(Some(&snapshot()), &content()) else { panic!() };
+        assert_eq!((node.as_str(), request.source.as_str()), ("n1", "/srv/a"));
+        assert_eq!(status.text("snapshotHandle"), "n1:/srv/.snapshots/snapcontent-s1");
+    }
+
+    #[test]
+    fn a_snapshot_that_has_lost_its_content_is_not_taken_again() {
+        let mut restored = snapshot();
+        restored.set("status.creationTime", "2026-01-01T00:00:00Z");
+        assert!(matches!(next_for_snapshot(&cluster(Some(&restored), None), &snapshot_key()), Step::Nothing));
+    }
+
+    #[test]
+    fn a_copy_is_erased_only_without_its_snapshot_and_by_its_policy() {
+        let mut content = content();
+        assert!(matches!(next(None, &content), Step::DeleteContent(_)));
+
+        content.set("metadata.deletionTimestamp", "2026-01-01T00:00:00Z");
+        assert!(matches!(next(Some(&snapshot()), &content), Step::Nothing));
+        assert!(matches!(next(None, &content), Step::Release { erase: Some(_), .. }));
+
+        for (field, value) in [("spec.deletionPolicy", "Retain"), ("spec.source.snapshotHandle", "n1:/home/user")] {
+            let mut other = content.clone();
+            other.set(field, value);
+            assert!(matches!(next(None, &other), Step::Release { erase: None, .. }), "{field}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Executes the steps of [`super::snapshot`].
+
+use super::snapshot::{self, Step};
+use super::{Failure, Provisioner};
+use skiff_client::volumes::local::{SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
+use skiff_client::{DeleteOptions, EventRecorder, ObjectEvent};
+use skiff_object::local_volume::{Done, LocalVolume};
+use skiff_object::tree::json;
+use skiff_object::view::Reference;
+use skiff_object::{Kind, ObjectRef, PatchKind, Status, Tree, TreePath};
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        Self::Error(status.message)
+    }
+}
+
+impl Provisioner {
+    pub(super) async fn execute(&self, step: Step) -> Result<(), Failure> {
+        match step {
+            Step::Nothing => (),
+            Step::CreateContent(content) => drop(self.client.create(&SNAPSHOT_CONTENT, content).await?),
+            Step::UpdateContent(content) => drop(self.client.update(&SNAPSHOT_CONTENT, content).await?),
+            Step::SetStatus(object, status) => self.set_status(&object, status).await?,
+            Step::Fail(object, why) => return Err(self.fail(&object, why).await),
+            Step::Copy { content, node, request, status, is_live } => {
+                let done = self.ask(&content, &node, &request).await?;
+                self.set_status(&content, status).await?;
+                report_taken(&self.recorder, &content.tree(), snapshot::describe(&done, is_live));
+            }
+            Step::DeleteContent(content) => {
+                self.confirm_no_snapshot(&content).await?;
+                let version = Some(content.revision().to_string());
+                let options = DeleteOptions { resource_version: version, ..DeleteOptions::default() };
+                self.client.delete(&SNAPSHOT_CONTENT, content.key(), &options).await?;
+            }
+            Step::Release { content, erase, released } => {
+                self.confirm_no_snapshot(&content).await?;
+                if let Some((node, request)) = erase {
+                    self.ask(&content, &node, &request).await?;
+                }
+                self.client.update(&SNAPSHOT_CONTENT, released).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, content: &ObjectRef, node: &str, request: &LocalVolume) -> Result<Done, Failure> {
+        match self.nodes.ask(node, request).await {
+            Ok(done) if done.is_in_progress => Err(Failure::InProgress),
+            Ok(done) => Ok(done),
+            Err(status) => Err(self.fail(content, format!("node {node}: {}", status.message)).await),
+        }
+    }
+
+    /// The cache may have a content before its snapshot, and may lack a change of the content to `Retain`.
+    async fn confirm_no_snapshot(&self, content: &ObjectRef) -> Result<(), Failure> {
+        let tree = content.tree();
+        let key = snapshot::snapshot_key(&tree);
+        let found = self.client.find(&VOLUME_SNAPSHOT, key.namespace(), key.name()).await?;
+        let current = self.client.get(&SNAPSHOT_CONTENT, "", content.key().name()).await?;
+
+        let is_stale = found.is_some_and(|it| snapshot::keeps(&it, &tree)) || current.revision() != content.revision();
+        if is_stale { Err(Failure::Error("the cache is stale".into())) } else { Ok(()) }
+    }
+
+    async fn set_status(&self, object: &ObjectRef, status: Tree) -> Result<(), Status> {
+        let body = json!({"metadata": {"uid": object.meta().uid()}, "status": status});
+        self.client.patch(kind_of(object), object.key(), "status", PatchKind::Merge, &body).await.map(drop)
+    }
+
+    async fn fail(&self, object: &ObjectRef, why: String) -> Failure {
+        if object.tree().text("status.error.message") != why {
+            let status = json!({"readyToUse": false, "error": {"message": why, "time": self.cache.now()}});
+            if let Err(status) = self.set_status(object, status).await {
+                return status.into();
+            }
+        }
+        Failure::Error(why)
+    }
+}
+
+fn kind_of(object: &ObjectRef) -> &'static Kind {
+    if VOLUME_SNAPSHOT.is(object.key().resource()) { &VOLUME_SNAPSHOT } else { &SNAPSHOT_CONTENT }
+}
+
+fn report_taken(recorder: &EventRecorder, content: &Tree, how: &str) {
+    let reference = content.at("spec.volumeSnapshotRef").map(skiff_object::tree::from_tree::<Reference>);
+    if let Some(Ok(snapshot)) = reference {
+        recorder.record(ObjectEvent::normal(snapshot, "SnapshotCreated", format!("Took the snapshot {how}")));
+    }
+}
