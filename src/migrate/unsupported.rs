@@ -22,6 +22,7 @@ const TEMPLATE: &str = "spec.template.spec";
 
 /// The fields of a pod's volume that need nothing else.
 const PLAIN_VOLUMES: &[&str] = &["name", "configMap", "downwardAPI", "emptyDir", "image", "secret"];
+const REMOTE_VOLUMES: &[&str] = &["csi", "iscsi", "nfs"];
 /// The fields of a PersistentVolume's spec that are not its source.
 const VOLUME_FIELDS: &[&str] = &[
     "accessModes",
@@ -37,7 +38,6 @@ const VOLUME_FIELDS: &[&str] = &[
 /// Parts of the host paths at which the source offers sockets, and their purpose.
 const SOCKETS: &[(&str, &str)] = &[
     ("/kubelet/device-plugins", "the kubelet's interface for device plugins"),
-    ("/kubelet/plugins_registry", "the kubelet's interface for CSI and device drivers"),
     ("/run/k3s/containerd", "the containerd of k3s"),
     ("/run/k0s/containerd.sock", "the containerd of k0s"),
 ];
@@ -65,8 +65,6 @@ struct Workload<'a> {
 struct Needs<'a> {
     objects: &'a Objects,
     node: &'a NodeSupport<'a>,
-    /// Storage classes that are known to yield volumes which skiff can mount.
-    local_classes: &'a BTreeSet<String>,
     namespace: &'a str,
     lacking: BTreeSet<String>,
 }
@@ -76,12 +74,11 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
     let objects = &plan.objects;
     let by_uid: HashMap<&str, &ObjectRef> =
         objects.values().filter(|object| spec_path(object).is_some()).map(|it| (it.meta().uid(), it)).collect();
-    let local_classes = &local_classes(objects);
 
     // Pods are examined besides their templates: webhooks add volumes and devices, and claims are bound for each pod.
     for workload in workloads(objects) {
         let namespace = workload.object.key().namespace();
-        let mut needs = Needs { objects, node, local_classes, namespace, lacking: BTreeSet::new() };
+        let mut needs = Needs { objects, node, namespace, lacking: BTreeSet::new() };
         needs.of_workload(&workload);
 
         let name = top_owner(workload.object, &by_uid).key().to_string();
@@ -94,6 +91,13 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
         plan.unsupported.entry("is a static pod: make it a DaemonSet".into()).or_default().insert(pod);
     }
     find_traefik_objects(plan);
+
+    let has_drivers = of_resource(&plan.objects, "csidrivers.storage.k8s.io").next().is_some();
+    if has_drivers && source.distribution != Distribution::Kubeadm {
+        let advice = "CSI drivers register in /var/lib/kubelet: once the source's pods are stopped and their volumes \
+                      unmounted, remove that directory on each node and restart skiff";
+        plan.warnings.push(advice.into());
+    }
 }
 
 /// The images that workloads name, as they spell them.
@@ -116,12 +120,6 @@ fn top_owner<'a>(object: &'a ObjectRef, by_uid: &HashMap<&str, &'a ObjectRef>) -
     let owner = |object: &&'a ObjectRef| by_uid.get(object.meta().controller()?.uid.as_str()).copied();
     // References may form a cycle.
     std::iter::successors(Some(object), owner).take(3).last().unwrap_or(object)
-}
-
-fn local_classes(objects: &Objects) -> BTreeSet<String> {
-    let volumes = of_resource(objects, "persistentvolumes").map(|volume| volume.tree());
-    let local = volumes.filter(|volume| volume.has("spec.local") || volume.has("spec.hostPath"));
-    local.map(|volume| volume.text("spec.storageClassName").to_owned()).collect()
 }
 
 impl Workload<'_> {
@@ -213,15 +211,14 @@ impl Needs<'_> {
                     }
                 }
                 _ if PLAIN_VOLUMES.contains(&kind) => (),
-                _ => self.of_source(kind, source),
+                _ => self.of_source(kind),
             }
         }
     }
 
-    fn of_source(&mut self, kind: &str, source: &Tree) {
-        match kind {
-            "csi" => self.add(format!("volumes of the CSI driver {}", source.text("driver"))),
-            _ => self.add(format!("volumes of type {kind}")),
+    fn of_source(&mut self, kind: &str) {
+        if !REMOTE_VOLUMES.contains(&kind) {
+            self.add(format!("volumes of type {kind}"));
         }
     }
 
@@ -235,11 +232,9 @@ impl Needs<'_> {
             Some(name) => self.object(&format!("storageclasses.storage.k8s.io//{name}")),
             None => self.default_class(),
         };
-        let Some(class) = class.filter(|class| !self.local_classes.contains(class.text("metadata.name"))) else {
-            return;
-        };
-        let provisioner = class.text("provisioner");
-        if provisioner != "kubernetes.io/no-provisioner" && !provisioner.contains("local-path") {
+        // All others run as pods.
+        let provisioner = class.as_ref().map_or("", |class| class.text("provisioner"));
+        if provisioner.starts_with("kubernetes.io/") && provisioner != "kubernetes.io/no-provisioner" {
             self.add(format!("volumes of the provisioner {provisioner}"));
         }
     }
@@ -254,15 +249,16 @@ impl Needs<'_> {
 
     fn of_persistent_volume(&mut self, volume: &Tree) {
         let sources = volume.map("spec").into_iter().flatten();
-        for (kind, source) in sources {
+        for (kind, _) in sources {
             let kind: &str = kind;
             if !VOLUME_FIELDS.contains(&kind) && !matches!(kind, "local" | "hostPath") {
-                return self.of_source(kind, source);
+                return self.of_source(kind);
             }
         }
 
-        if volume.text("spec.local.path").starts_with("/dev/") && volume.text("spec.volumeMode") != "Block" {
-            self.add("the kubelet to mount the file system of a block device");
+        // A device takes all options of its file system.
+        if volume.text("spec.local.path").starts_with("/dev/") {
+            return;
         }
         let options = volume.items("spec.mountOptions").iter().filter_map(Tree::as_str);
         let options: Vec<String> = options.map(str::to_owned).collect();

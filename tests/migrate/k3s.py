@@ -152,16 +152,20 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     def owner(uid: str) -> dict[str, Any]:
         return {"ownerReferences": [{"uid": uid, "controller": True}]}
 
-    nfs, gpu = volume(nfs={"server": "nas.test", "path": "/"}), [{"name": "c", "resources": {"limits": {"nvidia.com/gpu": "1"}}}]
+    ceph, gpu = volume(cephfs={"monitors": ["nas.test"]}), [{"name": "c", "resources": {"limits": {"nvidia.com/gpu": "1"}}}]
     items = [
         item("apps/v1", "Deployment", "a/fine", spec=template(**volume(persistentVolumeClaim={"claimName": "local"}))),
-        item("apps/v1", "ReplicaSet", "a/fine-old", owner("fine"), spec=template(**nfs) | {"replicas": 0}),
-        item("v1", "Pod", "a/done", spec=nfs, status={"phase": "Succeeded"}),
+        item("apps/v1", "ReplicaSet", "a/fine-old", owner("fine"), spec=template(**ceph) | {"replicas": 0}),
+        item("v1", "Pod", "a/done", spec=ceph, status={"phase": "Succeeded"}),
         item("v1", "PersistentVolumeClaim", "a/local", spec={"volumeName": "local"}),
         item("v1", "PersistentVolume", "local", spec={"local": {"path": "/srv"}, "mountOptions": ["noatime"]}),
         item("v1", "PersistentVolumeClaim", "a/remote", spec={"volumeName": "remote"}),
-        item("v1", "PersistentVolume", "remote", spec={"csi": {"driver": "csi.test"}}),
-        item("storage.k8s.io/v1", "StorageClass", "remote", provisioner="csi.test"),
+        item("v1", "PersistentVolume", "remote", spec={"fc": {"lun": 1}}),
+        item("v1", "PersistentVolumeClaim", "a/csi", spec={"volumeName": "csi"}),
+        item("v1", "PersistentVolume", "csi", spec={"csi": {"driver": "csi.test"}, "mountOptions": ["vers=4"]}),
+        item("v1", "Pod", "a/csi", spec=volume(persistentVolumeClaim={"claimName": "csi"})),
+        item("v1", "Pod", "a/nfs", spec=volume(nfs={"server": "nas.test", "path": "/"})),
+        item("storage.k8s.io/v1", "StorageClass", "remote", provisioner="kubernetes.io/rbd"),
         item("apps/v1", "Deployment", "a/web", spec=template()),
         item("apps/v1", "ReplicaSet", "a/web-1", owner("web"), spec=template()),
         item("v1", "Pod", "a/web-1-x", owner("web-1"), spec=volume(persistentVolumeClaim={"claimName": "remote"})),
@@ -172,7 +176,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
         item("v1", "Pod", "a/vpn", spec={"runtimeClassName": "odd", "securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward"}]}}),
         item("v1", "Pod", "a/vip-other", {"annotations": {"kubernetes.io/config.mirror": "x"}}),
         item("traefik.io/v1alpha1", "IngressRoute", "a/route"),
-        *(item("apps/v1", "Deployment", f"a/nas-{number:02}", spec=template(**nfs)) for number in range(12)),
+        *(item("apps/v1", "Deployment", f"a/nas-{number:02}", spec=template(**ceph)) for number in range(12)),
     ]
     root, data = killed_k3s(work, *items)
     write(root / K3S / "agent/pod-manifests/vip.yaml", "{kind: Pod, metadata: {name: vip}}")
@@ -180,7 +184,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     assert "deployments.apps/a/nas-11" in skiff_fails("--allow-unsupported", "migrate", "--root", root, "-d", data).stdout
     assert not data.exists()
     found = migrate(root, data, "--allow-unsupported")["unsupported"]
-    assert len(found.pop("needs volumes of type nfs")) == 12
+    assert len(found.pop("needs volumes of type cephfs")) == 12
     assert found == {
         "is a static pod: make it a DaemonSet": ["pods/a/vip-other", "pods/default/vip-edge"],
         "needs Traefik's custom resources": ["ingressroutes.traefik.io/a/route"],
@@ -188,8 +192,8 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
         "needs the kubelet's interface for device plugins": ["daemonsets.apps/a/plugin"],
         "needs the runtime handler odd": ["pods/a/vpn"],
         "needs the unsafe sysctl net.ipv4.ip_forward": ["pods/a/vpn"],
-        "needs volumes of the CSI driver csi.test": ["deployments.apps/a/web"],
-        "needs volumes of the provisioner csi.test": ["statefulsets.apps/a/db"],
+        "needs volumes of type fc": ["deployments.apps/a/web"],
+        "needs volumes of the provisioner kubernetes.io/rbd": ["statefulsets.apps/a/db"],
     }, found
 
     traefik = item("apps/v1", "Deployment", "kube-system/traefik", spec=template("rancher/mirrored-library-traefik:3"))
