@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt};
 use tokio::sync::mpsc;
 
 use super::line::{self, Stream};
@@ -39,12 +39,19 @@ pub async fn send(
     out: mpsc::Sender<std::io::Result<Bytes>>,
 ) -> std::io::Result<()> {
     let mut file = open(&path).await?;
+    let length = file.metadata().await?.len();
+    let mut start = 0;
     if let Some(lines) = options.tail_lines {
-        let start = start_of_tail(&mut file, lines).await?;
+        start = start_of_tail(&mut file, length, lines).await?;
         file.seek(SeekFrom::Start(start)).await?;
     }
+
     let mut printer = Printer { left: options.limit_bytes, options: &options, starts_line: true };
     let mut pending = BytesMut::new();
+    if options.tail_lines.is_some() && !options.follow {
+        // What the container writes from now on would add to the lines.
+        return read_to_end(&mut file.take(length - start), &mut pending, &mut printer, &out).await.map(drop);
+    }
     loop {
         // Check before reading, so that the last lines are not missed.
         let more_may_come = options.follow && is_running();
@@ -75,7 +82,7 @@ enum Sent {
 }
 
 async fn read_to_end(
-    file: &mut File,
+    file: &mut (impl AsyncRead + Unpin),
     pending: &mut BytesMut,
     printer: &mut Printer<'_>,
     out: &mpsc::Sender<std::io::Result<Bytes>>,
@@ -151,9 +158,8 @@ impl Printer<'_> {
     }
 }
 
-/// The offset of the last `lines` lines.
-async fn start_of_tail(file: &mut File, lines: u64) -> std::io::Result<u64> {
-    let length = file.metadata().await?.len();
+/// The offset of the last `lines` complete lines before `length`.
+async fn start_of_tail(file: &mut File, length: u64, lines: u64) -> std::io::Result<u64> {
     if lines == 0 {
         return Ok(length);
     }
@@ -166,13 +172,12 @@ async fn start_of_tail(file: &mut File, lines: u64) -> std::io::Result<u64> {
         file.seek(SeekFrom::Start(start)).await?;
         file.read_exact(part).await?;
         for at in (0..part.len()).rev() {
-            let offset = start + at as u64;
-            // A trailing newline does not start a new line.
-            if part[at] == b'\n' && offset + 1 != length {
-                found += 1;
+            // The first one ends the last complete line. The runtime may be in the middle of the next.
+            if part[at] == b'\n' {
                 if found == lines {
-                    return Ok(offset + 1);
+                    return Ok(start + at as u64 + 1);
                 }
+                found += 1;
             }
         }
         end = start;
@@ -212,5 +217,29 @@ mod tests {
         assert_eq!(run(LOG, Options { since, ..Options::default() }).await, "three\n");
         let stamped = run(LOG, Options { timestamps: true, stream: Some(Stream::Stderr), ..Options::default() }).await;
         assert_eq!(stamped, "2026-01-01T00:00:02Z two\n");
+    }
+
+    #[tokio::test]
+    async fn a_tail_has_no_line_that_is_written_meanwhile() {
+        let unfinished = format!("{LOG}2026-01-01T00:00:04Z stdout F fo");
+        assert_eq!(run(&unfinished, Options { tail_lines: Some(1), ..Options::default() }).await, "three\n");
+
+        // The reader waits for the receiver with most of the tail still to be read.
+        let line = "2026-01-01T00:00:01Z stdout F x\n";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, line.repeat(50_000)).unwrap();
+        let (out, mut got) = mpsc::channel(1);
+        let sending =
+            send(file.path().into(), Options { tail_lines: Some(40_000), ..Options::default() }, || true, out);
+        let receiving = async {
+            let mut bytes = got.recv().await.unwrap().unwrap().len();
+            let mut writer = std::fs::File::options().append(true).open(&file).unwrap();
+            std::io::Write::write_all(&mut writer, line.as_bytes()).unwrap();
+            while let Some(chunk) = got.recv().await {
+                bytes += chunk.unwrap().len();
+            }
+            bytes
+        };
+        assert_eq!(tokio::join!(sending, receiving).1, 40_000 * "x\n".len());
     }
 }
