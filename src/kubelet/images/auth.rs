@@ -1,11 +1,10 @@
 //! Registry credentials from `imagePullSecrets`. Pure.
 
-use std::collections::BTreeMap;
-
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use k8s_cri::v1::AuthConfig;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::records::SecretRef;
@@ -28,12 +27,11 @@ pub struct Credential {
     pub secret: SecretRef,
 }
 
-#[derive(Clone, Default, Deserialize, Serialize)]
-#[serde(default)]
+#[derive(Clone, Default, Serialize)]
 struct Entry {
     username: String,
     password: String,
-    /// `user:password` in base64, if the fields above are empty.
+    /// `user:password` in base64. It replaces the fields above.
     auth: String,
     identitytoken: String,
     registrytoken: String,
@@ -65,23 +63,38 @@ impl PullSecret {
 }
 
 fn entries(secret: &Entries) -> Vec<(String, Entry)> {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct DockerConfig {
-        auths: BTreeMap<String, Entry>,
+    let parse = |key: &str| serde_json::from_slice::<Value>(&skiff_base::text::to_utf8(secret.get(key)?)).ok();
+    let new = parse(".dockerconfigjson").and_then(|config| field(&config, "auths").cloned());
+
+    let mut entries = Vec::new();
+    for (place, entry) in [new, parse(".dockercfg")].iter().flatten().filter_map(Value::as_object).flatten() {
+        let text = |name: &str| field(entry, name).and_then(Value::as_str).unwrap_or_default().to_owned();
+        let entry = Entry {
+            username: text("username"),
+            password: text("password"),
+            auth: text("auth"),
+            identitytoken: text("identitytoken"),
+            registrytoken: text("registrytoken"),
+        };
+        entries.push((place.clone(), entry));
     }
-    let new = secret.get(".dockerconfigjson").and_then(|json| serde_json::from_slice::<DockerConfig>(json).ok());
-    let old = secret.get(".dockercfg").and_then(|json| serde_json::from_slice::<BTreeMap<String, Entry>>(json).ok());
-    new.map(|config| config.auths).into_iter().chain(old).flatten().collect()
+    entries
+}
+
+/// Go's decoder, for which these files are written, ignores the letter case of names.
+fn field<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
+    object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
 }
 
 /// The server address is omitted, as by the upstream kubelet: containerd 1.6 fails to parse addresses with a port and
 /// no scheme.
 fn to_config(entry: Entry) -> AuthConfig {
-    let decoded = BASE64.decode(entry.auth.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    // `base64` wraps its output, and some tools omit the padding.
+    let encoded: String = entry.auth.chars().filter(|letter| !matches!(letter, '\r' | '\n' | ' ' | '=')).collect();
+    let decoded = BASE64.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let (username, password) = match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
-        Some((user, password)) if entry.username.is_empty() => (user.to_owned(), password.to_owned()),
-        _ => (entry.username, entry.password),
+        Some((user, password)) => (user.to_owned(), password.to_owned()),
+        None => (entry.username, entry.password),
     };
     AuthConfig {
         username,
@@ -103,11 +116,13 @@ pub fn split(image: &str) -> (&str, &str) {
 fn split_place(place: &str) -> (&str, &str) {
     let bare = place.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
-    // Docker Hub's entry is the URL of its v1 API.
-    match (host, path.trim_end_matches('/')) {
-        ("index.docker.io", _) => ("docker.io", ""),
-        (host, "v1" | "v2") => (host, ""),
-        (host, path) => (host, path),
+
+    // Keys are often the URL of the registry's API, as Docker Hub's is.
+    let path = path.strip_prefix("v1/").or_else(|| path.strip_prefix("v2/")).unwrap_or(path);
+    let host = if host == "index.docker.io" { "docker.io" } else { host };
+    match path.trim_end_matches('/') {
+        "v1" | "v2" => (host, ""),
+        path => (host, path),
     }
 }
 
@@ -150,5 +165,18 @@ mod tests {
         assert_eq!(users("reg.example:5000/team/app:1", auths), ["team", "all"]);
         assert_eq!(users("reg.example:5000/teams/app", auths), ["all"]);
         assert_eq!(users("busybox", r#"{"https://index.docker.io/v1/": {"username": "hub"}}"#), ["hub"]);
+    }
+
+    #[test]
+    fn all_forms_that_go_decodes_are_read() {
+        for auths in [
+            r#"{"r.example": {"username": "other", "auth": "dTpwdw=="}}"#,
+            r#"{"r.example": {"auth": "dTp\nwdw"}}"#,
+            r#"{"r.example": {"Username": "u", "Password": "p"}}"#,
+            r#"{"a.example": {"auth": null}, "b.example": null, "r.example": {"username": "u"}}"#,
+            r#"{"http://r.example/v2/team": {"username": "u"}}"#,
+        ] {
+            assert_eq!(users("r.example/team/app", auths), ["u"], "{auths}");
+        }
     }
 }
