@@ -2,14 +2,18 @@
 
 use std::fs;
 
+use crate::cgroups::amounts::{self, PERIOD_US, ResourceConfig};
+use crate::containerd::image::PAUSE_IMAGE;
 use crate::context::Context;
 use crate::node::facts::meminfo;
+use crate::spec::Pod;
 use crate::usage::Used;
 use crate::usage::detail::{self, Detail};
 use crate::usage::group::{self, GroupUse};
-use crate::usage::network::{self, Interface};
+use crate::usage::network;
 use crate::usage::stats::{PodStats, StatsSnapshot};
 use skiff_base::metrics::{Samples, encode};
+use skiff_object::Timestamp;
 
 const NANOS: f64 = 1e9;
 
@@ -20,7 +24,9 @@ struct Group {
     used: GroupUse,
     detail: Detail,
     disk_bytes: u64,
-    interfaces: Vec<Interface>,
+    /// `None` for the whole machine.
+    limits: Option<ResourceConfig>,
+    started_at: Option<Timestamp>,
 }
 
 /// Name, help and value. Names that end in `_total` are counters.
@@ -41,24 +47,53 @@ const GROUP_METRICS: &[GroupMetric] = &[
     ("container_fs_usage_bytes", "Size of the writable layer.", |it| it.disk_bytes as f64),
 ];
 
+/// As [`GroupMetric`], for values that not every cgroup has.
+type OptionalMetric = (&'static str, &'static str, fn(&Group) -> Option<i64>);
+
+const OPTIONAL_METRICS: &[OptionalMetric] = &[
+    ("container_spec_cpu_period", "CPU period, in microseconds.", |it| it.limits.as_ref().map(|_| PERIOD_US)),
+    ("container_spec_cpu_quota", "CPU time in each period, in microseconds.", |it| it.limits.as_ref()?.cpu_quota_us),
+    ("container_spec_cpu_shares", "CPU shares.", |it| it.limits.as_ref()?.cpu_shares),
+    ("container_spec_memory_limit_bytes", "Memory limit; 0 is none.", |it| {
+        it.limits.as_ref()?.memory_bytes.or(Some(0))
+    }),
+    ("container_start_time_seconds", "Start, in seconds since 1970.", |it| it.started_at.map(|at| at.as_secs())),
+];
+
 /// Blocks.
 pub fn page(ctx: &Context, shot: &StatsSnapshot) -> String {
-    let (mut text, mut groups) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let machine = Group { labels: labels(None, "", "/", "", ""), used: shot.node, ..Group::default() };
+    let mut networks = vec![(machine.labels.clone(), network::of_node())];
+    let mut groups = vec![machine];
     for pod in &shot.pods {
-        groups.push(Group { interfaces: network::of_pod(ctx, pod), ..read(ctx, pod, None) });
+        groups.push(read(ctx, pod, None));
         groups.extend(pod.containers.iter().map(|container| read(ctx, pod, Some(container))));
+        networks.push((sandbox_labels(ctx, pod), network::of_pod(ctx, pod)));
     }
+
     for (name, help, value) in GROUP_METRICS {
         let mut samples =
             Samples::new(&mut text, name, if name.ends_with("_total") { "counter" } else { "gauge" }, help);
         groups.iter().for_each(|group| samples.add_encoded(&group.labels, value(group)));
     }
+    for (name, help, value) in OPTIONAL_METRICS {
+        let mut samples = Samples::new(&mut text, name, "gauge", help);
+        for group in &groups {
+            value(group).into_iter().for_each(|value| samples.add_encoded(&group.labels, value));
+        }
+    }
+    let mut samples = Samples::new(&mut text, "container_last_seen", "gauge", "Now, in seconds since 1970.");
+    groups.iter().for_each(|group| samples.add_encoded(&group.labels, shot.at.as_secs()));
+
+    let with = |labels: &str, name: &str, value: &str| format!("{labels},{}", encode(&[(name, value)]));
     let (mut io, mut received, mut transmitted) = (Vec::new(), Vec::new(), Vec::new());
-    for group in &groups {
-        let with = |name: &str, value: &str| format!("{},{}", group.labels, encode(&[(name, value)]));
-        io.extend(group.detail.io.iter().map(|(number, counters)| (with("device", &device(number)), *counters)));
-        received.extend(group.interfaces.iter().map(|it| (with("interface", &it.name), it.received)));
-        transmitted.extend(group.interfaces.iter().map(|it| (with("interface", &it.name), it.transmitted)));
+    for Group { labels, detail, .. } in &groups {
+        io.extend(detail.io.iter().map(|(number, counters)| (with(labels, "device", &device(number)), *counters)));
+    }
+    for (labels, interfaces) in &networks {
+        received.extend(interfaces.iter().map(|it| (with(labels, "interface", &it.name), it.received)));
+        transmitted.extend(interfaces.iter().map(|it| (with(labels, "interface", &it.name), it.transmitted)));
     }
     let traffic = ["bytes", "packets", "errors", "packets_dropped"];
     counters(&mut text, "fs", ["reads_bytes", "writes_bytes", "reads", "writes"], "Block I/O.", &io);
@@ -97,15 +132,44 @@ fn read(ctx: &Context, pod: &PodStats, container: Option<&Used>) -> Group {
         found.used.working_set_bytes = container.memory_bytes;
         found.disk_bytes = container.disk_bytes;
     }
-    found.labels = encode(&[
-        ("container", container.map_or("", |it| &it.container)),
-        ("id", &path),
-        ("image", container.and_then(|it| pod.instance(it)).map_or("", |it| &it.image)),
-        ("name", container.map_or("", |it| &it.id)),
-        ("namespace", pod.pod.namespace()),
-        ("pod", pod.pod.name()),
-    ]);
+    found.limits = limits(ctx, pod, container);
+    found.started_at = container.map_or_else(|| pod.pod.start_time(), |container| pod.started_at(container));
+
+    let image = container.and_then(|it| pod.instance(it)).map_or("", |it| &it.image);
+    let (name, id) = container.map_or(("", ""), |it| (&it.container, &it.id));
+    found.labels = labels(Some(&pod.pod), name, &path, image, id);
     found
+}
+
+fn limits(ctx: &Context, stats: &PodStats, container: Option<&Used>) -> Option<ResourceConfig> {
+    let pod = &stats.pod;
+    let Some(used) = container else { return Some(amounts::of_pod(&pod.spec)) };
+    let given = amounts::of_container(pod, pod.container(&used.container)?.1, 0, &ctx.cgroup_features);
+    Some(ResourceConfig {
+        cpu_shares: Some(given.cpu_shares),
+        cpu_quota_us: Some(given.cpu_quota).filter(|quota| *quota > 0),
+        memory_bytes: Some(given.memory_limit_in_bytes),
+        ..ResourceConfig::default()
+    })
+}
+
+/// Upstream counts a pod's traffic for its pause container, so dashboards select it with `image!=""`.
+fn sandbox_labels(ctx: &Context, pod: &PodStats) -> String {
+    let id = pod.seen.sandboxes.first().map_or("", |sandbox| &sandbox.id);
+    let path = ctx.cgroups.as_ref().map(|it| it.container_path(&ctx.runtime_name, &pod.group_path(ctx), id));
+    let image = ctx.config.pause_image.as_deref().unwrap_or(PAUSE_IMAGE);
+    labels(Some(&pod.pod), "", &path.unwrap_or_default(), image, id)
+}
+
+fn labels(pod: Option<&Pod>, container: &str, cgroup: &str, image: &str, id: &str) -> String {
+    encode(&[
+        ("container", container),
+        ("id", cgroup),
+        ("image", image),
+        ("name", id),
+        ("namespace", pod.map_or("", Pod::namespace)),
+        ("pod", pod.map_or("", Pod::name)),
+    ])
 }
 
 /// Writes four metrics that have the same series.

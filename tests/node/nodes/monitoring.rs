@@ -21,7 +21,8 @@ const EXPECTED: [(&str, &str); 4] = [
     ),
     (
         "/api/v1/nodes/n1/proxy/metrics/cadvisor",
-        "container_memory_usage_bytes container_network_receive_bytes_total container_network_transmit_packets_total",
+        "container_memory_usage_bytes container_network_receive_bytes_total container_network_transmit_packets_total
+         container_spec_cpu_shares container_start_time_seconds container_last_seen",
     ),
     ("/api/v1/nodes/n1/proxy/metrics/slis", "kubernetes_healthcheck"),
 ];
