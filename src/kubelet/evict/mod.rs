@@ -81,7 +81,11 @@ async fn relieve(ctx: &Context, pods: &Pods, collector: &Collector, all: &[Arc<P
     };
     let (shared, signal) = (worst.shared(), worst.threshold.signal.name);
     tracing::warn!(signal, available = worst.available, "eviction threshold met");
-    let Ok(used) = usage::of_containers(ctx).await else { return false };
+    // A runtime that is short of memory or disk may be unable to answer. Priorities still tell which pod goes first.
+    let used = usage::of_containers(ctx).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the usage of containers; choosing a pod to evict without it");
+        Vec::new()
+    });
     let mut candidates = Vec::with_capacity(all.len());
     for pod in all {
         let local = if shared == Shared::Memory { LocalUse::default() } else { measure(ctx, pod, &used).await };
@@ -93,16 +97,19 @@ async fn relieve(ctx: &Context, pods: &Pods, collector: &Collector, all: &[Arc<P
     };
     let message = format!("{}{}", worst.message(), rank::blame(first, shared));
     ctx.counts.add(&EVICTIONS, &[signal]);
-    pods.evict(first.pod, Eviction { message, is_disruption: true });
+    pods.evict(first.pod, Eviction::at_once(message, true));
     true
 }
 
 async fn hold_to_limits(ctx: &Context, pods: &Pods, limited: &[Arc<Pod>]) {
-    let Ok(used) = usage::of_containers(ctx).await else { return };
+    let used = match usage::of_containers(ctx).await {
+        Ok(used) => used,
+        Err(error) => return tracing::warn!(%error, "cannot read the usage of containers to enforce storage limits"),
+    };
     for pod in limited {
         if let Some((signal, message)) = limits::breach(pod, &measure(ctx, pod, &used).await) {
             ctx.counts.add(&EVICTIONS, &[signal]);
-            pods.evict(pod, Eviction { message, is_disruption: false });
+            pods.evict(pod, Eviction::at_once(message, false));
         }
     }
 }

@@ -12,6 +12,7 @@ use skiff_object::view::{Taint, node_matches, untolerated};
 use skiff_object::{StringMap, Tree};
 
 /// State of the node for pod admission.
+#[derive(Clone, Copy)]
 pub struct Node<'a> {
     pub name: &'a str,
     pub labels: &'a StringMap,
@@ -72,10 +73,7 @@ pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
     if let Some(message) = forbidden_sysctl(&pod.spec) {
         return Err(Waiting::new("SysctlForbidden", message));
     }
-    if node.others.len() as u32 >= node.pods_max {
-        return Err(short_of("pods", 1, node.others.len() as i64, i64::from(node.pods_max)));
-    }
-    fits(pod, node)?;
+    has_room(pod, node)?;
     let failed =
         |predicate: &str, why: &str| Err(Waiting::new(predicate, format!("Predicate {predicate} failed: {why}")));
     if !node_matches(&pod.spec.node_selector, pod.spec.affinity.as_ref(), node.labels, node.name) {
@@ -93,7 +91,11 @@ pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
 }
 
 /// Checks the pod's requests against Node Allocatable.
-fn fits(pod: &Pod, node: &Node) -> Result<(), Waiting> {
+pub fn has_room(pod: &Pod, node: &Node) -> Result<(), Waiting> {
+    if node.others.len() as u32 >= node.pods_max {
+        return Err(short_of("pods", 1, node.others.len() as i64, i64::from(node.pods_max)));
+    }
+
     let (requests, used, allocatable) =
         (totals::requests(&pod.spec), requests_of(node.others), totals::parse(node.allocatable));
     let first = ["cpu", "memory", "ephemeral-storage"];
@@ -194,6 +196,25 @@ fn clash(a: &(String, String, i32), b: &(String, String, i32)) -> bool {
 }
 
 #[cfg(test)]
+impl Node<'_> {
+    /// Without resources, features or pods.
+    pub fn empty() -> Self {
+        static NONE: std::sync::LazyLock<StringMap> = std::sync::LazyLock::new(StringMap::new);
+        Node {
+            name: "n1",
+            labels: &NONE,
+            taints: &[],
+            allocatable: &NONE,
+            others: &[],
+            pods_max: 110,
+            pressure: Pressure::default(),
+            has_apparmor: false,
+            has_strict_groups: false,
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
@@ -208,17 +229,8 @@ mod tests {
         let labels = StringMap::from([("disk", "ssd")]);
         let allocatable = StringMap::from([("cpu", "2"), ("memory", "1Gi"), ("hugepages-1Gi", "1Gi")]);
         let taints = [Taint { key: "gone".into(), effect: "NoExecute".into(), ..Taint::default() }];
-        let node = Node {
-            name: "n1",
-            labels: &labels,
-            taints: &taints,
-            allocatable: &allocatable,
-            others: &others,
-            pods_max: 110,
-            pressure: Pressure::default(),
-            has_apparmor: false,
-            has_strict_groups: false,
-        };
+        let node =
+            Node { labels: &labels, taints: &taints, allocatable: &allocatable, others: &others, ..Node::empty() };
         let mut wanted = pod(wanted);
         if wanted.spec.tolerations.is_empty() {
             wanted.spec.tolerations.push(Toleration { operator: "Exists".into(), ..Toleration::default() });

@@ -12,6 +12,7 @@ pub mod kill;
 pub mod make;
 pub mod manager;
 pub mod plan;
+mod preempt;
 mod relist;
 pub mod report;
 pub mod resize;

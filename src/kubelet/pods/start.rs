@@ -25,13 +25,23 @@ use crate::spec::{Container, Pod, Role, VolumeMount};
 use crate::volumes::{self, Mounted};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_object::kind::RUNTIME_CLASS;
 use skiff_object::view::Service;
+use skiff_object::{Status, TreePath};
 
 /// Delay before a failed start is retried.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Timeout of postStart hooks.
 const POST_START_LIMIT: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, thiserror::Error)]
+pub enum SandboxError {
+    #[error("cannot read RuntimeClass {class:?}: {source}")]
+    RuntimeClass { class: String, source: Status },
+    #[error(transparent)]
+    Runtime(#[from] CriError),
+}
 
 /// The CRI configuration of the pod's sandbox.
 pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
@@ -51,7 +61,8 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
 }
 
 /// Creates the pod's cgroup and log directory, then its sandbox.
-pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, CriError> {
+pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
+    let handler = runtime_handler(ctx, pod).await?;
     if let Some(cgroups) = &ctx.cgroups {
         let made = cgroups.make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec)).await;
         if let Err(error) = made {
@@ -63,34 +74,31 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
     if let Err(error) = fs::create_dir_all(logs) {
         tracing::warn!(logs, %error, "cannot create the log directory");
     }
-    let handler = match pod.spec.runtime_class_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(class) => runtime_handler(ctx, class).await,
-        None => String::new(),
-    };
     let _whole = calls.lock().await;
-    ctx.cri.run_sandbox(config, &handler).await
+    Ok(ctx.cri.run_sandbox(config, &handler).await?)
 }
 
-async fn runtime_handler(ctx: &Context, class: &str) -> String {
-    use skiff_object::TreePath;
-    let found = ctx.client.find(&skiff_object::kind::RUNTIME_CLASS, "", class).await;
-    // For an unknown RuntimeClass, the runtime reports an unknown handler of this name.
-    found.ok().flatten().map_or_else(|| class.to_owned(), |object| object.tree().text("handler").to_owned())
+/// Empty for the default. The name of the class is no substitute: it may be that of a handler which isolates less.
+async fn runtime_handler(ctx: &Context, pod: &Pod) -> Result<String, SandboxError> {
+    let Some(class) = pod.spec.runtime_class_name.as_deref().filter(|name| !name.is_empty()) else {
+        return Ok(String::new());
+    };
+    match ctx.client.get(&RUNTIME_CLASS, "", class).await {
+        Ok(object) => Ok(object.tree().text("handler").to_owned()),
+        Err(source) => Err(SandboxError::RuntimeClass { class: class.to_owned(), source }),
+    }
 }
 
 /// Whether the runtime supports `recursiveReadOnly`, if a mount of `container` uses it.
-async fn has_recursive_read_only(ctx: &Context, pod: &Pod, container: &Container) -> bool {
+async fn has_recursive_read_only(ctx: &Context, pod: &Pod, container: &Container) -> Result<bool, SandboxError> {
     let asks = |mount: &VolumeMount| mount.recursive_read_only.as_deref().is_some_and(|mode| mode != "Disabled");
     if !container.volume_mounts.iter().any(asks) {
-        return false;
+        return Ok(false);
     }
-    let handler = match pod.spec.runtime_class_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(class) => runtime_handler(ctx, class).await,
-        None => String::new(),
-    };
-    let handlers = ctx.cri.status(false).await.map(|status| status.runtime_handlers).unwrap_or_default();
+    let handler = runtime_handler(ctx, pod).await?;
+    let handlers = ctx.cri.status(false).await?.runtime_handlers;
     let features = handlers.into_iter().find(|one| one.name == handler).and_then(|one| one.features);
-    features.is_some_and(|features| features.recursive_read_only_mounts)
+    Ok(features.is_some_and(|features| features.recursive_read_only_mounts))
 }
 
 /// Starts a container in the pod's newest sandbox.
@@ -140,7 +148,8 @@ pub async fn container(
     };
     let hosts = hosts_file(ctx, pod, &sandbox.ips);
     let volume_groups = volumes.values().filter_map(|volume| volume.group).collect();
-    let recursive_read_only = has_recursive_read_only(ctx, pod, container).await;
+    let recursive_read_only =
+        has_recursive_read_only(ctx, pod, container).await.map_err(|error| config_failed(error.to_string()))?;
     let (mounts, devices) = {
         let (pod, container) = (pod.clone(), container.clone());
         let (env, paths) = (env.clone(), ctx.paths.clone());

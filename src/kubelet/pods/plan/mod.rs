@@ -66,13 +66,20 @@ pub enum Ending {
 /// An eviction by the kubelet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
+    pub reason: &'static str,
     pub message: String,
     /// Whether to set the condition `DisruptionTarget`.
     pub is_disruption: bool,
+    /// The pod's own grace period applies if it is shorter.
+    pub grace_seconds: i64,
 }
 
-/// Maximum grace period of evicted pods.
-const EVICTION_GRACE_SECONDS: i64 = 1;
+impl Eviction {
+    /// For a hard threshold or a limit.
+    pub fn at_once(message: String, is_disruption: bool) -> Self {
+        Self { reason: "Evicted", message, is_disruption, grace_seconds: 1 }
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Steps {
@@ -180,7 +187,7 @@ impl<'a> Planner<'a> {
         let grace_seconds = match ending {
             Ending::Deleted | Ending::DeadlineExceeded => self.pod.grace_seconds(),
             Ending::Terminal => 0,
-            Ending::Evicted(_) => EVICTION_GRACE_SECONDS.min(self.pod.grace_seconds()),
+            Ending::Evicted(eviction) => eviction.grace_seconds.min(self.pod.grace_seconds()),
         };
         self.out.steps.push(Step::KillPod { grace_seconds });
     }

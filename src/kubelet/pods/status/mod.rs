@@ -19,6 +19,8 @@ use crate::spec::{Pod, Role};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
 
+const REJECTED: &str = "Pod was rejected: ";
+
 /// Inputs of a pod's status.
 pub struct Facts<'a> {
     pub pod: &'a Pod,
@@ -99,7 +101,7 @@ fn failure(ending: Option<&Ending>) -> Option<(&'static str, &str)> {
         Ending::DeadlineExceeded => {
             Some(("DeadlineExceeded", "Pod was active on the node longer than the specified deadline"))
         }
-        Ending::Evicted(eviction) => Some(("Evicted", &eviction.message)),
+        Ending::Evicted(eviction) => Some((eviction.reason, &eviction.message)),
         Ending::Deleted | Ending::Terminal => None,
     }
 }
@@ -166,11 +168,16 @@ pub fn rejected(pod: &Pod, why: &Waiting, start_time: Timestamp) -> Tree {
     }
     status["phase"] = "Failed".into();
     status["reason"] = why.reason.as_str().into();
-    status["message"] = format!("Pod was rejected: {}", why.message).into();
+    status["message"] = format!("{REJECTED}{}", why.message).into();
     status["startTime"] = start_time.into();
     status["observedGeneration"] = pod.metadata.generation.into();
     status["qosClass"] = QosClass::of_pod(pod).as_str().into();
     status
+}
+
+/// Whether the pod's status is from [`rejected`].
+pub fn is_rejection(pod: &Pod) -> bool {
+    pod.status.get("message").and_then(Tree::as_str).is_some_and(|message| message.starts_with(REJECTED))
 }
 
 #[cfg(test)]

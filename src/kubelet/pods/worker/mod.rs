@@ -58,6 +58,10 @@ pub struct PodUpdate {
 }
 
 impl PodUpdate {
+    pub fn of(pod: Arc<Pod>) -> Self {
+        Self { pod, is_gone: false, rejected: None, evicted: None, pending: None }
+    }
+
     /// A pod that disappears while it terminates was deleted by force. The update that says so may have been skipped.
     pub fn mark_gone(&mut self) {
         self.is_gone = true;
@@ -331,7 +335,9 @@ impl Worker {
     }
 
     async fn publish(&self, update: &PodUpdate, seen: &Seen, steps: &Steps, ending: Option<&Ending>) {
-        if update.is_gone {
+        // The statuses of containers that were never due would hide why the pod was rejected.
+        let was_rejected = update.pod.is_terminal() && seen.instances.is_empty() && status::is_rejection(&update.pod);
+        if update.is_gone || was_rejected {
             return;
         }
         let mut report = self.report.lock().await;

@@ -1,6 +1,9 @@
 //! Manages pod workers: follows the pods of this node and container events.
 
-use std::collections::{BTreeMap, HashMap};
+mod admission;
+mod sweep;
+
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,28 +11,23 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::sync::Notify;
 
-use super::admit::{self, Node};
-use super::allocate;
-use super::make::names;
-use super::plan::{Eviction, Waiting};
+use super::plan::Eviction;
 use super::sources::Wanted;
 use super::worker::{Handle, PodUpdate, Worker};
+use super::{admit, allocate};
 use crate::cgroups::amounts::cpu_shares;
 use crate::cgroups::qos::QosClass;
 use crate::containerd::events::{self, RuntimeEvent};
 use crate::context::ContextRef;
 use crate::images::Images;
 use crate::spec::Pod;
-use crate::volumes;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Change, quarantine};
-use skiff_object::kind::{CONFIG_MAP, NODE, POD, SECRET};
-use skiff_object::{Key, ObjectRef, StringMap, Timestamp, Tree, TreePath, view};
+use skiff_object::kind::{CONFIG_MAP, POD, SECRET};
+use skiff_object::{Key, ObjectRef, Timestamp};
 
 const COMPONENT: &str = "kubelet";
-/// How often to look for orphaned pods.
-const SWEEP_PERIOD: Duration = Duration::from_secs(120);
 /// How often to reread ConfigMaps and Secrets on nodes that do not watch them.
 const REREAD_PERIOD: Duration = Duration::from_secs(60);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
@@ -100,7 +98,7 @@ impl Pods {
 
     /// Evicts a pod. Its object is kept with phase Failed.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
-        self.ctx.record_event(pod, None, true, "Evicted", eviction.message.clone());
+        self.ctx.record_event(pod, None, true, eviction.reason, eviction.message.clone());
         if let Some(worker) = self.lock().get(pod.uid()) {
             worker.handle.updates.send_modify(|update| update.evicted = Some(eviction));
         }
@@ -154,10 +152,15 @@ impl Pods {
         }
     }
 
-    fn burstable_cpu_millis(&self) -> i64 {
+    /// The pods whose requests count.
+    fn active(&self) -> Vec<Arc<Pod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
-        let pods: Vec<Arc<Pod>> = updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect();
+        updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect()
+    }
+
+    fn burstable_cpu_millis(&self) -> i64 {
+        let pods = self.active();
         let burstable = pods.iter().map(|pod| &**pod).filter(|pod| QosClass::of_pod(pod) == QosClass::Burstable);
         admit::count(&admit::requests_of(&burstable.collect::<Vec<&Pod>>()), "cpu")
     }
@@ -203,7 +206,7 @@ impl Pods {
             self.ctx.record_event(&desired, None, true, &why.reason, why.message.clone());
         }
         let held = Arc::new(allocate::held_by_status(&desired));
-        let update = PodUpdate { pod: held, is_gone: false, rejected, evicted: None, pending: None };
+        let update = PodUpdate { rejected, ..PodUpdate::of(held) };
         let mut workers = self.lock();
         self.spawn(&mut workers, &uid, key, wanted, desired, update);
         self.allocate(&workers, &uid);
@@ -275,54 +278,6 @@ impl Pods {
         let object = || self.ctx.cache.snapshot().object(key).filter(|pod| pod.meta().uid() == uid).cloned();
         quarantine::guard(COMPONENT, object, pin!(worker.run())).await;
         self.lock().remove(uid);
-    }
-
-    /// Pod admission. Pods that were started before a restart of the kubelet are not checked again.
-    async fn check_admission(&self, pod: &Pod) -> Option<Waiting> {
-        if pod.start_time().is_some() || pod.is_terminal() || pod.metadata.is_deleting() {
-            return None;
-        }
-        let name = &self.ctx.config.node_name;
-        let node = self.ctx.cache.snapshot().object(&NODE.key("", name)).cloned();
-        let rejected = self.weigh(pod, node.as_ref())?;
-        if rejected.reason != admit::AFFINITY {
-            return Some(rejected);
-        }
-        // The cached Node may be older than the one that the scheduler used.
-        match self.ctx.client.find(&NODE, "", name).await {
-            Ok(node) => self.weigh(pod, node.as_ref()),
-            Err(_) => Some(rejected),
-        }
-    }
-
-    fn weigh(&self, pod: &Pod, node: Option<&ObjectRef>) -> Option<Waiting> {
-        let (labels, spec) = node
-            .map_or_else(Default::default, |node| (node.meta().labels.clone(), node.view::<view::Node>().spec.clone()));
-        let tree = node.map(|node| node.tree()).unwrap_or_default();
-        let mut allocatable = self.ctx.allocatable.clone();
-        let added = tree.map("status.allocatable").into_iter().flatten().filter(|(name, _)| name.contains('/'));
-        allocatable.extend(added.map(|(name, amount)| (name.to_string(), amount.as_str().unwrap_or_default())));
-        let others: Vec<Arc<Pod>> = self
-            .lock()
-            .values()
-            .map(|worker| worker.handle.updates.borrow().clone())
-            .filter(PodUpdate::takes_room)
-            .map(|update| update.pod)
-            .collect();
-        let others: Vec<&Pod> = others.iter().map(AsRef::as_ref).collect();
-        let has_strict_groups = tree.at("status.features.supplementalGroupsPolicy").and_then(Tree::as_bool);
-        let node = Node {
-            name: &self.ctx.config.node_name,
-            labels: &labels,
-            taints: &spec.taints,
-            allocatable: &allocatable,
-            others: &others,
-            pods_max: self.ctx.config.pods_max,
-            pressure: self.ctx.pressures.at(self.ctx.clock.elapsed()),
-            has_apparmor: crate::node::facts::has_apparmor(),
-            has_strict_groups: has_strict_groups == Some(true),
-        };
-        admit::admit(pod, &node).err()
     }
 
     /// Terminates the pods called `key`, except the one with `kept_uid`.
@@ -398,75 +353,6 @@ impl Pods {
 
     fn wake_all(&self) {
         self.lock().values().for_each(|worker| worker.handle.signals.wake.notify_one());
-    }
-
-    /// Terminates orphaned pods and removes orphaned directories.
-    async fn sweep(self: &Arc<Self>) {
-        self.ctx.cache.synced().await;
-        let mut drivers = self.ctx.csi_drivers.subscribe();
-        loop {
-            match self.adopt_orphans().await {
-                // Only now is it known which directories have no containers.
-                Ok(()) => self.remove_orphan_dirs().await,
-                Err(error) => tracing::debug!(%error, "cannot list pod sandboxes"),
-            }
-            // A driver may be what an orphaned volume has been waiting for.
-            let _ = tokio::time::timeout(SWEEP_PERIOD, drivers.changed()).await;
-        }
-    }
-
-    /// Starts workers that terminate pods which exist only in the runtime.
-    async fn adopt_orphans(self: &Arc<Self>) -> crate::cri::CriResult<()> {
-        let mut found: BTreeMap<String, Pod> = BTreeMap::new();
-        for sandbox in self.ctx.cri.sandboxes(&StringMap::new()).await? {
-            let label = |name: &str| sandbox.labels.get(name).cloned().unwrap_or_default();
-            let uid = label(names::POD_UID);
-            if uid.is_empty() {
-                continue;
-            }
-            let mut pod = Pod::default();
-            pod.metadata.uid = uid.clone();
-            pod.metadata.name = label(names::POD_NAME);
-            pod.metadata.namespace = label(names::POD_NAMESPACE);
-            pod.spec.termination_grace_period_seconds = Some(1);
-            found.insert(uid, pod);
-        }
-        let live = self.live_uids();
-        let mut workers = self.lock();
-        for (uid, pod) in found {
-            if workers.contains_key(&uid) || live.contains(&uid) {
-                continue;
-            }
-            tracing::info!(pod = %pod.display(), "terminating an orphaned pod");
-            let key = POD.key(pod.namespace(), pod.name());
-            let desired = Arc::new(pod);
-            let update =
-                PodUpdate { pod: desired.clone(), is_gone: true, rejected: None, evicted: None, pending: None };
-            self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);
-        }
-        Ok(())
-    }
-
-    /// UIDs of the pods that the API has on this node.
-    pub fn live_uids(&self) -> std::collections::HashSet<String> {
-        let snap = self.ctx.cache.snapshot();
-        snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
-    }
-
-    async fn remove_orphan_dirs(&self) {
-        let dir = self.ctx.paths.pods();
-        let uids = std::fs::read_dir(&dir).into_iter().flatten().flatten();
-        let uids = uids.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let orphans = uids.filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
-
-        // Side by side, and not for ever: a volume may be on a dead mount.
-        let removals = orphans.map(|uid| async move {
-            let removed = tokio::time::timeout(SWEEP_PERIOD, volumes::tear_down(&self.ctx, &uid)).await;
-            if let Ok(Err(error)) = removed {
-                tracing::warn!(uid, %error, "cannot remove the directory of an orphaned pod");
-            }
-        });
-        futures_util::future::join_all(removals).await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, WorkerEntry>> {

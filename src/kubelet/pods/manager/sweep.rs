@@ -1,0 +1,86 @@
+//! Finds what is left of pods that no longer exist: containers in the runtime, and directories.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Pods;
+use crate::pods::make::names;
+use crate::pods::sources::Wanted;
+use crate::pods::worker::PodUpdate;
+use crate::spec::Pod;
+use crate::volumes;
+use skiff_object::StringMap;
+use skiff_object::kind::POD;
+
+const SWEEP_PERIOD: Duration = Duration::from_secs(120);
+
+impl Pods {
+    /// Terminates orphaned pods and removes orphaned directories.
+    pub(super) async fn sweep(self: &Arc<Self>) {
+        self.ctx.cache.synced().await;
+        let mut drivers = self.ctx.csi_drivers.subscribe();
+        loop {
+            match self.adopt_orphans().await {
+                // Only now is it known which directories have no containers.
+                Ok(()) => self.remove_orphan_dirs().await,
+                Err(error) => tracing::debug!(%error, "cannot list pod sandboxes"),
+            }
+            // A driver may be what an orphaned volume has been waiting for.
+            let _ = tokio::time::timeout(SWEEP_PERIOD, drivers.changed()).await;
+        }
+    }
+
+    /// Starts workers that terminate pods which exist only in the runtime.
+    async fn adopt_orphans(self: &Arc<Self>) -> crate::cri::CriResult<()> {
+        let mut found: BTreeMap<String, Pod> = BTreeMap::new();
+        for sandbox in self.ctx.cri.sandboxes(&StringMap::new()).await? {
+            let label = |name: &str| sandbox.labels.get(name).cloned().unwrap_or_default();
+            let uid = label(names::POD_UID);
+            if uid.is_empty() {
+                continue;
+            }
+            let mut pod = Pod::default();
+            pod.metadata.uid = uid.clone();
+            pod.metadata.name = label(names::POD_NAME);
+            pod.metadata.namespace = label(names::POD_NAMESPACE);
+            pod.spec.termination_grace_period_seconds = Some(1);
+            found.insert(uid, pod);
+        }
+        let live = self.live_uids();
+        let mut workers = self.lock();
+        for (uid, pod) in found {
+            if workers.contains_key(&uid) || live.contains(&uid) {
+                continue;
+            }
+            tracing::info!(pod = %pod.display(), "terminating an orphaned pod");
+            let key = POD.key(pod.namespace(), pod.name());
+            let desired = Arc::new(pod);
+            let update = PodUpdate { is_gone: true, ..PodUpdate::of(desired.clone()) };
+            self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);
+        }
+        Ok(())
+    }
+
+    /// UIDs of the pods that the API has on this node.
+    pub fn live_uids(&self) -> std::collections::HashSet<String> {
+        let snap = self.ctx.cache.snapshot();
+        snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
+    }
+
+    async fn remove_orphan_dirs(&self) {
+        let dir = self.ctx.paths.pods();
+        let uids = std::fs::read_dir(&dir).into_iter().flatten().flatten();
+        let uids = uids.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let orphans = uids.filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
+
+        // Side by side, and not for ever: a volume may be on a dead mount.
+        let removals = orphans.map(|uid| async move {
+            let removed = tokio::time::timeout(SWEEP_PERIOD, volumes::tear_down(&self.ctx, &uid)).await;
+            if let Ok(Err(error)) = removed {
+                tracing::warn!(uid, %error, "cannot remove the directory of an orphaned pod");
+            }
+        });
+        futures_util::future::join_all(removals).await;
+    }
+}
