@@ -176,6 +176,7 @@ impl Setup {
                 to_kubelets: Arc::new(self.to_kubelets.clone()),
             },
             pods_max: node.pods_max,
+            settings: node.kubelet.clone(),
             ready_file: node.ready_file.clone(),
             reserved: node.resources.reserved.clone(),
             cgroup_driver: node.resources.cgroup_driver,

@@ -51,7 +51,7 @@ impl ContainerLogFlags {
     }
 }
 
-fn size(text: &str) -> Result<u64, String> {
+pub(crate) fn size(text: &str) -> Result<u64, String> {
     // `256m` is a fraction of a byte, and never what was meant.
     let quantity = Quantity::parse(text).ok().filter(|_| !text.ends_with('m'));
     quantity.and_then(|it| u64::try_from(it.value()).ok()).ok_or_else(|| "expected a size such as 512Mi or 2Gi".into())

@@ -668,6 +668,8 @@ pub struct NodeFlags {
     #[command(flatten)]
     pub resources: super::resources::ResourceFlags,
     #[command(flatten)]
+    pub kubelet: super::kubelet::KubeletFlags,
+    #[command(flatten)]
     pub images: super::images::ImageFlags,
     #[command(flatten)]
     pub container_logs: super::container_logs::ContainerLogFlags,

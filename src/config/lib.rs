@@ -17,6 +17,7 @@ pub mod file;
 pub mod flags;
 pub mod images;
 mod k3s;
+mod kubelet;
 mod load_balancer;
 pub mod local;
 pub mod merge;
@@ -200,6 +201,7 @@ pub struct NodeConfig {
     pub labels: Vec<NodeLabel>,
     pub taints: Vec<NodeTaint>,
     pub resources: resources::ResourceConfig,
+    pub kubelet: skiff_kubelet::settings::Settings,
     pub kubelet_port: u16,
     pub kubelet_root_dir: Option<PathBuf>,
     pub pods_max: u32,
@@ -266,7 +268,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
             bail!("invalid value '{service}' for '--service-cidr': it overlaps --cluster-cidr {pods}");
         }
     }
-    let mut node = node(flags.node)?;
+    let mut node = node(flags.node, &mut warnings)?;
     node.ips = addresses::for_cluster(&node, &net.cluster_cidr);
     let audit = audit::read(flags.audit)?;
     let (authorization, token_webhook) =
@@ -412,17 +414,18 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
     })
 }
 
-fn agent(flags: AgentFlags, warnings: Vec<String>) -> Result<AgentConfig> {
+fn agent(flags: AgentFlags, mut warnings: Vec<String>) -> Result<AgentConfig> {
+    let node = node(flags.node, &mut warnings)?;
     Ok(AgentConfig {
         data_dir: data_dir(&flags.common)?,
         log: log(flags.common, warnings),
         server: flags.join.server,
         token: token("--token-file", flags.join.token, flags.join.token_file.as_deref())?,
-        node: node(flags.node)?,
+        node,
     })
 }
 
-fn node(flags: NodeFlags) -> Result<NodeConfig> {
+fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
     Ok(NodeConfig {
         name: match flags.node_name {
             Some(name) => name.0,
@@ -440,6 +443,7 @@ fn node(flags: NodeFlags) -> Result<NodeConfig> {
         labels: flags.node_label,
         taints: flags.node_taint,
         resources: resources::read(&flags.resources),
+        kubelet: flags.kubelet.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         kubelet_port: flags.kubelet_port,
         kubelet_root_dir: flags.kubelet_root_dir.as_deref().map(absolute).transpose()?,
         pods_max: flags.max_pods,

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
 
 use super::k3s::{self, Translation};
-use super::{file, restored};
+use super::{file, kubelet, restored};
 
 /// Lists that skiff's own flag and an argument for a component both add to. Other arguments replace the flag.
 const ADDITIVE: &[&str] = &["node-label", "node-taint"];
@@ -105,10 +105,17 @@ impl Merged {
             |id: &str| matches!(given.value_source(id), Some(ValueSource::CommandLine | ValueSource::EnvVariable));
         let mut settings = self.translate_settings(command, file::read(path, is_given("config"))?)?;
 
-        let configured = settings.get("data-dir").and_then(|values| values.last()).filter(|_| !is_given("data_dir"));
-        let data_dir = configured.map(PathBuf::from).or_else(|| given.get_one::<PathBuf>("data_dir").cloned());
-        if let Some(data_dir) = data_dir {
-            for (key, values) in restored::read(&data_dir)? {
+        let path_of = |settings: &file::Settings, flag: &str| {
+            let id = flag.replace('-', "_");
+            let configured = settings.get(flag).and_then(|values| values.last()).filter(|_| !is_given(&id));
+            configured.map(PathBuf::from).or_else(|| given.get_one::<PathBuf>(&id).cloned())
+        };
+        if let Some(data_dir) = path_of(&settings, "data-dir") {
+            let kubelet_file = path_of(&settings, "kubelet-config");
+            let drop_ins =
+                path_of(&settings, "kubelet-config-dir").unwrap_or_else(|| data_dir.join(kubelet::file::DROP_IN_DIR));
+            let of_kubelet = kubelet::file::read(command, kubelet_file.as_deref(), &drop_ins, &mut self.warnings)?;
+            for (key, values) in of_kubelet.into_iter().chain(restored::read(&data_dir)?) {
                 settings.entry(key).or_insert(values);
             }
         }

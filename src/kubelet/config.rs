@@ -42,6 +42,7 @@ pub struct Config {
     pub connection_limits: skiff_base::listener::Limits,
     pub tls: ServingTls,
     pub pods_max: u32,
+    pub settings: super::settings::Settings,
     /// Created when this process first reports the node as Ready.
     pub ready_file: Option<PathBuf>,
     /// Reserved resources and eviction thresholds.

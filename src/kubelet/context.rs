@@ -48,6 +48,8 @@ pub struct Context {
     /// Probe metrics, served at `/metrics/probes`.
     pub probe_counts: Counts,
     pub memory_bytes: u64,
+    /// The number of PIDs that the kernel allows.
+    pub pids: u64,
     /// Node Allocatable.
     pub allocatable: StringMap,
 }

@@ -10,6 +10,7 @@ pub mod containerd;
 pub mod context;
 pub mod csi;
 pub mod evict;
+mod files;
 pub mod images;
 pub mod logs;
 pub mod metrics;
@@ -20,6 +21,7 @@ pub mod pods;
 pub mod probes;
 pub mod registries;
 pub mod server;
+pub mod settings;
 pub mod spec;
 pub mod usage;
 pub mod volumes;
@@ -31,6 +33,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cgroups::amounts::CgroupFeatures;
 use cgroups::driver::CgroupDriver;
 use cgroups::tree::Cgroups;
 use context::{Context, ContextRef};
@@ -71,13 +74,24 @@ pub fn start(
         );
     }
     let runtime = node::RuntimeSlot::default();
-    let pressures = Arc::new(evict::pressure::Pressures::default());
+    let pressures = Arc::new(evict::pressure::Pressures::lasting(config.settings.eviction.transition));
     let settled = config.runtime_endpoint.is_none().then(|| containerd::supervise(&scope, &config));
-    let inputs = (runtime.clone(), network, pressures.clone());
-    node::Node::new(config.clone(), facts.clone(), client.clone(), (recorder.clone(), clock.clone()), inputs)
-        .start(&scope);
+    let obstacle = node::Obstacle::default();
+    let node = node::Node {
+        config: config.clone(),
+        facts: facts.clone(),
+        client: client.clone(),
+        recorder: recorder.clone(),
+        clock: clock.clone(),
+        runtime: runtime.clone(),
+        network,
+        obstacle: obstacle.clone(),
+        pressures: pressures.clone(),
+    };
+    node.start(&scope);
 
-    let startup = Startup { config, facts, client, cache, recorder, clock, pressures, runtime, settled, scope };
+    let startup =
+        Startup { config, facts, client, cache, recorder, clock, pressures, obstacle, runtime, settled, scope };
     startup.scope.clone().supervise_with("kubelet", startup, |startup| Box::pin(startup.run()));
 }
 
@@ -90,6 +104,7 @@ struct Startup {
     recorder: EventRecorder,
     clock: ClockRef,
     pressures: Arc<evict::pressure::Pressures>,
+    obstacle: node::Obstacle,
     runtime: node::RuntimeSlot,
     /// Cancelled when the socket leads to the containerd that stays. `None` with an external runtime.
     settled: Option<CancellationToken>,
@@ -98,6 +113,8 @@ struct Startup {
 
 impl Startup {
     async fn run(&self) {
+        node::kernel::prepare(&self.config, &self.obstacle).await;
+
         // The eviction loop needs the runtime, which may not start without some space.
         let paths = self.config.paths();
         if skiff_base::fs::space(&paths.containerd).is_some_and(|space| space.free_bytes < RUNTIME_BYTES_MIN) {
@@ -189,6 +206,15 @@ async fn cgroup_driver(config: &Config, cri: &Cri) -> CgroupDriver {
     driver.or(config.cgroup_driver).unwrap_or(CgroupDriver::Cgroupfs)
 }
 
+fn cgroup_features(config: &Config, cgroups: Option<&Cgroups>) -> CgroupFeatures {
+    let policy = config.settings.limits;
+    let features = cgroups.map(|cgroups| cgroups.features().clone()).unwrap_or_default();
+    if policy.allows_swap && !(features.is_unified && features.limits_swap) {
+        tracing::warn!("--swap-behavior LimitedSwap has no effect: it requires cgroup v2 with swap accounting");
+    }
+    CgroupFeatures { policy, swap_bytes: node::facts::meminfo("SwapTotal").unwrap_or_default() * 1024, ..features }
+}
+
 async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     let Startup { config, facts, client, cache, recorder, clock, pressures, .. } = startup;
     let paths = config.paths();
@@ -204,6 +230,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         log_history: logs::history::History::new(paths.pod_logs.clone()),
         image_import: Default::default(),
         memory_bytes: facts.memory_bytes,
+        pids: facts.pids,
         allocatable: config.reserved.allocatable(facts),
         pressures: pressures.clone(),
         mounts: Default::default(),
@@ -216,7 +243,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),
         snapshotter: containerd::view::snapshotter(&cri).await,
-        cgroup_features: cgroups.as_ref().map(|cgroups| cgroups.features().clone()).unwrap_or_default(),
+        cgroup_features: cgroup_features(config, cgroups.as_ref()),
         runtime_name,
         config: config.clone(),
         paths,

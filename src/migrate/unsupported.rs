@@ -49,7 +49,7 @@ const TRAEFIK_ANNOTATIONS: [&str; 2] =
 
 /// What skiff's kubelet accepts.
 pub struct NodeSupport<'a> {
-    pub sysctls: &'a [&'a str],
+    pub allows_sysctl: &'a dyn Fn(&str) -> bool,
     /// `None` if the source's container runtime stays, with all its handlers.
     pub runtime_handlers: Option<Vec<&'a str>>,
     pub has_mount_options: fn(&[String]) -> bool,
@@ -178,9 +178,9 @@ impl Needs<'_> {
             self.add("a user namespace");
         }
         for sysctl in spec.items("securityContext.sysctls") {
-            let name = sysctl.text("name").replace('/', ".");
-            if !self.node.sysctls.contains(&name.as_str()) {
-                self.add(format!("the unsafe sysctl {name}"));
+            let name = sysctl.text("name");
+            if !(self.node.allows_sysctl)(name) {
+                self.add(format!("--allowed-unsafe-sysctls {name}"));
             }
         }
 

@@ -198,7 +198,7 @@ fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
     let features = Default::default();
     admit::requests_of(&[pod, pod]);
     allocate::allocate(pod.clone(), &allocate::held_by_status(pod), &[pod], &Default::default());
-    amounts::of_pod(&pod.spec);
+    amounts::of_pod(&pod.spec, Default::default());
     amounts::of_sandbox(&pod.spec, &features);
     sandbox::config(pod, 0, &paths, "", Default::default(), "cluster.local");
     for one in &pod.spec.containers {
@@ -213,6 +213,7 @@ fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
             memory_capacity: 1 << 30,
             features: &features,
             paths: &paths,
+            has_default_seccomp: true,
         };
         container::config(pod, one, parts).unwrap();
     }

@@ -191,7 +191,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
         "needs a device plugin for nvidia.com/gpu": ["cronjobs.batch/a/train"],
         "needs the kubelet's interface for device plugins": ["daemonsets.apps/a/plugin"],
         "needs the runtime handler odd": ["pods/a/vpn"],
-        "needs the unsafe sysctl net.ipv4.ip_forward": ["pods/a/vpn"],
+        "needs --allowed-unsafe-sysctls net.ipv4.ip_forward": ["pods/a/vpn"],
         "needs volumes of type fc": ["deployments.apps/a/web"],
         "needs volumes of the provisioner kubernetes.io/rbd": ["statefulsets.apps/a/db"],
     }, found

@@ -12,7 +12,7 @@ use skiff_cluster::datastore;
 use skiff_config::migrate::{MigrateFlags, SourceFlags};
 use skiff_config::{self as config, DatastoreConfig};
 use skiff_kubelet::containerd::runtimes::RUNTIMES;
-use skiff_kubelet::pods::admit::SAFE_SYSCTLS;
+use skiff_kubelet::pods::sysctls;
 use skiff_kubelet::volumes::mounts;
 use skiff_migrate::database::Contents;
 use skiff_migrate::settings::{self, Flags};
@@ -42,8 +42,11 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
     let mut plan = Plan::new(&source, settings, contents, flags.source.encryption_provider_config.as_deref())?;
     plan.warnings.extend(obstacle.map(|error| format!("{error:#}")));
     let adopts = !flags.skip_containers && migrate::runtime::adopt(&source, &mut plan)?;
+    let arguments = plan.flags.all("kubelet-arg").iter().map(|argument| argument.trim_start_matches('-'));
+    let lists = arguments.filter_map(|argument| argument.strip_prefix("allowed-unsafe-sysctls="));
+    let allowed: Vec<_> = lists.flat_map(|list| list.split(',')).filter_map(|pattern| pattern.parse().ok()).collect();
     let node = NodeSupport {
-        sysctls: &SAFE_SYSCTLS,
+        allows_sysctl: &|name| sysctls::is_allowed(name, &allowed),
         runtime_handlers: (!adopts).then(|| RUNTIMES.iter().map(|(handler, _)| *handler).collect()),
         has_mount_options: |options| mounts::flags(options).is_ok(),
     };

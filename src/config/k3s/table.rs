@@ -20,13 +20,11 @@ pub enum Rule {
     Ignored(&'static str),
 }
 
-const OWN_RUNTIME: Rule = Ignored("configure a container runtime of your own and set --container-runtime-endpoint");
 const OWN_NETWORK: Rule = Ignored("use --flannel-backend, or set it to none and install a CNI plugin");
 const STDERR: Rule = Ignored("skiff logs to standard error; use --log-level and --log-format");
 const ONE_PORT: Rule = Ignored("skiff serves everything at --bind-address and --https-listen-port");
 const METRICS: Rule = Ignored("use /metrics of the API server");
 const NO_CLOUD: Rule = Ignored("skiff has no cloud controller manager; deploy that of your provider");
-const CREDENTIALS: Rule = Ignored("use imagePullSecrets or registries.yaml");
 const VPN: Rule = Ignored("start the VPN yourself and set --flannel-iface, or use --flannel-backend wireguard-native");
 const ADDRESSES: Rule = Ignored("use --node-ip and --node-external-ip");
 const CONTROLLERS: Rule = Arguments(&[
@@ -64,11 +62,8 @@ pub static SWITCHES: &[(&str, Rule)] = &[
     ("kine-tls", Ignored("skiff does not use kine; remove it")),
     ("multi-cluster-cidr", Ignored("Kubernetes no longer has ClusterCIDR objects; use --cluster-cidr")),
     ("no-flannel", Sets("flannel-backend", "none")),
-    ("nonroot-devices", OWN_RUNTIME),
     ("prefer-bundled-bin", Ignored("skiff uses the programs in PATH")),
-    ("protect-kernel-defaults", Ignored("skiff does not verify kernel parameters; set them in /etc/sysctl.d")),
     ("rootless", Ignored("a node requires root; a server with --disable-agent does not")),
-    ("selinux", OWN_RUNTIME),
     ("supervisor-metrics", METRICS),
     ("tls-san-security", Implied),
     ("with-node-id", Ignored("set a unique --node-name")),
@@ -106,8 +101,6 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("flannel-cni-conf", OWN_NETWORK),
     ("flannel-conf", OWN_NETWORK),
     ("helm-controller-arg", Arguments(&[])),
-    ("image-credential-provider-bin-dir", CREDENTIALS),
-    ("image-credential-provider-config", CREDENTIALS),
     ("image-service-endpoint", Ignored("--container-runtime-endpoint must serve images too")),
     ("kube-apiserver-arg", Arguments(API_SERVER)),
     ("kube-cloud-controller-arg", NO_CLOUD),
@@ -123,10 +116,6 @@ pub static OPTIONS: &[(&str, Rule)] = &[
     ("node-internal-dns", ADDRESSES),
     ("secrets-encryption-provider", Ignored("use --encryption-provider-config")),
     ("servicelb-namespace", Ignored("skiff runs no pods for load balancers; remove it")),
-    (
-        "snapshotter",
-        Ignored("skiff uses overlayfs if it can, else native; for others set --container-runtime-endpoint"),
-    ),
     ("supervisor-port", ONE_PORT),
     ("v", Verbosity),
     ("vmodule", STDERR),
@@ -158,15 +147,28 @@ const API_SERVER: &[&str] = &[
 ];
 
 const KUBELET: &[&str] = &[
-    "cloud-provider",
-    "provider-id",
+    "allowed-unsafe-sysctls",
     "cgroup-driver",
+    "cloud-provider",
+    "container-log-",
     "container-runtime-endpoint",
+    "cpu-",
     "eviction-",
+    "image-",
     "kube-reserved",
+    "max-container-restart-period",
+    "max-parallel-image-pulls",
     "max-pods",
+    "minimum-image-ttl-duration",
     "node-ip",
+    "pod-",
+    "protect-kernel-defaults",
+    "provider-id",
     "resolv-conf",
+    "seccomp-default",
+    "serialize-image-pulls",
+    "single-process-oom-kill",
+    "swap-behavior",
     "system-reserved",
 ];
 
@@ -188,6 +190,9 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     ("helm-controller-arg", "default-job-image=", Renamed("helm-job-image")),
     ("kube-apiserver-arg", "service-cluster-ip-range=", Renamed("service-cidr")),
     ("kube-controller-manager-arg", "bind-address=", METRICS),
+    ("kubelet-arg", "config=", Renamed("kubelet-config")),
+    ("kubelet-arg", "config-dir=", Renamed("kubelet-config-dir")),
+    ("kubelet-arg", "fail-swap-on=false", Implied),
     ("kubelet-arg", "hostname-override=", Renamed("node-name")),
     ("kubelet-arg", "node-labels=", Renamed("node-label")),
     ("kubelet-arg", "pod-infra-container-image=", Renamed("pause-image")),

@@ -7,6 +7,7 @@ use k8s_cri::v1::{HugepageLimit, LinuxContainerResources};
 use super::huge_pages::{self, HugePages};
 use super::qos::QosClass;
 use super::totals::{self, amount};
+use crate::evict::rank::is_critical;
 use crate::spec::{Container, Pod, PodSpec};
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
@@ -22,6 +23,7 @@ const SHARES_MAX: i64 = 262_144;
 /// `oom_score_adj` of guaranteed and of best-effort pods.
 const OOM_SCORE_GUARANTEED: i64 = -997;
 const OOM_SCORE_BEST_EFFORT: i64 = 1000;
+const SWAP_MAX: &str = "memory.swap.max";
 const NODE_CRITICAL: &str = "system-node-critical";
 
 /// Limits of one cgroup.
@@ -37,7 +39,7 @@ pub struct ResourceConfig {
     pub huge_pages: Option<BTreeMap<u64, u64>>,
 }
 
-/// Cgroup features of the kernel.
+/// Cgroup features of the kernel, and how the node uses them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CgroupFeatures {
     /// Cgroup v2.
@@ -45,6 +47,20 @@ pub struct CgroupFeatures {
     pub limits_swap: bool,
     /// In bytes.
     pub huge_page_sizes: Vec<u64>,
+    /// Of the machine.
+    pub swap_bytes: u64,
+    pub policy: LimitPolicy,
+}
+
+/// How the node applies limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LimitPolicy {
+    pub pod_pids_max: Option<i64>,
+    pub ignores_cpu_limits: bool,
+    /// The OOM killer ends one process instead of its whole container.
+    pub kills_one_process: bool,
+    /// `LimitedSwap`.
+    pub allows_swap: bool,
 }
 
 pub fn cpu_shares(millis: i64) -> i64 {
@@ -89,11 +105,26 @@ pub fn of_container(
         let limit = in_list(limits).or_else(|| in_list(of_pod)).unwrap_or_default();
         HugepageLimit { page_size: huge_pages::kernel_size(*page_bytes), limit: limit as u64 }
     };
-    LinuxContainerResources {
+
+    let mut resources = LinuxContainerResources {
         oom_score_adj: oom_score(pod, container, memory_capacity),
         hugepage_limits: features.huge_page_sizes.iter().map(huge_page_limit).collect(),
         ..linux(cpu_request, limit(millis, "cpu"), limit(whole, "memory"), features)
+    };
+    if let Some(swap) = resources.unified.get_mut(SWAP_MAX).filter(|_| features.policy.allows_swap) {
+        *swap = swap_bytes(pod, container, memory_capacity, features.swap_bytes).to_string();
     }
+    resources
+}
+
+/// The same share of the machine's swap as the container requests of its memory, unless it has to stay in memory.
+fn swap_bytes(pod: &Pod, container: &Container, memory_capacity: i64, swap_capacity: u64) -> i128 {
+    let request = whole(&container.resources.requests, "memory").min(memory_capacity);
+    let is_guaranteed = request == whole(&container.resources.limits, "memory");
+    if is_guaranteed || is_critical(pod) || QosClass::of(&pod.spec) != QosClass::Burstable {
+        return 0;
+    }
+    i128::from(request) * i128::from(swap_capacity) / i128::from(memory_capacity.max(1))
 }
 
 /// The resources and the overhead of the sandbox, which VM-based runtimes use to size the virtual machine.
@@ -119,15 +150,16 @@ fn linux(
 ) -> LinuxContainerResources {
     let mut unified = HashMap::new();
     if features.is_unified {
-        // The OOM killer kills all processes of the container, not one of them.
-        unified.insert("memory.oom.group".to_owned(), "1".to_owned());
+        if !features.policy.kills_one_process {
+            unified.insert("memory.oom.group".to_owned(), "1".to_owned());
+        }
         if features.limits_swap {
-            unified.insert("memory.swap.max".to_owned(), "0".to_owned());
+            unified.insert(SWAP_MAX.to_owned(), "0".to_owned());
         }
     }
     LinuxContainerResources {
         cpu_period: PERIOD_US,
-        cpu_quota: if cpu_limit > 0 { cpu_quota_us(cpu_limit) } else { 0 },
+        cpu_quota: if cpu_limit > 0 && !features.policy.ignores_cpu_limits { cpu_quota_us(cpu_limit) } else { 0 },
         cpu_shares: cpu_shares(cpu_request.unwrap_or(cpu_limit)),
         memory_limit_in_bytes: memory_limit,
         memory_swap_limit_in_bytes: if features.limits_swap && !features.is_unified { memory_limit } else { 0 },
@@ -171,20 +203,21 @@ fn unassigned_memory(spec: &PodSpec) -> i64 {
 }
 
 /// The limits of the pod's cgroup.
-pub fn of_pod(spec: &PodSpec) -> ResourceConfig {
+pub fn of_pod(spec: &PodSpec, policy: LimitPolicy) -> ResourceConfig {
+    let pids = policy.pod_pids_max;
     let requests = totals::requests(spec);
     let sizes = requests.iter().filter_map(|(name, bytes)| Some((huge_pages::page_size(name)?, bytes.value() as u64)));
     let huge_pages = Some(sizes.collect());
     if QosClass::of(spec) == QosClass::BestEffort {
-        return ResourceConfig { cpu_shares: Some(SHARES_MIN), huge_pages, ..ResourceConfig::default() };
+        return ResourceConfig { cpu_shares: Some(SHARES_MIN), pids, huge_pages, ..ResourceConfig::default() };
     }
     let limits = totals::limits(spec);
     let of = |name: &str| amount(&limits.amounts, name);
     ResourceConfig {
         cpu_shares: Some(cpu_shares(amount(&requests, "cpu").millis())),
-        cpu_quota_us: limits.limits_cpu.then(|| cpu_quota_us(of("cpu").millis())),
+        cpu_quota_us: (limits.limits_cpu && !policy.ignores_cpu_limits).then(|| cpu_quota_us(of("cpu").millis())),
         memory_bytes: limits.limits_memory.then(|| of("memory").value()),
-        pids: None,
+        pids,
         huge_pages,
     }
 }
@@ -195,7 +228,12 @@ impl CgroupFeatures {
         // runc refuses to start a container with limits for a missing controller.
         let pages = if hierarchy.has_controller("hugetlb") { HugePages::read() } else { Vec::new() };
         let huge_page_sizes = pages.iter().map(|pages| pages.page_bytes).collect();
-        Self { is_unified: hierarchy.is_unified(), limits_swap: hierarchy.limits_swap(own), huge_page_sizes }
+        Self {
+            is_unified: hierarchy.is_unified(),
+            limits_swap: hierarchy.limits_swap(own),
+            huge_page_sizes,
+            ..Self::default()
+        }
     }
 }
 
@@ -204,7 +242,29 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const V1: CgroupFeatures = CgroupFeatures { is_unified: false, limits_swap: false, huge_page_sizes: Vec::new() };
+    static V1: std::sync::LazyLock<CgroupFeatures> = std::sync::LazyLock::new(CgroupFeatures::default);
+
+    #[test]
+    fn the_node_decides_about_swap_cpu_limits_and_pids() {
+        let policy = LimitPolicy {
+            pod_pids_max: Some(99),
+            ignores_cpu_limits: true,
+            kills_one_process: true,
+            allows_swap: true,
+        };
+        let features = CgroupFeatures { is_unified: true, limits_swap: true, swap_bytes: 4096, policy, ..V1.clone() };
+        let given = |limit: &str, priority: i64| {
+            let resources = json!({"requests": {"memory": "1Mi"}, "limits": {"cpu": "1", "memory": limit}});
+            let pod = pod(json!({"priority": priority, "containers": [{"resources": resources}]}));
+            (of_container(&pod, &pod.spec.containers[0], 4 << 20, &features), of_pod(&pod.spec, policy))
+        };
+
+        let (container, pod) = given("2Mi", 0);
+        assert_eq!(container.unified, [(SWAP_MAX.into(), "1024".into())].into());
+        assert_eq!((container.cpu_quota, pod.cpu_quota_us, pod.pids), (0, None, Some(99)));
+        assert_eq!(given("1Mi", 0).0.unified[SWAP_MAX], "0");
+        assert_eq!(given("2Mi", 2_000_000_000).0.unified[SWAP_MAX], "0");
+    }
 
     fn pod(spec: serde_json::Value) -> Pod {
         serde_json::from_value(json!({ "spec": spec })).unwrap()
@@ -216,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_pod_is_limited_only_where_all_its_containers_are() {
-        let of = |containers: serde_json::Value| of_pod(&pod(json!({ "containers": containers })).spec);
+        let of = |containers: serde_json::Value| of_pod(&pod(json!({ "containers": containers })).spec, V1.policy);
         let (large, small) =
             (both(json!({"cpu": "500m", "memory": "64Mi"})), both(json!({"cpu": "250m", "memory": "64Mi"})));
         let limited = of(json!([large, small]));
@@ -252,7 +312,12 @@ mod tests {
     fn a_container_without_limits_has_those_of_its_pod() {
         let own = json!({"limits": {"memory": "1Gi", "cpu": "2", "hugepages-2Mi": "4Mi"}});
         let pod = pod(json!({"containers": [{}, both(json!({"memory": "1Mi"}))], "resources": own}));
-        let features = CgroupFeatures { is_unified: true, limits_swap: true, huge_page_sizes: vec![2 << 20, 1 << 30] };
+        let features = CgroupFeatures {
+            is_unified: true,
+            limits_swap: true,
+            huge_page_sizes: vec![2 << 20, 1 << 30],
+            ..V1.clone()
+        };
         let of = |index: usize| of_container(&pod, &pod.spec.containers[index], 1 << 30, &features);
         assert_eq!((of(0).memory_limit_in_bytes, of(0).cpu_quota, of(0).cpu_shares), (1 << 30, 200_000, 2048));
         assert_eq!(of(1).memory_limit_in_bytes, 1 << 20);

@@ -1,8 +1,14 @@
 //! Generates containerd's configuration file.
 
+use super::Options;
 use super::runtimes::{RUNC, Runtime};
 use crate::cgroups::driver::CgroupDriver;
 use crate::config::Paths;
+
+/// Those that containerd has built in.
+pub const SNAPSHOTTERS: [&str; 7] = ["overlayfs", "native", "btrfs", "devmapper", "zfs", "erofs", "blockfile"];
+/// They would log errors on most machines.
+const DISABLED_SNAPSHOTTERS: [&str; 4] = ["aufs", "btrfs", "devmapper", "zfs"];
 
 /// Capabilities of the machine that the configuration depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,14 +25,21 @@ pub struct Machine {
 ///
 /// Snapshot annotations make containerd 2.1 and later pull images with the CRI plugin. The default, the transfer
 /// service, unpacks images for overlayfs only.
-pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: &Machine) -> String {
+pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: &Machine, options: &Options) -> String {
     let root = quoted(&paths.containerd);
     let state = quoted(paths.run.join("containerd"));
     let socket = quoted(paths.containerd_socket());
     let cni_bin = quoted(&paths.cni_bin);
     let cni_conf = quoted(&paths.cni_conf);
     let registries = quoted(&paths.registries);
-    let snapshotter = if machine.has_overlayfs { "overlayfs" } else { "native" };
+
+    let detected = if machine.has_overlayfs { "overlayfs" } else { "native" };
+    let snapshotter = options.snapshotter.as_deref().unwrap_or(detected);
+    let disabled = DISABLED_SNAPSHOTTERS.iter().filter(|name| **name != snapshotter);
+    let disabled: String = disabled.map(|name| format!("  \"io.containerd.snapshotter.v1.{name}\",\n")).collect();
+    let snapshotter = quoted(snapshotter);
+
+    let Options { has_selinux, has_nonroot_devices, .. } = options;
     let restrict_oom = !machine.can_lower_oom_score;
     let runtimes: String = machine.runtimes.iter().map(|runtime| handler(runtime, machine.cgroup_driver)).collect();
     format!(
@@ -36,9 +49,7 @@ root = {root}
 state = {state}
 oom_score = 0
 disabled_plugins = [
-  "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs",
-  "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.zfs",
-  "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
+{disabled}  "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
 ]
 
 [grpc]
@@ -49,6 +60,8 @@ disabled_plugins = [
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
   image_pull_with_sync_fs = true
+  enable_selinux = {has_selinux}
+  device_ownership_from_security_context = {has_nonroot_devices}
   enable_unprivileged_ports = true
   enable_unprivileged_icmp = true
   restrict_oom_score_adj = {restrict_oom}
@@ -64,7 +77,7 @@ disabled_plugins = [
   config_path = {registries}
 
 [plugins."io.containerd.grpc.v1.cri".containerd]
-  snapshotter = "{snapshotter}"
+  snapshotter = {snapshotter}
   default_runtime_name = "{default_runtime}"
   discard_unpacked_layers = false
   disable_snapshot_annotations = false
@@ -113,7 +126,13 @@ mod tests {
         let runtimes = runtimes.iter().map(|(handler, program)| Runtime::new(handler, program.into())).collect();
         let cgroup_driver = CgroupDriver::Systemd;
         let machine = Machine { can_lower_oom_score: false, has_overlayfs: false, cgroup_driver, runtimes };
-        render(&Paths::of(Path::new("/data/a \"b\"")), "skiff.local/pause:1", default_runtime, &machine)
+        render(
+            &Paths::of(Path::new("/data/a \"b\"")),
+            "skiff.local/pause:1",
+            default_runtime,
+            &machine,
+            &Options::default(),
+        )
     }
 
     #[test]
@@ -123,6 +142,22 @@ mod tests {
         assert!(file.contains("restrict_oom_score_adj = true"));
         assert!(file.contains("SystemdCgroup = true"));
         assert!(file.contains(r#"root = "/data/a \"b\"/agent/containerd""#));
+    }
+
+    #[test]
+    fn a_chosen_snapshotter_is_not_disabled() {
+        let cgroup_driver = CgroupDriver::Cgroupfs;
+        let machine = Machine { can_lower_oom_score: true, has_overlayfs: true, cgroup_driver, runtimes: Vec::new() };
+        let options = Options { snapshotter: Some("zfs".into()), has_selinux: true, ..Options::default() };
+        let file: toml::Table = render(&Paths::of(Path::new("/d")), "p", RUNC, &machine, &options).parse().unwrap();
+
+        let cri = &file["plugins"]["io.containerd.grpc.v1.cri"];
+        assert_eq!(
+            (cri["containerd"]["snapshotter"].as_str(), cri["enable_selinux"].as_bool()),
+            (Some("zfs"), Some(true))
+        );
+        let disabled = file["disabled_plugins"].to_string();
+        assert!(disabled.contains("btrfs") && !disabled.contains("zfs"));
     }
 
     #[test]

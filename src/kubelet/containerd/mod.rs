@@ -5,6 +5,7 @@
 
 mod cni_cache;
 pub mod config;
+mod drop_ins;
 mod environment;
 pub mod events;
 pub mod image;
@@ -44,8 +45,25 @@ const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Time between SIGTERM and giving up.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
+/// Settings of a containerd that skiff starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// `None` is overlayfs where that works, else native.
+    pub snapshotter: Option<String>,
+    pub has_selinux: bool,
+    /// A device belongs to the user and the group of its container.
+    pub has_nonroot_devices: bool,
+    /// `None` is [`DROP_IN_DIR`].
+    pub drop_in_dir: Option<PathBuf>,
+}
+
+/// In the data directory, as with k3s.
+const DROP_IN_DIR: &str = "agent/etc/containerd/config.toml.d";
+
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    #[error(transparent)]
+    DropIn(#[from] drop_ins::DropInError),
     #[error(
         "containerd is not installed: install the packages containerd and runc, or name a running runtime with --container-runtime-endpoint"
     )]
@@ -89,7 +107,18 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let for_probe = paths.clone();
     let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
     let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
-    let rendered = config::render(paths, pause_image, config.default_runtime, &machine) + &registries.credentials();
+    let mut options = config.settings.containerd.clone();
+    let drop_ins = drop_ins::read(&options.drop_in_dir.clone().unwrap_or_else(|| config.data_dir.join(DROP_IN_DIR)))?;
+    // k3s has some of these built in, so its configurations name them.
+    let is_missing = |name: &mut String| !config::SNAPSHOTTERS.contains(&name.as_str()) && !drop_ins.has_plugin(name);
+    if let Some(name) = options.snapshotter.take_if(is_missing) {
+        tracing::warn!(
+            "ignoring --snapshotter {name}: run it yourself, and add [proxy_plugins.{name}] in a drop-in file"
+        );
+    }
+    let rendered = config::render(paths, pause_image, config.default_runtime, &machine, &options);
+    let rendered = drop_ins.apply(rendered + &registries.credentials())?;
+
     match registries.write_hosts(&paths.registries) {
         Err(error) if is_disk_full(&error) => {
             tracing::error!("disk full: changes of registries.yaml take effect when skiff is restarted");

@@ -7,17 +7,20 @@ pub mod limits;
 pub mod pressure;
 pub mod rank;
 pub mod signals;
+pub mod thresholds;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::limits::LocalUse;
 use self::rank::Candidate;
-use self::signals::{IMAGE_DISK, IMAGE_INODES, MEMORY, NODE_DISK, NODE_INODES, Observed, Shared, Signal, Threshold};
+use self::signals::{IMAGE_DISK, IMAGE_INODES, MEMORY, NODE_DISK, NODE_INODES, PIDS, Shared};
+use self::thresholds::{Met, Reading, Tracker};
+use super::cgroups::qos::QosClass;
 use super::context::{Context, ContextRef};
 use super::images::collect::Collector;
 use super::metrics::EVICTIONS;
-use super::node::facts::meminfo;
+use super::node::facts::{self, meminfo};
 use super::pods::manager::Pods;
 use super::pods::plan::Eviction;
 use super::spec::Pod;
@@ -29,84 +32,111 @@ const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Pause after an eviction, until the usage has changed.
 const SETTLE: Duration = Duration::from_secs(30);
 /// Priority of resources under pressure.
-const ORDER: [Shared; 3] = [Shared::Memory, Shared::Disk, Shared::Inodes];
+const ORDER: [Shared; 4] = [Shared::Memory, Shared::Disk, Shared::Inodes, Shared::Pids];
 
 /// Runs the eviction loop.
 pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
+    let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);
+    let mut observe = || tracker.observe(&readings(&ctx), ctx.clock.elapsed());
+    // Until then, the last evicted pod may be in its grace period. Only a hard threshold does not wait for it.
+    let mut settled_at = Duration::ZERO;
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
-        let short = short(&ctx);
-        ctx.pressures.note(&short, ctx.clock.elapsed());
-        let all: Vec<Arc<Pod>> = pods.evictable();
-        let limited: Vec<Arc<Pod>> = all.iter().filter(|pod| limits::has_any(pod)).cloned().collect();
-        if !short.is_empty() {
-            if relieve(&ctx, &pods, &collector, &all).await {
-                tokio::time::sleep(SETTLE).await;
-            }
-        } else if !limited.is_empty() {
-            hold_to_limits(&ctx, &pods, &limited).await;
+        let mut met = observe();
+        ctx.pressures.note(met.iter().map(|one| one.observed.shared()), ctx.clock.elapsed());
+
+        if lacks_disk(&met) {
+            super::logs::history::reclaim(&ctx).await;
+            met = observe();
+        }
+        if lacks_disk(&met) {
+            collector.free_all(&ctx, &pods).await;
+            met = observe();
+        }
+
+        met.retain(|one| one.is_due && (!one.is_soft || ctx.clock.elapsed() >= settled_at));
+        let worst = ORDER.iter().find_map(|shared| met.iter().find(|one| one.observed.shared() == *shared));
+        let Some(worst) = worst else {
+            hold_to_limits(&ctx, &pods).await;
+            continue;
+        };
+        if let Some(grace) = evict_one(&ctx, &pods, worst).await {
+            settled_at = ctx.clock.elapsed().saturating_add(grace);
+            tokio::time::sleep(SETTLE).await;
         }
     }
 }
 
-/// Observes all thresholds and returns those that are met.
-fn short(ctx: &Context) -> Vec<Observed> {
-    let mut found: Vec<(&Signal, u64, u64)> = Vec::new();
-    found.extend(meminfo("MemAvailable").map(|kib| (&MEMORY, kib * 1024, ctx.memory_bytes)));
+fn lacks_disk(met: &[Met]) -> bool {
+    met.iter().any(|one| one.is_due && one.observed.shared().is_on_disk())
+}
+
+fn readings(ctx: &Context) -> Vec<Reading> {
+    let mut found = Vec::new();
+    let mut add = |signal, available, capacity| found.push(Reading { signal, available, capacity });
+    if let Some(kib) = meminfo("MemAvailable") {
+        add(&MEMORY, kib * 1024, ctx.memory_bytes);
+    }
+    if let Some(threads) = facts::threads() {
+        add(&PIDS, ctx.pids.saturating_sub(threads), ctx.pids);
+    }
+
     let disks = [(&ctx.paths.kubelet, &NODE_DISK, &NODE_INODES), (&ctx.paths.containerd, &IMAGE_DISK, &IMAGE_INODES)];
     for (path, bytes, inodes) in disks {
         let Some(disk) = Disk::of(path) else { continue };
-        found.push((bytes, disk.available_bytes, disk.capacity_bytes));
-        found.push((inodes, disk.inodes_free, disk.inodes));
+        add(bytes, disk.available_bytes, disk.capacity_bytes);
+        add(inodes, disk.inodes_free, disk.inodes);
     }
-    let observe = |threshold: &Threshold| {
-        let (_, available, capacity) = *found.iter().find(|(signal, ..)| *signal == threshold.signal)?;
-        Some(Observed { threshold: *threshold, available, capacity })
-    };
-    ctx.config.reserved.eviction_hard.iter().filter_map(observe).filter(Observed::is_short).collect()
+    found
 }
 
-/// Removes old logs and unused images, then evicts a pod if necessary. Returns whether a pod was evicted.
-async fn relieve(ctx: &Context, pods: &Pods, collector: &Collector, all: &[Arc<Pod>]) -> bool {
-    let lacks_disk = || short(ctx).iter().any(|one| one.shared() != Shared::Memory);
-    if lacks_disk() {
-        super::logs::history::reclaim(ctx).await;
-    }
-    if lacks_disk() {
-        collector.free_all(ctx, pods).await;
-    }
-    let left = short(ctx);
-    let Some(worst) = ORDER.iter().find_map(|shared| left.iter().find(|one| one.shared() == *shared)) else {
-        return false;
-    };
-    let (shared, signal) = (worst.shared(), worst.threshold.signal.name);
-    tracing::warn!(signal, available = worst.available, "eviction threshold met");
+/// Returns the grace period of the evicted pod, if there is one.
+async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<Duration> {
+    let shared = met.observed.shared();
+    let signal = met.observed.threshold.signal.name;
+    tracing::warn!(signal, available = met.observed.available, "eviction threshold met");
+
     // A runtime that is short of memory or disk may be unable to answer. Priorities still tell which pod goes first.
     let used = usage::of_containers(ctx).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the usage of containers; choosing a pod to evict without it");
         Vec::new()
     });
+    let all = pods.evictable();
     let mut candidates = Vec::with_capacity(all.len());
-    for pod in all {
-        let local = if shared == Shared::Memory { LocalUse::default() } else { measure(ctx, pod, &used).await };
-        candidates.push(Candidate { pod, used: of_pod(pod, &used).collect(), local });
+    for pod in &all {
+        let local = if shared.is_on_disk() { measure(ctx, pod, &used).await } else { LocalUse::default() };
+        let group =
+            ctx.cgroups.as_ref().map(|it| usage::group::read(it, &it.pod_path(pod.uid(), QosClass::of_pod(pod))));
+        let processes = group.map_or(0, |group| group.processes);
+        candidates.push(Candidate { pod, used: of_pod(pod, &used).collect(), local, processes });
     }
     let Some(first) = rank::order(&candidates, shared).into_iter().next() else {
         tracing::warn!("no pod can be evicted");
-        return false;
+        return None;
     };
-    let message = format!("{}{}", worst.message(), rank::blame(first, shared));
+
+    let mut eviction = Eviction::at_once(format!("{}{}", met.observed.message(), rank::blame(first, shared)), true);
+    if met.is_soft {
+        eviction.grace_seconds = ctx.config.settings.eviction.soft_grace_seconds.min(first.pod.grace_seconds());
+    }
+    let grace = Duration::from_secs(eviction.grace_seconds.unsigned_abs());
     ctx.counts.add(&EVICTIONS, &[signal]);
-    pods.evict(first.pod, Eviction::at_once(message, true));
-    true
+    pods.evict(first.pod, eviction);
+    Some(grace)
 }
 
-async fn hold_to_limits(ctx: &Context, pods: &Pods, limited: &[Arc<Pod>]) {
+async fn hold_to_limits(ctx: &Context, pods: &Pods) {
+    let mut limited = pods.evictable();
+    limited.retain(|pod| limits::has_any(pod));
+    if limited.is_empty() {
+        return;
+    }
+
     let used = match usage::of_containers(ctx).await {
         Ok(used) => used,
         Err(error) => return tracing::warn!(%error, "cannot read the usage of containers to enforce storage limits"),
     };
-    for pod in limited {
+    for pod in &limited {
         if let Some((signal, message)) = limits::breach(pod, &measure(ctx, pod, &used).await) {
             ctx.counts.add(&EVICTIONS, &[signal]);
             pods.evict(pod, Eviction::at_once(message, false));

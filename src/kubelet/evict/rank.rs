@@ -19,6 +19,7 @@ pub struct Candidate<'a> {
     pub pod: &'a Pod,
     pub used: Vec<&'a Used>,
     pub local: LocalUse,
+    pub processes: u64,
 }
 
 impl Candidate<'_> {
@@ -27,6 +28,7 @@ impl Candidate<'_> {
             Shared::Memory => self.used.iter().map(|one| one.memory_bytes).sum(),
             Shared::Disk => self.local.total_bytes(),
             Shared::Inodes => self.local.inodes,
+            Shared::Pids => self.processes,
         }
     }
 
@@ -34,7 +36,7 @@ impl Candidate<'_> {
         let name = match shared {
             Shared::Memory => "memory",
             Shared::Disk => "ephemeral-storage",
-            Shared::Inodes => return 0,
+            Shared::Inodes | Shared::Pids => return 0,
         };
         let sidecars = self.pod.spec.init_containers.iter().filter(|one| one.is_sidecar());
         let all = self.pod.spec.containers.iter().chain(sidecars);
@@ -81,7 +83,7 @@ fn uses_of(candidate: &Candidate, container: &Container, shared: Shared) -> Opti
     match shared {
         Shared::Memory => candidate.used.iter().find(|one| one.container == container.name).map(|one| one.memory_bytes),
         Shared::Disk => candidate.local.containers.get(&container.name).copied(),
-        Shared::Inodes => None,
+        Shared::Inodes | Shared::Pids => None,
     }
 }
 
@@ -104,8 +106,10 @@ mod tests {
             (pod("greediest", "10Mi", 5), used(90)),
             (pod("vital", "10Mi", CRITICAL_PRIORITY), used(900)),
         ];
-        let candidates: Vec<Candidate> =
-            cases.iter().map(|(pod, used)| Candidate { pod, used: vec![used], local: LocalUse::default() }).collect();
+        let candidates: Vec<Candidate> = cases
+            .iter()
+            .map(|(pod, used)| Candidate { pod, used: vec![used], local: LocalUse::default(), processes: 0 })
+            .collect();
         let ranked = order(&candidates, Shared::Memory);
         let names: Vec<&str> = ranked.iter().map(|one| one.pod.name()).collect();
         assert_eq!(names, ["greediest", "greedy", "modest"]);

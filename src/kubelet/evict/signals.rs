@@ -11,15 +11,21 @@ pub enum Shared {
     Memory,
     Disk,
     Inodes,
+    Pids,
 }
 
 impl Shared {
+    pub fn is_on_disk(self) -> bool {
+        matches!(self, Self::Disk | Self::Inodes)
+    }
+
     /// The resource name in eviction messages.
     pub fn resource(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Disk => "ephemeral-storage",
             Self::Inodes => "inodes",
+            Self::Pids => "pids",
         }
     }
 }
@@ -36,7 +42,14 @@ pub static NODE_DISK: Signal = Signal { name: "nodefs.available", shared: Shared
 pub static NODE_INODES: Signal = Signal { name: "nodefs.inodesFree", shared: Shared::Inodes };
 pub static IMAGE_DISK: Signal = Signal { name: "imagefs.available", shared: Shared::Disk };
 pub static IMAGE_INODES: Signal = Signal { name: "imagefs.inodesFree", shared: Shared::Inodes };
-static SIGNALS: [&Signal; 5] = [&MEMORY, &NODE_DISK, &NODE_INODES, &IMAGE_DISK, &IMAGE_INODES];
+pub static PIDS: Signal = Signal { name: "pid.available", shared: Shared::Pids };
+static SIGNALS: [&Signal; 6] = [&MEMORY, &NODE_DISK, &NODE_INODES, &IMAGE_DISK, &IMAGE_INODES, &PIDS];
+
+impl Signal {
+    pub fn named(name: &str) -> Option<&'static Self> {
+        SIGNALS.into_iter().find(|signal| signal.name == name.trim())
+    }
+}
 
 /// The value of a threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +68,7 @@ impl ThresholdValue {
     }
 }
 
-/// A hard eviction threshold, such as `memory.available<100Mi` or `nodefs.available<5%`.
+/// An eviction threshold, such as `memory.available<100Mi` or `nodefs.available<5%`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Threshold {
     pub signal: &'static Signal,
@@ -68,7 +81,11 @@ impl Threshold {
         let least = |signal: &Signal| {
             if *signal == MEMORY { ThresholdValue::Amount(100 << 20) } else { ThresholdValue::Share(500) }
         };
-        SIGNALS.map(|signal| Self { signal, least: least(signal) }).into()
+        SIGNALS
+            .into_iter()
+            .filter(|signal| **signal != PIDS)
+            .map(|signal| Self { signal, least: least(signal) })
+            .collect()
     }
 }
 
@@ -83,7 +100,7 @@ impl FromStr for Threshold {
             )
         };
         let (name, least) = text.split_once('<').ok_or_else(wanted)?;
-        let signal = SIGNALS.into_iter().find(|signal| signal.name == name.trim()).ok_or_else(wanted)?;
+        let signal = Signal::named(name).ok_or_else(wanted)?;
         let share = |text: &str| {
             let percent: f64 = text.trim().parse().ok()?;
             (0.0..=100.0).contains(&percent).then(|| ThresholdValue::Share((percent * 100.0).round() as u64))
@@ -133,7 +150,7 @@ impl Observed {
     /// The eviction message.
     pub fn message(&self) -> String {
         let amount = |number: u64| match self.shared() {
-            Shared::Inodes => number.to_string(),
+            Shared::Inodes | Shared::Pids => number.to_string(),
             _ => bytes(number),
         };
         format!(

@@ -24,7 +24,8 @@ pub struct PullSecret {
 #[derive(Clone, Debug)]
 pub struct Credential {
     pub config: AuthConfig,
-    pub secret: SecretRef,
+    /// `None` if it is the node's.
+    pub secret: Option<SecretRef>,
 }
 
 #[derive(Clone, Default, Serialize)]
@@ -39,19 +40,29 @@ struct Entry {
 
 /// The credentials that match `image`, the most specific first.
 pub fn matching(image: &str, secrets: &[PullSecret]) -> Vec<Credential> {
-    let (registry, path) = split(image);
-    let mut found: Vec<((usize, bool), Credential)> = Vec::new();
-    for secret in secrets {
-        for (place, entry) in entries(&secret.entries) {
-            let (host, prefix) = split_place(&place);
-            if host_matches(host, registry) && path_matches(prefix, path) {
-                let credential = Credential { secret: secret.reference(&entry), config: to_config(entry) };
-                found.push(((prefix.len(), !host.contains('*')), credential));
-            }
-        }
-    }
-    found.sort_by_key(|(closeness, _)| std::cmp::Reverse(*closeness));
+    let credentials = secrets.iter().flat_map(|secret| {
+        entries(&secret.entries).into_iter().map(|(place, entry)| {
+            (place, Credential { secret: Some(secret.reference(&entry)), config: to_config(entry) })
+        })
+    });
+    closest_first(image, credentials)
+}
+
+/// The credentials whose keys match `image`.
+pub fn closest_first(image: &str, credentials: impl Iterator<Item = (String, Credential)>) -> Vec<Credential> {
+    let mut found: Vec<_> = credentials.filter(|(place, _)| is_for(place, image)).collect();
+    found.sort_by_key(|(place, _)| {
+        let (host, prefix) = split_place(place);
+        std::cmp::Reverse((prefix.len(), !host.contains('*')))
+    });
     found.into_iter().map(|(_, credential)| credential).collect()
+}
+
+/// Whether a key such as `*.example.com/team` matches `image`.
+pub fn is_for(place: &str, image: &str) -> bool {
+    let (registry, path) = split(image);
+    let (host, prefix) = split_place(place);
+    host_matches(host, registry) && path_matches(prefix, path)
 }
 
 impl PullSecret {

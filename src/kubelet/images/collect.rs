@@ -16,11 +16,20 @@ use skiff_base::error::ErrorChain;
 use skiff_object::StringMap;
 
 const PERIOD: Duration = Duration::from_secs(300);
-/// Disk usage in percent that starts and ends image garbage collection.
+/// The default of [`Policy::high_percent`].
 pub const HIGH_PERCENT: u64 = 85;
-pub const LOW_PERCENT: u64 = 80;
-/// Minimum age of removed images.
-const AGE_MIN: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// Disk usage that starts the collection. 100 disables it.
+    pub high_percent: u64,
+    /// Disk usage that ends it.
+    pub low_percent: u64,
+    /// Of removed images.
+    pub age_min: Duration,
+    /// An image that is unused for so long is removed, however much space there is.
+    pub unused_max: Option<Duration>,
+}
 
 /// Tracks when images were last used.
 #[derive(Default)]
@@ -36,12 +45,12 @@ struct Known {
 
 /// Runs image garbage collection.
 pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
+    let Policy { high_percent, low_percent, .. } = ctx.config.settings.image_collection;
     loop {
         if let Some(disk) = Disk::of(&ctx.paths.containerd) {
-            let excess = match disk.used_percent() {
-                HIGH_PERCENT.. => disk.used_bytes - (disk.used_bytes + disk.available_bytes) / 100 * LOW_PERCENT,
-                _ => 0,
-            };
+            let is_full = high_percent < 100 && disk.used_percent() >= high_percent;
+            let target = (disk.used_bytes + disk.available_bytes) / 100 * low_percent;
+            let excess = if is_full { disk.used_bytes.saturating_sub(target) } else { 0 };
             collector.free(&ctx, &pods, excess).await;
         }
         tokio::time::sleep(PERIOD).await;
@@ -54,7 +63,7 @@ impl Collector {
         self.free(ctx, pods, u64::MAX).await;
     }
 
-    /// Removes unused images to free `bytes`; with 0, only updates the times of last use.
+    /// Removes unused images to free `bytes`; with 0, only those that are unused for too long.
     async fn free(&self, ctx: &Context, pods: &Pods, bytes: u64) {
         let due = match self.due(ctx, pods, bytes).await {
             Ok(due) => due,
@@ -65,7 +74,7 @@ impl Collector {
             let spec = ImageSpec { image: image.clone(), ..Default::default() };
             match ctx.cri.remove_image(spec).await {
                 Ok(()) => {
-                    ctx.counts.add(&metrics::COLLECTED_IMAGES, &["space"]);
+                    ctx.counts.add(&metrics::COLLECTED_IMAGES, &[if bytes > 0 { "space" } else { "age" }]);
                     self.lock().remove(&image);
                 }
                 Err(error) => tracing::warn!(image, %error, "cannot remove an image"),
@@ -76,7 +85,6 @@ impl Collector {
     async fn due(&self, ctx: &Context, pods: &Pods, bytes: u64) -> CriResult<Vec<String>> {
         // New images are pinned when their import ends.
         let is_importing = ctx.image_import.try_lock().is_err();
-        let bytes = if is_importing { 0 } else { bytes };
         let began = ctx.now();
         let images = ctx.cri.images().await?;
         let present = images.iter().map(|image| image.id.as_str()).collect();
@@ -106,7 +114,11 @@ impl Collector {
                 entry.last_used = Some(now);
             }
         }
-        Ok(chosen(&known, &used, bytes, now))
+        Ok(if is_importing {
+            Vec::new()
+        } else {
+            chosen(&known, &used, &ctx.config.settings.image_collection, bytes, now)
+        })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Known>> {
@@ -121,16 +133,23 @@ fn is_kept(image: &Image, ctx: &Context) -> bool {
 }
 
 /// The IDs of images to remove, in order, to free `bytes`.
-fn chosen(known: &HashMap<String, Known>, used: &HashSet<String>, bytes: u64, now: Duration) -> Vec<String> {
-    let is_old = |image: &Known| now.saturating_sub(image.first_seen) >= AGE_MIN;
+fn chosen(
+    known: &HashMap<String, Known>,
+    used: &HashSet<String>,
+    policy: &Policy,
+    bytes: u64,
+    now: Duration,
+) -> Vec<String> {
+    let is_old = |image: &Known| now.saturating_sub(image.first_seen) >= policy.age_min;
     let mut free: Vec<(&String, &Known)> =
         known.iter().filter(|(id, image)| !used.contains(*id) && is_old(image)).collect();
     free.sort_by_key(|(id, image)| (image.last_used, image.first_seen, (*id).clone()));
     let mut left = bytes;
     let mut ids = Vec::new();
     for (id, image) in free {
-        if left == 0 {
-            break;
+        let unused = now.saturating_sub(image.last_used.unwrap_or(image.first_seen));
+        if left == 0 && policy.unused_max.is_none_or(|max| unused <= max) {
+            continue;
         }
         left = left.saturating_sub(image.bytes);
         ids.push(id.clone());
@@ -155,7 +174,11 @@ mod tests {
             ("just pulled".to_owned(), image(190, None)),
         ]);
         let used = HashSet::from(["in use".to_owned()]);
-        let run = |bytes| chosen(&known, &used, bytes, secs(200));
+        let policy = Policy { high_percent: 85, low_percent: 80, age_min: secs(120), unused_max: None };
+        let aging = Policy { unused_max: Some(secs(160)), ..policy };
+        assert_eq!(chosen(&known, &used, &aging, 0, secs(200)), ["never", "long ago"]);
+
+        let run = |bytes| chosen(&known, &used, &policy, bytes, secs(200));
         assert_eq!(run(0), Vec::<String>::new());
         assert_eq!(run(15), ["never", "long ago"]);
         assert_eq!(run(u64::MAX), ["never", "long ago", "lately"]);

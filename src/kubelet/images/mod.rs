@@ -1,4 +1,4 @@
-//! Provides container images: checks pull policies and credentials, and pulls images one at a time.
+//! Provides container images: checks pull policies and credentials, and pulls images, by default one at a time.
 //!
 //! An image that was pulled with a credential is used only by pods that have this credential. Other pods pull it again
 //! with their own.
@@ -10,6 +10,7 @@ mod compression;
 pub mod folder;
 mod naming;
 pub mod peers;
+pub mod providers;
 pub mod records;
 pub mod reference;
 
@@ -34,8 +35,8 @@ use skiff_object::Timestamp;
 
 /// Shared by all workers of the node.
 pub struct Images {
-    /// Pulls are serialized (`serializeImagePulls`).
-    turn: tokio::sync::Mutex<()>,
+    pulls: tokio::sync::Semaphore,
+    provided: providers::Cache,
     failures: Mutex<Failures>,
 }
 
@@ -69,13 +70,12 @@ impl<'a> PullRequest<'a> {
     }
 }
 
-impl Default for Images {
-    fn default() -> Self {
-        Self { turn: tokio::sync::Mutex::new(()), failures: Mutex::default() }
-    }
-}
-
 impl Images {
+    pub fn new(parallel_pulls_max: usize) -> Self {
+        let pulls = tokio::sync::Semaphore::new(parallel_pulls_max);
+        Self { pulls, provided: providers::Cache::default(), failures: Mutex::default() }
+    }
+
     /// Returns the image, after pulling it if it is missing or the pull policy requires it.
     pub async fn ensure(
         &self,
@@ -137,7 +137,8 @@ impl Images {
             Ok(Known::Pulled(access)) if access.kubernetes_secrets.is_empty() => ("mustAuthenticate", false),
             Ok(Known::Pulled(access)) => match self.credentials(ctx, pod, name).await {
                 Ok(credentials) => {
-                    let held: Vec<SecretRef> = credentials.into_iter().map(|credential| credential.secret).collect();
+                    let held: Vec<SecretRef> =
+                        credentials.into_iter().filter_map(|credential| credential.secret).collect();
                     match access.holder(&held) {
                         Some(holder) => {
                             if access.has_room() {
@@ -182,7 +183,7 @@ impl Images {
         }
         let asked_at = ctx.clock.elapsed();
         ctx.record_event(pod, request.container, false, "Pulling", format!("Pulling image {name:?}"));
-        let turn = self.turn.lock().await;
+        let turn = self.pulls.acquire().await;
         let began = ctx.clock.elapsed();
         let copied = if asks_peers { Box::pin(peers::fetch(ctx, name)).await } else { None };
         let pulled = match copied {
@@ -228,7 +229,19 @@ impl Images {
         name: &str,
         sandbox: &PodSandboxConfig,
     ) -> Result<Image, String> {
-        let credentials = self.credentials(ctx, pod, name).await?;
+        let mut credentials = self.credentials(ctx, pod, name).await?;
+        for provider in ctx.config.settings.credential_providers.iter().filter(|provider| provider.matches(name)) {
+            match Box::pin(self.provided.credentials(provider, name, &ctx.clock)).await {
+                Ok(provided) => credentials.extend(provided),
+                // The image may be public, or another credential may do.
+                Err(error) => {
+                    tracing::warn!(provider = provider.name, image = name, %error, "a credential provider failed");
+                    let message = format!("The credential provider {} failed; see the node's log", provider.name);
+                    ctx.record_event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
+                }
+            }
+        }
+
         ctx.pull_records.begin(name).map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
         let pulled = Self::pull_with(ctx, name, &credentials, sandbox).await;
         let access = pulled.as_ref().ok().map(|(image, access)| (image.id.as_str(), access));
@@ -274,7 +287,7 @@ impl Images {
                     if before.as_ref() != Some(&image.id) {
                         sync_layers(&ctx.cri).await.map_err(|error| error.to_string())?;
                     }
-                    return Ok((image, Access::of(credential.map(|one| &one.secret))));
+                    return Ok((image, Access::of(credential.and_then(|one| one.secret.as_ref()))));
                 }
                 Err(error) => last = error,
             }

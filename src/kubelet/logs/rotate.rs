@@ -1,4 +1,4 @@
-//! Rotates container logs at 10 MiB and keeps five files. Older ones move to the [`history`].
+//! Rotates container logs by size and keeps the newest files. Older ones move to the [`history`].
 
 use std::fs;
 use std::path::Path;
@@ -9,17 +9,22 @@ use crate::context::ContextRef;
 use crate::pods::manager::Pods;
 use skiff_base::beneath::Dir;
 
-const LOG_BYTES_MAX: u64 = 10 << 20;
-/// Including the current log.
-const LOGS_MAX: usize = 5;
 const PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    pub bytes_max: u64,
+    /// Including the current log.
+    pub files_max: usize,
+}
 
 /// Runs log rotation.
 pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
+    let Policy { bytes_max, files_max } = ctx.config.settings.log_rotation;
     loop {
         tokio::time::sleep(PERIOD).await;
         for (pod, seen) in pods.all() {
-            for instance in seen.running().filter(|instance| is_large(Path::new(&instance.log_path))) {
+            for instance in seen.running().filter(|instance| is_large(Path::new(&instance.log_path), bytes_max)) {
                 let path = Path::new(&instance.log_path);
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 let aside = set_aside_name(&name, ctx.now());
@@ -39,7 +44,7 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                     let _ = moved(&aside, &name);
                     continue;
                 }
-                for old in superfluous(&dir, &name) {
+                for old in superfluous(&dir, &name, files_max) {
                     let old = Path::new(&instance.name).join(old);
                     history::retire(&ctx, history::id_of(&pod), move |file| file.path.ends_with(&old)).await;
                 }
@@ -48,8 +53,8 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
     }
 }
 
-fn is_large(path: &Path) -> bool {
-    super::open(path).and_then(|log| log.metadata()).is_ok_and(|meta| meta.len() > LOG_BYTES_MAX)
+fn is_large(path: &Path, bytes_max: u64) -> bool {
+    super::open(path).and_then(|log| log.metadata()).is_ok_and(|meta| meta.len() > bytes_max)
 }
 
 /// Name of a rotated log, such as `0.log.20260102-030405`.
@@ -59,12 +64,12 @@ fn set_aside_name(name: &str, now: skiff_object::Timestamp) -> String {
 }
 
 /// The rotated logs of `name` to remove.
-fn superfluous(dir: &Dir, name: &str) -> Vec<String> {
+fn superfluous(dir: &Dir, name: &str, files_max: usize) -> Vec<String> {
     let prefix = format!("{name}.");
     let names = dir.entries().unwrap_or_default().into_iter().map(|(name, _)| name.to_string_lossy().into_owned());
     let mut old: Vec<String> = names.filter(|other| other.starts_with(&prefix)).collect();
     old.sort();
-    old.truncate(old.len().saturating_sub(LOGS_MAX - 1));
+    old.truncate(old.len().saturating_sub(files_max - 1));
     old
 }
 
@@ -79,7 +84,7 @@ mod tests {
             fs::write(dir.path().join(format!("0.log.2026010{day}-000000")), "").unwrap();
         }
         fs::write(dir.path().join("1.log"), "").unwrap();
-        let old = superfluous(&Dir::open(dir.path()).unwrap(), "0.log");
+        let old = superfluous(&Dir::open(dir.path()).unwrap(), "0.log", 5);
         assert_eq!(old, ["0.log.20260101-000000", "0.log.20260102-000000"]);
         assert_eq!(set_aside_name("0.log", skiff_object::Timestamp::from_secs(0)), "0.log.19700101-000000");
     }

@@ -60,6 +60,11 @@ pub fn meminfo(field: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
+/// The number of threads on this machine.
+pub fn threads() -> Option<u64> {
+    fs::read_to_string("/proc/loadavg").ok()?.split_whitespace().nth(3)?.split_once('/')?.1.parse().ok()
+}
+
 /// `nodeInfo` in the node's status.
 pub fn node_info(runtime: &str, version: &str) -> Tree {
     let machine_id = first_line(&["/etc/machine-id", "/var/lib/dbus/machine-id"]);

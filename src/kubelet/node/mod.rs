@@ -6,6 +6,7 @@
 pub mod cloud;
 pub mod enforce;
 pub mod facts;
+pub mod kernel;
 mod readiness;
 pub mod reserved;
 pub mod status;
@@ -44,16 +45,19 @@ const IMAGES_PERIOD: Duration = Duration::from_secs(60);
 pub type RuntimeSlot = Arc<OnceLock<Cri>>;
 /// The error of the pod network setup, until it succeeds.
 pub type NetworkFailure = watch::Receiver<Option<String>>;
+/// Why the kubelet starts no pods although the runtime may work.
+pub type Obstacle = watch::Sender<Option<String>>;
 
 pub struct Node {
-    config: Config,
-    facts: Facts,
-    client: Client,
-    recorder: EventRecorder,
-    clock: ClockRef,
-    runtime: RuntimeSlot,
-    network: NetworkFailure,
-    pressures: Arc<Pressures>,
+    pub config: Config,
+    pub facts: Facts,
+    pub client: Client,
+    pub recorder: EventRecorder,
+    pub clock: ClockRef,
+    pub runtime: RuntimeSlot,
+    pub network: NetworkFailure,
+    pub obstacle: Obstacle,
+    pub pressures: Arc<Pressures>,
 }
 
 /// State kept between status updates.
@@ -69,16 +73,6 @@ struct StatusState {
 }
 
 impl Node {
-    pub fn new(
-        config: Config,
-        facts: Facts,
-        client: Client,
-        (recorder, clock): (EventRecorder, ClockRef),
-        (runtime, network, pressures): (RuntimeSlot, NetworkFailure, Arc<Pressures>),
-    ) -> Self {
-        Self { config, facts, client, recorder, clock, runtime, network, pressures }
-    }
-
     /// Registers the node and starts the status and lease loops.
     pub fn start(self, scope: &Scope) {
         let node = Arc::new(self);
@@ -99,11 +93,13 @@ impl Node {
         let was_ready = self.was_ready().await;
         let mut tracker = ReadinessTracker::new(was_ready, self.clock.elapsed());
         let mut ready_file = self.config.ready_file.clone();
+        let mut obstacle = self.obstacle.subscribe();
         let mut node_ips = self.config.node_ips.clone();
         let mut tracked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
         loop {
             let (state, pressure) = self.observe(&mut tracked).await;
-            let Some(readiness) = tracker.update(state, self.clock.elapsed()) else {
+            let of_runtime = tracker.update(state, self.clock.elapsed());
+            let Some(readiness) = obstacle.borrow_and_update().clone().map(Err).or(of_runtime) else {
                 tokio::time::sleep(UNREADY_LOOK_PERIOD).await;
                 continue;
             };
@@ -117,8 +113,10 @@ impl Node {
                 let reason = if is_ready { "NodeReady" } else { "NodeNotReady" };
                 self.note(reason, &format!("Node {} status is now: {reason}", self.config.node_name));
             }
+            let period = if is_ready || obstacle.borrow().is_some() { LOOK_PERIOD } else { UNREADY_LOOK_PERIOD };
             tokio::select! {
-                () = tokio::time::sleep(if is_ready { LOOK_PERIOD } else { UNREADY_LOOK_PERIOD }) => (),
+                () = tokio::time::sleep(period) => (),
+                Ok(()) = obstacle.changed() => (),
                 // Clients that look for the node should find it immediately.
                 Ok(()) = node_ips.changed() => (),
             }

@@ -2,6 +2,7 @@
 
 use super::make::security::needs_apparmor;
 use super::plan::Waiting;
+use super::sysctls::{self, SysctlPattern};
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
 use crate::evict::rank::is_critical;
@@ -21,6 +22,7 @@ pub struct Node<'a> {
     /// Pods of this node that are not terminated.
     pub others: &'a [&'a Pod],
     pub pods_max: u32,
+    pub unsafe_sysctls: &'a [SysctlPattern],
     pub pressure: Pressure,
     /// Whether the kernel enforces AppArmor profiles.
     pub has_apparmor: bool,
@@ -70,7 +72,7 @@ pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
     if !node.has_apparmor && needs_apparmor(pod) {
         return Err(Waiting::new("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"));
     }
-    if let Some(message) = forbidden_sysctl(&pod.spec) {
+    if let Some(message) = sysctls::forbidden(&pod.spec, node.unsafe_sysctls) {
         return Err(Waiting::new("SysctlForbidden", message));
     }
     has_room(pod, node)?;
@@ -126,34 +128,6 @@ pub fn count(sum: &Sum, name: &str) -> i64 {
     if name == "cpu" { amount.millis() } else { amount.value() }
 }
 
-/// Safe sysctls.
-pub const SAFE_SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_wmem",
-];
-
-/// The error for a sysctl that is not allowed.
-fn forbidden_sysctl(spec: &PodSpec) -> Option<String> {
-    spec.security_context.sysctls.iter().find_map(|sysctl| {
-        let name = sysctl.name.replace('/', ".");
-        let of_host = [("net.", spec.host_network, "net"), ("kernel.shm", spec.host_ipc, "ipc")];
-        if let Some((.., space)) = of_host.iter().find(|(prefix, shared, _)| *shared && name.starts_with(prefix)) {
-            return Some(format!("forbidden sysctl: {name:?} not allowed with host {space} enabled"));
-        }
-        (!SAFE_SYSCTLS.contains(&name.as_str())).then(|| format!("forbidden sysctl: {name:?} not allowlisted"))
-    })
-}
-
 /// The node condition that prevents admission. Critical pods are always admitted.
 fn unbearable(pod: &Pod, pressure: Pressure) -> Option<&'static str> {
     if is_critical(pod) {
@@ -207,6 +181,7 @@ impl Node<'_> {
             allocatable: &NONE,
             others: &[],
             pods_max: 110,
+            unsafe_sysctls: &[],
             pressure: Pressure::default(),
             has_apparmor: false,
             has_strict_groups: false,

@@ -1,6 +1,6 @@
 //! Restart back-off of containers.
 //!
-//! The first restart is immediate, then the delay doubles from 10 s to 5 minutes. It is reset after a run of ten
+//! The first restart is immediate, then the delay doubles from 10 s to 5 minutes, or less if that is configured. It is reset after a run of ten
 //! minutes.
 
 use std::collections::HashMap;
@@ -9,11 +9,14 @@ use std::time::Duration;
 use skiff_object::Timestamp;
 
 const FIRST: Duration = Duration::from_secs(10);
-const LONGEST: Duration = Duration::from_secs(300);
+pub const LONGEST: Duration = Duration::from_secs(300);
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Debug, Default)]
-pub struct BackOff(HashMap<String, Entry>);
+#[derive(Clone, Debug)]
+pub struct BackOff {
+    entries: HashMap<String, Entry>,
+    longest: Duration,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
@@ -28,25 +31,35 @@ pub struct Waiting {
     pub until: Timestamp,
 }
 
+impl Default for BackOff {
+    fn default() -> Self {
+        Self::up_to(LONGEST)
+    }
+}
+
 impl BackOff {
+    pub fn up_to(longest: Duration) -> Self {
+        Self { entries: HashMap::new(), longest }
+    }
+
     /// The remaining back-off of `name`, which exited at `failed_at`.
     pub fn waiting(&self, name: &str, failed_at: Timestamp, now: Timestamp) -> Option<Waiting> {
-        let entry = self.0.get(name).filter(|entry| !entry.is_forgotten(failed_at))?;
+        let entry = self.entries.get(name).filter(|entry| !entry.is_forgotten(failed_at))?;
         let until = failed_at + entry.delay;
         (now < until).then_some(Waiting { delay: entry.delay, until })
     }
 
     /// Records a restart of `name`, which exited at `failed_at`.
     pub fn tried(&mut self, name: &str, failed_at: Timestamp, now: Timestamp) {
-        let delay = match self.0.get(name) {
-            Some(entry) if !entry.is_forgotten(failed_at) => (entry.delay * 2).min(LONGEST),
+        let delay = match self.entries.get(name) {
+            Some(entry) if !entry.is_forgotten(failed_at) => entry.delay * 2,
             _ => FIRST,
         };
-        self.0.insert(name.to_owned(), Entry { delay, updated_at: now });
+        self.entries.insert(name.to_owned(), Entry { delay: delay.min(self.longest), updated_at: now });
     }
 
     pub fn clear(&mut self, name: &str) {
-        self.0.remove(name);
+        self.entries.remove(name);
     }
 }
 
@@ -86,6 +99,15 @@ mod tests {
         assert_eq!(backoff.waiting("web", at(700), at(700)), None);
         backoff.tried("web", at(700), at(700));
         assert_eq!(backoff.waiting("web", at(701), at(702)).unwrap().delay, FIRST);
+    }
+
+    #[test]
+    fn a_configured_maximum_also_limits_the_first_wait() {
+        let mut backoff = BackOff::up_to(Duration::from_secs(2));
+        for now in [0, 3] {
+            backoff.tried("web", at(now), at(now));
+            assert_eq!(backoff.waiting("web", at(now), at(now)).unwrap().until, at(now + 2));
+        }
     }
 
     #[test]

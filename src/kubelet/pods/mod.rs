@@ -21,4 +21,5 @@ pub mod seen;
 pub mod sources;
 pub mod start;
 pub mod status;
+pub mod sysctls;
 pub mod worker;

@@ -163,7 +163,9 @@ pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Ap
 /// Updates the pod's cgroup. This fails while a container has a higher limit. Returns whether it succeeded.
 async fn limit_pod(ctx: &Context, pod: &Pod) -> bool {
     let Some(cgroups) = &ctx.cgroups else { return true };
-    let applied = cgroups.apply_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec)).await;
+    let applied = cgroups
+        .apply_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, ctx.config.settings.limits))
+        .await;
     if let Err(error) = &applied {
         tracing::debug!(pod = %pod.display(), %error, "cannot change the pod's limits yet");
     }

@@ -64,7 +64,9 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
 pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
     let handler = runtime_handler(ctx, pod).await?;
     if let Some(cgroups) = &ctx.cgroups {
-        let made = cgroups.make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec)).await;
+        let made = cgroups
+            .make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, ctx.config.settings.limits))
+            .await;
         if let Err(error) = made {
             tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot limit the pod");
         }
@@ -177,6 +179,7 @@ pub async fn container(
         memory_capacity: ctx.memory_bytes as i64,
         features: &ctx.cgroup_features,
         paths: &ctx.paths,
+        has_default_seccomp: ctx.config.settings.has_default_seccomp,
     };
     let config = make::container::config(pod, container, parts).map_err(|error| config_failed(error.to_string()))?;
     let whole = calls.lock().await;

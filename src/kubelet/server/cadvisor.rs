@@ -143,7 +143,7 @@ fn read(ctx: &Context, pod: &PodStats, container: Option<&Used>) -> Group {
 
 fn limits(ctx: &Context, stats: &PodStats, container: Option<&Used>) -> Option<ResourceConfig> {
     let pod = &stats.pod;
-    let Some(used) = container else { return Some(amounts::of_pod(&pod.spec)) };
+    let Some(used) = container else { return Some(amounts::of_pod(&pod.spec, ctx.config.settings.limits)) };
     let given = amounts::of_container(pod, pod.container(&used.container)?.1, 0, &ctx.cgroup_features);
     Some(ResourceConfig {
         cpu_shares: Some(given.cpu_shares),

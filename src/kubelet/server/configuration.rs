@@ -4,15 +4,20 @@ use std::collections::BTreeMap;
 
 use crate::cgroups::tree::Cgroups;
 use crate::context::Context;
-use crate::images::collect;
+use crate::evict::signals::{Threshold, bytes};
+use crate::pods::backoff::go_duration;
 use skiff_object::Tree;
 use skiff_object::tree::json;
 
 pub fn of(ctx: &Context) -> Tree {
     let config = &ctx.config;
     let reserved = &config.reserved;
-    let eviction: BTreeMap<&str, String> =
-        reserved.eviction_hard.iter().map(|one| (one.signal.name, one.least.to_string())).collect();
+    let settings = &config.settings;
+    let eviction = &settings.eviction;
+    let images = settings.image_collection;
+    let soft_grace: BTreeMap<&str, String> =
+        eviction.soft.iter().map(|(threshold, grace)| (threshold.signal.name, go_duration(*grace))).collect();
+
     json!({ "kubeletconfig": {
         "kind": "KubeletConfiguration",
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -24,17 +29,38 @@ pub fn of(ctx: &Context) -> Tree {
         "cgroupRoot": ctx.cgroups.as_ref().map_or_else(String::new, Cgroups::root_path),
         "clusterDNS": config.cluster_dns.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "clusterDomain": config.cluster_domain,
-        "evictionHard": eviction,
-        "evictionPressureTransitionPeriod": "5m0s",
-        "imageGCHighThresholdPercent": collect::HIGH_PERCENT,
-        "imageGCLowThresholdPercent": collect::LOW_PERCENT,
+        "allowedUnsafeSysctls": settings.unsafe_sysctls.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "containerLogMaxFiles": settings.log_rotation.files_max,
+        "containerLogMaxSize": bytes(settings.log_rotation.bytes_max),
+        "cpuCFSQuota": !settings.limits.ignores_cpu_limits,
+        "crashLoopBackOff": { "maxContainerRestartPeriod": go_duration(settings.restart_delay_max) },
+        "evictionHard": by_signal(&reserved.eviction_hard),
+        "evictionMaxPodGracePeriod": eviction.soft_grace_seconds.min(i32::MAX.into()),
+        "evictionMinimumReclaim": by_signal(&eviction.reclaim),
+        "evictionPressureTransitionPeriod": go_duration(eviction.transition),
+        "evictionSoft": by_signal(eviction.soft.iter().map(|(threshold, _)| threshold)),
+        "evictionSoftGracePeriod": soft_grace,
+        "imageGCHighThresholdPercent": images.high_percent,
+        "imageGCLowThresholdPercent": images.low_percent,
+        "imageMaximumGCAge": go_duration(images.unused_max.unwrap_or_default()),
+        "imageMinimumGCAge": go_duration(images.age_min),
         "kubeReserved": reserved.kube,
         "maxPods": config.pods_max,
         "nodeStatusReportFrequency": "5m0s",
         "nodeStatusUpdateFrequency": "10s",
         "nodeLeaseDurationSeconds": 40,
         "podLogsDir": ctx.paths.pod_logs.display().to_string(),
-        "serializeImagePulls": true,
+        "maxParallelImagePulls": settings.parallel_pulls_max,
+        "memorySwap": { "swapBehavior": if settings.limits.allows_swap { "LimitedSwap" } else { "NoSwap" } },
+        "podPidsLimit": settings.limits.pod_pids_max.unwrap_or(-1),
+        "protectKernelDefaults": settings.protects_kernel_defaults,
+        "seccompDefault": settings.has_default_seccomp,
+        "serializeImagePulls": settings.parallel_pulls_max == 1,
+        "singleProcessOOMKill": settings.limits.kills_one_process,
         "systemReserved": reserved.system,
     }})
+}
+
+fn by_signal<'a>(thresholds: impl IntoIterator<Item = &'a Threshold>) -> BTreeMap<&'static str, String> {
+    thresholds.into_iter().map(|threshold| (threshold.signal.name, threshold.least.to_string())).collect()
 }

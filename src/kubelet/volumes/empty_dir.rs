@@ -43,7 +43,7 @@ impl Medium {
     /// tmpfs with the minimum of Node Allocatable, the pod's memory limit and `sizeLimit`.
     pub fn memory(limit: Option<&str>, pod: &Pod, allocatable: &StringMap) -> Self {
         let own = limit.and_then(|text| Quantity::parse(text).ok()).map(|limit| limit.value() as u64);
-        let of_pod = amounts::of_pod(&pod.spec).memory_bytes.map(|bytes| bytes as u64);
+        let of_pod = amounts::of_pod(&pod.spec, Default::default()).memory_bytes.map(|bytes| bytes as u64);
         let limits = [own, of_pod].into_iter().flatten().filter(|bytes| *bytes > 0);
         Self::Memory { size_bytes: limits.fold(whole(allocatable, "memory") as u64, u64::min) }
     }

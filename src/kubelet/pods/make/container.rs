@@ -27,6 +27,7 @@ pub struct Parts<'a> {
     pub memory_capacity: i64,
     pub features: &'a CgroupFeatures,
     pub paths: &'a Paths,
+    pub has_default_seccomp: bool,
 }
 
 pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<ContainerConfig, TooLarge> {
@@ -50,6 +51,9 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<Containe
     ];
     let mut security_context =
         security::of_container(pod, container, parts.image, &parts.paths.seccomp, parts.target_id);
+    if parts.has_default_seccomp && security::has_no_seccomp_choice(pod, container) {
+        security_context.seccomp = Some(security::runtime_default());
+    }
     for group in parts.volume_groups {
         if !security_context.supplemental_groups.contains(&group) {
             security_context.supplemental_groups.push(group);

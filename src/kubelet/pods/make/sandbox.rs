@@ -9,6 +9,7 @@ use k8s_cri::v1::{
 
 use super::{names, security};
 use crate::config::Paths;
+use crate::pods::sysctls;
 use crate::spec::Pod;
 
 /// Maximum length of host names in Linux.
@@ -57,13 +58,14 @@ fn linux(pod: &Pod, cgroup_parent: &str) -> LinuxPodSandboxConfig {
         supplemental_groups: security::groups(pod),
         supplemental_groups_policy: security::groups_policy(pod).into(),
         privileged: pod.all_containers().any(|(_, container)| container.security_context.privileged),
-        seccomp: Some(security::of_sandbox()),
+        // The pod's profile may forbid system calls of the pause process.
+        seccomp: Some(security::runtime_default()),
         ..Default::default()
     };
     LinuxPodSandboxConfig {
         cgroup_parent: cgroup_parent.into(),
         security_context: Some(security),
-        sysctls: of_pod.sysctls.iter().map(|sysctl| (sysctl.name.replace('/', "."), sysctl.value.clone())).collect(),
+        sysctls: of_pod.sysctls.iter().map(|sysctl| (sysctls::normalize(&sysctl.name), sysctl.value.clone())).collect(),
         ..Default::default()
     }
 }

@@ -125,6 +125,12 @@ fn seccomp(pod: &Pod, container: &Container, dir: &Path) -> SecurityProfile {
     }
 }
 
+/// Whether the node's default decides.
+pub fn has_no_seccomp_choice(pod: &Pod, container: &Container) -> bool {
+    let own = &container.security_context;
+    !own.privileged && own.seccomp_profile.is_none() && pod.spec.security_context.seccomp_profile.is_none()
+}
+
 fn apparmor(pod: &Pod, container: &Container) -> Option<SecurityProfile> {
     let own = container.security_context.app_armor_profile.clone().or_else(|| annotated(pod, &container.name));
     let chosen = own.or_else(|| pod.spec.security_context.app_armor_profile.clone())?;
@@ -161,16 +167,13 @@ fn unconfined() -> SecurityProfile {
     SecurityProfile { profile_type: ProfileType::Unconfined.into(), localhost_ref: String::new() }
 }
 
-/// Sandboxes always run with RuntimeDefault. The pod's profile may forbid system calls of the pause process.
-pub fn of_sandbox() -> SecurityProfile {
+pub fn runtime_default() -> SecurityProfile {
     SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), localhost_ref: String::new() }
 }
 
 fn of_profile(profile: &Profile, locate: impl Fn(&str) -> String) -> SecurityProfile {
     match profile.r#type.as_str() {
-        "RuntimeDefault" => {
-            SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), localhost_ref: String::new() }
-        }
+        "RuntimeDefault" => runtime_default(),
         "Localhost" => SecurityProfile {
             profile_type: ProfileType::Localhost.into(),
             localhost_ref: locate(&profile.localhost_profile),

@@ -49,6 +49,7 @@ impl Pods {
             allocatable: &allocatable,
             others: &others,
             pods_max: self.ctx.config.pods_max,
+            unsafe_sysctls: &self.ctx.config.settings.unsafe_sysctls,
             pressure: self.ctx.pressures.at(self.ctx.clock.elapsed()),
             has_apparmor: crate::node::facts::has_apparmor(),
             has_strict_groups: has_strict_groups == Some(true),

@@ -55,8 +55,8 @@ impl Pods {
     /// Starts the background tasks.
     pub fn start(scope: &Scope, ctx: ContextRef) -> Arc<Self> {
         let pods = Arc::new(Self {
+            images: Arc::new(Images::new(ctx.config.settings.parallel_pulls_max)),
             ctx,
-            images: Arc::default(),
             scope: scope.child("pods"),
             workers: Mutex::default(),
             changed: Notify::new(),

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use self::volumes::Volumes;
 use super::allocate::Pending;
+use super::backoff::BackOff;
 use super::plan::{Ending, Eviction, KillReason, Memory, Step, Steps, Waiting, next_steps};
 use super::report::Report;
 use super::seen::{Instance, Seen};
@@ -148,13 +149,14 @@ impl Worker {
         let start_time = update.pod.start_time().unwrap_or_else(|| ctx.now());
         let (sender, updates) = watch::channel(update);
         let signals = Arc::new(Signals::default());
+        let memory = Memory { restarts: BackOff::up_to(ctx.config.settings.restart_delay_max), ..Memory::default() };
         let worker = Self {
             ctx,
             images,
             scope: scope.clone(),
             updates,
             signals: signals.clone(),
-            memory: Mutex::default(),
+            memory: Mutex::new(memory),
             report: tokio::sync::Mutex::default(),
             volumes: tokio::sync::Mutex::default(),
             calls: tokio::sync::Mutex::default(),

@@ -1,0 +1,88 @@
+//! Settings of the kubelet from flags, `--kubelet-arg` and files.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::ServerConfig;
+use crate::tests::server_of;
+
+/// `kubelet.yaml` is the main file; the others are drop-ins in the default directory.
+fn configured(args: &str, files: &[(&str, &str)]) -> Result<ServerConfig, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let drop_ins = dir.path().join(super::file::DROP_IN_DIR);
+    fs::create_dir_all(&drop_ins).unwrap();
+    let main = dir.path().join("kubelet.yaml");
+    fs::write(&main, "").unwrap();
+    for (name, text) in files {
+        fs::write(if *name == "kubelet.yaml" { main.clone() } else { drop_ins.join(name) }, text).unwrap();
+    }
+    let args = format!("-d {} --kubelet-arg config={} {args}", dir.path().display(), main.display());
+    server_of(&args).map_err(|error| format!("{error:#}"))
+}
+
+#[test]
+fn drop_ins_override_the_file_and_flags_override_both() {
+    let main = "kind: KubeletConfiguration\nmaxPods: 1\npodPidsLimit: 1\nseccompDefault: true\ncpuCFSQuota: false
+kubeReserved: {cpu: 1, memory: 1Gi}\nallowedUnsafeSysctls: [net.a]\nregisterWithTaints: [{key: a, effect: NoSchedule}]";
+    let files = [
+        ("kubelet.yaml", main),
+        ("20.conf", "\u{feff}maxPods: 3\r\nmemorySwap: {swapBehavior: LimitedSwap}\r\n"),
+        ("10.conf", "maxPods: 2\nkubeReserved: {cpu: 2}\nallowedUnsafeSysctls: [net.b*]"),
+    ];
+    let server = configured("--kubelet-arg pod-max-pids=4 --kubelet-arg seccomp-default=false", &files).unwrap();
+
+    let (node, settings) = (&server.node, &server.node.kubelet);
+    assert_eq!((node.pods_max, settings.limits.pod_pids_max, settings.has_default_seccomp), (3, Some(4), false));
+    assert!(settings.limits.allows_swap && settings.limits.ignores_cpu_limits);
+    assert_eq!(node.resources.reserved.kube, [("cpu", "2"), ("memory", "1Gi")].into());
+    assert_eq!(settings.unsafe_sysctls, ["net.b*".parse().unwrap()]);
+    assert_eq!(node.taints.len(), 1);
+    assert_eq!(server.log.warnings, [""; 0]);
+}
+
+#[test]
+fn eviction_thresholds_replace_the_defaults_unless_they_are_merged() {
+    let file = "evictionHard: {pid.available: 5%}\nevictionSoft: {memory.available: 1Gi}
+evictionSoftGracePeriod: {memory.available: 1m}";
+    let hard = |more| {
+        let node = configured("", &[("kubelet.yaml", file), ("1.conf", more)]).unwrap().node;
+        assert_eq!(node.kubelet.eviction.soft[0].1, Duration::from_secs(60));
+        node.resources.reserved.eviction_hard.len()
+    };
+    assert_eq!((hard(""), hard("mergeDefaultEvictionSettings: true")), (1, 6));
+}
+
+#[test]
+fn what_skiff_lacks_is_named_without_its_value() {
+    let file = "failSwapOn: false\nreadOnlyPort: 10255\nfeatureGates: {A: true}\nstaticPodURL: http://u:sesame@h";
+    let warnings =
+        configured("", &[("kubelet.yaml", file), ("more.yaml", "maxPods: 1")]).unwrap().log.warnings.concat();
+    for named in ["readOnlyPort in", "featureGates.A in", "staticPodURL in", "more.yaml"] {
+        assert!(warnings.contains(named), "{named}: {warnings}");
+    }
+    assert!(!warnings.contains("failSwapOn") && !warnings.contains("sesame"));
+}
+
+#[test]
+fn an_invalid_value_is_refused_with_its_file_and_field() {
+    for (text, cause) in [
+        ("maxPods: many", "1.conf: field maxPods: invalid value 'many'"),
+        ("allowedUnsafeSysctls: [vm.*]", "field allowedUnsafeSysctls: invalid value 'vm.*': expected a name"),
+        ("evictionHard: memory.available<1Gi", "field evictionHard: expected a map"),
+        ("memorySwap: {swapBehavior: All}", "see --swap-behavior"),
+        ("seccompDefault: perhaps", "true or false"),
+        ("kind: Pod", "expected a KubeletConfiguration"),
+        ("a: [", "1.conf"),
+        ("evictionSoft: {memory.available: 1Gi}", "needs --eviction-soft-grace-period memory.available="),
+        ("imageGCLowThresholdPercent: 90", "at most --image-gc-high-threshold"),
+    ] {
+        let error = configured("", &[("1.conf", text)]).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn files_that_released_versions_ignored_may_be_missing() {
+    let args = "--kubelet-arg config=/missing --image-credential-provider-config /missing";
+    assert_eq!(server_of(args).unwrap().log.warnings.len(), 2);
+}

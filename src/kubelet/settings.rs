@@ -1,0 +1,25 @@
+//! The part of the configuration that a KubeletConfiguration has upstream, or that only this kubelet reads.
+
+use std::time::Duration;
+
+use crate::cgroups::amounts::LimitPolicy;
+use crate::images::providers::Provider;
+use crate::pods::sysctls::SysctlPattern;
+use crate::{containerd, evict, images, logs};
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub unsafe_sysctls: Vec<SysctlPattern>,
+    /// Whether containers without a seccomp profile get `RuntimeDefault`.
+    pub has_default_seccomp: bool,
+    pub restart_delay_max: Duration,
+    pub limits: LimitPolicy,
+    pub eviction: evict::thresholds::Policy,
+    pub image_collection: images::collect::Policy,
+    pub parallel_pulls_max: usize,
+    pub credential_providers: Vec<Provider>,
+    pub log_rotation: logs::rotate::Policy,
+    /// Check the kernel's parameters instead of setting them.
+    pub protects_kernel_defaults: bool,
+    pub containerd: containerd::Options,
+}
