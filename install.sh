@@ -927,6 +927,8 @@ for name in $services; do
     rm -f "/var/log/$name.log" "$etc_dir/$name.env" "$etc_dir/$name.run" "$etc_dir/$name.upgrade"
 done
 [ "$supervisor" = systemd ] && systemctl daemon-reload
+[ "$supervisor" = systemd ] && rm /run/systemd/logind.conf.d/zz-skiff.conf 2>/dev/null &&
+    systemctl kill --kill-who=main --signal=HUP systemd-logind.service
 
 # Removes a tree, but nothing that is mounted in it. Not `rm --one-file-system`, which enters bind mounts.
 remove_tree() {
@@ -1019,6 +1021,8 @@ output_log="/var/log/$name.log"
 error_log="/var/log/$name.log"
 respawn_delay=2
 respawn_max=0
+# At a shutdown, skiff stops its pods first.
+retry="TERM/600/KILL/5"
 # Not every distribution has a service that provides net.
 depend() { want net; use dns; after firewall networking; }
 SCRIPT

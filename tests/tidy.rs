@@ -23,7 +23,7 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
     ("hickory_resolver", &["src/base/resolver/name_server.rs"]),
     ("landlock", &["src/base/child/sandbox.rs"]),
     ("seccompiler", &["src/base/child/seccomp.rs"]),
-    ("zbus", &["src/kubelet/cgroups/systemd.rs"]),
+    ("zbus", &["src/kubelet/cgroups/systemd.rs", "src/kubelet/shutdown/logind.rs"]),
 ];
 
 /// Calls that belong to one place.

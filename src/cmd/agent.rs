@@ -21,6 +21,7 @@ use skiff_cluster::join::{self, PROXY_USER};
 use skiff_config::AgentConfig;
 use skiff_config::addresses;
 use skiff_config::components::COREDNS;
+use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
 use skiff_object::{Kind, User};
@@ -38,21 +39,22 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     super::full_disk::manage_reserve(&root, &config.data_dir);
     let _running = quarantine::open(&root, &config.data_dir.join(super::data_dir::CRASHES));
     let mut signals = Signals::listen()?;
-    tokio::select! {
+    let node = tokio::select! {
         started = start(&root, &config) => started?,
         () = signals.next() => return Ok(()),
-    }
+    };
     notify::ready();
     super::watchdog::start(&root, None);
     signals.next().await;
     notify::stopping();
+    signals.stop_pods_with_the_machine(&node).await?;
     tokio::select! {
         _ = root.stop(STOP_LIMIT) => Ok(()),
         () = signals.next() => anyhow::bail!("second signal received: stopped without waiting for running requests"),
     }
 }
 
-async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
+async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>> {
     let clock = SystemClock::shared();
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
     let joined = join::agent::join(config).await?;
@@ -97,8 +99,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<()> {
         ips,
         children,
     };
-    setup.start(root);
-    Ok(())
+    Ok(setup.start(root))
 }
 
 /// What an agent watches: its own pods, services, endpoints and nodes. It reads Secrets and ConfigMaps one by one,

@@ -22,6 +22,7 @@ use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
+use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::{PodNetwork, overlay, policy};
@@ -78,7 +79,7 @@ pub fn end_children(children: &Children) {
 
 impl Setup {
     /// Starts the node in `scope` and returns at once.
-    pub fn start(self, scope: &Scope) {
+    pub fn start(self, scope: &Scope) -> Arc<Shutdown> {
         let plan = NetworkPlan::of(&self);
         let user = User::named(
             &security::pki::node_client(&self.node.name).common_name,
@@ -99,7 +100,8 @@ impl Setup {
         }
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
-        kubelet::start(scope, self.kubelet(), client, self.cache.clone(), self.clock.clone(), network_failure);
+        let shutdown =
+            kubelet::start(scope, self.kubelet(), client, self.cache.clone(), self.clock.clone(), network_failure);
         proxy::start(scope, self.cache.clone(), plan.proxies(&self.ips.borrow()));
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
@@ -111,6 +113,7 @@ impl Setup {
             let (plan, scope, api, ips, failure) = state;
             Box::pin(plan.set_up(scope, api.clone(), ips.clone(), failure))
         });
+        shutdown
     }
 
     fn ingress(&self, client: Client, recorder: EventRecorder) -> ingress::node::Setup {

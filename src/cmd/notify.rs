@@ -12,6 +12,11 @@ pub fn stopping() {
     send("STOPPING=1");
 }
 
+/// Asks not to be killed within `time`, while the service stops.
+pub fn extend_timeout(time: Duration) {
+    send(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
+}
+
 pub fn has_manager() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
 }

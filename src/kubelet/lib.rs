@@ -22,6 +22,7 @@ pub mod probes;
 pub mod registries;
 pub mod server;
 pub mod settings;
+pub mod shutdown;
 pub mod spec;
 pub mod usage;
 pub mod volumes;
@@ -40,6 +41,7 @@ use context::{Context, ContextRef};
 use cri::Cri;
 use images::records::PullRecords;
 use node::facts::Facts;
+use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
@@ -62,7 +64,7 @@ pub fn start(
     cache: Arc<Cache>,
     clock: ClockRef,
     network: node::NetworkFailure,
-) {
+) -> Arc<Shutdown> {
     permissions::close_all(&config.data_dir, &config.paths());
     let scope = scope.child("kubelet");
     let recorder = EventRecorder::start(&scope, client.clone(), clock.clone(), "kubelet", &config.node_name);
@@ -90,9 +92,23 @@ pub fn start(
     };
     node.start(&scope);
 
-    let startup =
-        Startup { config, facts, client, cache, recorder, clock, pressures, obstacle, runtime, settled, scope };
+    let shutdown = Arc::new(Shutdown::new(config.settings.shutdown.clone(), obstacle.clone()));
+    let startup = Startup {
+        config,
+        facts,
+        client,
+        cache,
+        recorder,
+        clock,
+        pressures,
+        obstacle,
+        shutdown: shutdown.clone(),
+        runtime,
+        settled,
+        scope,
+    };
     startup.scope.clone().supervise_with("kubelet", startup, |startup| Box::pin(startup.run()));
+    shutdown
 }
 
 /// What the kubelet has before the container runtime answers.
@@ -105,6 +121,7 @@ struct Startup {
     clock: ClockRef,
     pressures: Arc<evict::pressure::Pressures>,
     obstacle: node::Obstacle,
+    shutdown: Arc<Shutdown>,
     runtime: node::RuntimeSlot,
     /// Cancelled when the socket leads to the containerd that stays. `None` with an external runtime.
     settled: Option<CancellationToken>,
@@ -132,11 +149,11 @@ impl Startup {
                 Box::pin(node::enforce::retry(ctx.clone(), facts.clone()))
             });
         }
-        start_loops(&self.scope, ctx);
+        start_loops(&self.scope, ctx, &self.shutdown);
     }
 }
 
-fn start_loops(scope: &Scope, ctx: ContextRef) {
+fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
     scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(images::folder::run(ctx.clone())));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
@@ -147,6 +164,7 @@ fn start_loops(scope: &Scope, ctx: ContextRef) {
     scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(ctx)));
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
+    shutdown.attach(scope, ctx.clone(), pods.clone());
     let parts = (ctx.clone(), pods.clone(), Arc::new(images::collect::Collector::default()));
     scope.supervise_with("log rotation", parts.clone(), |(ctx, pods, _)| {
         Box::pin(logs::rotate::run(ctx.clone(), pods.clone()))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cgroups::amounts::LimitPolicy;
 use crate::images::providers::Provider;
 use crate::pods::sysctls::SysctlPattern;
+use crate::shutdown::periods::Periods;
 use crate::{containerd, evict, images, logs};
 
 #[derive(Clone, Debug)]
@@ -22,4 +23,5 @@ pub struct Settings {
     /// Check the kernel's parameters instead of setting them.
     pub protects_kernel_defaults: bool,
     pub containerd: containerd::Options,
+    pub shutdown: Periods,
 }

@@ -21,6 +21,7 @@ use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
 use skiff_config::addresses;
 use skiff_config::components::METRICS_SERVER;
+use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::Timestamp;
 
@@ -86,12 +87,12 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
 
     if config.run_node {
         let scope = stages.next(root, "node");
-        start_node(&scope, server, cache, stages.children.clone())?;
+        stages.node = Some(start_node(&scope, server, cache, stages.children.clone())?);
     }
     Ok(())
 }
 
-fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<Children>) -> Result<()> {
+fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<Children>) -> Result<Arc<Shutdown>> {
     let Server { config, pki, backend, clock, .. } = server;
     let now = Timestamp::from_nanos(clock.wall_nanos()).as_secs();
     let sans = join::kubelet_sans(&config.node.name, &config.node.ips);
@@ -114,6 +115,5 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         children,
         ips: addresses::follow(scope, &config.node, &config.network.cluster_cidrs),
     };
-    setup.start(scope);
-    Ok(())
+    Ok(setup.start(scope))
 }

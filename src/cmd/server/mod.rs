@@ -33,6 +33,7 @@ use skiff_cluster::datastore;
 use skiff_cluster::identities::sans;
 use skiff_cluster::snapshot;
 use skiff_config::ServerConfig;
+use skiff_kubelet::shutdown::Shutdown;
 use skiff_security::pki::Pki;
 use skiff_store::Store;
 
@@ -60,6 +61,9 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     signals.next().await;
     tracing::info!("stopping");
     notify::stopping();
+    if let Some(node) = &stages.node {
+        signals.stop_pods_with_the_machine(node).await?;
+    }
     if let Some(api) = &stages.api {
         api.health.stop();
         let delay = api.settings.limits.shutdown_delay;
@@ -85,6 +89,7 @@ struct Stages {
     lock: Option<datastore::DataDirLock>,
     /// The ingress and the DNS server, which end five minutes after the last process has let go of them.
     children: Arc<Children>,
+    node: Option<Arc<Shutdown>>,
     _running: quarantine::Running,
 }
 
@@ -133,7 +138,7 @@ async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<St
 
     let _running = quarantine::open(root, &config.data_dir.join(super::data_dir::CRASHES));
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
-    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children, _running };
+    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children, node: None, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, clock).await?;
     bootstrapping::ensure(&server).await?;

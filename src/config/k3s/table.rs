@@ -167,6 +167,7 @@ const KUBELET: &[&str] = &[
     "resolv-conf",
     "seccomp-default",
     "serialize-image-pulls",
+    "shutdown-grace-period",
     "single-process-oom-kill",
     "swap-behavior",
     "system-reserved",

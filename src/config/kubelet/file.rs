@@ -25,6 +25,7 @@ enum Shape {
     /// A map, whose keys and values the flag separates with this.
     Pairs(char),
     Taints,
+    Periods,
 }
 
 /// The field, its flag, and its type.
@@ -57,6 +58,9 @@ const FIELDS: &[(&str, &str, Shape)] = &[
     ("resolvConf", "resolv-conf", Shape::File),
     ("seccompDefault", "seccomp-default", Scalar),
     ("serializeImagePulls", "serialize-image-pulls", Scalar),
+    ("shutdownGracePeriod", "shutdown-grace-period", Scalar),
+    ("shutdownGracePeriodByPodPriority", "shutdown-grace-period-by-pod-priority", Shape::Periods),
+    ("shutdownGracePeriodCriticalPods", "shutdown-grace-period-critical-pods", Scalar),
     ("singleProcessOOMKill", "single-process-oom-kill", Scalar),
     ("systemReserved", "system-reserved", Pairs('=')),
 ];
@@ -203,10 +207,12 @@ impl Reader<'_> {
 fn arguments(value: &Value, shape: Shape) -> Result<Vec<String>> {
     let part = |item: &Value, name: &str| item.get(name).map_or(Ok(String::new()), text);
     let taint = |it: &Value| Ok(format!("{}={}:{}", part(it, "key")?, part(it, "value")?, part(it, "effect")?));
+    let period = |it: &Value| Ok(format!("{}={}", part(it, "priority")?, part(it, "shutdownGracePeriodSeconds")?));
     match (shape, value) {
         (Scalar | Shape::File, value) => Ok(vec![text(value)?]),
         (List, Value::Array(items)) => items.iter().map(text).collect(),
         (Shape::Taints, Value::Array(items)) => items.iter().map(taint).collect(),
+        (Shape::Periods, Value::Array(items)) => items.iter().map(period).collect(),
         (Pairs(separator), Value::Object(pairs)) => {
             let set = pairs.iter().filter(|(_, value)| !value.is_null());
             set.map(|(key, value)| Ok(format!("{key}{separator}{}", text(value)?))).collect()

@@ -2,6 +2,7 @@
 
 mod eviction;
 pub mod file;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +70,8 @@ pub struct KubeletFlags {
     container_log_max_files: u16,
     #[command(flatten)]
     eviction: eviction::EvictionFlags,
+    #[command(flatten)]
+    shutdown: shutdown::ShutdownFlags,
     #[command(flatten)]
     images: ImagePolicyFlags,
     #[command(flatten)]
@@ -166,6 +169,7 @@ impl KubeletFlags {
             },
             protects_kernel_defaults: self.protect_kernel_defaults,
             containerd,
+            shutdown: self.shutdown.read()?,
         })
     }
 }

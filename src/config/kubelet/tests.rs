@@ -53,6 +53,18 @@ evictionSoftGracePeriod: {memory.available: 1m}";
 }
 
 #[test]
+fn shutdown_periods_come_in_both_of_upstreams_forms() {
+    let groups = |file| {
+        let periods = configured("", &[("1.conf", file)]).unwrap().node.kubelet.shutdown;
+        Vec::from_iter(periods.groups().iter().map(|(priority, period)| (*priority, period.as_secs())))
+    };
+    assert_eq!(groups(""), [(0, 60), (2_000_000_000, 10)]);
+    assert_eq!(groups("shutdownGracePeriod: 15s"), [(0, 10), (2_000_000_000, 5)]);
+    assert_eq!(groups("shutdownGracePeriod: 0s"), []);
+    assert_eq!(groups("shutdownGracePeriodByPodPriority: [{priority: -5, shutdownGracePeriodSeconds: 7}]"), [(-5, 7)]);
+}
+
+#[test]
 fn what_skiff_lacks_is_named_without_its_value() {
     let file = "failSwapOn: false\nreadOnlyPort: 10255\nfeatureGates: {A: true}\nstaticPodURL: http://u:sesame@h";
     let warnings =

@@ -5,6 +5,6 @@ pub mod driver;
 pub mod hierarchy;
 pub mod huge_pages;
 pub mod qos;
-mod systemd;
+pub(crate) mod systemd;
 pub mod totals;
 pub mod tree;

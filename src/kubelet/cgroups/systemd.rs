@@ -59,6 +59,12 @@ pub async fn stop(slice: &str) -> Result<(), SystemdError> {
     .await
 }
 
+/// Sends SIGHUP to a service, which not every version of systemd can reload otherwise.
+pub async fn reload(service: &str) -> Result<(), SystemdError> {
+    in_time(async { Systemd::connect().await?.call("KillUnit", service, &(service, "main", nix::libc::SIGHUP)).await })
+        .await
+}
+
 async fn in_time(work: impl Future<Output = Result<(), SystemdError>>) -> Result<(), SystemdError> {
     tokio::time::timeout(CALL_LIMIT, work).await.unwrap_or(Err(SystemdError::Timeout))
 }
@@ -66,11 +72,16 @@ async fn in_time(work: impl Future<Output = Result<(), SystemdError>>) -> Result
 /// One connection for each operation, so that a restart of the bus needs no handling.
 struct Systemd(Connection);
 
+/// Connects to the system bus.
+pub async fn connect() -> Result<Connection, SystemdError> {
+    let stream = UnixStream::connect(SOCKET).map_err(SystemdError::Connect)?;
+    let connection = connection::Builder::unix_stream(stream).build().await;
+    connection.map_err(|error| SystemdError::Connect(std::io::Error::other(error)))
+}
+
 impl Systemd {
     async fn connect() -> Result<Self, SystemdError> {
-        let stream = UnixStream::connect(SOCKET).map_err(SystemdError::Connect)?;
-        let connection = connection::Builder::unix_stream(stream).build().await;
-        connection.map(Self).map_err(|error| SystemdError::Connect(std::io::Error::other(error)))
+        connect().await.map(Self)
     }
 
     async fn call<B>(&self, method: &'static str, unit: &str, body: &B) -> Result<(), SystemdError>
@@ -83,8 +94,8 @@ impl Systemd {
     }
 }
 
-/// Whether systemd answered with the error `org.freedesktop.systemd1.<name>`.
-fn is_called(error: &zbus::Error, name: &str) -> bool {
+/// Whether the answer is an error such as `org.freedesktop.systemd1.<name>`.
+pub fn is_called(error: &zbus::Error, name: &str) -> bool {
     matches!(error, zbus::Error::MethodError(full, ..) if full.as_str().rsplit('.').next() == Some(name))
 }
 

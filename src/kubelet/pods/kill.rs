@@ -69,7 +69,7 @@ pub async fn container(
     turn: Option<Turn>,
 ) {
     let Some((role, spec)) = pod.container(&instance.name) else {
-        let _ = ctx.cri.stop_container(&instance.id, GRACE_SECONDS_MIN).await;
+        let _ = ctx.cri.stop_container(&instance.id, grace_seconds.max(GRACE_SECONDS_MIN)).await;
         return;
     };
     let message = message(pod, role, spec, why);

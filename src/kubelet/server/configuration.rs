@@ -17,6 +17,8 @@ pub fn of(ctx: &Context) -> Tree {
     let images = settings.image_collection;
     let soft_grace: BTreeMap<&str, String> =
         eviction.soft.iter().map(|(threshold, grace)| (threshold.signal.name, go_duration(*grace))).collect();
+    let period = |(priority, period): &(i64, std::time::Duration)| json!({ "priority": priority, "shutdownGracePeriodSeconds": period.as_secs() });
+    let shutdown: Vec<Tree> = settings.shutdown.groups().iter().map(period).collect();
 
     json!({ "kubeletconfig": {
         "kind": "KubeletConfiguration",
@@ -56,6 +58,7 @@ pub fn of(ctx: &Context) -> Tree {
         "protectKernelDefaults": settings.protects_kernel_defaults,
         "seccompDefault": settings.has_default_seccomp,
         "serializeImagePulls": settings.parallel_pulls_max == 1,
+        "shutdownGracePeriodByPodPriority": shutdown,
         "singleProcessOOMKill": settings.limits.kills_one_process,
         "systemReserved": reserved.system,
     }})

@@ -230,6 +230,10 @@ impl Pod {
         format!("{}_{}({})", self.name(), self.namespace(), self.uid())
     }
 
+    pub fn priority(&self) -> i64 {
+        self.spec.priority.unwrap_or(0)
+    }
+
     pub fn restart_policy(&self) -> RestartPolicy {
         RestartPolicy::parse(&self.spec.restart_policy)
     }

@@ -271,11 +271,16 @@ pub async fn unmount(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     let dir = ctx.paths.pod(uid);
     image::release(ctx, uid).await.map_err(|source| VolumeError::Io { path: dir.clone(), source })?;
 
-    // They keep the file systems of their volumes busy.
-    blocking(&dir.join("volume-subpaths"), mounts::remove_all).await?;
-    Box::pin(persistent::release_all(ctx, uid)).await?;
+    release(ctx, uid).await?;
     blocking(&dir, |dir| {
         ["volumes", wanted::DEVICES_DIR, exclusive::DIR].iter().try_for_each(|name| mounts::remove_all(&dir.join(name)))
     })
     .await
+}
+
+/// Unmounts the volumes that come from a driver, a server or a device. The others keep their data.
+pub async fn release(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+    // They keep the file systems of their volumes busy.
+    blocking(&ctx.paths.pod(uid).join("volume-subpaths"), mounts::remove_all).await?;
+    Box::pin(persistent::release_all(ctx, uid)).await
 }

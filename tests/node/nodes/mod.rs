@@ -10,6 +10,7 @@ mod logs;
 mod monitoring;
 mod servers;
 mod services;
+mod shutdown;
 mod site;
 mod snapshots;
 

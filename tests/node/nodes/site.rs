@@ -7,6 +7,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde_json::json;
 use sha2::Digest;
 
@@ -201,6 +203,13 @@ impl Site {
         let mut process = self.machines[number - 1].process.take().expect("a running skiff");
         process.kill().unwrap();
         process.wait().unwrap();
+    }
+
+    /// Sends a signal to the skiff of a machine, and waits until it has exited.
+    pub fn stop(&mut self, number: usize, signal: Signal) {
+        nix::sys::signal::kill(Pid::from_raw(self.pid(number)), signal).unwrap();
+        let process = self.machines[number - 1].process.take();
+        assert!(process.unwrap().wait().unwrap().success());
     }
 
     /// Adds an argument to those that a machine is started with.

@@ -1,16 +1,19 @@
 //! Manages pod workers: follows the pods of this node and container events.
 
 mod admission;
+mod pause;
 mod sweep;
 
 use std::collections::HashMap;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use tokio::sync::Notify;
 
+pub use self::pause::Paused;
 use super::plan::Eviction;
 use super::sources::Wanted;
 use super::worker::{Handle, PodUpdate, Worker};
@@ -41,6 +44,8 @@ pub struct Pods {
     workers: Mutex<HashMap<String, WorkerEntry>>,
     /// Notified when pods of this node have changed.
     changed: Notify,
+    /// Set while the machine shuts down.
+    pauses_new: AtomicBool,
 }
 
 struct WorkerEntry {
@@ -60,6 +65,7 @@ impl Pods {
             scope: scope.child("pods"),
             workers: Mutex::default(),
             changed: Notify::new(),
+            pauses_new: AtomicBool::new(false),
         });
         scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
         scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
@@ -264,6 +270,7 @@ impl Pods {
         desired: Arc<Pod>,
         update: PodUpdate,
     ) {
+        let update = PodUpdate { is_paused: self.pauses_new.load(Ordering::Relaxed), ..update };
         let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
         self.scope.supervise_with(
             "pod",

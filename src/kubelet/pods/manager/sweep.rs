@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Pods;
+use crate::cri::CriResult;
 use crate::pods::make::names;
 use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
@@ -31,9 +32,9 @@ impl Pods {
         }
     }
 
-    /// Starts workers that terminate pods which exist only in the runtime.
-    async fn adopt_orphans(self: &Arc<Self>) -> crate::cri::CriResult<()> {
-        let mut found: BTreeMap<String, Pod> = BTreeMap::new();
+    /// The pods that have a sandbox, by UID. They have nothing but their names.
+    pub(super) async fn in_runtime(&self) -> CriResult<BTreeMap<String, Pod>> {
+        let mut found = BTreeMap::new();
         for sandbox in self.ctx.cri.sandboxes(&StringMap::new()).await? {
             let label = |name: &str| sandbox.labels.get(name).cloned().unwrap_or_default();
             let uid = label(names::POD_UID);
@@ -44,17 +45,23 @@ impl Pods {
             pod.metadata.uid = uid.clone();
             pod.metadata.name = label(names::POD_NAME);
             pod.metadata.namespace = label(names::POD_NAMESPACE);
-            pod.spec.termination_grace_period_seconds = Some(1);
             found.insert(uid, pod);
         }
+        Ok(found)
+    }
+
+    /// Starts workers that terminate pods which exist only in the runtime.
+    async fn adopt_orphans(self: &Arc<Self>) -> CriResult<()> {
+        let found = self.in_runtime().await?;
         let live = self.live_uids();
         let mut workers = self.lock();
-        for (uid, pod) in found {
+        for (uid, mut pod) in found {
             if workers.contains_key(&uid) || live.contains(&uid) {
                 continue;
             }
             tracing::info!(pod = %pod.display(), "terminating an orphaned pod");
             let key = POD.key(pod.namespace(), pod.name());
+            pod.spec.termination_grace_period_seconds = Some(1);
             let desired = Arc::new(pod);
             let update = PodUpdate { is_gone: true, ..PodUpdate::of(desired.clone()) };
             self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);

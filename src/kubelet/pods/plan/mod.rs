@@ -115,6 +115,8 @@ pub struct Memory {
     pub sandbox_failure: Option<Failure>,
     pub health: HashMap<String, Health>,
     pub resized: super::resize::ResizeReport,
+    /// The machine is shutting down, so Services must stop using the pod.
+    pub is_paused: bool,
 }
 
 /// A failed start and its retry time.
@@ -143,7 +145,8 @@ impl Memory {
     }
 
     pub fn is_ready(&self, container: &Container, instance: &Instance) -> bool {
-        self.is_started(container, instance)
+        !self.is_paused
+            && self.is_started(container, instance)
             && match self.health.get(&instance.id) {
                 Some(health) => health.is_ready,
                 None => container.readiness_probe.is_none(),

@@ -17,7 +17,10 @@ impl Worker {
     /// Executes the actions, until the pod must terminate or its grace period is shortened.
     pub(super) async fn carry_out(&self, update: &PodUpdate, steps: &Steps, seen: &Arc<Seen>, probes: &mut Probes) {
         let mut updates = self.updates.clone();
-        updates.mark_unchanged();
+        // It may have been paused while the worker was writing the status.
+        if updates.borrow_and_update().is_paused {
+            return;
+        }
         let work = async {
             for step in &steps.steps {
                 if !self.step(&update.pod, step, seen).await {
@@ -37,10 +40,10 @@ impl Worker {
                     let new = updates.borrow_and_update().clone();
                     let ends = new.is_gone || new.pod.metadata.is_deleting() || new.evicted.is_some();
                     let is_sooner = new.pod.grace_seconds() < update.pod.grace_seconds();
-                    if changed.is_err() || (ends && (!is_killing || is_sooner)) {
+                    if changed.is_err() || new.is_paused || (ends && (!is_killing || is_sooner)) {
                         tokio::select! {
                             () = &mut work => (),
-                            _ = self.calls.lock() => (),
+                            _ = self.signals.calls.lock() => (),
                         }
                         return;
                     }
@@ -93,7 +96,18 @@ impl Worker {
                 }
                 let (images, kind) = (&self.images, role.counted_as());
                 ctx.counts.add(&STARTED_CONTAINERS, &[kind]);
-                match start::container(ctx, images, &self.calls, pod, container, *role, *attempt, seen, &mounted).await
+                match start::container(
+                    ctx,
+                    images,
+                    &self.signals.calls,
+                    pod,
+                    container,
+                    *role,
+                    *attempt,
+                    seen,
+                    &mounted,
+                )
+                .await
                 {
                     Ok(()) => drop(lock(&self.memory).failures.remove(name)),
                     Err(failure) => {
@@ -131,7 +145,7 @@ impl Worker {
             self.ctx.record_event(pod, None, false, "SandboxChanged", message);
         }
         self.ctx.counts.add(&STARTED_PODS, &[]);
-        match start::sandbox(&self.ctx, &self.calls, pod, attempt).await {
+        match start::sandbox(&self.ctx, &self.signals.calls, pod, attempt).await {
             Ok(_) => {
                 lock(&self.memory).sandbox_failure = None;
                 true

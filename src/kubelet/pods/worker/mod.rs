@@ -26,6 +26,7 @@ use crate::images::Images;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
 use crate::probes::Probes;
+use crate::shutdown::interrupted;
 use crate::spec::Pod;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
@@ -56,11 +57,13 @@ pub struct PodUpdate {
     pub evicted: Option<Eviction>,
     /// Set if a resize is pending.
     pub pending: Option<Pending>,
+    /// The worker only reports: the machine is shutting down.
+    pub is_paused: bool,
 }
 
 impl PodUpdate {
     pub fn of(pod: Arc<Pod>) -> Self {
-        Self { pod, is_gone: false, rejected: None, evicted: None, pending: None }
+        Self { pod, is_gone: false, rejected: None, evicted: None, pending: None, is_paused: false }
     }
 
     /// A pod that disappears while it terminates was deleted by force. The update that says so may have been skipped.
@@ -94,6 +97,10 @@ pub struct Signals {
     known_ids: Mutex<HashSet<String>>,
     sources_changed: std::sync::atomic::AtomicBool,
     seen: Mutex<Arc<Seen>>,
+    /// Locked during calls to the runtime that must not be cancelled.
+    pub calls: tokio::sync::Mutex<()>,
+    /// The pod's volumes were unmounted without the worker.
+    pub volumes_released: std::sync::atomic::AtomicBool,
 }
 
 impl Signals {
@@ -138,8 +145,6 @@ pub struct Worker {
     memory: Mutex<Memory>,
     report: tokio::sync::Mutex<Report>,
     volumes: tokio::sync::Mutex<Volumes>,
-    /// Locked during calls to the runtime that must not be cancelled.
-    calls: tokio::sync::Mutex<()>,
     /// `startTime`: when the kubelet first saw the pod.
     start_time: Timestamp,
 }
@@ -159,7 +164,6 @@ impl Worker {
             memory: Mutex::new(memory),
             report: tokio::sync::Mutex::default(),
             volumes: tokio::sync::Mutex::default(),
-            calls: tokio::sync::Mutex::default(),
             start_time,
         };
         (worker, Handle { updates: sender, signals })
@@ -219,10 +223,14 @@ impl Worker {
                 // Probe failures do not matter during termination.
                 lock(&self.memory).health.values_mut().for_each(|health| health.failed = None);
             }
-            let steps = {
-                let memory = lock(&self.memory);
+            let mut steps = {
+                let mut memory = lock(&self.memory);
+                memory.is_paused = update.is_paused;
                 next_steps(&update.pod, ending.as_ref(), &seen, &memory, self.ctx.now())
             };
+            if update.is_paused {
+                steps.steps.clear();
+            }
             self.tell_waits(&update.pod, &steps, &told_waits);
             told_waits.clone_from(&steps.waiting);
             self.publish(&update, &seen, &steps, ending.as_ref()).await;
@@ -277,8 +285,9 @@ impl Worker {
         loop {
             let hints: HashSet<String> = lock(&self.signals.ended).clone();
             let timer = RELIST_SECONDS.timer(&[]);
-            let seen = runtime::look(&self.ctx.cri, uid, before).await?;
+            let mut seen = runtime::look(&self.ctx.cri, uid, before).await?;
             drop(timer);
+            interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
             let live: HashSet<&String> = seen.live_ids().collect();
             let lags = hints.iter().any(|id| live.contains(id));
             if lags && self.ctx.clock.elapsed() - began < LAG_MAX {

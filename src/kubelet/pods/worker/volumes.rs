@@ -42,6 +42,9 @@ impl Worker {
     pub(super) async fn volumes_ready(&self, pod: &Pod, seen: &Seen, again: bool) -> bool {
         let mut volumes = self.volumes.lock().await;
         let volumes = &mut *volumes;
+        if self.signals.volumes_released.swap(false, std::sync::atomic::Ordering::Relaxed) {
+            volumes.mounted.clear();
+        }
         if volumes.has_all(pod) && !again {
             return true;
         }

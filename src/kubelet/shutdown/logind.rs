@@ -1,0 +1,120 @@
+//! Delays a shutdown with an inhibitor lock of systemd-logind, so that pods stop before any service of the machine does.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use zbus::message::{Message, Type};
+use zbus::{Connection, MatchRule, MessageStream, OwnedFd, Variant};
+
+use super::Shutdown;
+use crate::cgroups::systemd::{self, SystemdError};
+use skiff_base::error::ErrorChain;
+
+const SERVICE: &str = "org.freedesktop.login1";
+const PATH: &str = "/org/freedesktop/login1";
+const MANAGER: &str = "org.freedesktop.login1.Manager";
+/// Gone after a reboot. Its name sorts after the file of unattended-upgrades, which sets 30 s.
+const DROP_IN: &str = "/run/systemd/logind.conf.d/zz-skiff.conf";
+
+#[derive(Debug, thiserror::Error)]
+pub enum LogindError {
+    #[error(transparent)]
+    Connect(#[from] SystemdError),
+    #[error("a call of systemd-logind failed")]
+    Call(#[from] zbus::Error),
+    #[error("the system bus has closed the connection")]
+    Closed,
+}
+
+struct Logind {
+    bus: Connection,
+    signals: MessageStream,
+}
+
+/// Returns only with an error.
+pub async fn run(shutdown: &Shutdown) -> Result<(), String> {
+    match follow(shutdown).await {
+        Err(LogindError::Call(error)) if is_missing(&error) => {
+            tracing::info!("this machine has no systemd-logind: at a shutdown, pods stop with skiff's service");
+            std::future::pending().await
+        }
+        result => result.map_err(|error| ErrorChain(&error).to_string()),
+    }
+}
+
+/// Not installed, or masked.
+fn is_missing(error: &zbus::Error) -> bool {
+    ["ServiceUnknown", "NoSuchUnit", "UnitMasked"].iter().any(|name| systemd::is_called(error, name))
+}
+
+async fn follow(shutdown: &Shutdown) -> Result<(), LogindError> {
+    let mut logind = Logind::connect().await?;
+    logind.allow_delay(shutdown.delay()).await?;
+    loop {
+        // logind gives no lock during a shutdown, which may have begun before this process did.
+        let mut lock = None;
+        if !logind.is_shutting_down().await? {
+            shutdown.resume();
+            lock = Some(logind.inhibit().await?);
+        }
+        logind.until_shutting_down(true).await?;
+
+        shutdown.stop_pods().await;
+        drop(lock);
+        logind.until_shutting_down(false).await?;
+    }
+}
+
+impl Logind {
+    async fn connect() -> Result<Self, LogindError> {
+        let bus = systemd::connect().await?;
+        let rule =
+            MatchRule::builder().msg_type(Type::Signal).interface(MANAGER).member("PrepareForShutdown").build()?;
+        let signals = MessageStream::for_match_rule(rule, &bus, None).await?;
+        Ok(Self { bus, signals })
+    }
+
+    async fn inhibit(&self) -> Result<OwnedFd, LogindError> {
+        let arguments = ("shutdown", "skiff", "Stopping the pods of this node", "delay");
+        let reply = self.bus.call_method(Some(SERVICE), PATH, Some(MANAGER), "Inhibit", &arguments).await?;
+        Ok(reply.body().deserialize()?)
+    }
+
+    /// Any user of the machine can send a signal, so it is only a reason to ask logind.
+    async fn until_shutting_down(&mut self, wanted: bool) -> Result<(), LogindError> {
+        while self.is_shutting_down().await? != wanted {
+            self.signals.next().await.ok_or(LogindError::Closed)??;
+        }
+        Ok(())
+    }
+
+    async fn is_shutting_down(&self) -> Result<bool, LogindError> {
+        let reply = self.property("PreparingForShutdown").await?;
+        Ok(matches!(reply.body().deserialize()?, Variant::Bool(true)))
+    }
+
+    async fn property(&self, name: &str) -> zbus::Result<Message> {
+        let interface = Some("org.freedesktop.DBus.Properties");
+        self.bus.call_method(Some(SERVICE), PATH, interface, "Get", &(MANAGER, name)).await
+    }
+
+    /// logind waits for 5 s by default. What it does not wait for is done when skiff's service stops.
+    async fn allow_delay(&self, delay: Duration) -> Result<(), LogindError> {
+        let reply = self.property("InhibitDelayMaxUSec").await?;
+        let is_enough =
+            matches!(reply.body().deserialize()?, Variant::U64(micros) if Duration::from_micros(micros) >= delay);
+        // A skiff that was started by hand leaves the machine's configuration alone.
+        if is_enough || std::env::var_os("NOTIFY_SOCKET").is_none() {
+            return Ok(());
+        }
+
+        let text = format!("# Written by skiff.\n[Login]\nInhibitDelayMaxSec={}\n", delay.as_secs());
+        let dir = Path::new(DROP_IN).with_file_name("");
+        if let Err(error) = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(DROP_IN, text)) {
+            tracing::warn!(%error, "cannot write {DROP_IN}: set InhibitDelayMaxSec={} in logind.conf", delay.as_secs());
+            return Ok(());
+        }
+        Ok(systemd::reload("systemd-logind.service").await?)
+    }
+}

@@ -1,0 +1,141 @@
+//! Stops the pods of this node, in order of priority, when the machine shuts down.
+//!
+//! Their objects stay, and they start again after the next boot as they do after a power cut. Only a pod that must not run
+//! twice fails. Nothing here waits for the API server, which may be down already.
+
+pub mod interrupted;
+pub mod logind;
+pub mod periods;
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use self::periods::{Periods, SLACK};
+use crate::context::{Context, ContextRef};
+use crate::node::Obstacle;
+use crate::pods::manager::{Paused, Pods};
+use crate::pods::plan::Eviction;
+use crate::pods::seen::Seen;
+use crate::pods::{kill, runtime};
+use crate::spec::{Pod, RestartPolicy};
+use crate::volumes;
+use skiff_base::error::ErrorChain;
+use skiff_base::service::Scope;
+
+/// Upstream's message in the node's condition.
+const SHUTTING_DOWN: &str = "node is shutting down";
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Shutdown {
+    periods: Periods,
+    obstacle: Obstacle,
+    /// Set when the runtime is connected.
+    kubelet: OnceLock<(ContextRef, Arc<Pods>)>,
+    /// logind and the service manager may both ask. Says whether the pods are stopped.
+    is_done: tokio::sync::Mutex<bool>,
+}
+
+impl Shutdown {
+    pub(crate) fn new(periods: Periods, obstacle: Obstacle) -> Self {
+        Self { periods, obstacle, kubelet: OnceLock::new(), is_done: Default::default() }
+    }
+
+    pub(crate) fn attach(self: &Arc<Self>, scope: &Scope, ctx: ContextRef, pods: Arc<Pods>) {
+        if self.periods.is_off() || self.kubelet.set((ctx, pods)).is_err() || !crate::cgroups::systemd::is_available() {
+            return;
+        }
+        let shutdown = self.clone();
+        scope.supervise("shutdown inhibitor", move || {
+            let shutdown = shutdown.clone();
+            async move { logind::run(&shutdown).await }
+        });
+    }
+
+    /// How long [`Self::stop_pods`] takes at most.
+    pub fn delay(&self) -> Duration {
+        self.periods.delay()
+    }
+
+    pub async fn stop_pods(&self) {
+        let Some((ctx, pods)) = self.kubelet.get() else { return };
+        let mut is_done = self.is_done.lock().await;
+        if *is_done {
+            return;
+        }
+        tracing::info!("the machine is shutting down: stopping all pods");
+        self.obstacle.send_replace(Some(SHUTTING_DOWN.into()));
+
+        for (group, &(priority, period)) in self.periods.groups().iter().enumerate() {
+            let stopping = async {
+                let members = pods.pause(|pod| self.periods.group_of(pod.priority()) == group).await;
+                join_all(members.iter().map(|member| stop(ctx, pods, member, period))).await
+            };
+            if tokio::time::timeout(period.saturating_add(SLACK), stopping).await.is_err() {
+                tracing::warn!(priority, ?period, "some pods or their volumes did not stop in time");
+            }
+        }
+        tracing::info!("stopped all pods");
+        *is_done = true;
+    }
+
+    /// Starts the pods again after a shutdown that was cancelled.
+    fn resume(&self) {
+        if let Some((_, pods)) = self.kubelet.get()
+            && self.is_done.try_lock().is_ok_and(|mut is_done| std::mem::take(&mut *is_done))
+        {
+            tracing::info!("the shutdown was cancelled: starting the pods again");
+            pods.resume();
+            self.obstacle.send_replace(None);
+        }
+    }
+}
+
+/// Whether the service manager stops skiff because the machine goes down.
+pub async fn is_machine_stopping() -> bool {
+    if !Path::new("/run/systemd/system").is_dir() {
+        let runlevel = std::fs::read_to_string("/run/openrc/softlevel").unwrap_or_default();
+        return matches!(runlevel.trim(), "shutdown" | "reboot");
+    }
+    // systemctl does not need the system bus, which may have stopped already.
+    let state = tokio::process::Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    let state = tokio::time::timeout(SYSTEMCTL_TIMEOUT, state).await;
+    matches!(state, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
+}
+
+async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
+    let pod = &member.pod;
+    let grace_seconds = pod.grace_seconds().min(period.as_secs().try_into().unwrap_or(i64::MAX));
+    member.until_idle().await;
+
+    let stopped = async {
+        let seen = runtime::look(&ctx.cri, pod.uid(), &Seen::default()).await?;
+        if seen.running().next().is_some() && !pod.metadata.is_deleting() {
+            mark_interrupted(ctx, pods, pod, &seen, grace_seconds).await;
+        }
+        kill::pod(ctx, pod, &seen, grace_seconds).await
+    };
+    if let Err(error) = stopped.await {
+        return tracing::warn!(pod = %pod.display(), %error, "cannot stop a pod");
+    }
+
+    // Its driver and the network are about to go. The machine would wait for a mount whose server it cannot reach.
+    member.forget_volumes();
+    if let Err(error) = volumes::release(ctx, pod.uid()).await {
+        tracing::warn!(pod = %pod.display(), %error, "cannot unmount the volumes of a pod");
+    }
+}
+
+async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<Pod>, seen: &Seen, grace_seconds: i64) {
+    let (paths, moved_pod, moved_seen) = (ctx.paths.clone(), pod.clone(), seen.clone());
+    if let Err(error) = Scope::blocking(move || interrupted::record(&paths, &moved_pod, &moved_seen)).await {
+        tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot record that a pod is interrupted");
+    }
+
+    if pod.restart_policy() == RestartPolicy::Never {
+        let message = "Pod was terminated in response to imminent node shutdown.".to_owned();
+        pods.evict(pod, Eviction { reason: "Terminated", message, is_disruption: true, grace_seconds });
+    }
+}
