@@ -43,6 +43,11 @@ pub static HELM_CONTROLLER: Component = Component {
 };
 /// The service proxy.
 pub static KUBE_PROXY: Component = Component::named("kube-proxy");
+/// RuntimeClasses for the runtimes that nodes detect.
+pub static RUNTIMES: Component = Component {
+    manifest: Some(Manifest { file: "skiff-runtimes.yaml", template: include_str!("manifests/skiff-runtimes.yaml") }),
+    ..Component::named("runtimes")
+};
 /// Addresses for services of type LoadBalancer.
 pub static SERVICELB: Component = Component::named("servicelb");
 /// Volumes on the nodes' disks.
@@ -78,6 +83,7 @@ pub static COMPONENTS: &[&Component] = &[
     &LOCAL_STORAGE,
     &LOGGING,
     &METRICS_SERVER,
+    &RUNTIMES,
     &SERVICELB,
     &TRAEFIK,
     &UPGRADE_CONTROLLER,

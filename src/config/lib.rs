@@ -426,6 +426,8 @@ fn agent(flags: AgentFlags, mut warnings: Vec<String>) -> Result<AgentConfig> {
 }
 
 fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
+    let mut resources = resources::read(&flags.resources);
+    let kubelet = flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     Ok(NodeConfig {
         name: match flags.node_name {
             Some(name) => name.0,
@@ -442,8 +444,8 @@ fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
         node_port_addresses: flags.nodeport_addresses,
         labels: flags.node_label,
         taints: flags.node_taint,
-        resources: resources::read(&flags.resources),
-        kubelet: flags.kubelet.read(flags.container_runtime_endpoint.is_none(), warnings)?,
+        resources,
+        kubelet,
         kubelet_port: flags.kubelet_port,
         kubelet_root_dir: flags.kubelet_root_dir.as_deref().map(absolute).transpose()?,
         pods_max: flags.max_pods,

@@ -39,10 +39,19 @@ pub struct Context {
     /// The kubelet's directory, at the path that plugins use.
     pub plugin_root: std::path::PathBuf,
     pub csi_drivers: super::csi::Drivers,
-    pub volume_locks: super::volumes::holds::Locks,
+    pub volume_locks: super::locks::Locks,
     /// Notified when the volumes in use have changed.
     pub volumes_changed: tokio::sync::Notify,
     pub volume_copies: Arc<super::volumes::copies::Copies>,
+    pub devices: super::devices::Inventory,
+    /// By resource.
+    pub device_locks: super::locks::Locks,
+    /// Whether the runtime injects CDI devices.
+    pub has_cdi: bool,
+    /// `None` without the static CPU manager.
+    pub cpus: Option<super::devices::cpus::Cpus>,
+    /// Notified when the shared CPUs or their containers may have changed.
+    pub cpus_changed: tokio::sync::Notify,
     pub cpu_rates: super::usage::rates::CpuRates,
     pub counts: Counts,
     /// Probe metrics, served at `/metrics/probes`.

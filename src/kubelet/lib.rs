@@ -9,9 +9,11 @@ pub mod config;
 pub mod containerd;
 pub mod context;
 pub mod csi;
+pub mod devices;
 pub mod evict;
 mod files;
 pub mod images;
+pub mod locks;
 pub mod logs;
 pub mod metrics;
 pub mod node;
@@ -79,6 +81,7 @@ pub fn start(
     let pressures = Arc::new(evict::pressure::Pressures::lasting(config.settings.eviction.transition));
     let settled = config.runtime_endpoint.is_none().then(|| containerd::supervise(&scope, &config));
     let obstacle = node::Obstacle::default();
+    let devices = devices::Inventory::default();
     let node = node::Node {
         config: config.clone(),
         facts: facts.clone(),
@@ -89,6 +92,7 @@ pub fn start(
         network,
         obstacle: obstacle.clone(),
         pressures: pressures.clone(),
+        devices: devices.clone(),
     };
     node.start(&scope);
 
@@ -102,6 +106,7 @@ pub fn start(
         clock,
         pressures,
         obstacle,
+        devices,
         shutdown: shutdown.clone(),
         runtime,
         settled,
@@ -121,6 +126,7 @@ struct Startup {
     clock: ClockRef,
     pressures: Arc<evict::pressure::Pressures>,
     obstacle: node::Obstacle,
+    devices: devices::Inventory,
     shutdown: Arc<Shutdown>,
     runtime: node::RuntimeSlot,
     /// Cancelled when the socket leads to the containerd that stays. `None` with an external runtime.
@@ -140,6 +146,9 @@ impl Startup {
         if let Some(settled) = &self.settled {
             settled.cancelled().await;
         }
+
+        // Before any worker would take the devices of its containers for unplugged.
+        devices::host::refresh(&self.config.settings.host_devices, &self.devices).await;
 
         let cri = connect(&self.config, &self.clock).await;
         let _ = self.runtime.set(cri.clone());
@@ -165,6 +174,7 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     shutdown.attach(scope, ctx.clone(), pods.clone());
+    devices::start(scope, &ctx, &pods);
     let parts = (ctx.clone(), pods.clone(), Arc::new(images::collect::Collector::default()));
     scope.supervise_with("log rotation", parts.clone(), |(ctx, pods, _)| {
         Box::pin(logs::rotate::run(ctx.clone(), pods.clone()))
@@ -237,7 +247,9 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     let Startup { config, facts, client, cache, recorder, clock, pressures, .. } = startup;
     let paths = config.paths();
     let cgroups = Cgroups::detect(&paths.cgroup, cgroup_driver(config, &cri).await);
-    let runtime_name = cri.version("v1").await.map_or_else(|_| "containerd".to_owned(), |version| version.runtime_name);
+    let version = cri.version("v1").await.ok();
+    let runtime_name = version.as_ref().map_or("containerd", |version| &version.runtime_name).to_owned();
+    let is_old = |version: &str| ["1.5.", "1.6."].iter().any(|old| version.trim_start_matches('v').starts_with(old));
     let pull_records = PullRecords::new(&paths.kubelet);
     let now = Timestamp::from_nanos(clock.wall_nanos());
     if let Err(error) = pull_records.recover(&cri.images().await.unwrap_or_default(), now) {
@@ -257,6 +269,11 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         volume_locks: Default::default(),
         volumes_changed: Default::default(),
         volume_copies: Default::default(),
+        devices: startup.devices.clone(),
+        device_locks: Default::default(),
+        has_cdi: version.is_some_and(|version| !is_old(&version.runtime_version)),
+        cpus: config.settings.reserved_cpus.as_ref().map(devices::cpus::Cpus::read),
+        cpus_changed: Default::default(),
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),

@@ -1,8 +1,11 @@
 //! The part of the configuration that a KubeletConfiguration has upstream, or that only this kubelet reads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cgroups::amounts::LimitPolicy;
+use crate::devices::cpus::Reservation;
+use crate::devices::host::HostDevice;
 use crate::images::providers::Provider;
 use crate::pods::sysctls::SysctlPattern;
 use crate::shutdown::periods::Periods;
@@ -24,4 +27,7 @@ pub struct Settings {
     pub protects_kernel_defaults: bool,
     pub containerd: containerd::Options,
     pub shutdown: Periods,
+    pub host_devices: Vec<Arc<HostDevice>>,
+    /// `None` without the static CPU manager.
+    pub reserved_cpus: Option<Reservation>,
 }

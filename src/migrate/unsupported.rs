@@ -36,11 +36,8 @@ const VOLUME_FIELDS: &[&str] = &[
     "volumeMode",
 ];
 /// Parts of the host paths at which the source offers sockets, and their purpose.
-const SOCKETS: &[(&str, &str)] = &[
-    ("/kubelet/device-plugins", "the kubelet's interface for device plugins"),
-    ("/run/k3s/containerd", "the containerd of k3s"),
-    ("/run/k0s/containerd.sock", "the containerd of k0s"),
-];
+const SOCKETS: &[(&str, &str)] =
+    &[("/run/k3s/containerd", "the containerd of k3s"), ("/run/k0s/containerd.sock", "the containerd of k0s")];
 /// kubeadm's static pods, which skiff replaces.
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 const TRAEFIK_GROUPS: [&str; 2] = [".traefik.io", ".traefik.containo.us"];
@@ -93,9 +90,12 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
     find_traefik_objects(plan);
 
     let has_drivers = of_resource(&plan.objects, "csidrivers.storage.k8s.io").next().is_some();
-    if has_drivers && source.distribution != Distribution::Kubeadm {
-        let advice = "CSI drivers register in /var/lib/kubelet: once the source's pods are stopped and their volumes \
-                      unmounted, remove that directory on each node and restart skiff";
+    let is_for_plugins = |volume: &Tree| volume.text("hostPath.path").contains("/kubelet/device-plugins");
+    let has_plugins =
+        workloads(&plan.objects).any(|workload| workload.spec().items("volumes").iter().any(is_for_plugins));
+    if (has_drivers || has_plugins) && source.distribution != Distribution::Kubeadm {
+        let advice = "CSI drivers and device plugins register in /var/lib/kubelet: once the source's pods are stopped \
+                      and their volumes unmounted, remove that directory on each node and restart skiff";
         plan.warnings.push(advice.into());
     }
 }
@@ -165,12 +165,6 @@ impl Needs<'_> {
         spec.items("volumes").iter().for_each(|volume| self.of_volume(volume));
         workload.tree.items("spec.volumeClaimTemplates").iter().for_each(|claim| self.of_claim(claim));
 
-        for container in workload.containers() {
-            let amounts = ["resources.limits", "resources.requests"].into_iter().filter_map(|path| container.map(path));
-            for (name, _) in amounts.flatten().filter(|(name, _)| name.contains('/')) {
-                self.add(format!("a device plugin for {name}"));
-            }
-        }
         if !spec.items("resourceClaims").is_empty() {
             self.add("devices from resource claims");
         }

@@ -34,7 +34,7 @@ GUARDS = {"APIService", "LimitRange", "MutatingWebhookConfiguration", "ResourceQ
 # Resources that outlive a manifest upstream too: events expire, and StatefulSets retain their claims.
 RETAINED = {"events", "persistentvolumeclaims"}
 # The manifests replace these components.
-DISABLED = "coredns,helm-controller,local-storage,metrics-server,traefik,upgrade-controller"
+DISABLED = "coredns,helm-controller,local-storage,metrics-server,runtimes,traefik,upgrade-controller"
 
 
 class Api:

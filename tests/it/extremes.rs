@@ -197,7 +197,7 @@ fn run_kubelet(pod: &spec::Pod, now: Timestamp) {
     let paths = Paths::of("/unused".as_ref());
     let features = Default::default();
     admit::requests_of(&[pod, pod]);
-    allocate::allocate(pod.clone(), &allocate::held_by_status(pod), &[pod], &Default::default());
+    allocate::allocate(pod.clone(), &allocate::held_by_status(pod), &[pod], &Default::default(), false);
     amounts::of_pod(&pod.spec, Default::default());
     amounts::of_sandbox(&pod.spec, &features);
     sandbox::config(pod, 0, &paths, "", Default::default(), "cluster.local");
@@ -263,6 +263,7 @@ fn seen(pod: &spec::Pod, state: State, now: Timestamp) -> Seen {
         log_path: String::new(),
         user: None,
         recursive_read_only: Vec::new(),
+        devices: Default::default(),
     };
     let sandbox = Sandbox { id: "sandbox".into(), attempt: 0, is_ready: true, on_host_network: false, ips: Vec::new() };
     Seen { sandboxes: vec![sandbox], instances: pod.spec.containers.iter().map(instance).collect() }

@@ -188,8 +188,6 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     assert found == {
         "is a static pod: make it a DaemonSet": ["pods/a/vip-other", "pods/default/vip-edge"],
         "needs Traefik's custom resources": ["ingressroutes.traefik.io/a/route"],
-        "needs a device plugin for nvidia.com/gpu": ["cronjobs.batch/a/train"],
-        "needs the kubelet's interface for device plugins": ["daemonsets.apps/a/plugin"],
         "needs the runtime handler odd": ["pods/a/vpn"],
         "needs --allowed-unsafe-sysctls net.ipv4.ip_forward": ["pods/a/vpn"],
         "needs volumes of type fc": ["deployments.apps/a/web"],

@@ -164,6 +164,7 @@ const KUBELET: &[&str] = &[
     "pod-",
     "protect-kernel-defaults",
     "provider-id",
+    "reserved-cpus",
     "resolv-conf",
     "seccomp-default",
     "serialize-image-pulls",

@@ -1,5 +1,6 @@
 //! The flags for the kubelet's settings. They have upstream's names, so `--kubelet-arg` sets them too.
 
+mod devices;
 mod eviction;
 pub mod file;
 mod shutdown;
@@ -19,6 +20,7 @@ use super::values::DurationValue;
 use skiff_kubelet::cgroups::amounts::LimitPolicy;
 use skiff_kubelet::images::collect::{self, HIGH_PERCENT};
 use skiff_kubelet::images::providers::Provider;
+use skiff_kubelet::node::reserved::Reserved;
 use skiff_kubelet::pods::backoff;
 use skiff_kubelet::pods::sysctls::SysctlPattern;
 use skiff_kubelet::settings::Settings;
@@ -72,6 +74,8 @@ pub struct KubeletFlags {
     eviction: eviction::EvictionFlags,
     #[command(flatten)]
     shutdown: shutdown::ShutdownFlags,
+    #[command(flatten)]
+    devices: devices::DeviceFlags,
     #[command(flatten)]
     images: ImagePolicyFlags,
     #[command(flatten)]
@@ -135,7 +139,7 @@ struct ContainerdFlags {
 }
 
 impl KubeletFlags {
-    pub fn read(self, runs_containerd: bool, warnings: &mut Vec<String>) -> Result<Settings> {
+    pub fn read(self, runs_containerd: bool, reserved: &mut Reserved, warnings: &mut Vec<String>) -> Result<Settings> {
         let DurationValue(restart_delay_max) = self.max_container_restart_period;
         ensure!(
             (Duration::from_secs(1)..=backoff::LONGEST).contains(&restart_delay_max),
@@ -170,6 +174,8 @@ impl KubeletFlags {
             protects_kernel_defaults: self.protect_kernel_defaults,
             containerd,
             shutdown: self.shutdown.read()?,
+            host_devices: self.devices.host_devices()?,
+            reserved_cpus: self.devices.reserve_cpus(reserved)?,
         })
     }
 }

@@ -86,6 +86,7 @@ fn an_invalid_value_is_refused_with_its_file_and_field() {
         ("kind: Pod", "expected a KubeletConfiguration"),
         ("a: [", "1.conf"),
         ("evictionSoft: {memory.available: 1Gi}", "needs --eviction-soft-grace-period memory.available="),
+        ("cpuManagerPolicy: static", "needs --reserved-cpus"),
         ("imageGCLowThresholdPercent: 90", "at most --image-gc-high-threshold"),
     ] {
         let error = configured("", &[("1.conf", text)]).unwrap_err();

@@ -60,6 +60,7 @@ disabled_plugins = [
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
   image_pull_with_sync_fs = true
+  enable_cdi = true
   enable_selinux = {has_selinux}
   device_ownership_from_security_context = {has_nonroot_devices}
   enable_unprivileged_ports = true

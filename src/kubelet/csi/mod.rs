@@ -79,13 +79,10 @@ impl Drivers {
 pub async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
     let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
     if !plugin.supported_versions.iter().any(is_supported) {
-        return Err(RegisterError::Version(plugin.supported_versions.clone()));
+        return Err(RegisterError::Version(plugin.supported_versions.clone(), "1.x"));
     }
 
-    let endpoint = match plugin.endpoint.trim_start_matches("unix://") {
-        "" => socket.to_owned(),
-        path => path.into(),
-    };
+    let endpoint = plugin.endpoint_or(socket);
     let info = Connection::open(&endpoint).await?.call("/csi.v1.Node/NodeGetInfo", Empty {}, TIMEOUT).await?;
     let driver = Registered { name: plugin.name.clone(), socket: socket.to_owned(), endpoint, info };
 

@@ -21,6 +21,7 @@ use self::readiness::{ReadinessTracker, RuntimeState};
 use self::status::{Pressure, Readiness};
 use super::config::Config;
 use super::cri::Cri;
+use super::devices;
 use super::evict::pressure::Pressures;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
@@ -58,6 +59,7 @@ pub struct Node {
     pub network: NetworkFailure,
     pub obstacle: Obstacle,
     pub pressures: Arc<Pressures>,
+    pub devices: devices::Inventory,
 }
 
 /// State kept between status updates.
@@ -94,6 +96,7 @@ impl Node {
         let mut tracker = ReadinessTracker::new(was_ready, self.clock.elapsed());
         let mut ready_file = self.config.ready_file.clone();
         let mut obstacle = self.obstacle.subscribe();
+        let mut devices = self.devices.subscribe();
         let mut node_ips = self.config.node_ips.clone();
         let mut tracked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
         loop {
@@ -117,6 +120,8 @@ impl Node {
             tokio::select! {
                 () = tokio::time::sleep(period) => (),
                 Ok(()) = obstacle.changed() => (),
+                // A plugin may report all the time.
+                Ok(()) = devices.changed() => tokio::time::sleep(UNREADY_LOOK_PERIOD).await,
                 // Clients that look for the node should find it immediately.
                 Ok(()) = node_ips.changed() => (),
             }
@@ -208,12 +213,12 @@ impl Node {
                 handlers: handlers.into(),
                 has_strict_groups: tracked.has_strict_groups,
             };
-            let new = status::status(&old, parts, readiness, pressure, self.now());
+            tree.set("status", status::status(&old, parts, readiness, pressure, self.now()));
+            devices::advertise(&self.devices.borrow(), &mut tree);
             let is_due = tracked.written_at.is_none_or(|at| self.clock.elapsed() - at >= WRITE_PERIOD);
-            if !is_due && !status::says_more(&old, &new) {
+            if !is_due && !status::says_more(&old, &tree["status"]) {
                 return Ok(());
             }
-            tree.set("status", new);
             self.config.cloud.annotate(&mut tree);
             match self.client.update_status(&NODE, tree).await {
                 Ok(_) => {

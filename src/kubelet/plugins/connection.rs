@@ -67,6 +67,19 @@ impl Connection {
         let answer = tokio::time::timeout(timeout, call).await.map_err(late).flatten();
         Ok(answer.map_err(CallError::from)?.into_inner())
     }
+
+    /// Calls a method without arguments that answers for as long as the plugin runs.
+    pub async fn watch<R>(&self, method: &'static str) -> Result<tonic::Streaming<R>, CallError>
+    where
+        R: prost::Message + Default + 'static,
+    {
+        let mut client = tonic::client::Grpc::new(self.channel.clone());
+        client.ready().await.map_err(|error| Status::unavailable(ErrorChain(&error).to_string()))?;
+        let request = tonic::Request::new(Empty {});
+        let answer =
+            client.server_streaming(request, PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
+        Ok(answer.await?.into_inner())
+    }
 }
 
 impl From<Status> for CallError {

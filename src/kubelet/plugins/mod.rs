@@ -1,9 +1,11 @@
 //! Plugin registration: each socket in `plugins_registry` is asked what it is, and told whether it was accepted.
 //!
-//! A plugin is registered for as long as its socket exists. Only CSI drivers are supported.
+//! A plugin is registered for as long as its socket exists. A device plugin is for as long as it answers.
 
+mod authority;
 pub mod connection;
 pub mod layout;
+pub mod server;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,12 +17,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use tokio::net::unix::pipe::Receiver;
+use rustix::fs::inotify::WatchFlags;
 
 use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
-use crate::csi;
+use crate::{csi, devices, files};
 use skiff_base::backoff::Backoff;
 
 pub const REGISTRY: &str = "plugins_registry";
@@ -30,8 +31,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(120));
 /// Failures before the first warning.
 const QUIET_FAILURES: u32 = 5;
-/// Without inotify.
-const POLL_PERIOD: Duration = Duration::from_secs(5);
 const DEPTH_MAX: usize = 4;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -45,6 +44,15 @@ pub struct PluginInfo {
     pub endpoint: String,
     #[prost(string, repeated, tag = "4")]
     pub supported_versions: Vec<String>,
+}
+
+impl PluginInfo {
+    pub fn endpoint_or(&self, socket: &Path) -> PathBuf {
+        match self.endpoint.trim_start_matches("unix://") {
+            "" => socket.to_owned(),
+            path => path.into(),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -61,8 +69,10 @@ pub enum RegisterError {
     Call(#[from] CallError),
     #[error("skiff does not support plugins of type {0:?}")]
     Kind(String),
-    #[error("the driver supports the CSI versions {0:?}, but skiff requires 1.x")]
-    Version(Vec<String>),
+    #[error("the plugin supports the versions {0:?}, but skiff requires {1}")]
+    Version(Vec<String>, &'static str),
+    #[error("cannot offer the resource {0:?}: {1}")]
+    Resource(String, &'static str),
     #[error(transparent)]
     Node(#[from] csi::node_info::PublishError),
 }
@@ -75,10 +85,9 @@ pub async fn run(ctx: &Context) {
     let mut known: BTreeMap<PathBuf, (Identity, AbortHandle)> = BTreeMap::new();
     let mut registrations = FuturesUnordered::new();
     loop {
-        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).map_err(io::Error::from);
-        let events = events.and_then(Receiver::from_owned_fd_unchecked).ok();
+        let mut watch = files::Watch::new();
         let mut sockets = BTreeMap::new();
-        let scanned = fs::create_dir_all(&dir).and_then(|()| scan(&dir, DEPTH_MAX, events.as_ref(), &mut sockets));
+        let scanned = fs::create_dir_all(&dir).and_then(|()| scan(&dir, DEPTH_MAX, &mut watch, &mut sockets));
 
         // A directory that cannot be read says nothing about the plugins.
         if scanned.is_ok() {
@@ -97,9 +106,9 @@ pub async fn run(ctx: &Context) {
         }
 
         let mut changed = std::pin::pin!(async {
-            match events.as_ref().filter(|_| matches!(scanned, Ok(true))) {
-                Some(events) => drop(events.readable().await),
-                None => tokio::time::sleep(POLL_PERIOD).await,
+            match scanned {
+                Ok(()) => watch.changed().await,
+                Err(_) => tokio::time::sleep(TIMEOUT).await,
             }
         });
         loop {
@@ -111,16 +120,14 @@ pub async fn run(ctx: &Context) {
     }
 }
 
-/// Collects the sockets below `dir`. Returns whether `events` will report changes.
+/// Collects the sockets below `dir`.
 fn scan(
     dir: &Path,
     depth: usize,
-    events: Option<&Receiver>,
+    watch: &mut files::Watch,
     sockets: &mut BTreeMap<PathBuf, Identity>,
-) -> io::Result<bool> {
-    let flags = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE | WatchFlags::DELETE_SELF;
-    let mut is_watched = events.is_some_and(|events| inotify::add_watch(events, dir, flags).is_ok());
-
+) -> io::Result<()> {
+    watch.add(dir, WatchFlags::empty());
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let Ok(meta) = entry.metadata() else { continue };
@@ -130,10 +137,10 @@ fn scan(
         if meta.file_type().is_socket() {
             sockets.insert(entry.path(), (meta.ino(), meta.mtime(), meta.mtime_nsec()));
         } else if meta.is_dir() && depth > 0 {
-            is_watched &= scan(&entry.path(), depth - 1, events, sockets)?;
+            scan(&entry.path(), depth - 1, watch, sockets)?;
         }
     }
-    Ok(is_watched)
+    Ok(())
 }
 
 async fn register_patiently(ctx: &Context, socket: PathBuf) {
@@ -141,7 +148,8 @@ async fn register_patiently(ctx: &Context, socket: PathBuf) {
         let Err(error) = register(ctx, &socket).await else { return };
         ctx.csi_drivers.remove(&socket);
 
-        let is_hopeless = matches!(error, RegisterError::Kind(_) | RegisterError::Version(_));
+        let is_hopeless =
+            matches!(error, RegisterError::Kind(_) | RegisterError::Version(..) | RegisterError::Resource(..));
         if is_hopeless || failures == QUIET_FAILURES {
             tracing::warn!(socket = %socket.display(), %error, "cannot register a plugin");
         }
@@ -158,6 +166,9 @@ async fn register(ctx: &Context, socket: &Path) -> Result<(), RegisterError> {
 
     let result = match info.kind.as_str() {
         "CSIPlugin" => csi::register(ctx, socket, &info).await,
+        "DevicePlugin" => {
+            devices::plugins::register(ctx, &info.endpoint_or(socket), &info.name, &info.supported_versions).await
+        }
         _ => Err(RegisterError::Kind(info.kind)),
     };
 

@@ -15,14 +15,23 @@ pub struct Pending {
 }
 
 /// Returns `desired` with the resources to run it with. `allocated` is the pod with its current resources.
-pub fn allocate(asked: Pod, held: &Pod, others: &[&Pod], allocatable: &StringMap) -> (Pod, Option<Pending>) {
+/// `is_pinned`: it has or would get CPUs of its own.
+pub fn allocate(
+    asked: Pod,
+    held: &Pod,
+    others: &[&Pod],
+    allocatable: &StringMap,
+    is_pinned: bool,
+) -> (Pod, Option<Pending>) {
     let resources = |pod: &Pod| -> Vec<Resources> {
         containers(pod).map(|one| &one.resources).chain(&pod.spec.resources).cloned().collect()
     };
     if resources(&asked) == resources(held) {
         return (asked, None);
     }
-    match obstacle(&asked, others, allocatable) {
+    let pinned =
+        || Pending { reason: "Infeasible", message: "Resize is infeasible for a pod with exclusive CPUs".into() };
+    match is_pinned.then(pinned).or_else(|| obstacle(&asked, others, allocatable)) {
         Some(pending) => (with_resources(asked, held), Some(pending)),
         None => (asked, None),
     }
@@ -111,7 +120,7 @@ mod tests {
     fn what_does_not_fit_waits_or_is_refused() {
         let allocatable = StringMap::from([("cpu", "2"), ("memory", "1Gi")]);
         let run = |asked: &str| {
-            let (pod, pending) = allocate(pod(asked), &pod("500m"), &[&pod("1")], &allocatable);
+            let (pod, pending) = allocate(pod(asked), &pod("500m"), &[&pod("1")], &allocatable, false);
             (pod.spec.containers[0].resources.requests["cpu"].to_owned(), pending.map(|pending| pending.reason))
         };
         assert_eq!(run("1"), ("1".into(), None));

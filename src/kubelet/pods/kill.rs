@@ -104,6 +104,7 @@ fn message(pod: &Pod, role: Role, spec: &Container, why: Option<KillReason>) -> 
         None => return format!("Stopping container {name}"),
         Some(KillReason::LivenessFailed) => format!("{kind} {name} failed liveness probe"),
         Some(KillReason::StartupFailed) => format!("{kind} {name} failed startup probe"),
+        Some(KillReason::DeviceChanged) => format!("{kind} {name} has a device that was unplugged or changed"),
         Some(KillReason::Resized) => format!("{kind} {name} resize requires restart"),
         Some(KillReason::RestartAllContainers) => return format!("{kind} {name} is stopped to restart all containers"),
         Some(KillReason::SpecChanged) => format!("{kind} {name} definition changed"),

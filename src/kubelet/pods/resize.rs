@@ -201,6 +201,7 @@ mod tests {
             log_path: String::new(),
             user: None,
             recursive_read_only: Vec::new(),
+            devices: Default::default(),
         };
         Seen { sandboxes: Vec::new(), instances: vec![instance] }
     }

@@ -9,6 +9,7 @@ use super::make::mounts::MESSAGE_BYTES_MAX;
 use super::make::names;
 use super::seen::{Exit, Instance, Sandbox, Seen, State, User};
 use crate::cri::{Cri, CriResult};
+use crate::devices::records::Granted;
 use skiff_base::beneath;
 use skiff_object::{StringMap, Timestamp};
 
@@ -68,6 +69,7 @@ fn instance(status: ContainerStatus, sandbox_id: String) -> Instance {
         image: status.image.as_ref().map(|image| image.image.clone()).unwrap_or_default(),
         image_id: status.image_ref.clone(),
         spec_hash: annotation(names::HASH),
+        devices: Granted::of(&status.annotations),
         log_path: status.log_path,
         user: status.user.and_then(|user| user.linux).map(|linux| User {
             uid: linux.uid,

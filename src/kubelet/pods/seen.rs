@@ -1,5 +1,6 @@
 //! The state of a pod in the container runtime: its sandboxes and containers.
 
+use crate::devices::records::Granted;
 use skiff_object::Timestamp;
 
 /// Both lists are sorted, newest first.
@@ -37,6 +38,7 @@ pub struct Instance {
     pub user: Option<User>,
     /// Container paths of recursively read-only mounts.
     pub recursive_read_only: Vec<String>,
+    pub devices: Granted,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,6 +20,9 @@ use super::sources::{self, Wanted};
 use crate::cgroups::{amounts, qos::QosClass};
 use crate::context::Context;
 use crate::cri::CriError;
+use crate::devices::access::Grant;
+use crate::devices::assign::{self, DeviceError};
+use crate::devices::cpus;
 use crate::images::{Images, NoImage, PullRequest};
 use crate::spec::{Container, Pod, Role, VolumeMount};
 use crate::volumes::{self, Mounted};
@@ -39,6 +42,8 @@ const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 pub enum SandboxError {
     #[error("cannot read RuntimeClass {class:?}: {source}")]
     RuntimeClass { class: String, source: Status },
+    #[error(transparent)]
+    Device(#[from] DeviceError),
     #[error(transparent)]
     Runtime(#[from] CriError),
 }
@@ -63,10 +68,13 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
 /// Creates the pod's cgroup and log directory, then its sandbox.
 pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
     let handler = runtime_handler(ctx, pod).await?;
+    // Already now, since CNI plugins ask for the devices of a pod.
+    Box::pin(assign::ensure(ctx, pod, None)).await?;
+
     if let Some(cgroups) = &ctx.cgroups {
-        let made = cgroups
-            .make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, ctx.config.settings.limits))
-            .await;
+        let mut policy = ctx.config.settings.limits;
+        policy.ignores_cpu_limits |= ctx.cpus.is_some() && cpus::pins(pod);
+        let made = cgroups.make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, policy)).await;
         if let Err(error) = made {
             tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot limit the pod");
         }
@@ -181,7 +189,11 @@ pub async fn container(
         paths: &ctx.paths,
         has_default_seccomp: ctx.config.settings.has_default_seccomp,
     };
-    let config = make::container::config(pod, container, parts).map_err(|error| config_failed(error.to_string()))?;
+    let mut config =
+        make::container::config(pod, container, parts).map_err(|error| config_failed(error.to_string()))?;
+    let grant = Box::pin(Grant::prepare(ctx, pod, &container.name)).await;
+    grant.map_err(|error| failed(assign::REASON, error.to_string()))?.apply(&mut config);
+
     let whole = calls.lock().await;
     let id = match ctx.cri.create_container(&sandbox.id, config, sandbox_config).await {
         Ok(id) => id,
@@ -192,6 +204,7 @@ pub async fn container(
         return Err(failed("RunContainerError", error.message()));
     }
     drop(whole);
+    ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);
     match &container.lifecycle.post_start {

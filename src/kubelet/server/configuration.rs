@@ -35,6 +35,7 @@ pub fn of(ctx: &Context) -> Tree {
         "containerLogMaxFiles": settings.log_rotation.files_max,
         "containerLogMaxSize": bytes(settings.log_rotation.bytes_max),
         "cpuCFSQuota": !settings.limits.ignores_cpu_limits,
+        "cpuManagerPolicy": if ctx.cpus.is_some() { "static" } else { "none" },
         "crashLoopBackOff": { "maxContainerRestartPeriod": go_duration(settings.restart_delay_max) },
         "evictionHard": by_signal(&reserved.eviction_hard),
         "evictionMaxPodGracePeriod": eviction.soft_grace_seconds.min(i32::MAX.into()),

@@ -4,11 +4,10 @@
 //! idempotent, so after a crash or a power cut the kubelet goes on from the records, also for pods that the API no longer
 //! has. Whether other pods need a disk is read from their records too: nothing is counted in memory.
 
-use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -58,10 +57,6 @@ pub enum Progress {
     Ready,
 }
 
-/// One operation at a time for each name.
-#[derive(Default)]
-pub struct Locks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
-
 /// A hold, and the lock of its disk.
 pub struct Held {
     pub hold: Hold,
@@ -70,19 +65,6 @@ pub struct Held {
     file: PathBuf,
     pods: PathBuf,
     lock: Arc<OwnedMutexGuard<()>>,
-}
-
-impl Locks {
-    pub async fn lock(&self, name: &str) -> OwnedMutexGuard<()> {
-        let mutex = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            all.retain(|_, mutex| mutex.strong_count() > 0);
-            let mutex = all.get(name).and_then(Weak::upgrade).unwrap_or_default();
-            all.insert(name.to_owned(), Arc::downgrade(&mutex));
-            mutex
-        };
-        mutex.lock_owned().await
-    }
 }
 
 impl Hold {

@@ -3,6 +3,8 @@
 mod containment;
 mod csi;
 mod csi_driver;
+mod device_plugin;
+mod devices;
 mod images;
 mod ingress;
 mod load_balancer;
@@ -10,6 +12,7 @@ mod logs;
 mod monitoring;
 mod servers;
 mod services;
+mod settings;
 mod shutdown;
 mod site;
 mod snapshots;

@@ -37,6 +37,8 @@ impl Pods {
         let tree = node.map(|node| node.tree()).unwrap_or_default();
         let mut allocatable = self.ctx.allocatable.clone();
         let added = tree.map("status.allocatable").into_iter().flatten().filter(|(name, _)| name.contains('/'));
+        // A pod waits for devices that are missing now, instead of failing.
+        let added = added.filter(|(name, _)| !crate::devices::is_device(&self.ctx, name));
         allocatable.extend(added.map(|(name, amount)| (name.to_string(), amount.as_str().unwrap_or_default())));
 
         let active = self.active();

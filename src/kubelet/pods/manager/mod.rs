@@ -16,12 +16,13 @@ use tokio::sync::Notify;
 pub use self::pause::Paused;
 use super::plan::Eviction;
 use super::sources::Wanted;
-use super::worker::{Handle, PodUpdate, Worker};
+use super::worker::{Handle, PodUpdate, Signals, Worker};
 use super::{admit, allocate};
 use crate::cgroups::amounts::cpu_shares;
 use crate::cgroups::qos::QosClass;
 use crate::containerd::events::{self, RuntimeEvent};
 use crate::context::ContextRef;
+use crate::devices::cpus;
 use crate::images::Images;
 use crate::spec::Pod;
 use skiff_base::error::ErrorChain;
@@ -70,6 +71,7 @@ impl Pods {
         scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
         scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
         scope.supervise_with("pod cpu shares", pods.clone(), |pods| Box::pin(pods.share_cpu()));
+        scope.supervise_with("pod devices", pods.clone(), |pods| Box::pin(pods.follow_devices()));
         scope.supervise_with("pod sweep", pods.clone(), |pods| Box::pin(pods.sweep()));
         pods
     }
@@ -159,7 +161,7 @@ impl Pods {
     }
 
     /// The pods whose requests count.
-    fn active(&self) -> Vec<Arc<Pod>> {
+    pub fn active(&self) -> Vec<Arc<Pod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect()
@@ -240,8 +242,9 @@ impl Pods {
             .map(|update| update.pod)
             .collect();
         let others: Vec<&Pod> = others.iter().map(AsRef::as_ref).collect();
+        let is_pinned = self.ctx.cpus.is_some() && (cpus::pins(&before.pod) || cpus::pins(&worker.desired));
         let (pod, pending) =
-            allocate::allocate(Pod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable);
+            allocate::allocate(Pod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable, is_pinned);
         if let Some(pending) = pending.as_ref().filter(|pending| before.pending.as_ref() != Some(pending)) {
             let reason = format!("Resize{}", pending.reason);
             self.ctx.record_event(&pod, None, true, &reason, pending.message.clone());
@@ -355,6 +358,17 @@ impl Pods {
             Some(worker) => worker.handle.signals.container_ended(container_id),
             // The container may be so new that its worker does not know the ID yet.
             None => workers.values().for_each(|worker| worker.handle.signals.container_ended(container_id)),
+        }
+    }
+
+    /// Workers report the health of their devices, and stop containers whose devices have gone.
+    async fn follow_devices(&self) {
+        let mut devices = self.ctx.devices.subscribe();
+        while devices.changed().await.is_ok() {
+            let workers = self.lock();
+            let signals = workers.values().map(|worker| &worker.handle.signals);
+            let has_devices = |signals: &&Arc<Signals>| signals.seen().running().any(|one| !one.devices.ids.is_empty());
+            signals.filter(has_devices).for_each(|signals| signals.wake.notify_one());
         }
     }
 

@@ -46,6 +46,8 @@ pub enum KillReason {
     SpecChanged,
     /// Its resources have changed, and its resize policy is `RestartContainer`.
     Resized,
+    /// One of its host devices was unplugged, or has other nodes now.
+    DeviceChanged,
     /// A `RestartAllContainers` rule of another container matched.
     RestartAllContainers,
 }
@@ -117,6 +119,8 @@ pub struct Memory {
     pub resized: super::resize::ResizeReport,
     /// The machine is shutting down, so Services must stop using the pod.
     pub is_paused: bool,
+    /// `allocatedResourcesStatus` of running containers, by ID.
+    pub device_health: HashMap<String, Vec<skiff_object::Tree>>,
 }
 
 /// A failed start and its retry time.
@@ -219,11 +223,15 @@ impl<'a> Planner<'a> {
         if self.nothing_left_to_run() {
             return self.finish();
         }
-        if let Some(failure) = &self.memory.sandbox_failure
-            && self.now < failure.retry_at
-        {
-            self.out.ask_again_at = Some(failure.retry_at);
-            return;
+        if let Some(failure) = &self.memory.sandbox_failure {
+            // Other causes are only in events, as upstream.
+            if failure.waiting.reason == crate::devices::assign::REASON {
+                let containers = self.pod.spec.init_containers.iter().chain(&self.pod.spec.containers);
+                self.out.waiting.extend(containers.map(|one| (one.name.clone(), failure.waiting.clone())));
+            }
+            if self.now < failure.retry_at {
+                return self.ask_again(failure.retry_at);
+            }
         }
         if !self.seen.is_quiet() {
             self.out.steps.push(Step::KillPod { grace_seconds: self.pod.grace_seconds() });

@@ -67,6 +67,7 @@ fn seen(pod: &Pod, sandbox: &str, instances: &str) -> Seen {
             log_path: String::new(),
             user: None,
             recursive_read_only: Vec::new(),
+            devices: Default::default(),
         });
     }
     seen

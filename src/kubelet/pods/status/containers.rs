@@ -32,6 +32,7 @@ pub struct ReportedContainer {
     given: Option<Resources>,
     user: Option<User>,
     recursive_read_only: Vec<String>,
+    device_health: Vec<Tree>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -116,6 +117,7 @@ fn one(facts: &Facts, role: Role, container: &Container, first_reason: &str) -> 
         given: None,
         user: None,
         recursive_read_only: Vec::new(),
+        device_health: Vec::new(),
     };
     match seen.newest(&container.name) {
         Some(instance) => {
@@ -145,6 +147,7 @@ fn report_instance(report: &mut ReportedContainer, container: &Container, instan
     report.given = memory.resized.applied.of_container(&instance.id).cloned();
     report.user = instance.user.clone();
     report.recursive_read_only = instance.recursive_read_only.clone();
+    report.device_health = memory.device_health.get(&instance.id).cloned().unwrap_or_default();
     match &instance.state {
         State::Running { started_at } => {
             report.now = Shown::Running { since: *started_at };
@@ -274,6 +277,9 @@ pub fn to_tree(report: &ReportedContainer, container: &Container) -> Tree {
             tree["allocatedResources"] = json!(container.resources.requests);
         }
         tree["resources"] = resources(report.given.as_ref().unwrap_or(&container.resources));
+    }
+    if !report.device_health.is_empty() {
+        tree["allocatedResourcesStatus"] = report.device_health.clone().into();
     }
     if let Some(user) = &report.user {
         let mut linux = json!({ "uid": user.uid, "gid": user.gid });

@@ -25,6 +25,7 @@ fn instance(name: &str, state: State) -> Instance {
         log_path: String::new(),
         user: None,
         recursive_read_only: Vec::new(),
+        devices: Default::default(),
     }
 }
 

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::{FAILURE_PAUSE, PodUpdate, RETRY_FIRST, Worker, lock};
+use crate::devices::assign;
 use crate::logs::history;
 use crate::metrics::{FAILED_CONTAINERS, FAILED_PODS, POD_WORKER_SECONDS, STARTED_CONTAINERS, STARTED_PODS};
+use crate::pods::kill;
 use crate::pods::plan::{Failure, KillReason, Step, Steps, Waiting};
 use crate::pods::seen::{Seen, State};
-use crate::pods::{kill, start};
+use crate::pods::start::{self, SandboxError};
 use crate::probes::Probes;
 use crate::spec::Pod;
 
@@ -155,8 +157,11 @@ impl Worker {
                 let message = format!("Failed to create pod sandbox: {error}");
                 self.ctx.record_event(pod, None, true, "FailedCreatePodSandBox", message.clone());
                 let retry_at = self.ctx.now() + RETRY_FIRST * 5;
-                lock(&self.memory).sandbox_failure =
-                    Some(Failure { waiting: Waiting::new("ContainerCreating", message), retry_at });
+                let waiting = match error {
+                    SandboxError::Device(error) => Waiting::new(assign::REASON, error.to_string()),
+                    _ => Waiting::new("ContainerCreating", message),
+                };
+                lock(&self.memory).sandbox_failure = Some(Failure { waiting, retry_at });
                 false
             }
         }

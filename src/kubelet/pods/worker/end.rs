@@ -9,9 +9,14 @@ use crate::volumes::{self, mounts};
 use skiff_base::service::Scope;
 
 impl Worker {
-    /// Unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
+    /// Frees the devices, unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
     pub(super) async fn clean(&self, update: &PodUpdate, failures: u32) -> bool {
         let pod = &update.pod;
+        // Before the volumes, whose driver may hang.
+        if std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(crate::devices::records::FILE)).is_ok() {
+            self.ctx.cpus_changed.notify_one();
+        }
+
         self.volumes.lock().await.mounted.clear();
         self.ctx.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {

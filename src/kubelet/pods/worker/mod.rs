@@ -22,6 +22,7 @@ use super::seen::{Instance, Seen};
 use super::status::{self, Facts};
 use super::{resize, runtime};
 use crate::context::ContextRef;
+use crate::devices;
 use crate::images::Images;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
@@ -206,6 +207,7 @@ impl Worker {
             }
             probes.follow(&update.pod, &seen);
             lock(&self.memory).health = probes.health();
+            self.check_devices(&seen);
             let resizes = match ending {
                 None => resize::wanted(&update.pod, &seen, &mut applied),
                 Some(_) => resize::Resizes::default(),
@@ -264,6 +266,21 @@ impl Worker {
             is_cleaned = false;
             let steps = shorten(steps, &mut kill_began, self.ctx.clock.elapsed());
             self.carry_out(&update, &steps, &seen, &mut probes).await;
+        }
+    }
+
+    /// Containers whose devices are outdated are killed by the next actions.
+    fn check_devices(&self, seen: &Seen) {
+        let resources = self.ctx.devices.borrow();
+        let mut memory = lock(&self.memory);
+        memory.device_health.clear();
+        for instance in seen.running().filter(|instance| !instance.devices.ids.is_empty()) {
+            memory.device_health.insert(instance.id.clone(), devices::health(&resources, &instance.devices));
+            if devices::is_outdated(&resources, &instance.devices)
+                && let Some(health) = memory.health.get_mut(&instance.id)
+            {
+                health.failed = Some((KillReason::DeviceChanged, None));
+            }
         }
     }
 

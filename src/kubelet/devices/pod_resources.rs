@@ -1,0 +1,90 @@
+//! The PodResources API at `pod-resources/kubelet.sock`, from which exporters and CNI plugins learn who has which device.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use prost::Message;
+use tonic::Status;
+
+use super::proto::{AllocatableResources, ContainerResources, PodList, PodName, PodResources, ResourceDevices};
+use super::records::{self, Assignment};
+use super::{Resources, cpus};
+use crate::context::{Context, ContextRef};
+use crate::plugins::server;
+use crate::pods::manager::Pods;
+use crate::spec::{Container, Pod, Role};
+use skiff_base::service::Scope;
+
+struct Lister {
+    ctx: ContextRef,
+    pods: Arc<Pods>,
+}
+
+pub async fn serve(ctx: ContextRef, pods: Arc<Pods>) -> Result<(), String> {
+    server::serve(&ctx.paths.kubelet.join("pod-resources"), &Lister { ctx, pods }).await
+}
+
+impl server::Service for Lister {
+    fn answer<'a>(&'a self, method: &'a str, request: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+        let Self { ctx, pods } = self;
+        Box::pin(async move {
+            match method.strip_prefix("/v1.PodResourcesLister/") {
+                Some("List") => Ok(list(ctx, pods, None).await.encode_to_vec()),
+                Some("Get") => {
+                    let wanted: PodName = server::decode(request)?;
+                    let found = list(ctx, pods, Some(&wanted)).await;
+                    let missing = || {
+                        Status::not_found(format!("pod {} in namespace {} not found", wanted.name, wanted.namespace))
+                    };
+                    (found.pods.len() == 1).then(|| found.encode_to_vec()).ok_or_else(missing)
+                }
+                Some("GetAllocatableResources") => Ok(allocatable(ctx).encode_to_vec()),
+                _ => Err(Status::unimplemented(method)),
+            }
+        })
+    }
+}
+
+async fn list(ctx: &Context, pods: &Pods, wanted: Option<&PodName>) -> PodList {
+    let mut pods = pods.active();
+    pods.retain(|pod| wanted.is_none_or(|wanted| pod.name() == wanted.name && pod.namespace() == wanted.namespace));
+    let (paths, resources) = (ctx.paths.clone(), ctx.devices.borrow().clone());
+
+    let describe =
+        move || pods.iter().map(|pod| of_pod(pod, &records::read(&paths.pod(pod.uid())), &resources)).collect();
+    PodList { pods: Scope::blocking(describe).await }
+}
+
+fn of_pod(pod: &Pod, assignments: &[Assignment], resources: &Resources) -> PodResources {
+    let of_container = |(_, container): (Role, &Container)| {
+        let mut described = ContainerResources { name: container.name.clone(), ..Default::default() };
+        for Assignment { resource, ids, .. } in assignments.iter().filter(|it| it.container == container.name) {
+            match resource.as_str() {
+                cpus::RESOURCE => described.cpu_ids.extend(ids.iter().filter_map(|id| id.parse::<i64>().ok())),
+                name => described.devices.extend(ids.iter().map(|id| device(resources, name, id))),
+            }
+        }
+        described
+    };
+    let lasting = pod.all_containers().filter(|(role, container)| *role == Role::Main || container.is_sidecar());
+    PodResources {
+        name: pod.name().into(),
+        namespace: pod.namespace().into(),
+        containers: lasting.map(of_container).collect(),
+    }
+}
+
+fn allocatable(ctx: &Context) -> AllocatableResources {
+    let resources = ctx.devices.borrow();
+    let healthy = resources.iter().flat_map(|(name, resource)| resource.healthy().map(move |(id, _)| (name, id)));
+    AllocatableResources {
+        devices: healthy.map(|(name, id)| device(&resources, name, id)).collect(),
+        cpu_ids: ctx.cpus.iter().flat_map(cpus::Cpus::assignable).map(i64::from).collect(),
+    }
+}
+
+/// An entry for each device, as upstream has it.
+fn device(resources: &Resources, name: &str, id: &str) -> ResourceDevices {
+    let topology = resources.get(name).and_then(|resource| resource.devices.get(id)?.topology.clone());
+    ResourceDevices { resource_name: name.into(), device_ids: vec![id.into()], topology }
+}
