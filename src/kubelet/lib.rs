@@ -26,6 +26,7 @@ pub mod server;
 pub mod settings;
 pub mod shutdown;
 pub mod spec;
+pub mod static_pods;
 pub mod usage;
 pub mod volumes;
 

@@ -1,5 +1,6 @@
 //! The part of the configuration that a KubeletConfiguration has upstream, or that only this kubelet reads.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use crate::{containerd, evict, images, logs};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The folder or file with their manifests. `None` is the one in the data directory.
+    pub static_pods: Option<PathBuf>,
     pub unsafe_sysctls: Vec<SysctlPattern>,
     /// Whether containers without a seccomp profile get `RuntimeDefault`.
     pub has_default_seccomp: bool,

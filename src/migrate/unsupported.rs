@@ -85,7 +85,10 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
     }
 
     for pod in static_pods(source, plan) {
-        plan.unsupported.entry("is a static pod: make it a DaemonSet".into()).or_default().insert(pod);
+        plan.unsupported
+            .entry("is a static pod: copy its file to agent/pod-manifests on its node".into())
+            .or_default()
+            .insert(pod);
     }
     find_traefik_objects(plan);
 

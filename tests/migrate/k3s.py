@@ -186,7 +186,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
     found = migrate(root, data, "--allow-unsupported")["unsupported"]
     assert len(found.pop("needs volumes of type cephfs")) == 12
     assert found == {
-        "is a static pod: make it a DaemonSet": ["pods/a/vip-other", "pods/default/vip-edge"],
+        "is a static pod: copy its file to agent/pod-manifests on its node": ["pods/a/vip-other", "pods/default/vip-edge"],
         "needs Traefik's custom resources": ["ingressroutes.traefik.io/a/route"],
         "needs the runtime handler odd": ["pods/a/vpn"],
         "needs --allowed-unsafe-sysctls net.ipv4.ip_forward": ["pods/a/vpn"],

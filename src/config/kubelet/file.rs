@@ -64,6 +64,7 @@ const FIELDS: &[(&str, &str, Shape)] = &[
     ("shutdownGracePeriodByPodPriority", "shutdown-grace-period-by-pod-priority", Shape::Periods),
     ("shutdownGracePeriodCriticalPods", "shutdown-grace-period-critical-pods", Scalar),
     ("singleProcessOOMKill", "single-process-oom-kill", Scalar),
+    ("staticPodPath", "pod-manifest-path", Shape::File),
     ("systemReserved", "system-reserved", Pairs('=')),
 ];
 

@@ -38,6 +38,9 @@ pub struct KubeletFlags {
     /// Directory of *.conf files that override --kubelet-config [default: agent/etc/kubelet.conf.d in the data directory]
     #[arg(long, value_name = "DIR", env = "SKIFF_KUBELET_CONFIG_DIR")]
     kubelet_config_dir: Option<PathBuf>,
+    /// Folder or file with the manifests of static pods [default: agent/pod-manifests in the data directory]
+    #[arg(long, value_name = "PATH", env = "SKIFF_POD_MANIFEST_PATH")]
+    pod_manifest_path: Option<PathBuf>,
     /// Sysctls that pods may set besides the safe ones, such as net.core.somaxconn or net.ipv4.conf.*
     #[arg(long, value_name = "NAME", env = "SKIFF_ALLOWED_UNSAFE_SYSCTLS", value_delimiter = ',')]
     allowed_unsafe_sysctls: Vec<SysctlPattern>,
@@ -154,6 +157,7 @@ impl KubeletFlags {
         }
 
         Ok(Settings {
+            static_pods: self.pod_manifest_path.as_deref().map(super::absolute).transpose()?,
             unsafe_sysctls: self.allowed_unsafe_sysctls,
             has_default_seccomp: self.seccomp_default,
             restart_delay_max,

@@ -127,7 +127,7 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<Duration> {
 
 async fn hold_to_limits(ctx: &Context, pods: &Pods) {
     let mut limited = pods.evictable();
-    limited.retain(|pod| limits::has_any(pod));
+    limited.retain(|pod| limits::has_any(pod) && !pod.is_static);
     if limited.is_empty() {
         return;
     }

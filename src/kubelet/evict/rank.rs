@@ -55,7 +55,7 @@ pub fn order<'a, 'b>(candidates: &'b [Candidate<'a>], shared: Shared) -> Vec<&'b
 }
 
 pub fn is_critical(pod: &Pod) -> bool {
-    pod.spec.priority.is_some_and(|priority| priority >= CRITICAL_PRIORITY)
+    pod.priority() >= CRITICAL_PRIORITY
 }
 
 /// The part of the eviction message about containers that exceed their requests.

@@ -17,7 +17,7 @@ pub fn victims<'a>(pod: &Pod, node: &Node<'a>) -> Vec<&'a Pod> {
 
     let is_lower = |other: &Pod| other.spec.priority.zip(pod.spec.priority).is_some_and(|(theirs, own)| theirs < own);
     let (mut candidates, mut staying): (Vec<&Pod>, Vec<&Pod>) =
-        node.others.iter().copied().partition(|other| !is_critical(other) || is_lower(other));
+        node.others.iter().copied().partition(|other| !is_critical(other) || (is_lower(other) && !other.is_static));
     if !fits(&staying) {
         return Vec::new();
     }

@@ -13,6 +13,8 @@ const ATTEMPTS_MAX: usize = 5;
 #[derive(Default)]
 pub struct Report {
     sent: Option<Tree>,
+    /// Of the object that has it. A static pod may get another mirror pod.
+    uid: String,
 }
 
 impl Report {
@@ -21,14 +23,23 @@ impl Report {
         self.sent.as_ref().map_or_else(|| api.clone(), |sent| with_others(sent, api))
     }
 
-    /// Writes `status` if it has changed. Deleted pods are ignored.
-    pub async fn send(&mut self, client: &Client, pod: &Pod, status: Tree) -> Result<(), Status> {
-        if self.sent.as_ref() == Some(&status) || (self.sent.is_none() && pod.status == status) {
+    /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it has changed. Deleted pods are ignored.
+    pub async fn send(
+        &mut self,
+        client: &Client,
+        pod: &Pod,
+        uid: &str,
+        api: &Tree,
+        status: Tree,
+    ) -> Result<(), Status> {
+        // The node controller makes the pods of an unreachable node not ready, and only the kubelet takes that back.
+        let is_sent = self.uid == uid && self.sent.as_ref() == Some(&status) && is_ready(api) == is_ready(&status);
+        if is_sent || (self.sent.is_none() && *api == status) {
             return Ok(());
         }
         for _ in 0..ATTEMPTS_MAX {
             let Some(object) = client.find(&POD, pod.namespace(), pod.name()).await? else { return Ok(()) };
-            if object.meta().uid() != pod.uid() {
+            if object.meta().uid() != uid {
                 return Ok(());
             }
             let mut tree = object.tree();
@@ -36,7 +47,7 @@ impl Report {
             tree.set("status", merged);
             match client.update_status(&POD, tree).await {
                 Ok(_) => {
-                    self.sent = Some(status);
+                    *self = Self { sent: Some(status), uid: uid.to_owned() };
                     return Ok(());
                 }
                 Err(conflict) if conflict.is(Reason::Conflict) => (),
@@ -46,6 +57,10 @@ impl Report {
         }
         Err(Status::new(Reason::Conflict, "the pod keeps changing while its status is written"))
     }
+}
+
+fn is_ready(status: &Tree) -> bool {
+    status.items("conditions").iter().any(|one| one.text("type") == "Ready" && one.text("status") == "True")
 }
 
 /// Merges the conditions of other controllers into `status`.

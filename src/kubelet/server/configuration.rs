@@ -61,6 +61,7 @@ pub fn of(ctx: &Context) -> Tree {
         "serializeImagePulls": settings.parallel_pulls_max == 1,
         "shutdownGracePeriodByPodPriority": shutdown,
         "singleProcessOOMKill": settings.limits.kills_one_process,
+        "staticPodPath": settings.static_pods.as_ref().map(|path| path.to_string_lossy()),
         "systemReserved": reserved.system,
     }})
 }

@@ -22,6 +22,9 @@ pub struct Pod {
     pub spec: PodSpec,
     /// The status in the API. Fields of other controllers are kept.
     pub status: Tree,
+    /// It comes from a file. No annotation says so, since any user could write that.
+    #[serde(skip)]
+    pub is_static: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -230,8 +233,10 @@ impl Pod {
         format!("{}_{}({})", self.name(), self.namespace(), self.uid())
     }
 
+    /// A static pod counts as critical.
     pub fn priority(&self) -> i64 {
-        self.spec.priority.unwrap_or(0)
+        let own = self.spec.priority.unwrap_or(0);
+        if self.is_static { own.max(crate::evict::rank::CRITICAL_PRIORITY) } else { own }
     }
 
     pub fn restart_policy(&self) -> RestartPolicy {

@@ -16,6 +16,7 @@ mod settings;
 mod shutdown;
 mod site;
 mod snapshots;
+mod static_pods;
 
 use site::{IMAGE, Site};
 

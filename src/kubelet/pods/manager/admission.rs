@@ -32,8 +32,10 @@ impl Pods {
     }
 
     fn admit(&self, pod: &Pod, node: Option<&ObjectRef>) -> Result<(), Waiting> {
-        let (labels, spec) = node
-            .map_or_else(Default::default, |node| (node.meta().labels.clone(), node.view::<view::Node>().spec.clone()));
+        // Static pods start before the Node is known.
+        let configured = || crate::node::status::labels(&self.ctx.config).into_iter().collect();
+        let labels = node.map_or_else(configured, |node| node.meta().labels.clone());
+        let spec = node.map(|node| node.view::<view::Node>().spec.clone()).unwrap_or_default();
         let tree = node.map(|node| node.tree()).unwrap_or_default();
         let mut allocatable = self.ctx.allocatable.clone();
         let added = tree.map("status.allocatable").into_iter().flatten().filter(|(name, _)| name.contains('/'));

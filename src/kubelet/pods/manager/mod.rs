@@ -2,6 +2,7 @@
 
 mod admission;
 mod pause;
+mod statics;
 mod sweep;
 
 use std::collections::HashMap;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 pub use self::pause::Paused;
 use super::plan::Eviction;
@@ -25,6 +27,7 @@ use crate::context::ContextRef;
 use crate::devices::cpus;
 use crate::images::Images;
 use crate::spec::Pod;
+use crate::static_pods::{self, Manifest, mirror};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Change, quarantine};
@@ -47,6 +50,10 @@ pub struct Pods {
     changed: Notify,
     /// Set while the machine shuts down.
     pauses_new: AtomicBool,
+    knows_static_pods: CancellationToken,
+    pub static_pod_ended: Notify,
+    /// Notified when static pods or their mirror pods have changed.
+    pub mirrors_changed: Notify,
 }
 
 struct WorkerEntry {
@@ -55,6 +62,8 @@ struct WorkerEntry {
     wanted: Wanted,
     /// The pod as in the API. Its worker may run it with other resources: see [`allocate`].
     desired: Arc<Pod>,
+    /// Of a static pod.
+    manifest: Option<Arc<Manifest>>,
 }
 
 impl Pods {
@@ -67,8 +76,13 @@ impl Pods {
             workers: Mutex::default(),
             changed: Notify::new(),
             pauses_new: AtomicBool::new(false),
+            knows_static_pods: CancellationToken::new(),
+            static_pod_ended: Notify::new(),
+            mirrors_changed: Notify::new(),
         });
         scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
+        scope.supervise_with("static pods", pods.clone(), |pods| Box::pin(static_pods::run(&pods.ctx, pods)));
+        scope.supervise_with("mirror pods", pods.clone(), |pods| Box::pin(mirror::run(&pods.ctx, pods)));
         scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
         scope.supervise_with("pod cpu shares", pods.clone(), |pods| Box::pin(pods.share_cpu()));
         scope.supervise_with("pod devices", pods.clone(), |pods| Box::pin(pods.follow_devices()));
@@ -104,8 +118,11 @@ impl Pods {
         updates.filter(stays).map(|update| update.pod).collect()
     }
 
-    /// Evicts a pod. Its object is kept with phase Failed.
+    /// Evicts a pod. Its object is kept with phase Failed. A static pod stays, since nothing would replace it.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
+        if pod.is_static {
+            return;
+        }
         self.ctx.record_event(pod, None, true, eviction.reason, eviction.message.clone());
         if let Some(worker) = self.lock().get(pod.uid()) {
             worker.handle.updates.send_modify(|update| update.evicted = Some(eviction));
@@ -174,7 +191,10 @@ impl Pods {
     }
 
     async fn pod_changed(self: &Arc<Self>, key: &Key, change: &Change) {
-        if let Some(object) = &change.after
+        if change.states().any(mirror::is_mirror) {
+            self.mirror_changed(key);
+        }
+        if let Some(object) = change.after.as_ref().filter(|object| !mirror::is_mirror(object))
             && let Some(pod) = self.own_pod(object)
         {
             let replaced = self.lock().values().any(|worker| worker.key == *key && uid_of(worker) != pod.uid());
@@ -212,6 +232,9 @@ impl Pods {
         let rejected = self.check_admission(&desired).await;
         if let Some(why) = &rejected {
             self.ctx.record_event(&desired, None, true, &why.reason, why.message.clone());
+            if desired.is_static {
+                tracing::warn!(pod = %desired.display(), why.message, "rejected a static pod");
+            }
         }
         let held = Arc::new(allocate::held_by_status(&desired));
         let update = PodUpdate { rejected, ..PodUpdate::of(held) };
@@ -280,20 +303,22 @@ impl Pods {
             (worker, self.clone(), key.clone(), uid.to_owned()),
             |(worker, pods, key, uid)| Box::pin(pods.run_worker(worker, key, uid)),
         );
-        workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, desired });
+        workers.insert(uid.to_owned(), WorkerEntry { handle, key: key.clone(), wanted, desired, manifest: None });
     }
 
     /// A pod that has to be skipped only loses its worker. While the API has it, nothing removes its containers or volumes.
     async fn run_worker(&self, worker: &mut Worker, key: &Key, uid: &str) {
         let object = || self.ctx.cache.snapshot().object(key).filter(|pod| pod.meta().uid() == uid).cloned();
         quarantine::guard(COMPONENT, object, pin!(worker.run())).await;
-        self.lock().remove(uid);
+        if self.lock().remove(uid).is_some_and(|worker| worker.desired.is_static) {
+            self.static_pod_ended.notify_one();
+        }
     }
 
-    /// Terminates the pods called `key`, except the one with `kept_uid`.
+    /// Terminates the pods of the API that are called `key`, except the one with `kept_uid`.
     fn gone(&self, key: &Key, kept_uid: Option<&str>) {
         for worker in self.lock().values() {
-            if worker.key == *key && kept_uid != Some(uid_of(worker).as_str()) {
+            if worker.key == *key && !worker.desired.is_static && kept_uid != Some(uid_of(worker).as_str()) {
                 worker.handle.updates.send_modify(PodUpdate::mark_gone);
             }
         }
@@ -302,7 +327,8 @@ impl Pods {
     /// Terminates the pods that were deleted while nothing followed them, after a panic.
     fn end_deleted(&self) {
         let live = self.live_uids();
-        for (_, worker) in self.lock().iter().filter(|(uid, _)| !live.contains(*uid)) {
+        for (_, worker) in self.lock().iter().filter(|(uid, worker)| !live.contains(*uid) && !worker.desired.is_static)
+        {
             worker.handle.updates.send_modify(PodUpdate::mark_gone);
         }
     }

@@ -19,6 +19,7 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(120);
 impl Pods {
     /// Terminates orphaned pods and removes orphaned directories.
     pub(super) async fn sweep(self: &Arc<Self>) {
+        self.static_pods_known().await;
         self.ctx.cache.synced().await;
         let mut drivers = self.ctx.csi_drivers.subscribe();
         loop {

@@ -29,6 +29,7 @@ use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
 use crate::probes::Probes;
 use crate::shutdown::interrupted;
 use crate::spec::Pod;
+use crate::static_pods::mirror;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_object::{Timestamp, Tree};
@@ -394,7 +395,14 @@ impl Worker {
     }
 
     async fn send(&self, report: &mut Report, pod: &Pod, status: Tree) {
-        if let Err(error) = report.send(&self.ctx.client, pod, status).await {
+        let client = &self.ctx.client;
+        let sent = if pod.is_static {
+            let Some(mirror) = mirror::of(&self.ctx.cache.snapshot(), pod).cloned() else { return };
+            report.send(client, pod, mirror.meta().uid(), &mirror.tree()["status"], status).await
+        } else {
+            report.send(client, pod, pod.uid(), &pod.status, status).await
+        };
+        if let Err(error) = sent {
             tracing::warn!(pod = %pod.display(), %error, "cannot write a pod's status");
         }
     }
