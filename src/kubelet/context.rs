@@ -44,10 +44,12 @@ pub struct Context {
     pub volumes_changed: tokio::sync::Notify,
     pub volume_copies: Arc<super::volumes::copies::Copies>,
     pub devices: super::devices::Inventory,
-    /// By resource.
+    /// By resource, and for the IDs of user namespaces.
     pub device_locks: super::locks::Locks,
     /// Whether the runtime injects CDI devices.
     pub has_cdi: bool,
+    /// Whether any handler of the runtime supports them.
+    pub has_user_namespaces: bool,
     /// `None` without the static CPU manager.
     pub cpus: Option<super::devices::cpus::Cpus>,
     /// Notified when the shared CPUs or their containers may have changed.

@@ -251,6 +251,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     let version = cri.version("v1").await.ok();
     let runtime_name = version.as_ref().map_or("containerd", |version| &version.runtime_name).to_owned();
     let is_old = |version: &str| ["1.5.", "1.6."].iter().any(|old| version.trim_start_matches('v').starts_with(old));
+    let handlers = cri.status(false).await.map(|status| status.runtime_handlers).unwrap_or_default();
     let pull_records = PullRecords::new(&paths.kubelet);
     let now = Timestamp::from_nanos(clock.wall_nanos());
     if let Err(error) = pull_records.recover(&cri.images().await.unwrap_or_default(), now) {
@@ -273,6 +274,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         devices: startup.devices.clone(),
         device_locks: Default::default(),
         has_cdi: version.is_some_and(|version| !is_old(&version.runtime_version)),
+        has_user_namespaces: handlers.iter().any(|handler| handler.features.is_some_and(|it| it.user_namespaces)),
         cpus: config.settings.reserved_cpus.as_ref().map(devices::cpus::Cpus::read),
         cpus_changed: Default::default(),
         cpu_rates: Default::default(),

@@ -171,8 +171,9 @@ impl Needs<'_> {
         if !spec.items("resourceClaims").is_empty() {
             self.add("devices from resource claims");
         }
-        if spec.flag("hostUsers") == Some(false) {
-            self.add("a user namespace");
+        // k3s and k0s bring a containerd of their own, and the machine's may be older.
+        if spec.flag("hostUsers") == Some(false) && self.node.runtime_handlers.is_some() {
+            self.add("a user namespace: make sure that containerd 2 is installed");
         }
         for sysctl in spec.items("securityContext.sysctls") {
             let name = sysctl.text("name");

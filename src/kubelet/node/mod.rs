@@ -68,7 +68,7 @@ struct StatusState {
     images: Vec<k8s_cri::v1::Image>,
     images_at: Option<Duration>,
     runtime_version: String,
-    handlers: Vec<String>,
+    handlers: Vec<Tree>,
     has_strict_groups: bool,
     written_at: Option<Duration>,
     was_ready: Option<bool>,
@@ -179,7 +179,7 @@ impl Node {
             && let Ok(version) = cri.version("v1").await
         {
             tracked.runtime_version = format!("{}://{}", version.runtime_name, version.runtime_version);
-            tracked.handlers = answer.runtime_handlers.iter().map(|handler| handler.name.clone()).collect();
+            tracked.handlers = answer.runtime_handlers.iter().map(status::handler).collect();
         }
         tracked.has_strict_groups =
             answer.features.as_ref().is_some_and(|features| features.supplemental_groups_policy);
@@ -203,14 +203,13 @@ impl Node {
             };
             let mut tree = object.tree();
             let old = tree.at("status").cloned().unwrap_or_default();
-            let handlers: Vec<Tree> = tracked.handlers.iter().map(|name| json!({ "name": name })).collect();
             let parts = status::Parts {
                 config: &self.config,
                 capacity: json!(self.facts.capacity()),
                 allocatable: json!(self.config.reserved.allocatable(&self.facts)),
                 info: facts::node_info(&tracked.runtime_version, &self.config.version),
                 images: &tracked.images,
-                handlers: handlers.into(),
+                handlers: tracked.handlers.clone().into(),
                 has_strict_groups: tracked.has_strict_groups,
             };
             tree.set("status", status::status(&old, parts, readiness, pressure, self.now()));

@@ -102,6 +102,13 @@ pub fn status(old: &Tree, parts: Parts, readiness: &Readiness, pressure: Pressur
     status
 }
 
+/// An entry of `runtimeHandlers`.
+pub fn handler(handler: &k8s_cri::v1::RuntimeHandler) -> Tree {
+    let features = handler.features.unwrap_or_default();
+    let features = json!({ "recursiveReadOnlyMounts": features.recursive_read_only_mounts, "userNamespaces": features.user_namespaces });
+    json!({ "name": handler.name, "features": features })
+}
+
 /// Removes empty lists, as the API server does. Otherwise each comparison would find a difference.
 fn set_list(status: &mut Tree, field: &str, list: Tree) {
     match list.as_array() {

@@ -3,6 +3,7 @@
 use super::make::security::needs_apparmor;
 use super::plan::Waiting;
 use super::sysctls::{self, SysctlPattern};
+use super::user_namespace::UserNamespaceError;
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
 use crate::evict::rank::is_critical;
@@ -28,6 +29,8 @@ pub struct Node<'a> {
     pub has_apparmor: bool,
     /// Whether the runtime supports `supplementalGroupsPolicy: Strict`.
     pub has_strict_groups: bool,
+    /// Whether any handler of the runtime supports them.
+    pub has_user_namespaces: bool,
 }
 
 /// The reason for pods whose node selector or affinity does not match.
@@ -46,16 +49,12 @@ const FOREIGN: &[Foreign] = &[
         "PodOSNotSupported",
         "Failed to admit pod as the OS field doesn't match node OS",
     ),
-    (|pod| pod.spec.host_users == Some(false), "UserNamespacesNotSupported", NO_USER_NAMESPACES),
     (
         |pod| !pod.spec.resource_claims.is_empty(),
         "ResourceClaimsNotSupported",
         "this node has no drivers for `spec.resourceClaims`",
     ),
 ];
-
-/// Without a user namespace, root in the pod would be root on the node.
-pub const NO_USER_NAMESPACES: &str = "can't set `spec.hostUsers: false`, this node does not support user namespaces";
 
 /// Checks in upstream's order. `Err` is the status of the rejected pod.
 pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
@@ -64,6 +63,10 @@ pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
     }
     if let Some((_, reason, message)) = FOREIGN.iter().find(|(is_it, ..)| is_it(pod)) {
         return Err(Waiting::new(*reason, *message));
+    }
+    // Without a user namespace, root in the pod would be root on the node.
+    if !node.has_user_namespaces && pod.spec.host_users == Some(false) {
+        return Err(Waiting::new("UserNamespacesNotSupported", UserNamespaceError::Unsupported.to_string()));
     }
     if !node.has_strict_groups && pod.spec.security_context.supplemental_groups_policy.as_deref() == Some("Strict") {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
@@ -185,6 +188,7 @@ impl Node<'_> {
             pressure: Pressure::default(),
             has_apparmor: false,
             has_strict_groups: false,
+            has_user_namespaces: false,
         }
     }
 }

@@ -22,4 +22,5 @@ pub mod sources;
 pub mod start;
 pub mod status;
 pub mod sysctls;
+pub mod user_namespace;
 pub mod worker;

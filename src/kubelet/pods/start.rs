@@ -3,10 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use k8s_cri::v1::PodSandboxConfig;
+use k8s_cri::v1::{PodSandboxConfig, RuntimeHandlerFeatures};
 use tokio::sync::Mutex;
 
-use super::admit;
 use super::env;
 use super::env_file;
 use super::hooks;
@@ -17,6 +16,7 @@ use super::make::{self, hosts};
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
 use super::sources::{self, Wanted};
+use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::{amounts, qos::QosClass};
 use crate::context::Context;
 use crate::cri::CriError;
@@ -45,11 +45,13 @@ pub enum SandboxError {
     #[error(transparent)]
     Device(#[from] DeviceError),
     #[error(transparent)]
+    UserNamespace(#[from] UserNamespaceError),
+    #[error(transparent)]
     Runtime(#[from] CriError),
 }
 
 /// The CRI configuration of the pod's sandbox.
-pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
+pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32, users: Option<Mapping>) -> PodSandboxConfig {
     let host = fs::read_to_string(&ctx.config.host_resolv_conf).unwrap_or_default();
     let cluster = ClusterDns { servers: ctx.config.cluster_dns.clone(), domain: ctx.config.cluster_domain.clone() };
     let dns = make::resolv::dns_config(pod, &cluster, &host);
@@ -62,12 +64,14 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfi
         let (resources, overhead) = amounts::of_sandbox(&pod.spec, &ctx.cgroup_features);
         (linux.resources, linux.overhead) = (Some(resources), Some(overhead));
     }
+    users.inspect(|users| users.apply_to_sandbox(&mut config));
     config
 }
 
 /// Creates the pod's cgroup and log directory, then its sandbox.
 pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
     let handler = runtime_handler(ctx, pod).await?;
+    let users = user_namespace(ctx, pod).await?;
     // Already now, since CNI plugins ask for the devices of a pod.
     Box::pin(assign::ensure(ctx, pod, None)).await?;
 
@@ -79,7 +83,7 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
             tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot limit the pod");
         }
     }
-    let config = sandbox_config(ctx, pod, attempt);
+    let config = sandbox_config(ctx, pod, attempt, users);
     let logs = &config.log_directory;
     if let Err(error) = fs::create_dir_all(logs) {
         tracing::warn!(logs, %error, "cannot create the log directory");
@@ -105,10 +109,25 @@ async fn has_recursive_read_only(ctx: &Context, pod: &Pod, container: &Container
     if !container.volume_mounts.iter().any(asks) {
         return Ok(false);
     }
+    Ok(runtime_features(ctx, pod).await?.recursive_read_only_mounts)
+}
+
+/// `None` if the pod has the host's users.
+async fn user_namespace(ctx: &Context, pod: &Pod) -> Result<Option<Mapping>, SandboxError> {
+    if pod.spec.host_users != Some(false) {
+        return Ok(None);
+    }
+    // A runtime that does not know them would start the pod without one.
+    if !runtime_features(ctx, pod).await?.user_namespaces {
+        return Err(UserNamespaceError::Unsupported.into());
+    }
+    Ok(Some(Mapping::of(ctx, pod).await?))
+}
+
+async fn runtime_features(ctx: &Context, pod: &Pod) -> Result<RuntimeHandlerFeatures, SandboxError> {
     let handler = runtime_handler(ctx, pod).await?;
     let handlers = ctx.cri.status(false).await?.runtime_handlers;
-    let features = handlers.into_iter().find(|one| one.name == handler).and_then(|one| one.features);
-    Ok(features.is_some_and(|features| features.recursive_read_only_mounts))
+    Ok(handlers.into_iter().find(|one| one.name == handler).and_then(|one| one.features).unwrap_or_default())
 }
 
 /// Starts a container in the pod's newest sandbox.
@@ -125,8 +144,15 @@ pub async fn container(
     volumes: &Mounted,
 ) -> Result<(), Failure> {
     let Some(sandbox) = seen.sandboxes.first() else { return Ok(()) };
-    let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt);
     let name = Some(container.name.as_str());
+    let failed = |reason: &str, message: String| {
+        ctx.record_event(pod, name, true, "Failed", format!("Error: {message}"));
+        Failure { waiting: Waiting::new(reason, message), retry_at: ctx.now() + RETRY }
+    };
+    let config_failed = |message: String| failed("CreateContainerConfigError", message);
+
+    let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
+    let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
     let no_image = |missing: NoImage| {
         ctx.record_event(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
         Failure { waiting: missing.waiting, retry_at: missing.retry_at }
@@ -134,16 +160,7 @@ pub async fn container(
     let image = images.ensure(ctx, pod, PullRequest::by(container), &sandbox_config).await.map_err(no_image)?;
     let mut volumes = volumes.clone();
     volumes::image::set_up(ctx, images, pod, container, &sandbox_config, &mut volumes).await.map_err(no_image)?;
-    let failed = |reason: &str, message: String| {
-        ctx.record_event(pod, name, true, "Failed", format!("Error: {message}"));
-        Failure { waiting: Waiting::new(reason, message), retry_at: ctx.now() + RETRY }
-    };
-    let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
-    // Pods that were admitted by an earlier version keep their running containers.
-    if pod.spec.host_users == Some(false) {
-        return Err(config_failed(admit::NO_USER_NAMESPACES.into()));
-    }
     if let Some(error_message) = make::security::non_root_violation(pod, container, &image) {
         return Err(config_failed(error_message));
     }
@@ -193,6 +210,7 @@ pub async fn container(
         make::container::config(pod, container, parts).map_err(|error| config_failed(error.to_string()))?;
     let grant = Box::pin(Grant::prepare(ctx, pod, &container.name)).await;
     grant.map_err(|error| failed(assign::REASON, error.to_string()))?.apply(&mut config);
+    users.inspect(|users| users.apply_to_container(&mut config));
 
     let whole = calls.lock().await;
     let id = match ctx.cri.create_container(&sandbox.id, config, sandbox_config).await {

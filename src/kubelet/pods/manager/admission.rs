@@ -56,6 +56,7 @@ impl Pods {
             unsafe_sysctls: &self.ctx.config.settings.unsafe_sysctls,
             pressure: self.ctx.pressures.at(self.ctx.clock.elapsed()),
             has_apparmor: crate::node::facts::has_apparmor(),
+            has_user_namespaces: self.ctx.has_user_namespaces,
             has_strict_groups: has_strict_groups == Some(true),
         };
 

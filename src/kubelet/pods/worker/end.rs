@@ -2,20 +2,21 @@
 
 use super::{FAILURE_PAUSE, PodUpdate, Worker};
 use crate::logs::history;
-use crate::pods::report;
 use crate::pods::seen::Seen;
+use crate::pods::{report, user_namespace};
 use crate::spec::Pod;
 use crate::volumes::{self, mounts};
 use skiff_base::service::Scope;
 
 impl Worker {
-    /// Frees the devices, unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
+    /// Frees the devices and user IDs, unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
     pub(super) async fn clean(&self, update: &PodUpdate, failures: u32) -> bool {
         let pod = &update.pod;
         // Before the volumes, whose driver may hang.
         if std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(crate::devices::records::FILE)).is_ok() {
             self.ctx.cpus_changed.notify_one();
         }
+        let _ = std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(user_namespace::FILE));
 
         self.volumes.lock().await.mounted.clear();
         self.ctx.mounts.forget(pod.uid());

@@ -1,0 +1,154 @@
+//! User namespaces: each pod with `hostUsers: false` gets 65,536 IDs of the host that no other pod has.
+//!
+//! The range is in the file `userns` of the pod's directory, in upstream's format, so adopted pods keep theirs.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use k8s_cri::v1::{ContainerConfig, IdMapping, NamespaceMode, NamespaceOption, PodSandboxConfig, UserNamespace};
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::spec::Pod;
+use skiff_base::service::Scope;
+
+pub const FILE: &str = "userns";
+const IDS_PER_POD: u32 = 1 << 16;
+/// The administrator may set the pods' IDs apart with an entry for this user.
+const SUBORDINATE_IDS: &str = "/etc/subuid";
+const OWNER: &str = "kubelet";
+
+/// The same for users and groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Mapping {
+    host_id: u32,
+    container_id: u32,
+    length: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    uid_mappings: [Mapping; 1],
+    gid_mappings: [Mapping; 1],
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UserNamespaceError {
+    #[error(
+        "can't set `spec.hostUsers: false`, the runtime does not support user namespaces: they need containerd 2 and runc 1.2"
+    )]
+    Unsupported,
+    #[error("all IDs for user namespaces are in use: enlarge the range of {OWNER} in {SUBORDINATE_IDS}")]
+    Exhausted,
+    #[error("{}: {source}; if that file is damaged, delete its pod", path.display())]
+    Record { path: PathBuf, source: io::Error },
+}
+
+impl Mapping {
+    /// The pod's range, which is chosen at the first call.
+    pub async fn of(ctx: &Context, pod: &Pod) -> Result<Self, UserNamespaceError> {
+        let lock = ctx.device_locks.lock(FILE).await;
+        let (pods, own) = (ctx.paths.pods(), ctx.paths.pod(pod.uid()));
+        Scope::blocking(move || {
+            let _alone = lock;
+            allocate(&pods, &own, pool(&fs::read_to_string(SUBORDINATE_IDS).unwrap_or_default()))
+        })
+        .await
+    }
+
+    pub fn apply_to_sandbox(self, config: &mut PodSandboxConfig) {
+        let security = config.linux.get_or_insert_default().security_context.get_or_insert_default();
+        self.apply(security.namespace_options.get_or_insert_default());
+    }
+
+    /// Its volumes are mapped too, so their files keep the owners that they have without a user namespace.
+    pub fn apply_to_container(self, config: &mut ContainerConfig) {
+        let security = config.linux.get_or_insert_default().security_context.get_or_insert_default();
+        self.apply(security.namespace_options.get_or_insert_default());
+        for mount in &mut config.mounts {
+            (mount.uid_mappings, mount.gid_mappings) = (self.to_cri(), self.to_cri());
+        }
+    }
+
+    fn apply(self, options: &mut NamespaceOption) {
+        options.userns_options =
+            Some(UserNamespace { mode: NamespaceMode::Pod.into(), uids: self.to_cri(), gids: self.to_cri() });
+    }
+
+    fn to_cri(self) -> Vec<IdMapping> {
+        vec![IdMapping { host_id: self.host_id, container_id: self.container_id, length: self.length }]
+    }
+}
+
+/// The host's IDs for pods, in units of [`IDS_PER_POD`]. The first unit is the host's own, and the last has the invalid ID.
+fn pool(subordinate_ids: &str) -> Range<u32> {
+    let entry =
+        subordinate_ids.lines().find_map(|line| line.trim().strip_prefix(OWNER)?.strip_prefix(':')?.split_once(':'));
+    let entry = entry.and_then(|(first, count)| Some((first.parse::<u32>().ok()?, count.parse::<u32>().ok()?)));
+    let (first, count) = entry.unwrap_or((0, u32::MAX));
+    first.div_ceil(IDS_PER_POD).max(1)..first.saturating_add(count) / IDS_PER_POD
+}
+
+/// Fails if another pod's record cannot be read: its containers may have any range.
+fn allocate(pods: &Path, own: &Path, mut pool: Range<u32>) -> Result<Mapping, UserNamespaceError> {
+    if let Some(mapping) = read(own)? {
+        return Ok(mapping);
+    }
+
+    let mut taken = BTreeSet::new();
+    for dir in fs::read_dir(pods).into_iter().flatten().flatten() {
+        if let Some(Mapping { host_id, length, .. }) = read(&dir.path())? {
+            taken.extend(host_id / IDS_PER_POD..host_id.saturating_add(length).div_ceil(IDS_PER_POD));
+        }
+    }
+    let free = pool.find(|unit| !taken.contains(unit)).ok_or(UserNamespaceError::Exhausted)?;
+
+    let mapping = Mapping { host_id: free * IDS_PER_POD, container_id: 0, length: IDS_PER_POD };
+    let json = skiff_object::tree::to_tree(&Record { uid_mappings: [mapping], gid_mappings: [mapping] }).to_string();
+    let path = own.join(FILE);
+    let write = |()| skiff_base::fs::write_atomic(&path, json.as_bytes(), 0o600).map_err(|error| error.into_parts().2);
+    let written = fs::create_dir_all(own).and_then(write);
+    written.map(|()| mapping).map_err(|source| UserNamespaceError::Record { path, source })
+}
+
+fn read(pod_dir: &Path) -> Result<Option<Mapping>, UserNamespaceError> {
+    let path = pod_dir.join(FILE);
+    match fs::read(&path).and_then(|json| Ok(serde_json::from_slice::<Record>(&json)?)) {
+        Ok(record) => Ok(Some(record.uid_mappings[0])),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(source) => Err(UserNamespaceError::Record { path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_pods_have_the_same_ids() {
+        let pods = tempfile::tempdir().unwrap();
+        let first_id = |pod: &str| {
+            let allocated =
+                allocate(pods.path(), &pods.path().join(pod), pool("user:100000:65536\nkubelet:131072:131072\n"));
+            allocated.map(|mapping| mapping.host_id).map_err(|error| error.to_string())
+        };
+        assert_eq!(["a", "b", "a"].map(first_id), [Ok(131_072), Ok(196_608), Ok(131_072)]);
+        assert!(first_id("c").unwrap_err().contains("in use"));
+
+        fs::write(pods.path().join("a/userns"), "").unwrap();
+        assert!(first_id("c").unwrap_err().contains("a/userns"));
+        fs::remove_dir_all(pods.path().join("a")).unwrap();
+        assert_eq!(first_id("c"), Ok(131_072));
+    }
+
+    #[test]
+    fn no_pod_gets_the_ids_of_the_host() {
+        assert_eq!(pool(""), 1..65_535);
+        assert_eq!(pool("kubelet:1000:200000"), 1..3);
+    }
+}
