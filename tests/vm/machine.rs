@@ -1,5 +1,7 @@
 //! One emulated machine, reached through the script that runs it.
 
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -8,6 +10,8 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(300);
 /// For the storage steps. They go into the disk image when that is built.
 const PACKAGES: &str = "nfs-kernel-server,tgt,open-iscsi,e2fsprogs";
+/// The default has no USB.
+const KERNEL: &str = "amd64";
 
 pub struct Machine {
     script: PathBuf,
@@ -45,12 +49,43 @@ impl Machine {
         self.script(&["cut", &self.number]);
     }
 
+    /// Runs a command that shuts the machine down, and waits until it is off.
+    pub fn power_off(&self, command: &str) {
+        let pid = std::fs::read_to_string(self.file("pid")).unwrap();
+        // The connection may end first.
+        self.output(command);
+        let deadline = Instant::now() + PATIENCE;
+        while std::fs::read(format!("/proc/{}/cmdline", pid.trim())).is_ok_and(|line| !line.is_empty()) {
+            assert!(Instant::now() < deadline, "the machine is still on after {command}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Plugs in a USB serial adapter.
+    pub fn plug(&self) -> Adapter {
+        // The adapter is attached only while its other end is connected.
+        let adapter = Adapter(UnixStream::connect(self.file("serial")).unwrap());
+        self.script(&["plug", &self.number]);
+        adapter
+    }
+
+    pub fn unplug(&self) {
+        self.script(&["unplug", &self.number]);
+    }
+
+    /// One of the files that the script keeps for this machine.
+    fn file(&self, name: &str) -> PathBuf {
+        let dir = std::env::var_os("SKIFF_VM_DIR").map_or("/var/tmp/skiff-vm".into(), PathBuf::from);
+        dir.join(format!("{name}{}", self.number))
+    }
+
     pub fn boot(&self) {
         self.script(&["boot", &self.number]);
     }
 
     fn script(&self, args: &[&str]) -> Output {
-        let output = Command::new(&self.script).args(args).env("SKIFF_VM_PACKAGES", PACKAGES).output().unwrap();
+        let image = [("SKIFF_VM_PACKAGES", PACKAGES), ("SKIFF_VM_KERNEL", KERNEL)];
+        let output = Command::new(&self.script).args(args).envs(image).output().unwrap();
         assert!(output.status.success(), "{} {args:?}: {}", self.script.display(), said(&output));
         output
     }
@@ -99,6 +134,23 @@ impl Machine {
         for command in ["kubectl get pods,events -A -o wide", "journalctl -u skiff -n 50 --no-pager"] {
             println!("--- {command}\n{}", said(&self.output(command)));
         }
+    }
+}
+
+/// The other end of a serial line.
+pub struct Adapter(UnixStream);
+
+impl Adapter {
+    /// Repeats `line` until `work` has returned.
+    pub fn while_sending<T: Send>(&mut self, line: &str, work: impl FnOnce() -> T + Send) -> T {
+        std::thread::scope(|scope| {
+            let working = scope.spawn(work);
+            while !working.is_finished() {
+                self.0.write_all(line.as_bytes()).unwrap();
+                std::thread::sleep(Duration::from_millis(500));
+            }
+            working.join().unwrap()
+        })
     }
 }
 

@@ -10,6 +10,7 @@ mod containment;
 #[path = "../e2e/image.rs"]
 mod image;
 mod machine;
+mod node;
 mod offline;
 mod recovery;
 mod release;

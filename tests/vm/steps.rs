@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, containment, image, offline, recovery, release, storage};
+use super::{cluster, containment, image, node, offline, recovery, release, storage};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -53,6 +53,8 @@ pub const STEPS: &[(&str, Step)] = &[
     ("watchdog", containment::watchdog),
     ("hostile_clients", containment::hostile_clients),
     ("uninstall_children", containment::uninstall),
+    ("node_serial_device", node::serial_device),
+    ("node_poweroff", node::poweroff),
 ];
 
 fn install(m: &Machine) {
