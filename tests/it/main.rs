@@ -15,6 +15,7 @@ mod etcd;
 #[path = "../../src/store/tests/etcd_server.rs"]
 mod etcd_server;
 mod extremes;
+mod fields;
 mod helm;
 mod ingress;
 mod joining;

@@ -49,6 +49,10 @@ pub async fn run(
             Err(error) => Err(failed(error.to_string())),
         };
     }
+    if hook.tcp_socket.is_some() {
+        let message = "A hook cannot use tcpSocket, and does nothing: use exec, httpGet or sleep".to_owned();
+        ctx.record_event(pod, Some(&container.name), true, "UnsupportedHook", message);
+    }
     if let Some(sleep) = &hook.sleep {
         tokio::time::sleep(Duration::from_secs(sleep.seconds).min(limit)).await;
     }

@@ -277,7 +277,6 @@ pub struct GrpcAction {
 pub struct Lifecycle {
     pub post_start: Option<Handler>,
     pub pre_stop: Option<Handler>,
-    pub stop_signal: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
