@@ -6,6 +6,7 @@ mod bolt;
 mod convert;
 pub mod database;
 mod decrypt;
+pub mod devices;
 mod filter;
 pub mod images;
 mod node_passwords;

@@ -93,14 +93,16 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
     find_traefik_objects(plan);
 
     let has_drivers = of_resource(&plan.objects, "csidrivers.storage.k8s.io").next().is_some();
-    let is_for_plugins = |volume: &Tree| volume.text("hostPath.path").contains("/kubelet/device-plugins");
-    let has_plugins =
-        workloads(&plan.objects).any(|workload| workload.spec().items("volumes").iter().any(is_for_plugins));
-    if (has_drivers || has_plugins) && source.distribution != Distribution::Kubeadm {
+    if (has_drivers || has_device_plugins(&plan.objects)) && source.distribution != Distribution::Kubeadm {
         let advice = "CSI drivers and device plugins register in /var/lib/kubelet: once the source's pods are stopped \
                       and their volumes unmounted, remove that directory on each node and restart skiff";
         plan.warnings.push(advice.into());
     }
+}
+
+pub(crate) fn has_device_plugins(objects: &Objects) -> bool {
+    let is_for_plugins = |volume: &Tree| volume.text("hostPath.path").contains("/kubelet/device-plugins");
+    workloads(objects).any(|workload| workload.spec().items("volumes").iter().any(is_for_plugins))
 }
 
 /// The images that workloads name, as they spell them.

@@ -172,6 +172,7 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
         item("apps/v1", "StatefulSet", "a/db", spec=template() | {"volumeClaimTemplates": [{"spec": {"storageClassName": "remote"}}]}),
         item("apps/v1", "DaemonSet", "a/plugin", spec=template(**volume(hostPath={"path": "/var/lib/kubelet/device-plugins"}))),
         item("batch/v1", "CronJob", "a/train", spec={"jobTemplate": {"spec": template(containers=gpu)}}),
+        item("v1", "Node", "gpu", status={"capacity": {"cpu": "2", "nvidia.com/gpu": "1"}}),
         item("node.k8s.io/v1", "RuntimeClass", "odd", handler="odd"),
         item("v1", "Pod", "a/vpn", spec={"runtimeClassName": "odd", "securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward"}]}}),
         item("v1", "Pod", "a/vip-other", {"annotations": {"kubernetes.io/config.mirror": "x"}}),
@@ -183,7 +184,9 @@ def workloads_that_would_not_run_are_named(work: Path) -> None:
 
     assert "deployments.apps/a/nas-11" in skiff_fails("--allow-unsupported", "migrate", "--root", root, "-d", data).stdout
     assert not data.exists()
-    found = migrate(root, data, "--allow-unsupported")["unsupported"]
+    report = migrate(root, data, "--allow-unsupported")
+    assert [keys for why, keys in report["changed"].items() if "plugins for nvidia.com/gpu;" in why] == [["nodes//gpu"]], report
+    found = report["unsupported"]
     assert len(found.pop("needs volumes of type cephfs")) == 12
     assert found == {
         "is a static pod: copy its file to agent/pod-manifests on its node": ["pods/a/vip-other", "pods/default/vip-edge"],

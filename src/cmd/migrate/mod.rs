@@ -51,6 +51,7 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
         has_mount_options: |options| mounts::flags(options).is_ok(),
     };
     unsupported::find(&source, &node, &mut plan);
+    migrate::devices::mark_resources(&mut plan, skiff_kubelet::devices::ANNOTATION);
 
     target.adapt_flags(&mut plan)?;
     flags.skip_setting.iter().try_for_each(|name| Target::skip_setting(&mut plan, name))?;

@@ -29,7 +29,7 @@ use skiff_object::tree::json;
 use skiff_object::{Tree, TreePath};
 
 /// On the Node: the extended resources that stand for devices. Others in its status were put there by somebody else.
-const ANNOTATION: &str = "skiff.io/device-resources";
+pub const ANNOTATION: &str = "skiff.io/device-resources";
 
 /// The devices of the node, by the name of their resource.
 pub type Inventory = watch::Sender<Resources>;
