@@ -39,10 +39,14 @@ impl Signals {
             return Ok(());
         }
         notify::extend_timeout(node.delay());
-        // The init system sends SIGTERM in the course of a shutdown that has begun with SIGPWR.
-        tokio::select! {
-            () = node.stop_pods() => Ok(()),
-            _ = self.interrupt.recv() => bail!("interrupted: stopped without waiting for the pods"),
+        let mut stopping = std::pin::pin!(node.stop_pods());
+        loop {
+            tokio::select! {
+                () = &mut stopping => return Ok(()),
+                // The init system sends it in the course of a shutdown that has begun with SIGPWR.
+                _ = self.terminate.recv() => (),
+                _ = self.interrupt.recv() => bail!("interrupted: stopped without waiting for the pods"),
+            }
         }
     }
 }

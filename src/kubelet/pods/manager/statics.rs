@@ -14,6 +14,10 @@ impl Pods {
     pub async fn set_static(self: &Arc<Self>, wanted: &[Manifest], recorded: Vec<Manifest>) -> Vec<Arc<Manifest>> {
         let is_wanted = |uid: &str| wanted.iter().any(|manifest| manifest.uid() == uid);
         for manifest in recorded.iter().filter(|manifest| !is_wanted(manifest.uid())) {
+            // After a panic, the records are read again.
+            if self.lock().contains_key(manifest.uid()) {
+                continue;
+            }
             let Ok(pod) = manifest.to_pod().map(Arc::new) else { continue };
             let update = PodUpdate { is_gone: true, ..PodUpdate::of(pod.clone()) };
             self.spawn(&mut self.lock(), manifest.uid(), &manifest.key(), Wanted::default(), pod, update);
