@@ -131,8 +131,8 @@ fn the_real_binary_checks_the_machine_and_reports_when_it_is_ready() {
     m.fails(&format!("install real {flags}"), "unknown key 'tls-sna'");
     assert_eq!(m.installed_files(), "");
 
-    m.run(r"printf 'cluster-init: true\nselinux: true\n' >/etc/rancher/k3s/config.yaml");
-    assert!(m.run(&format!("install real {flags}")).contains("warning: ignoring --selinux"));
+    m.run(r"printf 'cluster-init: true\nvmodule: a=1\n' >/etc/rancher/k3s/config.yaml");
+    assert!(m.run(&format!("install real {flags}")).contains("warning: ignoring --vmodule"));
     let report = m.run(&format!("bin/skiff check server {flags}"));
     assert!(report.contains("port 6443 is in use by skiff") && report.contains("no deprecated API"), "{report}");
     m.run("kubectl --kubeconfig data/skiff.yaml get --raw /api/v1/endpoints");
