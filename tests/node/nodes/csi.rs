@@ -206,6 +206,8 @@ fn survives_a_restart_and_a_reboot(storage: &mut Storage) {
     storage.run("second", claimed("a"));
     wait_for_pod(&storage.site, "second");
     assert_eq!(storage.history("a"), "Publish");
+    let second_dir = storage.kubelet_dir().join("pods").join(field(&storage.site, "pod/second", ".metadata.uid"));
+    assert!(second_dir.exists());
 
     // A reboot leaves no mount. Meanwhile one pod was deleted.
     restart(storage, &|storage| {
@@ -216,6 +218,8 @@ fn survives_a_restart_and_a_reboot(storage: &mut Storage) {
         let history = storage.history("a");
         history.contains("Stage") && history.contains(" Publish") && history.contains("Unpublish")
     });
+    // A kubelet that is killed before it has recorded a call repeats it.
+    storage.site.wait("the deleted pod's directory to be removed", |_| !second_dir.exists());
     assert!(!storage.history("a").contains("Unstage"));
 
     restart(storage, &|storage| drop(storage.site.kubectl("delete pod a --force")));
