@@ -122,6 +122,7 @@ fn a_host_device_is_followed(site: &Site, dev: &Path) {
     wait_for_status(site, "reader", "state.waiting.reason", "DeviceUnavailable");
     plug("tty1", 7);
     site.wait("the device under another name", |site| site.exec("reader", read) == "7");
+    assert_eq!(site.kubectl("get events --field-selector=involvedObject.name=reader,reason=BackOff -o name"), "");
     site.kubectl("delete pod reader");
 }
 

@@ -93,24 +93,17 @@ impl Worker {
                     return false;
                 }
                 let mounted = self.volumes.lock().await.mounted.clone();
-                if let Some(State::Exited(exit)) = seen.newest(name).map(|last| &last.state) {
+                let (images, calls, kind) = (&self.images, &self.signals.calls, role.counted_as());
+                ctx.counts.add(&STARTED_CONTAINERS, &[kind]);
+                let started =
+                    start::container(ctx, images, calls, pod, container, *role, *attempt, seen, &mounted).await;
+
+                // The longer a device was away, the longer the container would otherwise wait after its return.
+                let lacks_device = started.as_ref().is_err_and(|failure| failure.waiting.reason == assign::REASON);
+                if !lacks_device && let Some(State::Exited(exit)) = seen.newest(name).map(|last| &last.state) {
                     lock(&self.memory).restarts.tried(name, exit.finished_at, ctx.now());
                 }
-                let (images, kind) = (&self.images, role.counted_as());
-                ctx.counts.add(&STARTED_CONTAINERS, &[kind]);
-                match start::container(
-                    ctx,
-                    images,
-                    &self.signals.calls,
-                    pod,
-                    container,
-                    *role,
-                    *attempt,
-                    seen,
-                    &mounted,
-                )
-                .await
-                {
+                match started {
                     Ok(()) => drop(lock(&self.memory).failures.remove(name)),
                     Err(failure) => {
                         ctx.counts.add(&FAILED_CONTAINERS, &[kind, &failure.waiting.reason]);
