@@ -31,7 +31,8 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
     // Slow start: if a quota rejects one create, it will reject all of them.
     let mut creates_at_once = 1;
     while let Some(step) = steps.next() {
-        if outcome.failure.is_some() && !matches!(step, Step::Status { .. }) {
+        let is_guard = matches!(step, Step::EndIfAny(_) | Step::AbortIfCacheStale { .. });
+        if outcome.failure.is_some() && !is_guard && !matches!(step, Step::Status { .. }) {
             continue;
         }
         let at_once = match step {
@@ -56,6 +57,11 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
                 Ok(held) => outcome.held.extend(held),
                 Err(failure) => outcome.failure = outcome.failure.or(Some(failure)),
             }
+        }
+
+        // What follows was planned from a stale cache, so its status is wrong too.
+        if is_guard && outcome.failure.is_some() {
+            break;
         }
     }
     outcome
@@ -217,9 +223,52 @@ fn failure(verb: &'static str, status: &Status) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use futures_util::future::BoxFuture;
+
     use super::*;
+    use skiff_base::clock::ManualClock;
+    use skiff_base::service::Scope;
+    use skiff_client::{Backend, WatchStream};
     use skiff_object::Object;
     use skiff_object::kind::POD;
+    use skiff_object::tree::json;
+    use skiff_object::{Answer, Call, User, Verb};
+
+    /// Fails every call, and notes its verb.
+    #[derive(Default)]
+    struct Unavailable(Mutex<Vec<Verb>>);
+
+    impl Backend for Unavailable {
+        fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+            self.0.lock().unwrap().push(call.verb);
+            Box::pin(async { Err(Status::internal("down")) })
+        }
+
+        fn watch(&self, _: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
+            unreachable!()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_status_is_written_after_a_failed_write_but_not_after_a_failed_check() {
+        let object = || json!({"metadata": {"namespace": "default", "name": "a"}});
+        let verbs = async |first: Step| {
+            let backend = Arc::new(Unavailable::default());
+            let client = Client::new(backend.clone(), Arc::new(User::default()), "test");
+            let recorder =
+                EventRecorder::start(&Scope::root("test"), client.clone(), ManualClock::starting_at(0), "test", "");
+            execute(&client, &recorder, vec![first, Step::Status { kind: POD.clone(), object: object() }]).await;
+            backend.0.lock().unwrap().clone()
+        };
+
+        assert_eq!(verbs(Step::Update { kind: POD.clone(), object: object() }).await, [Verb::Update, Verb::Update]);
+        assert_eq!(
+            verbs(Step::EndIfAny(vec![(POD.clone(), POD.key("default", "b"), String::new())])).await,
+            [Verb::Get]
+        );
+    }
 
     #[test]
     fn a_stale_cache_is_detected_up_to_the_given_revision() {

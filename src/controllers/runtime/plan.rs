@@ -14,7 +14,8 @@ use skiff_object::{Key, Kind, PatchKind, Reason, Revision, Tree, TreePath, View}
 /// Steps in execution order.
 ///
 /// Adjacent creates and deletes run concurrently. The first failed write aborts the plan, except for its status
-/// updates. The key is retried with backoff, and the next reconcile sees the error in [`Plan::failure`].
+/// updates; a failed check of the cache aborts those too. The key is retried with backoff, and the next reconcile sees
+/// the error in [`Plan::failure`].
 #[derive(Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
