@@ -120,7 +120,7 @@ impl Run<'_> {
                 found if test => Ok(Value::Bool(found.is_some())),
                 found if optional => Ok(Value::Optional(found.cloned().map(Arc::new))),
                 Some(found) => Ok(found.clone()),
-                None => Err(format!("no such key: {field}")),
+                None => value.default_entry().ok_or_else(|| format!("no such key: {field}")),
             },
             _ => Err("no such overload".into()),
         }
@@ -150,7 +150,7 @@ impl Run<'_> {
         match (found, optional) {
             (found, true) => Ok(Value::Optional(found.map(Arc::new))),
             (Some(found), false) => Ok(found),
-            (None, false) => Err(missing),
+            (None, false) => of.default_entry().ok_or(missing),
         }
     }
 

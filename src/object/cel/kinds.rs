@@ -216,7 +216,7 @@ fn cidr_method(net: &IpNet, name: &str, args: &[Value]) -> Option<Outcome> {
 }
 
 /// Reads a version; a lenient one may begin with `v`, lack parts and have leading zeros.
-fn semver(text: &str, lenient: bool) -> Option<Semver> {
+pub(super) fn semver(text: &str, lenient: bool) -> Option<Semver> {
     let text = if lenient { text.strip_prefix('v').unwrap_or(text) } else { text };
     let (text, _) = text.split_once('+').unwrap_or((text, ""));
     let (core, pre) = text.split_once('-').unwrap_or((text, ""));

@@ -9,6 +9,7 @@ mod authorizer;
 mod check;
 mod cost;
 mod declared;
+mod device;
 mod eval;
 mod functions;
 mod kinds;

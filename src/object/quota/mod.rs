@@ -3,6 +3,7 @@
 //! Admission computes it for one new object and the quota controller for all stored ones; both must agree. Names are
 //! those of `spec.hard`.
 
+mod devices;
 mod pods;
 mod scopes;
 
@@ -40,6 +41,7 @@ pub fn speaks_of(name: &str, resource: &str) -> bool {
         "persistentvolumeclaims" => {
             CLAIMS.contains(&name) || name.split_once(OF_CLASS).is_some_and(|(_, what)| CLAIMS.contains(&what))
         }
+        devices::CLAIMS => devices::is_limited(name),
         _ => name == resource && COUNTED.contains(&resource),
     }
 }
@@ -49,7 +51,7 @@ pub fn resource_of(name: &str) -> Option<&str> {
     if let Some(resource) = name.strip_prefix("count/") {
         return Some(resource);
     }
-    let mut known = COUNTED.iter().chain(&["pods", "services"]);
+    let mut known = COUNTED.iter().chain(&["pods", "services", devices::CLAIMS]);
     known.find(|resource| speaks_of(name, resource)).copied()
 }
 
@@ -59,6 +61,7 @@ pub fn use_of(resource: &str, object: &Tree, now: Timestamp) -> Sum {
         "pods" => pods::use_of(object, now),
         "services" => use_of_service(object),
         "persistentvolumeclaims" => use_of_claim(object),
+        devices::CLAIMS => devices::use_of(object),
         _ => Sum::new(),
     };
     used.insert(format!("count/{resource}"), Quantity::from_int(ONE));

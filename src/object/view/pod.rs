@@ -1,6 +1,7 @@
 //! Pods, as scheduler, controllers and proxies see them. The kubelet reads its own pods in full.
 
 use super::common::{Amounts, Condition, Named, Raw, Resources, condition};
+use super::dra::{ClaimName, ExtendedResourceClaim, PodResourceClaim};
 use super::placement::{Affinity, SpreadConstraint, Toleration};
 use crate::StringMap;
 use crate::time::Timestamp;
@@ -37,7 +38,7 @@ fields! {
         active_deadline_seconds: Option<i64>,
         service_account_name: String,
         volumes: Vec<PodVolume>,
-        resource_claims: Vec<Named>,
+        resource_claims: Vec<PodResourceClaim>,
     }
 
     ReadinessGate {
@@ -91,6 +92,8 @@ fields! {
         container_statuses: Vec<ContainerStatus>,
         init_container_statuses: Vec<ContainerStatus>,
         qos_class: String,
+        resource_claim_statuses: Vec<PodResourceClaim>,
+        extended_resource_claim_status: Option<Box<ExtendedResourceClaim>>,
     }
 
     PodIp {
@@ -151,6 +154,17 @@ impl Pod {
 
     pub fn priority(&self) -> i32 {
         self.spec.priority.unwrap_or(0)
+    }
+
+    /// One for each entry of `spec.resourceClaims`.
+    pub fn resource_claims(&self) -> impl Iterator<Item = ClaimName<'_>> {
+        self.spec.resource_claims.iter().map(|claim| claim.resolve(&self.status.resource_claim_statuses))
+    }
+
+    /// Including the claim for its extended resources.
+    pub fn resource_claim_names(&self) -> impl Iterator<Item = &str> {
+        let extended = self.status.extended_resource_claim_status.iter().map(|it| it.resource_claim_name.as_str());
+        self.resource_claims().filter_map(ClaimName::get).chain(extended)
     }
 }
 
