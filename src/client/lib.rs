@@ -8,6 +8,7 @@ pub mod cache;
 mod client;
 mod correlate;
 mod custom;
+pub mod devices;
 mod events;
 mod list_watch_update;
 mod metrics;

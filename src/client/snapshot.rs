@@ -120,8 +120,8 @@ impl State {
         if let Some(node) = node_of(object) {
             add(&mut self.by_node, &node, object.key());
         }
-        for relation in index::relations(object) {
-            add(&mut self.by_owner, &relation.name(), object.key());
+        for relation in relations(object) {
+            add(&mut self.by_owner, &relation, object.key());
         }
         self.by_size.add(object);
     }
@@ -136,11 +136,15 @@ impl State {
         if let Some(node) = node_of(object) {
             take(&mut self.by_node, &node, object.key());
         }
-        for relation in index::relations(object) {
-            take(&mut self.by_owner, &relation.name(), object.key());
+        for relation in relations(object) {
+            take(&mut self.by_owner, &relation, object.key());
         }
         self.by_size.remove(object);
     }
+}
+
+fn relations(object: &ObjectRef) -> impl Iterator<Item = String> {
+    index::relations(object).into_iter().map(|relation| relation.name()).chain(super::devices::relations(object))
 }
 
 fn node_of(object: &ObjectRef) -> Option<String> {

@@ -22,6 +22,7 @@ pub mod namespace;
 pub mod node;
 pub mod quota;
 pub mod replicaset;
+pub mod resource_claims;
 pub mod rootca;
 pub mod runtime;
 pub mod service_cidr;
@@ -74,6 +75,9 @@ pub static CONTROLLERS: &[&Controller] = &[
     &volumes::reclaim::CONTROLLER,
     &volumes::attach::CONTROLLER,
     &volumes::expand::CONTROLLER,
+    &resource_claims::generate::CONTROLLER,
+    &resource_claims::release::CONTROLLER,
+    &resource_claims::eviction::CONTROLLER,
     &attributes::CONTROLLER,
     &service_cidr::CONTROLLER,
     &endpoints::slices::CONTROLLER,

@@ -37,7 +37,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     match leaves_at(&pod, &no_execute(&node), snap.now()) {
         None => (),
         Some(when) if when > snap.now() => plan.again_after(when.since(snap.now()) + Duration::from_millis(10)),
-        Some(_) => evict(snap, &pod, plan),
+        Some(_) => evict(snap, &pod, Cause::NodeTaint, plan),
     }
 }
 
@@ -59,15 +59,24 @@ fn leaves_at(pod: &Pod, taints: &[Taint], now: Timestamp) -> Option<Timestamp> {
     earliest
 }
 
-fn evict(snap: &Snapshot, pod: &ObjectView<Pod>, plan: &mut Plan) {
-    let message = "Taint manager: deleting due to NoExecute taint";
-    let target = condition("DisruptionTarget", "True", "DeletionByTaintManager", message, snap.now());
+pub(crate) enum Cause {
+    NodeTaint,
+    DeviceTaint,
+}
+
+pub(crate) fn evict(snap: &Snapshot, pod: &ObjectView<Pod>, cause: Cause, plan: &mut Plan) {
+    let (manager, actor) = match cause {
+        Cause::NodeTaint => ("TaintManager", "Taint manager"),
+        Cause::DeviceTaint => ("DeviceTaintManager", "Device Taint manager"),
+    };
+    let message = format!("{actor}: deleting due to NoExecute taint");
+    let target = condition("DisruptionTarget", "True", &format!("DeletionBy{manager}"), message, snap.now());
     if pod.condition("DisruptionTarget").is_none_or(|old| !old.is_true()) {
         let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [to_tree(&target)]}});
         plan.patch_status(&POD, pod.key(), PatchKind::Strategic, body);
     }
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
-    plan.event(pod, EventType::Normal, "TaintManagerEviction", message);
+    plan.event(pod, EventType::Normal, &format!("{manager}Eviction"), message);
     plan.delete(pod, None);
 }
 
