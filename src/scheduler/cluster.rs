@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use super::devices::assumed::AssumedClaims;
 use super::info::{NodeInfo, PodInfo, PodRef};
 use super::pod_label_index::PodLabelIndex;
 use super::prebind::AssumedVolumes;
@@ -28,6 +29,7 @@ pub struct Cluster {
     /// How many nodes have each image.
     pub image_nodes: HashMap<String, i64>,
     pub assumed_volumes: AssumedVolumes,
+    pub assumed_claims: AssumedClaims,
     live_count: usize,
 }
 
@@ -43,6 +45,7 @@ impl Cluster {
             nominated: HashMap::new(),
             image_nodes: HashMap::new(),
             assumed_volumes: AssumedVolumes::default(),
+            assumed_claims: AssumedClaims::default(),
             live_count: 0,
         }
     }

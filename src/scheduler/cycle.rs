@@ -4,15 +4,19 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
-use super::framework::{CycleState, FilterFailure, SCORES};
+use super::devices::allocation::Reservation;
+use super::framework::{CycleState, FilterFailure, Rejection, SCORES};
 use super::info::{NodeInfo, PodRef};
+use super::plugins::devices;
 use super::prebind::Binding;
+use skiff_client::devices::Claim;
 
 pub enum Decision {
-    /// The claims in `bindings` must be bound before the pod is.
+    /// The claims in `bindings` must be bound, and the `reservations` written, before the pod is bound.
     Place {
         node: String,
         bindings: Vec<Binding>,
+        reservations: Vec<Reservation>,
         next_start: usize,
     },
     Refused(Diagnosis),
@@ -23,8 +27,10 @@ pub enum Decision {
 pub struct Diagnosis {
     pub total: usize,
     /// A reason that applies to all nodes.
-    pub general: Option<String>,
+    pub general: Option<Rejection>,
     pub nodes: Vec<(String, FilterFailure)>,
+    /// A ResourceClaim of the pod whose allocation is in its way.
+    pub to_deallocate: Option<Claim>,
 }
 
 /// Smaller clusters have all their nodes evaluated.
@@ -44,7 +50,7 @@ pub fn schedule(cluster: &Cluster, pod: &PodRef, start: usize, tie: u64) -> Deci
     let total = cluster.len();
     let attempt = match CycleState::new(pod, cluster) {
         Ok(attempt) => attempt,
-        Err(why) => return Decision::Refused(Diagnosis { total, general: Some(why), nodes: Vec::new() }),
+        Err(why) => return refuse(cluster, pod, Some(why), Vec::new()),
     };
     if let Some(info) = nominated_node(&attempt).filter(|info| fits(&attempt, info).is_ok()) {
         return place(&attempt, info, start);
@@ -61,16 +67,36 @@ pub fn schedule(cluster: &Cluster, pod: &PodRef, start: usize, tie: u64) -> Deci
             break;
         }
     }
+    if let Some(why) = attempt.devices.as_ref().and_then(|devices| devices.selector_error()) {
+        return refuse(cluster, pod, Some(why), Vec::new());
+    }
     match choose(&attempt, &fitting, tie) {
         Some(info) => place(&attempt, info, (start + seen) % total.max(1)),
-        None => Decision::Refused(Diagnosis { total, general: None, nodes: refused }),
+        None => refuse(cluster, pod, None, refused),
     }
 }
 
 fn place(attempt: &CycleState, info: &NodeInfo, next_start: usize) -> Decision {
     // The node has passed the filter that asks the same question.
     let bindings = info.node.as_ref().and_then(|node| attempt.volumes.bindings(attempt.cluster, node).ok());
-    Decision::Place { node: info.name.clone(), bindings: bindings.unwrap_or_default(), next_start }
+    let reservations = attempt.devices.as_ref().and_then(|devices| devices.reservations(attempt, info).ok());
+    Decision::Place {
+        node: info.name.clone(),
+        bindings: bindings.unwrap_or_default(),
+        reservations: reservations.map(|all| all.to_vec()).unwrap_or_default(),
+        next_start,
+    }
+}
+
+fn refuse(
+    cluster: &Cluster,
+    pod: &PodRef,
+    general: Option<Rejection>,
+    nodes: Vec<(String, FilterFailure)>,
+) -> Decision {
+    let by_devices = nodes.iter().filter(|(_, failure)| failure.plugin == devices::NAME);
+    let to_deallocate = devices::to_deallocate(pod, cluster, by_devices.map(|(name, _)| name.as_str()));
+    Decision::Refused(Diagnosis { total: cluster.len(), general, nodes, to_deallocate })
 }
 
 fn nominated_node<'a>(attempt: &CycleState<'a>) -> Option<&'a NodeInfo> {
@@ -110,9 +136,7 @@ impl Diagnosis {
     /// The plugins that rejected at least one node.
     pub fn plugins(&self) -> Vec<&'static str> {
         let mut names: Vec<_> = self.nodes.iter().map(|(_, failure)| failure.plugin).collect();
-        if self.general.is_some() {
-            names.push("VolumeBinding");
-        }
+        names.extend(self.general.iter().map(|rejection| rejection.plugin));
         names.sort_unstable();
         names.dedup();
         names
@@ -124,10 +148,14 @@ impl Diagnosis {
             return "no nodes available to schedule pods".into();
         }
         let why = match &self.general {
-            Some(general) => general.clone(),
+            Some(general) => general.message.clone(),
             None => histogram(self.nodes.iter().flat_map(|(_, failure)| &failure.reasons)),
         };
-        let preemption = preemption.map(|why| format!(" no new claims to deallocate, preemption: {why}"));
+        let claims = match self.to_deallocate {
+            Some(_) => "deallocation of ResourceClaim completed",
+            None => "no new claims to deallocate",
+        };
+        let preemption = preemption.map(|why| format!(" {claims}, preemption: {why}"));
         format!("0/{} nodes are available: {why}.{}", self.total, preemption.unwrap_or_default())
     }
 }

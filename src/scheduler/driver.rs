@@ -13,6 +13,8 @@ use futures_util::stream::FuturesUnordered;
 
 use super::cluster::Cluster;
 use super::cycle::{Decision, Diagnosis, schedule};
+use super::devices::allocation::Reservation;
+use super::devices::write::Writer;
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
@@ -24,8 +26,8 @@ use skiff_base::service::Scope;
 use skiff_client::volumes::{SELECTED_NODE, Volume};
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, ObjectView, quarantine};
 use skiff_object::kind::{
-    CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS,
-    VOLUME_ATTACHMENT,
+    CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, DEVICE_CLASS, DEVICE_TAINT_RULE, NODE, PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_CLAIM, RESOURCE_SLICE, STORAGE_CLASS, VOLUME_ATTACHMENT,
 };
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Pod, Reference};
@@ -62,10 +64,10 @@ enum Done {
     Bound(PodRef),
     /// The pod has to be tried again, if it still exists.
     NotBound(PodRef),
-    /// The bindings of its claims are written and in the cache, unless there is an error.
-    Reserved(Placed, Vec<Binding>, Result<(), Status>),
-    /// A scheduling failure was reported.
-    Reported,
+    /// The bindings and reservations of its claims are written and in the cache, unless there is an error.
+    Reserved(Placed, Vec<Binding>, Vec<Reservation>, Result<(), Status>),
+    /// A scheduling failure was reported, and the deallocation of this ResourceClaim has ended.
+    Reported(Option<Key>),
 }
 
 const FOLLOWED: &[&Kind] = &[
@@ -79,10 +81,11 @@ const FOLLOWED: &[&Kind] = &[
     &CSI_STORAGE_CAPACITY,
     &VOLUME_ATTACHMENT,
 ];
+const OF_DEVICES: &[&Kind] = &[&RESOURCE_CLAIM, &RESOURCE_SLICE, &DEVICE_CLASS, &DEVICE_TAINT_RULE];
 
 async fn run(context: Arc<Context>) -> Result<(), Infallible> {
     context.cache.synced().await;
-    let mut changes = context.cache.subscribe(FOLLOWED);
+    let mut changes = context.cache.subscribe(&[FOLLOWED, OF_DEVICES].concat());
     let mut state = State {
         cluster: Cluster::new(context.cache.snapshot()),
         queue: Queue::default(),
@@ -134,11 +137,16 @@ impl State {
         self.cluster.snap = context.cache.snapshot();
         let now = context.cache.elapsed();
         let mut has_volumes = false;
+        let mut has_devices = false;
         for (key, change) in updates {
             tokio::task::consume_budget().await;
             match key.resource() {
                 "nodes" => self.handle_node(&key, &change, now),
                 "pods" => self.handle_pod(&key, &change, now),
+                resource if OF_DEVICES.iter().any(|kind| kind.is(resource)) => {
+                    has_devices = true;
+                    self.review_pods_of(&key);
+                }
                 _ => {
                     has_volumes = true;
                     self.handle_storage(&key, &change);
@@ -148,24 +156,30 @@ impl State {
         if has_volumes {
             self.queue.on_event(ClusterEvent::Volumes, now);
         }
+        if has_devices {
+            self.queue.on_event(ClusterEvent::Devices, now);
+        }
     }
 
     fn handle_storage(&mut self, key: &Key, change: &Change) {
-        if PERSISTENT_VOLUME_CLAIM.is(key.resource()) {
-            self.review_pods_of(key.namespace(), key.name());
-        }
+        self.review_pods_of(key);
         for volume in change.states().filter_map(Volume::new) {
             if let Some(claim) = &volume.spec.claim_ref {
-                self.review_pods_of(&claim.namespace, &claim.name);
+                self.review_pods_of(&PERSISTENT_VOLUME_CLAIM.key(&claim.namespace, &claim.name));
             }
         }
     }
 
-    fn review_pods_of(&mut self, namespace: &str, claim: &str) {
-        if !self.waiting.is_empty() {
-            let pods = self.cluster.snap.pods_with_claim(namespace, claim);
-            self.to_review.extend(pods.iter().map(|pod| pod.key().clone()));
-        }
+    /// Does nothing unless the key is that of a claim of either kind.
+    fn review_pods_of(&mut self, key: &Key) {
+        let snap = &self.cluster.snap;
+        let pods = match key.resource() {
+            _ if self.waiting.is_empty() => return,
+            resource if PERSISTENT_VOLUME_CLAIM.is(resource) => snap.pods_with_claim(key.namespace(), key.name()),
+            resource if RESOURCE_CLAIM.is(resource) => snap.pods_with_resource_claim(key.namespace(), key.name()),
+            _ => return,
+        };
+        self.to_review.extend(pods.iter().map(|pod| pod.key().clone()));
     }
 
     /// Binds the waiting pods whose claims are bound, and requeues those whose claims will not be.
@@ -183,7 +197,7 @@ impl State {
             match placed.progress(&self.cluster, now) {
                 Progress::Waiting => self.waiting.add(placed),
                 Progress::Bound => bindings.push(self.bind(context, placed)),
-                Progress::Failed(why) => self.give_up(context, &placed.pod, &why),
+                Progress::Failed(why) => self.give_up(context, &placed, &why),
             }
         }
         bindings
@@ -195,8 +209,11 @@ impl State {
     }
 
     /// Frees the place of a pod whose claims were not bound.
-    fn give_up(&mut self, context: &Context, pod: &PodRef, why: &str) {
-        let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");
+    fn give_up(&mut self, context: &Context, Placed { pod, claims, .. }: &Placed, why: &str) {
+        let message = match claims.iter().any(|claim| RESOURCE_CLAIM.is(claim.resource())) {
+            true => format!("waiting for the pod's claims: {why}"),
+            false => format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}"),
+        };
         context.record_event(ObjectEvent::warning(reference(pod), "FailedScheduling", message), "Scheduling");
         self.finish(context, Done::NotBound(pod.clone()));
         self.queue.on_event(ClusterEvent::PodGone, context.cache.elapsed());
@@ -244,7 +261,9 @@ impl State {
             return; // its binding is in flight
         }
         let changed = before.is_some_and(|before| {
-            before.meta().generation != pod.meta().generation || before.meta().labels != pod.meta().labels
+            before.meta().generation != pod.meta().generation
+                || before.meta().labels != pod.meta().labels
+                || before.status.resource_claim_statuses != pod.status.resource_claim_statuses
         });
         // Only pods that wait can be skipped. Those on nodes take room, whatever they have crashed.
         let Some(_working) = quarantine::enter(COMPONENT, pod.object()) else { return self.queue.remove(key) };
@@ -261,20 +280,26 @@ impl State {
         let took = context.cache.elapsed() - started;
         metrics::ALGORITHM_SECONDS.with(&[]).observe(took);
         match decision {
-            Decision::Place { node, bindings, next_start } => {
+            Decision::Place { node, bindings, reservations, next_start } => {
                 self.start = next_start;
                 self.cluster.denominate(pod.uid());
                 self.cluster.assume(pod.clone(), &node);
 
-                let claims = bindings.iter().map(|binding| binding.claim().key().clone()).collect();
+                let volumes = bindings.iter().map(|binding| binding.claim().key());
+                let claims = volumes.chain(reservations.iter().map(|it| &it.key)).cloned().collect();
                 let placed = Placed { pod, node, started, claims };
-                if bindings.is_empty() {
+                if placed.claims.is_empty() && placed.pod.pod.status.extended_resource_claim_status.is_none() {
                     return self.bind(context, placed);
                 }
+
                 self.cluster.assumed_volumes.assume(&bindings, &placed.node);
+                self.cluster.assumed_claims.assume(&reservations);
                 Box::pin(async move {
-                    let result = context.reserve(&bindings, &placed.node).await;
-                    Done::Reserved(placed, bindings, result)
+                    let mut result = context.devices().reserve(&placed.pod.pod, &reservations).await;
+                    if result.is_ok() {
+                        result = context.reserve(&bindings, &placed.node).await;
+                    }
+                    Done::Reserved(placed, bindings, reservations, result)
                 })
             }
             Decision::Refused(diagnosis) => {
@@ -283,6 +308,9 @@ impl State {
                 let preemption = preempt::find(&self.cluster, &pod, &diagnosis);
                 if let Ok(found) = &preemption {
                     self.cluster.nominate(pod.clone(), &found.node);
+                }
+                if let Some(claim) = &diagnosis.to_deallocate {
+                    self.cluster.assumed_claims.begin_deallocation(claim.key());
                 }
                 Box::pin(context.refuse(pod, diagnosis, preemption))
             }
@@ -297,19 +325,29 @@ impl State {
                     self.queue.retry(pod.pod.key(), context.cache.elapsed());
                 }
             }
-            Done::Reserved(placed, bindings, result) => {
+            Done::Reserved(placed, bindings, reservations, result) => {
                 self.cluster.snap = context.cache.snapshot();
                 self.cluster.assumed_volumes.forget(&bindings);
-                let claims = placed.claims.clone();
+                self.cluster.assumed_claims.forget(&reservations);
+                if reservations.iter().any(|reservation| reservation.allocation.is_some()) {
+                    self.queue.on_event(ClusterEvent::Devices, context.cache.elapsed());
+                }
+
+                // Other pods may have relied on these bindings.
+                placed.claims.iter().for_each(|claim| self.review_pods_of(claim));
+                self.to_review.push(placed.pod.pod.key().clone());
                 match result {
                     Ok(()) if self.cluster.is_placed(placed.pod.uid()) => self.waiting.add(placed),
                     Ok(()) => (),
-                    Err(status) => self.give_up(context, &placed.pod, &status.message),
+                    Err(status) => self.give_up(context, &placed, &status.message),
                 }
-                // Other pods may have relied on these bindings.
-                claims.iter().for_each(|claim| self.review_pods_of(claim.namespace(), claim.name()));
             }
-            Done::Reported => (),
+            Done::Reported(None) => (),
+            Done::Reported(Some(claim)) => {
+                self.cluster.snap = context.cache.snapshot();
+                self.cluster.assumed_claims.end_deallocation(&claim);
+                self.queue.on_event(ClusterEvent::Devices, context.cache.elapsed());
+            }
         }
     }
 
@@ -329,6 +367,10 @@ fn is_ours(pod: &Pod) -> bool {
 }
 
 impl Context {
+    fn devices(&self) -> Writer<'_> {
+        Writer { client: &self.client, cache: &self.cache, rand: &*self.rand }
+    }
+
     async fn bind(&self, pod: PodRef, node: String, started: Duration, first_attempt: Duration) -> Done {
         let (namespace, name) = (pod.pod.namespace(), pod.pod.name());
         let binding = json!({
@@ -389,7 +431,12 @@ impl Context {
                 }
             }
         }
-        Done::Reported
+        if let Some(claim) = &diagnosis.to_deallocate
+            && let Err(status) = self.devices().deallocate(&pod.pod, claim).await
+        {
+            tracing::info!(claim = %claim.key(), %status, "cannot deallocate a ResourceClaim");
+        }
+        Done::Reported(diagnosis.to_deallocate.map(|claim| claim.key().clone()))
     }
 
     async fn set_unschedulable(&self, pod: &PodRef, message: &str, node: Option<&str>) -> Result<(), Status> {

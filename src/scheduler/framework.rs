@@ -1,10 +1,11 @@
 //! The tables of filter and score plugins.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 
 use super::cluster::Cluster;
 use super::info::{NodeInfo, PodRef};
-use super::plugins::{affinity, basic, images, resources, spread, volumes};
+use super::plugins::{affinity, basic, devices, images, resources, spread, volumes};
 
 /// State that plugins compute once per pod, before evaluating nodes.
 pub struct CycleState<'a> {
@@ -13,6 +14,14 @@ pub struct CycleState<'a> {
     pub spread: spread::Required,
     pub affinity: affinity::Required,
     pub volumes: volumes::PodClaims,
+    pub devices: Option<Rc<devices::PodDevices>>,
+}
+
+/// Why a pod is unschedulable regardless of the nodes.
+#[derive(Debug)]
+pub struct Rejection {
+    pub plugin: &'static str,
+    pub message: String,
 }
 
 /// Why a node is infeasible.
@@ -69,9 +78,11 @@ pub enum ClusterEvent {
     PodPlaced,
     PodGone,
     Volumes,
+    /// A ResourceClaim, ResourceSlice, DeviceClass or DeviceTaintRule has changed.
+    Devices,
 }
 
-use ClusterEvent::{NodeAllocatable, NodeAppeared, NodeLabels, NodeTaints, PodGone, PodPlaced, Volumes};
+use ClusterEvent::{Devices, NodeAllocatable, NodeAppeared, NodeLabels, NodeTaints, PodGone, PodPlaced, Volumes};
 
 /// In execution order. The first rejection is reported.
 pub static FILTERS: &[Filter] = &[
@@ -80,7 +91,11 @@ pub static FILTERS: &[Filter] = &[
     Filter { name: "TaintToleration", fits: basic::is_tolerated, helped_by: &[NodeAppeared, NodeTaints] },
     Filter { name: "NodeAffinity", fits: basic::is_selected, helped_by: &[NodeAppeared, NodeLabels] },
     Filter { name: "NodePorts", fits: basic::has_ports, helped_by: &[NodeAppeared, PodGone] },
-    Filter { name: "NodeResourcesFit", fits: resources::fits, helped_by: &[NodeAppeared, NodeAllocatable, PodGone] },
+    Filter {
+        name: "NodeResourcesFit",
+        fits: resources::fits,
+        helped_by: &[NodeAppeared, NodeAllocatable, PodGone, Devices],
+    },
     Filter { name: "VolumeRestrictions", fits: volumes::is_only_user, helped_by: &[NodeAppeared, Volumes, PodGone] },
     Filter { name: "NodeVolumeLimits", fits: volumes::is_within_limits, helped_by: &[NodeAppeared, Volumes, PodGone] },
     Filter { name: "VolumeBinding", fits: volumes::reaches, helped_by: &[NodeAppeared, NodeLabels, Volumes, PodGone] },
@@ -95,6 +110,11 @@ pub static FILTERS: &[Filter] = &[
         fits: affinity::is_welcome,
         helped_by: &[NodeAppeared, NodeLabels, PodPlaced, PodGone],
     },
+    Filter {
+        name: devices::NAME,
+        fits: devices::has_devices,
+        helped_by: &[NodeAppeared, NodeLabels, NodeAllocatable, Devices],
+    },
 ];
 
 pub static SCORES: &[Score] = &[
@@ -104,18 +124,21 @@ pub static SCORES: &[Score] = &[
     Score { name: "NodeResourcesBalancedAllocation", weight: 1, rate: resources::best_balanced },
     Score { name: "PodTopologySpread", weight: 2, rate: spread::most_spread },
     Score { name: "InterPodAffinity", weight: 2, rate: affinity::best_affinity },
+    Score { name: devices::NAME, weight: 2, rate: devices::most_preferred },
     Score { name: "ImageLocality", weight: 1, rate: images::most_present },
 ];
 
 impl<'a> CycleState<'a> {
-    /// Fails with a user-facing message if the pod is unschedulable regardless of the nodes.
-    pub fn new(pod: &'a PodRef, cluster: &'a Cluster) -> Result<Self, String> {
+    pub fn new(pod: &'a PodRef, cluster: &'a Cluster) -> Result<Self, Rejection> {
+        let by_volumes = |message| Rejection { plugin: "VolumeBinding", message };
+        let by_devices = |error: devices::ClaimError| Rejection { plugin: devices::NAME, message: error.to_string() };
         Ok(Self {
             pod,
             cluster,
             spread: spread::Required::of(pod, cluster),
             affinity: affinity::Required::of(pod, cluster),
-            volumes: volumes::PodClaims::of(pod, cluster)?,
+            volumes: volumes::PodClaims::of(pod, cluster).map_err(by_volumes)?,
+            devices: devices::PodDevices::of(pod, cluster).map_err(by_devices)?,
         })
     }
 

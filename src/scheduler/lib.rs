@@ -2,11 +2,12 @@
 //!
 //! [`cluster`] is the incrementally updated cache. [`cycle`] is one pure scheduling cycle over the plugins in
 //! [`framework`]. [`preempt`] finds victims when a cycle fails. [`queue`] orders pending pods. [`prebind`] holds those
-//! that wait for volumes. [`driver`] connects them to the API.
+//! that wait for volumes or [`devices`]. [`driver`] connects them to the API.
 
 mod amounts;
 pub mod cluster;
 pub mod cycle;
+pub mod devices;
 mod driver;
 pub mod framework;
 pub mod info;

@@ -1,4 +1,4 @@
-//! Pods that have a node and wait for their claims to be bound.
+//! Pods that have a node and wait for their claims to be bound, or their devices to be ready.
 //!
 //! Such a pod is assumed on its node. Otherwise other pods could fill the only node on which its new volume is.
 
@@ -6,10 +6,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::cluster::Cluster;
+use super::devices::readiness;
 use super::info::PodRef;
 use skiff_client::volumes::{Claim, Volume, matching};
-use skiff_object::Key;
-use skiff_object::view::{PersistentVolume, PersistentVolumeClaim};
+use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, ResourceClaim};
+use skiff_object::{Key, View};
 
 /// After this, a pod gives up its place and is scheduled again.
 const BIND_TIMEOUT: Duration = Duration::from_secs(600);
@@ -42,6 +43,7 @@ pub struct Placed {
     pub node: String,
     /// When its scheduling cycle began.
     pub started: Duration,
+    /// PersistentVolumeClaims and ResourceClaims.
     pub claims: Vec<Key>,
 }
 
@@ -122,6 +124,12 @@ impl Placed {
         let Some(node) = cluster.node(&self.node).and_then(|info| info.node.as_ref()) else {
             return Progress::Failed(format!("node {:?} no longer exists", self.node));
         };
+        if key.resource() == ResourceClaim::RESOURCE {
+            return match snap.get::<ResourceClaim>(key).filter(|claim| claim.is_reserved_for(self.pod.uid())) {
+                Some(claim) => readiness::of(&claim, cluster.now()),
+                None => Progress::Failed(format!("ResourceClaim {name:?} is no longer reserved for the pod")),
+            };
+        }
         let Some(claim) = snap.get::<PersistentVolumeClaim>(key).filter(|claim| !claim.is_deleting()) else {
             return Progress::Failed(format!("PVC {name:?} was deleted"));
         };

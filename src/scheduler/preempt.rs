@@ -92,6 +92,7 @@ fn price(attempt: &CycleState, info: &NodeInfo) -> Result<Candidate, FilterFailu
             spread: attempt.spread.clone(),
             affinity: attempt.affinity.clone(),
             volumes: attempt.volumes.clone(),
+            devices: attempt.devices.clone(),
         };
         for pod in gone {
             emptier.remove(pod.uid());

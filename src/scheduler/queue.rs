@@ -11,6 +11,7 @@ use super::framework::{ClusterEvent, FILTERS};
 use super::info::PodRef;
 use skiff_base::backoff::Backoff;
 use skiff_object::Key;
+use skiff_object::view::ClaimName;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 /// Unschedulable pods are retried after this time even without an event.
@@ -47,7 +48,7 @@ enum QueueState {
     },
     /// Being scheduled or bound.
     Out,
-    /// Has scheduling gates.
+    /// Has scheduling gates, or waits for the claims of its templates.
     Gated,
 }
 
@@ -55,7 +56,8 @@ impl Queue {
     /// Adds or updates an unscheduled pod. `retry` says whether the update may have made it schedulable.
     pub fn set(&mut self, pod: PodRef, retry: bool, now: Duration) {
         let key = pod.pod.key().clone();
-        let gated = !pod.pod.spec.scheduling_gates.is_empty();
+        let lacks_claim = pod.pod.resource_claims().any(|name| name == ClaimName::NotGeneratedYet);
+        let gated = lacks_claim || !pod.pod.spec.scheduling_gates.is_empty();
         match self.entries.get_mut(&key) {
             Some(entry) if entry.pod.uid() == pod.uid() => {
                 entry.pod = pod;

@@ -22,13 +22,18 @@ pub fn placements(situation: &str) -> String {
     for pod in snap.list::<skiff_object::view::Pod>("").into_iter().filter(|pod| !pod.is_scheduled()) {
         let info = PodInfo::new(pod);
         match schedule(&cluster, &info, 0, 0) {
-            Decision::Place { node, bindings, .. } => {
+            Decision::Place { node, bindings, reservations, .. } => {
                 output.push_str(&format!("{} → {node}\n", info.pod.name()));
                 for binding in &bindings {
                     if let Binding::Take(claim, volume) = binding {
                         output.push_str(&format!("  {} takes {}\n", claim.name(), volume.name()));
                     }
                 }
+                for device in reservations.iter().flat_map(|it| &it.allocation).flat_map(|it| &it.devices) {
+                    let share: String = device.consumed_capacity.values().map(|amount| format!(" {amount}")).collect();
+                    output.push_str(&format!("  {} takes {}{share}\n", device.request, device.device));
+                }
+                cluster.assumed_claims.assume(&reservations);
                 cluster.assumed_volumes.assume(&bindings, &node);
                 cluster.assume(info, &node);
             }
@@ -36,6 +41,9 @@ pub fn placements(situation: &str) -> String {
                 let found = preempt::find(&cluster, &info, &diagnosis);
                 let message = diagnosis.message(found.as_ref().err().map(String::as_str));
                 output.push_str(&format!("{}: {message}\n", info.pod.name()));
+                if let Some(claim) = &diagnosis.to_deallocate {
+                    output.push_str(&format!("  deallocates {}\n", claim.name()));
+                }
                 if let Ok(found) = found {
                     let mut victims: Vec<_> = found.victims.iter().map(|victim| victim.pod.name()).collect();
                     victims.sort_unstable();

@@ -2,6 +2,7 @@
 
 pub mod affinity;
 pub mod basic;
+pub mod devices;
 pub mod images;
 pub mod resources;
 pub mod spread;

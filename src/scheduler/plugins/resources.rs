@@ -22,7 +22,8 @@ pub fn fits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
     compare("cpu", want.cpu_millis, have.cpu_millis, used.cpu_millis);
     compare("memory", want.memory, have.memory, used.memory);
     compare("ephemeral-storage", want.storage, have.storage, used.storage);
-    for (name, want) in &want.others {
+    let is_claimed = |name: &str| attempt.devices.as_ref().is_some_and(|devices| devices.provides(name, info));
+    for (name, want) in want.others.iter().filter(|(name, _)| !is_claimed(name)) {
         let of = |amounts: &std::collections::BTreeMap<String, i128>| amounts.get(name).copied().unwrap_or(0);
         compare(name, *want, of(&have.others), of(&used.others));
     }

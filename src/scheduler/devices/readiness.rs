@@ -1,0 +1,41 @@
+//! Binding conditions: a driver may have to attach a device to the node before the pod is bound.
+
+use std::time::Duration;
+
+use crate::prebind::Progress;
+use skiff_client::devices::Claim;
+use skiff_object::Timestamp;
+use skiff_object::view::{AllocatedDevice, condition};
+
+/// From the allocation on.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+pub fn of(claim: &Claim, now: Timestamp) -> Progress {
+    let name = claim.name();
+    let Some(allocation) = &claim.status.allocation else {
+        return Progress::Failed(format!("ResourceClaim {name:?} was deallocated"));
+    };
+    let true_condition = |device: &AllocatedDevice, kind: &str| {
+        let mut statuses = claim.status.devices.iter();
+        let status =
+            statuses.find(|it| (&it.driver, &it.pool, &it.device) == (&device.driver, &device.pool, &device.device))?;
+        condition(&status.conditions, kind).filter(|condition| condition.is_true())
+    };
+
+    let mut is_ready = true;
+    for device in claim.devices() {
+        if let Some(failure) = device.binding_failure_conditions.iter().find_map(|kind| true_condition(device, kind)) {
+            let (reason, message) = (&failure.reason, &failure.message);
+            return Progress::Failed(format!(
+                "device binding failed: claim={name}, reason={reason}, message={message:?}"
+            ));
+        }
+        is_ready &= device.binding_conditions.iter().all(|kind| true_condition(device, kind).is_some());
+    }
+
+    match allocation.allocation_timestamp {
+        _ if is_ready => Progress::Bound,
+        Some(since) if now >= since + TIMEOUT => Progress::Failed(format!("device binding timeout: claim={name}")),
+        _ => Progress::Waiting,
+    }
+}
