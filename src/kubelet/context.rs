@@ -39,12 +39,13 @@ pub struct Context {
     /// The kubelet's directory, at the path that plugins use.
     pub plugin_root: std::path::PathBuf,
     pub csi_drivers: super::csi::Drivers,
+    pub dra_drivers: super::dra::drivers::Drivers,
     pub volume_locks: super::locks::Locks,
     /// Notified when the volumes in use have changed.
     pub volumes_changed: tokio::sync::Notify,
     pub volume_copies: Arc<super::volumes::copies::Copies>,
     pub devices: super::devices::Inventory,
-    /// By resource, and for the IDs of user namespaces.
+    /// By resource, by the UID of a ResourceClaim, and for the IDs of user namespaces.
     pub device_locks: super::locks::Locks,
     /// Whether the runtime injects CDI devices.
     pub has_cdi: bool,

@@ -10,6 +10,7 @@ pub mod containerd;
 pub mod context;
 pub mod csi;
 pub mod devices;
+pub mod dra;
 pub mod evict;
 mod files;
 pub mod images;
@@ -171,6 +172,7 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
 
     scope.supervise_with("plugin registration", ctx.clone(), |ctx| Box::pin(plugins::run(ctx)));
     scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(ctx)));
+    scope.supervise_with("resource slices", ctx.clone(), |ctx| Box::pin(dra::slices::run(ctx)));
     scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(ctx)));
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
@@ -268,6 +270,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         mounts: Default::default(),
         plugin_root: plugins::layout::plugin_root(config),
         csi_drivers: Default::default(),
+        dra_drivers: Default::default(),
         volume_locks: Default::default(),
         volumes_changed: Default::default(),
         volume_copies: Default::default(),

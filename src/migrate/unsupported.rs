@@ -170,10 +170,10 @@ impl Needs<'_> {
         spec.items("volumes").iter().for_each(|volume| self.of_volume(volume));
         workload.tree.items("spec.volumeClaimTemplates").iter().for_each(|claim| self.of_claim(claim));
 
-        if !spec.items("resourceClaims").is_empty() {
-            self.add("devices from resource claims");
-        }
         // k3s and k0s bring a containerd of their own, and the machine's may be older.
+        if !spec.items("resourceClaims").is_empty() && self.node.runtime_handlers.is_some() {
+            self.add("devices from resource claims: make sure that containerd 1.7 or later is installed");
+        }
         if spec.flag("hostUsers") == Some(false) && self.node.runtime_handlers.is_some() {
             self.add("a user namespace: make sure that containerd 2 is installed");
         }

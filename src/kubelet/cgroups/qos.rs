@@ -64,7 +64,7 @@ mod tests {
     fn class_of(containers: &[(&str, &str)]) -> QosClass {
         let parse = |text: &str| text.split_whitespace().filter_map(|pair| pair.split_once('=')).collect();
         let containers = containers.iter().map(|(requests, limits)| crate::spec::Container {
-            resources: Resources { requests: parse(requests), limits: parse(limits) },
+            resources: Resources { requests: parse(requests), limits: parse(limits), claims: Vec::new() },
             ..Default::default()
         });
         QosClass::of(&PodSpec { containers: containers.collect(), ..PodSpec::default() })

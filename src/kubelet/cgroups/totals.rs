@@ -72,7 +72,7 @@ pub fn reported(spec: &PodSpec, is_running: bool) -> Resources {
             _ => has(|resources| &resources.limits, name),
         });
     }
-    Resources { requests: to_list(&requests), limits: to_list(&limits.amounts) }
+    Resources { requests: to_list(&requests), limits: to_list(&limits.amounts), claims: Vec::new() }
 }
 
 /// Converts a sum to a resource list.

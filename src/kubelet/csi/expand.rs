@@ -102,7 +102,10 @@ fn after(mut claim: Tree, size: &str, error: Option<&CsiError>, now: Timestamp) 
                     json!({"type": ERROR_CONDITION, "status": "True", "message": message, "lastTransitionTime": now}),
                 );
             }
-            if matches!(error.code(), Some(Code::InvalidArgument | Code::OutOfRange | Code::NotFound)) {
+            // The resizer takes up a changed request only when the attempt at the old size has been given up.
+            let is_withdrawn =
+                Quantity::parse(claim.text("spec.resources.requests.storage")).ok() != Quantity::parse(size).ok();
+            if is_withdrawn || matches!(error.code(), Some(Code::InvalidArgument | Code::OutOfRange | Code::NotFound)) {
                 claim.set(STATE, "NodeResizeInfeasible");
             }
         }
@@ -110,4 +113,21 @@ fn after(mut claim: Tree, size: &str, error: Option<&CsiError>, now: Timestamp) 
     }
     claim.set("status.conditions", conditions);
     claim
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_expansion_is_given_up_once_the_user_asks_for_another_size() {
+        let source = tonic::Status::permission_denied("too large").into();
+        let error = CsiError::Call { method: "NodeExpandVolume", source };
+        let state_with = |request: &str| {
+            let mut claim = json!({"spec": {"resources": {"requests": {"storage": request}}}});
+            claim.set(STATE, "NodeResizeInProgress");
+            after(claim, "9Gi", Some(&error), Timestamp::UNIX_EPOCH).text(STATE).to_owned()
+        };
+        assert_eq!(["9Gi", "5Gi"].map(state_with), ["NodeResizeInProgress", "NodeResizeInfeasible"]);
+    }
 }

@@ -1,5 +1,6 @@
 //! CSI on the node: the registered drivers, and the calls that stage, publish, expand and measure their volumes.
 
+pub mod allocatable;
 mod expand;
 pub mod node_info;
 pub mod proto;

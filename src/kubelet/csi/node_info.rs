@@ -83,10 +83,17 @@ async fn publish(ctx: &Context, drivers: &[Registered], others: Others) -> Resul
         }
     };
 
-    // An entry is immutable, so one that changes is removed first.
+    // An entry is immutable but for its limit, so one that changes otherwise is removed first.
     let wanted: Vec<Tree> = drivers.iter().map(entry).collect();
     let is_replaced = |old: &Tree| others == Others::Remove || drivers.iter().any(|new| new.name == old.text("name"));
     let mut kept = object.items("spec.drivers").to_vec();
+    for old in &mut kept {
+        let is_same =
+            |new: &&Tree| ["name", "nodeID", "topologyKeys"].iter().all(|field| old.get(field) == new.get(field));
+        if let Some(new) = wanted.iter().find(is_same) {
+            *old = new.clone();
+        }
+    }
     kept.retain(|old| wanted.contains(old) || !is_replaced(old));
     let all = kept.iter().chain(wanted.iter().filter(|new| !kept.contains(new))).cloned().collect();
 

@@ -3,13 +3,14 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::proto::{Map, PublishRequest, StageRequest, VolumeAt};
 use super::request::Request;
-use super::{CsiError, Driver, expand};
+use super::{CsiError, Driver, allocatable, expand};
 use crate::context::Context;
 use crate::plugins::connection::Empty;
 use crate::spec::Pod;
@@ -25,6 +26,7 @@ use skiff_object::view::{CsiDriver, VolumeAttachment};
 
 pub const PLUGIN: &str = "kubernetes.io~csi";
 const GLOBAL_DIR: &str = "plugins/kubernetes.io/csi";
+const DRIVER_POLL_PERIOD: Duration = Duration::from_secs(5);
 
 /// What is needed to unpublish and unstage a volume. The paths are as the driver sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +114,13 @@ async fn prepare(
 
     if !held.is_ready {
         if request.needs_attachment() {
-            in_use::acquire(ctx, held, &publication.id()).await?;
+            let id = publication.id();
+            tokio::select! {
+                acquired = in_use::acquire(ctx, held, &id) => acquired?,
+                error = until_waiting_is_futile(ctx, publication) => return Err(error),
+            }
+        } else {
+            in_use::withdraw(ctx, held).await?;
         }
         let context = publish_context(ctx, &request, publication).await?;
         if request.needs_staging() {
@@ -137,6 +145,21 @@ async fn prepare(
         held.advance(Progress::Ready).await?;
     }
     Ok(request.needs_republishing() || request.can_expand())
+}
+
+/// Nodes watch neither CSIDrivers, which a chart may create after the first pods, nor attachments.
+async fn until_waiting_is_futile(ctx: &Context, publication: &Publication) -> VolumeError {
+    let attachment = publication.id().attachment_name(&ctx.config.node_name).unwrap_or_default();
+    loop {
+        tokio::time::sleep(DRIVER_POLL_PERIOD).await;
+        let Ok(Some(driver)) = ctx.client.find(&CSI_DRIVER, "", &publication.driver).await else { continue };
+        if driver.view::<CsiDriver>().spec.attach_required == Some(false) {
+            return VolumeError::NotAttached;
+        }
+        if allocatable::is_exceeded(ctx, &driver.tree(), &attachment).await {
+            return VolumeError::AttachLimit;
+        }
+    }
 }
 
 /// What the driver's controller has said when it attached the volume.

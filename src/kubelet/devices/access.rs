@@ -1,13 +1,16 @@
 //! Adds to a container's configuration what it needs to use its devices and CPUs.
 
+use std::collections::BTreeSet;
+
 use k8s_cri::v1::{self as cri, ContainerConfig};
 use prost::Message;
 
 use super::assign::{self, DeviceError};
-use super::proto::Access;
+use super::proto::{Access, CdiDevice};
 use super::records::{self, Assignment, Granted, Holders};
 use super::{Source, cpus, host};
 use crate::context::Context;
+use crate::dra;
 use crate::spec::Pod;
 
 /// Everything for one container.
@@ -28,9 +31,14 @@ impl Grant {
         if let Some(cpus) = &ctx.cpus {
             grant.cpuset = Some(cpus.shared(&Holders::read(ctx).await?));
         }
-        if assignments.is_empty() {
+        grant.granted.claimed = dra::usage::of_container(pod, container, &dra::claims::prepare(ctx, pod).await?);
+        if assignments.is_empty() && grant.granted.is_empty() {
             return Ok(grant);
         }
+
+        let cdi_ids: BTreeSet<&String> = grant.granted.claimed.iter().flat_map(|it| &it.device.cdi_ids).collect();
+        let cdi_devices = cdi_ids.into_iter().map(|id| CdiDevice { name: id.clone() }).collect();
+        grant.access.push(Access { cdi_devices, ..Access::default() });
 
         let resources = ctx.devices.borrow().clone();
         for Assignment { resource: name, ids, access, .. } in assignments {
@@ -69,7 +77,7 @@ impl Grant {
         for access in self.access {
             add_access(access, config);
         }
-        if !self.granted.ids.is_empty() {
+        if !self.granted.is_empty() {
             config
                 .annotations
                 .insert(records::ANNOTATION.into(), skiff_object::tree::to_tree(&self.granted).to_string());

@@ -10,6 +10,7 @@ use super::records::{self, Assignment, Holders};
 use super::{Device, Resource, Source, cpus};
 use crate::context::Context;
 use crate::cri::CriError;
+use crate::dra::{self, claims::ClaimError};
 use crate::node::facts::boot_id;
 use crate::plugins::connection::CallError;
 use crate::spec::Pod;
@@ -36,12 +37,15 @@ pub enum DeviceError {
     Runtime(#[from] CriError),
     #[error("cannot record the devices: {}", ErrorChain(.0))]
     Record(#[from] FileError),
+    #[error("prepare dynamic resources: {0}")]
+    Claim(#[from] ClaimError),
 }
 
 /// Keeps what the pod has if that still works. Returns the assignments of `container`, or with `None` those of all.
 pub async fn ensure(ctx: &Context, pod: &Pod, container: Option<&str>) -> Result<Vec<Assignment>, DeviceError> {
     let is_meant = |name: &str| container.is_none_or(|meant| meant == name);
-    let mut needs = needs::of_pod(pod, |name| super::is_device(ctx, name), ctx.cpus.is_some());
+    let is_device = |name: &str| super::is_device(ctx, name) && !dra::usage::is_claimed(pod, name);
+    let mut needs = needs::of_pod(pod, is_device, ctx.cpus.is_some());
     needs.retain(|need| is_meant(need.container));
     if needs.is_empty() {
         return Ok(Vec::new());

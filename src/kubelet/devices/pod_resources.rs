@@ -1,15 +1,20 @@
 //! The PodResources API at `pod-resources/kubelet.sock`, from which exporters and CNI plugins learn who has which device.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use prost::Message;
 use tonic::Status;
 
-use super::proto::{AllocatableResources, ContainerResources, PodList, PodName, PodResources, ResourceDevices};
+use super::proto::{
+    AllocatableResources, CdiDevice, ClaimResource, ContainerResources, DynamicResource, PodList, PodName,
+    PodResources, ResourceDevices,
+};
 use super::records::{self, Assignment};
 use super::{Resources, cpus};
 use crate::context::{Context, ContextRef};
+use crate::dra::{self, usage::ClaimedDevice};
 use crate::plugins::server;
 use crate::pods::manager::Pods;
 use crate::spec::{Container, Pod, Role};
@@ -50,12 +55,15 @@ async fn list(ctx: &Context, pods: &Pods, wanted: Option<&PodName>) -> PodList {
     pods.retain(|pod| wanted.is_none_or(|wanted| pod.name() == wanted.name && pod.namespace() == wanted.namespace));
     let (paths, resources) = (ctx.paths.clone(), ctx.devices.borrow().clone());
 
-    let describe =
-        move || pods.iter().map(|pod| of_pod(pod, &records::read(&paths.pod(pod.uid())), &resources)).collect();
+    let describe = move || pods.iter().map(|pod| of_pod(pod, &paths.pod(pod.uid()), &resources)).collect();
     PodList { pods: Scope::blocking(describe).await }
 }
 
-fn of_pod(pod: &Pod, assignments: &[Assignment], resources: &Resources) -> PodResources {
+/// Blocks.
+fn of_pod(pod: &Pod, dir: &Path, resources: &Resources) -> PodResources {
+    let assignments = records::read(dir);
+    let claims = dra::records::read_own(dir);
+
     let of_container = |(_, container): (Role, &Container)| {
         let mut described = ContainerResources { name: container.name.clone(), ..Default::default() };
         for Assignment { resource, ids, .. } in assignments.iter().filter(|it| it.container == container.name) {
@@ -64,6 +72,13 @@ fn of_pod(pod: &Pod, assignments: &[Assignment], resources: &Resources) -> PodRe
                 name => described.devices.extend(ids.iter().map(|id| device(resources, name, id))),
             }
         }
+        let claimed = dra::usage::of_container(pod, &container.name, &claims);
+        let of_claim = |devices: &[ClaimedDevice]| DynamicResource {
+            claim_name: devices[0].claim.clone(),
+            claim_namespace: pod.namespace().into(),
+            devices: devices.iter().cloned().map(claim_resource).collect(),
+        };
+        described.dynamic_resources = claimed.chunk_by(|a, b| a.claim == b.claim).map(of_claim).collect();
         described
     };
     let lasting = pod.all_containers().filter(|(role, container)| *role == Role::Main || container.is_sidecar());
@@ -72,6 +87,11 @@ fn of_pod(pod: &Pod, assignments: &[Assignment], resources: &Resources) -> PodRe
         namespace: pod.namespace().into(),
         containers: lasting.map(of_container).collect(),
     }
+}
+
+fn claim_resource(ClaimedDevice { driver, device, .. }: ClaimedDevice) -> ClaimResource {
+    let cdi_devices = device.cdi_ids.into_iter().map(|name| CdiDevice { name }).collect();
+    ClaimResource { cdi_devices, driver, pool: device.pool, device: device.name, share_id: device.share_id }
 }
 
 fn allocatable(ctx: &Context) -> AllocatableResources {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::host::Identity;
 use crate::context::Context;
 use crate::cri::CriResult;
+use crate::dra::usage::ClaimedDevice;
 use crate::pods::make::names;
 use skiff_base::fs::{self, FileError};
 use skiff_base::service::Scope;
@@ -43,6 +44,8 @@ pub struct Granted {
     pub ids: BTreeMap<String, Vec<String>>,
     /// Of its host devices.
     pub nodes: BTreeSet<Identity>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claimed: Vec<ClaimedDevice>,
 }
 
 /// A container that has not exited.
@@ -60,6 +63,10 @@ pub struct Holders {
 }
 
 impl Granted {
+    pub fn is_empty(&self) -> bool {
+        self.ids.is_empty() && self.claimed.is_empty()
+    }
+
     pub fn of(annotations: &HashMap<String, String>) -> Self {
         annotations.get(ANNOTATION).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }

@@ -21,7 +21,7 @@ use rustix::fs::inotify::WatchFlags;
 
 use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
-use crate::{csi, devices, files};
+use crate::{csi, devices, dra, files};
 use skiff_base::backoff::Backoff;
 
 pub const REGISTRY: &str = "plugins_registry";
@@ -94,7 +94,7 @@ pub async fn run(ctx: &Context) {
             let is_gone = |path: &PathBuf, (identity, _): &mut (Identity, _)| sockets.get(path) != Some(identity);
             for (socket, (_, registration)) in known.extract_if(.., is_gone) {
                 registration.abort();
-                ctx.csi_drivers.remove(&socket);
+                unregister(ctx, &socket);
             }
         }
         for (socket, identity) in sockets {
@@ -145,8 +145,11 @@ fn scan(
 
 async fn register_patiently(ctx: &Context, socket: PathBuf) {
     for failures in 1.. {
-        let Err(error) = register(ctx, &socket).await else { return };
-        ctx.csi_drivers.remove(&socket);
+        let Err(error) = register(ctx, &socket).await else {
+            csi::allocatable::monitor(ctx, &socket).await;
+            return dra::drivers::monitor(ctx, &socket).await;
+        };
+        unregister(ctx, &socket);
 
         let is_hopeless =
             matches!(error, RegisterError::Kind(_) | RegisterError::Version(..) | RegisterError::Resource(..));
@@ -160,12 +163,18 @@ async fn register_patiently(ctx: &Context, socket: PathBuf) {
     }
 }
 
+fn unregister(ctx: &Context, socket: &Path) {
+    ctx.csi_drivers.remove(socket);
+    ctx.dra_drivers.remove(socket);
+}
+
 async fn register(ctx: &Context, socket: &Path) -> Result<(), RegisterError> {
     let connection = Connection::open(socket).await?;
     let info: PluginInfo = connection.call("/pluginregistration.Registration/GetInfo", Empty {}, TIMEOUT).await?;
 
     let result = match info.kind.as_str() {
         "CSIPlugin" => csi::register(ctx, socket, &info).await,
+        "DRAPlugin" => ctx.dra_drivers.add(socket, &info),
         "DevicePlugin" => {
             devices::plugins::register(ctx, &info.endpoint_or(socket), &info.name, &info.supported_versions).await
         }

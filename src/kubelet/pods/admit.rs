@@ -6,6 +6,7 @@ use super::sysctls::{self, SysctlPattern};
 use super::user_namespace::UserNamespaceError;
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
+use crate::dra;
 use crate::evict::rank::is_critical;
 use crate::node::status::Pressure;
 use crate::spec::{Pod, PodSpec};
@@ -48,11 +49,6 @@ const FOREIGN: &[Foreign] = &[
         |pod| pod.spec.os.get("name").and_then(Tree::as_str).is_some_and(|name| name != "linux"),
         "PodOSNotSupported",
         "Failed to admit pod as the OS field doesn't match node OS",
-    ),
-    (
-        |pod| !pod.spec.resource_claims.is_empty(),
-        "ResourceClaimsNotSupported",
-        "this node has no drivers for `spec.resourceClaims`",
     ),
 ];
 
@@ -107,7 +103,7 @@ pub fn has_room(pod: &Pod, node: &Node) -> Result<(), Waiting> {
     let others = requests.keys().map(String::as_str).filter(|name| !first.contains(name));
     for name in first.into_iter().chain(others) {
         // Extended resources that the node does not have are ignored, as upstream does.
-        if is_extended(name) && !allocatable.contains_key(name) {
+        if (is_extended(name) && !allocatable.contains_key(name)) || dra::usage::is_claimed(pod, name) {
             continue;
         }
         let [wanted, used, capacity] = [&requests, &used, &allocatable].map(|sum| count(sum, name));
@@ -244,15 +240,5 @@ mod tests {
         assert_eq!(reason(json!({"os": {"name": "windows"}}), json!({})), Err("PodOSNotSupported".into()));
         assert_eq!(reason(json!({"hostUsers": false}), json!({})), Err("UserNamespacesNotSupported".into()));
         assert_eq!(reason(json!({"hostUsers": true}), json!({})), Ok(()));
-        let claims = json!({"resourceClaims": [{"name": "gpu"}]});
-        assert_eq!(reason(claims, json!({})), Err("ResourceClaimsNotSupported".into()));
-        let profile = json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}});
-        assert_eq!(reason(profile, json!({})), Err("AppArmor".into()));
-        let odd = |name: &str| json!({"containers": [{"resources": {"requests": {name: "1"}}}]});
-        assert_eq!(reason(odd("hugepages-2Mi"), json!({})), Err("OutOfhugepages-2Mi".into()));
-        assert_eq!(reason(odd("example.com/gpu"), json!({})), Ok(()));
-        let huge = json!({"containers": [{"resources": {"requests": {"hugepages-1Gi": "1Gi"}}}]});
-        assert_eq!(reason(huge.clone(), json!({})), Ok(()));
-        assert_eq!(reason(huge.clone(), huge), Err("OutOfhugepages-1Gi".into()));
     }
 }

@@ -23,6 +23,7 @@ use crate::cri::CriError;
 use crate::devices::access::Grant;
 use crate::devices::assign::{self, DeviceError};
 use crate::devices::cpus;
+use crate::dra;
 use crate::images::{Images, NoImage, PullRequest};
 use crate::spec::{Container, Pod, Role, VolumeMount};
 use crate::volumes::{self, Mounted};
@@ -74,6 +75,7 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
     let users = user_namespace(ctx, pod).await?;
     // Already now, since CNI plugins ask for the devices of a pod.
     Box::pin(assign::ensure(ctx, pod, None)).await?;
+    Box::pin(dra::claims::prepare(ctx, pod)).await.map_err(DeviceError::from)?;
 
     if let Some(cgroups) = &ctx.cgroups {
         let mut policy = ctx.config.settings.limits;

@@ -119,6 +119,16 @@ pub struct ResizePolicy {
 pub struct Resources {
     pub requests: StringMap,
     pub limits: StringMap,
+    pub claims: Vec<ClaimUse>,
+}
+
+/// An entry of the pod's `resourceClaims` that a container uses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct ClaimUse {
+    pub name: String,
+    /// Empty for all.
+    pub request: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -87,7 +87,7 @@ pub struct PodSpec {
     pub overhead: StringMap,
     pub readiness_gates: Vec<ReadinessGate>,
     pub resources: Option<Resources>,
-    pub resource_claims: Vec<Tree>,
+    pub resource_claims: Vec<skiff_object::view::PodResourceClaim>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::holds::{self, Held};
+use super::holds::{self, Held, Progress};
 use super::{VolumeError, blocking};
 use crate::context::Context;
 use skiff_base::backoff::Backoff;
@@ -28,6 +28,15 @@ pub async fn acquire(ctx: &Context, held: &mut Held, id: &AttachableId) -> Resul
         (node.object().revision() >= reported && id.is_attached_to(&node)).then_some(())
     });
     tokio::time::timeout(ATTACH_TIMEOUT, attached).await.map_err(|_| VolumeError::NotAttached)
+}
+
+/// For a volume that was waiting to be attached when its CSIDriver said that there is no need. It can then be detached.
+pub async fn withdraw(ctx: &Context, held: &mut Held) -> Result<(), VolumeError> {
+    if held.hold.progress == Progress::Claimed && held.hold.in_use.take().is_some() {
+        held.save().await?;
+        ctx.volumes_changed.notify_one();
+    }
+    Ok(())
 }
 
 /// Reports releases, which must not wait for the API server, and everything to a Node that was created anew.

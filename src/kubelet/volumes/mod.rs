@@ -18,7 +18,7 @@ pub mod metrics;
 pub mod mounts;
 mod ownership;
 pub mod payload;
-mod persistent;
+pub(crate) mod persistent;
 pub mod provision;
 mod quota;
 mod remote;
@@ -95,6 +95,8 @@ pub enum VolumeError {
     Remote(#[from] remote::RemoteError),
     #[error("the volume is not attached to this node yet: see the events of its pods, and its VolumeAttachment")]
     NotAttached,
+    #[error("the node has reached its limit of attached volumes")]
+    AttachLimit,
     #[error("the pod has an inline volume with the name of one of its PersistentVolumes: rename it")]
     NameInUse,
 }

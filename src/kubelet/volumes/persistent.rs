@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
 
-use super::holds::{self, Backing, Held, Hold};
+use super::holds::{self, Backing, Held, Hold, Progress};
 use super::wanted::{Source, Wanted};
 use super::{MountedVolume, VolumeError, blocking, exclusive, host_path, local, remote};
 use crate::context::Context;
@@ -80,6 +80,13 @@ async fn local_volume(
 pub async fn release_all(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     let holds = blocking(&ctx.paths.pod(uid), holds::of_pod).await?;
     join_all(holds.into_iter().map(|(file, hold)| release(ctx, file, hold))).await.into_iter().collect()
+}
+
+/// Whether all that is left is for CSI drivers to unstage. That concerns the node, and no longer the pod.
+pub async fn is_only_staged(ctx: &Context, uid: &str) -> bool {
+    let is_unpublished = |hold: &Hold| matches!(hold.backing, Backing::Csi(_)) && hold.progress < Progress::Publishing;
+    let holds = blocking(&ctx.paths.pod(uid), holds::of_pod).await;
+    holds.is_ok_and(|holds| !holds.is_empty() && holds.iter().all(|(_, hold)| is_unpublished(hold)))
 }
 
 async fn release(ctx: &Context, file: PathBuf, hold: Hold) -> Result<(), VolumeError> {

@@ -251,6 +251,7 @@ fn a_failing_driver_delays_only_its_own_pods_and_loses_no_data() {
     assert_eq!([storage.history("hangs"), storage.history("refused")], ["Unstage", ""]);
 
     every_code_is_reported(&storage);
+    a_failing_unstage_keeps_the_volume_but_not_the_pod(&storage);
 
     site.exec("fine", "echo precious >/v/file");
     storage.driver.crash();
@@ -263,6 +264,49 @@ fn a_failing_driver_delays_only_its_own_pods_and_loses_no_data() {
     storage.wait_until_released();
     assert_eq!(storage.history("fine"), "Stage Publish Unpublish Unstage");
     assert_eq!(fs::read_to_string(storage.data.path().join("fine/file")).unwrap(), "precious\n");
+
+    a_pod_fails_if_the_node_has_no_room_for_its_volume(&storage);
+    a_driver_may_stop_requiring_attachments(&storage);
+}
+
+fn a_failing_unstage_keeps_the_volume_but_not_the_pod(storage: &Storage) {
+    let is_in_use = |site: &Site| field(site, "node/n2", ".status.volumesInUse").contains("^stuck");
+    storage.add("stuck");
+    wait_for_pod(&storage.site, "stuck");
+
+    storage.set_fault("NodeUnstageVolume stuck", Some(Fault::Code(13)));
+    storage.site.kubectl("delete pod stuck --timeout=60s");
+    assert!(is_in_use(&storage.site));
+    storage.set_fault("NodeUnstageVolume stuck", None);
+    storage.site.wait("the volume to be unstaged", |site| !is_in_use(site));
+}
+
+fn a_pod_fails_if_the_node_has_no_room_for_its_volume(storage: &Storage) {
+    let site = &storage.site;
+    site.kubectl(&format!(
+        r#"patch csidriver {NAME} --type=merge -p {{"spec":{{"nodeAllocatableUpdatePeriodSeconds":10}}}}"#
+    ));
+    storage.run("extra", claimed("fine"));
+    let attachment = || site.kubectl("get volumeattachments -o name");
+    site.wait("an attachment", |_| !attachment().is_empty());
+
+    let status = json!({"status": {"attached": false, "attachError": {"errorCode": 8, "message": "full"}}});
+    site.kubectl(&format!("patch {} --subresource=status --type=merge -p {status}", attachment()));
+    site.wait("the pod to fail", |site| field(site, "pod/extra", ".status.reason") == "VolumeAttachmentLimitExceeded");
+    storage.wait_until_released();
+}
+
+fn a_driver_may_stop_requiring_attachments(storage: &Storage) {
+    let site = &storage.site;
+    storage.run("late", claimed("fine"));
+    site.wait("the wait for an attachment", |site| field(site, "node/n2", ".status.volumesInUse").contains("^fine"));
+
+    site.kubectl(&format!("delete csidriver {NAME}"));
+    site.apply(&format!(
+        "apiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {{name: {NAME}}}\nspec: {{attachRequired: false}}"
+    ));
+    wait_for_pod(site, "late");
+    site.wait("the removal of the attachment", |site| site.kubectl("get volumeattachments -o name").is_empty());
 }
 
 /// Each pod waits with its cause, and can be deleted.

@@ -1,15 +1,8 @@
 //! A device plugin with the devices `a` and `b`. A container finds its own in the variable `DEVICES`.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use http::{HeaderMap, Request, Response};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Body, Frame, Incoming};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use skiff::kubelet::devices::proto::{
     Access, AllocateResponse, ContainerIds, Device, DeviceList, DeviceSpec, RegisterRequest,
@@ -17,6 +10,8 @@ use skiff::kubelet::devices::proto::{
 use skiff::kubelet::plugins::connection::{CallError, Connection, Empty};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+
+use super::grpc;
 
 pub const RESOURCE: &str = "skiff.test/widget";
 
@@ -31,18 +26,12 @@ pub struct Plugin {
 impl Plugin {
     /// It listens on `socket` in the kubelet's directory, but is not registered yet.
     pub fn start(kubelet: &Path, socket: &str) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let path = kubelet.join("device-plugins").join(socket);
-        let listener = runtime.block_on(async { tokio::net::UnixListener::bind(path).unwrap() });
-
         let (broken, receiver) = watch::channel(String::new());
-        runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let receiver = receiver.clone();
-                let service = hyper::service::service_fn(move |request| answer(receiver.clone(), request));
-                let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
-            }
+        let runtime = grpc::serve(&kubelet.join("device-plugins").join(socket), move |method, request| match method {
+            "GetDevicePluginOptions" => grpc::one(Vec::new()),
+            "Allocate" => grpc::one(allocate(&ContainerIds::decode(request).unwrap())),
+            "ListAndWatch" => grpc::following(receiver.clone(), |broken| list(broken)),
+            other => panic!("unexpected call {other}"),
         });
         Self { runtime, kubelet: kubelet.to_owned(), broken }
     }
@@ -63,35 +52,6 @@ impl Plugin {
         self.runtime
             .block_on(async { Connection::open(&socket).await?.call(method, request, Duration::from_secs(60)).await })
     }
-}
-
-async fn answer(
-    mut broken: watch::Receiver<String>,
-    request: Request<Incoming>,
-) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, Infallible> {
-    let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-    let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-
-    let messages = match method.as_str() {
-        "GetDevicePluginOptions" => stream::iter([Vec::new()]).boxed(),
-        "Allocate" => stream::iter([allocate(&ContainerIds::decode(&body[5..]).unwrap())]).boxed(),
-        "ListAndWatch" => {
-            broken.mark_changed();
-            let next = |mut broken: watch::Receiver<String>| async move {
-                broken.changed().await.ok()?;
-                let devices = list(&broken.borrow_and_update());
-                Some((devices, broken))
-            };
-            stream::unfold(broken, next).boxed()
-        }
-        other => panic!("unexpected call {other}"),
-    };
-
-    let framed = |message: Vec<u8>| [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
-    let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), 0.into())]);
-    let frames = messages.map(move |message| Frame::data(Bytes::from(framed(message))));
-    let body = StreamBody::new(frames.chain(stream::iter([Frame::trailers(trailers)])).map(Ok));
-    Ok(Response::builder().header("content-type", "application/grpc").body(body).unwrap())
 }
 
 fn list(broken: &str) -> Vec<u8> {

@@ -390,10 +390,15 @@ impl Pods {
     /// Workers report the health of their devices, and stop containers whose devices have gone.
     async fn follow_devices(&self) {
         let mut devices = self.ctx.devices.subscribe();
-        while devices.changed().await.is_ok() {
+        let mut drivers = self.ctx.dra_drivers.subscribe();
+        loop {
+            tokio::select! {
+                _ = devices.changed() => (),
+                _ = drivers.changed() => (),
+            }
             let workers = self.lock();
             let signals = workers.values().map(|worker| &worker.handle.signals);
-            let has_devices = |signals: &&Arc<Signals>| signals.seen().running().any(|one| !one.devices.ids.is_empty());
+            let has_devices = |signals: &&Arc<Signals>| signals.seen().running().any(|one| !one.devices.is_empty());
             signals.filter(has_devices).for_each(|signals| signals.wake.notify_one());
         }
     }

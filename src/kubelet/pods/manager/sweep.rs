@@ -84,6 +84,10 @@ impl Pods {
 
         // Side by side, and not for ever: a volume may be on a dead mount.
         let removals = orphans.map(|uid| async move {
+            // Its record is in the directory.
+            if let Err(error) = crate::dra::claims::unprepare(&self.ctx, &uid).await {
+                return tracing::warn!(uid, %error, "cannot unprepare the ResourceClaims of an orphaned pod");
+            }
             let removed = tokio::time::timeout(SWEEP_PERIOD, volumes::tear_down(&self.ctx, &uid)).await;
             if let Ok(Err(error)) = removed {
                 tracing::warn!(uid, %error, "cannot remove the directory of an orphaned pod");

@@ -121,6 +121,10 @@ pub struct Memory {
     pub is_paused: bool,
     /// `allocatedResourcesStatus` of running containers, by ID.
     pub device_health: HashMap<String, Vec<skiff_object::Tree>>,
+    /// Drivers have prepared devices for its ResourceClaims.
+    pub has_prepared_claims: bool,
+    /// The pod cannot start on this node, and fails.
+    pub given_up: Option<Eviction>,
 }
 
 /// A failed start and its retry time.

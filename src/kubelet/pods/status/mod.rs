@@ -83,7 +83,7 @@ fn resources(status: &mut Tree, facts: &Facts, phase: Phase) {
     status["resources"] = containers::resources(&resources);
 }
 
-/// Terminal phases are final. A pod is not terminal while containers run.
+/// Terminal phases are final. A pod is not terminal while containers run, or while it has devices of ResourceClaims.
 fn settle(phase: Phase, old: Option<Phase>, facts: &Facts, statuses: &[ReportedContainer]) -> Phase {
     if let Some(old) = old.filter(|old| old.is_terminal()) {
         return old;
@@ -92,7 +92,11 @@ fn settle(phase: Phase, old: Option<Phase>, facts: &Facts, statuses: &[ReportedC
     let is_over = facts.steps.is_over && facts.ending.is_some();
     let fails = failure(facts.ending).is_some() || (is_over && !phase.is_terminal());
     let phase = if fails { Phase::Failed } else { phase };
-    if phase.is_terminal() && something_runs { Phase::Running } else { phase }
+    match phase.is_terminal() {
+        true if something_runs => Phase::Running,
+        true if facts.memory.has_prepared_claims => old.unwrap_or(Phase::Pending),
+        _ => phase,
+    }
 }
 
 /// Reason and message of pods that the kubelet fails.

@@ -147,8 +147,13 @@ impl Worker {
             }
             Err(error) => {
                 self.ctx.counts.add(&FAILED_PODS, &[]);
-                let message = format!("Failed to create pod sandbox: {error}");
-                self.ctx.record_event(pod, None, true, "FailedCreatePodSandBox", message.clone());
+                let (reason, message) = match &error {
+                    SandboxError::Device(assign::DeviceError::Claim(_)) => {
+                        ("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {error}"))
+                    }
+                    _ => ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {error}")),
+                };
+                self.ctx.record_event(pod, None, true, reason, message.clone());
                 let retry_at = self.ctx.now() + RETRY_FIRST * 5;
                 let waiting = match error {
                     SandboxError::Device(error) => Waiting::new(assign::REASON, error.to_string()),

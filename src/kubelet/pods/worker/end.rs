@@ -9,6 +9,14 @@ use crate::volumes::{self, mounts};
 use skiff_base::service::Scope;
 
 impl Worker {
+    /// Has the drivers unprepare the ResourceClaims of a terminated pod. Returns whether it succeeded.
+    pub(super) async fn unprepare(&self, pod: &Pod) -> bool {
+        let Err(error) = Box::pin(crate::dra::claims::unprepare(&self.ctx, pod.uid())).await else { return true };
+        let message = format!("Failed to unprepare dynamic resources: {error}");
+        self.ctx.record_event(pod, None, true, "FailedUnprepareDynamicResources", message);
+        false
+    }
+
     /// Frees the devices and user IDs, unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
     pub(super) async fn clean(&self, update: &PodUpdate, failures: u32) -> bool {
         let pod = &update.pod;

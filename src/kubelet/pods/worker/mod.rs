@@ -22,7 +22,6 @@ use super::seen::{Instance, Seen};
 use super::status::{self, Facts};
 use super::{resize, runtime};
 use crate::context::ContextRef;
-use crate::devices;
 use crate::images::Images;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
@@ -30,6 +29,8 @@ use crate::probes::Probes;
 use crate::shutdown::interrupted;
 use crate::spec::Pod;
 use crate::static_pods::mirror;
+use crate::volumes::persistent;
+use crate::{devices, dra};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_object::{Timestamp, Tree};
@@ -236,12 +237,18 @@ impl Worker {
             }
             self.tell_waits(&update.pod, &steps, &told_waits);
             told_waits.clone_from(&steps.waiting);
+            let is_unprepared = steps.is_over && self.unprepare(&update.pod).await;
             self.publish(&update, &seen, &steps, ending.as_ref()).await;
 
-            if steps.is_over && !is_cleaned {
-                is_cleaned = self.clean(&update, clean_failures).await;
+            if steps.is_over && !(is_cleaned && is_unprepared) {
+                is_cleaned = self.clean(&update, clean_failures).await && is_unprepared;
                 kill_began = None;
                 if !is_cleaned {
+                    // As upstream, a driver that cannot unstage does not keep the pod. `volumesInUse` prevents a detach.
+                    let is_due = is_unprepared && update.pod.metadata.is_deleting() && !update.is_gone;
+                    if is_due && persistent::is_only_staged(&self.ctx, update.pod.uid()).await {
+                        self.delete(&update, &seen).await;
+                    }
                     clean_failures += 1;
                     tokio::time::sleep(CLEAN_RETRY.delay(clean_failures)).await;
                     continue;
@@ -275,8 +282,10 @@ impl Worker {
         let resources = self.ctx.devices.borrow();
         let mut memory = lock(&self.memory);
         memory.device_health.clear();
-        for instance in seen.running().filter(|instance| !instance.devices.ids.is_empty()) {
-            memory.device_health.insert(instance.id.clone(), devices::health(&resources, &instance.devices));
+        for instance in seen.running().filter(|instance| !instance.devices.is_empty()) {
+            let mut health = devices::health(&resources, &instance.devices);
+            health.extend(dra::usage::health(&self.ctx.dra_drivers, &instance.devices.claimed));
+            memory.device_health.insert(instance.id.clone(), health);
             if devices::is_outdated(&resources, &instance.devices)
                 && let Some(health) = memory.health.get_mut(&instance.id)
             {
@@ -342,8 +351,8 @@ impl Worker {
         if update.rejected.is_some() || pod.is_terminal() {
             return Some(Ending::Terminal);
         }
-        if let Some(eviction) = &update.evicted {
-            return Some(Ending::Evicted(eviction.clone()));
+        if let Some(eviction) = update.evicted.clone().or_else(|| lock(&self.memory).given_up.clone()) {
+            return Some(Ending::Evicted(eviction));
         }
         let deadline = self.deadline(pod)?;
         (self.ctx.now() >= deadline).then_some(Ending::DeadlineExceeded)
@@ -375,7 +384,9 @@ impl Worker {
         let status = match &update.rejected {
             Some(why) if !update.pod.is_terminal() => status::rejected(&pod, why, self.start_time),
             _ => {
-                let memory = lock(&self.memory).clone();
+                let mut memory = lock(&self.memory).clone();
+                memory.has_prepared_claims =
+                    !dra::usage::claim_names(&pod).is_empty() && dra::claims::has_any(&self.ctx, pod.uid());
                 let facts = Facts {
                     pod: &pod,
                     seen,

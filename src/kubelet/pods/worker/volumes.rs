@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{RETRY_FIRST, Worker, lock};
-use crate::pods::plan::Steps;
+use crate::pods::plan::{Eviction, Steps};
 use crate::pods::seen::Seen;
 use crate::spec::Pod;
-use crate::volumes::{self, Mounted, tokens::Tokens};
+use crate::volumes::{self, Mounted, VolumeError, tokens::Tokens};
 use skiff_object::Timestamp;
 
 const RETRY_LONGEST: Duration = Duration::from_secs(15);
@@ -66,6 +66,12 @@ impl Worker {
         }
 
         for error in errors {
+            // Its controller can then make a pod on another node.
+            if matches!(error.source, VolumeError::AttachLimit) && seen.instances.is_empty() {
+                let reason = "VolumeAttachmentLimitExceeded";
+                let failure = Eviction { reason, message: error.to_string(), is_disruption: false, grace_seconds: 0 };
+                lock(&self.memory).given_up = Some(failure);
+            }
             self.ctx.record_event(pod, None, true, "FailedMount", error.to_string());
         }
         let delay = RETRY_FIRST * 2u32.saturating_pow(volumes.failures.min(10));

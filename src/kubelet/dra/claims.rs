@@ -1,0 +1,154 @@
+//! Prepares a pod's claims, and unprepares those that no other pod on the node has.
+
+use std::io;
+
+use tokio::sync::OwnedMutexGuard;
+
+use super::drivers::DriverError;
+use super::proto::ClaimId;
+use super::records::{self, Record};
+use super::usage::claim_names;
+use crate::context::Context;
+use crate::node::facts::boot_id;
+use crate::spec::Pod;
+use skiff_base::error::ErrorChain;
+use skiff_base::fs::FileError;
+use skiff_base::service::Scope;
+use skiff_object::Status;
+use skiff_object::kind::RESOURCE_CLAIM;
+use skiff_object::view::{ClaimName, ResourceClaim};
+
+#[derive(Debug, thiserror::Error)]
+pub enum ClaimError {
+    #[error("ResourceClaim not created yet")]
+    NotGenerated,
+    #[error("fetch ResourceClaim {0}: {1}")]
+    Fetch(String, Box<Status>),
+    #[error("the pod is not allowed to use ResourceClaim {0}: it is not allocated and reserved for it")]
+    NotReserved(String),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    #[error("cannot record the ResourceClaims: {}", ErrorChain(.0))]
+    Record(#[from] FileError),
+    #[error("cannot remove the record of the ResourceClaims: {0}")]
+    Forget(#[from] io::Error),
+}
+
+/// The records of one pod. Only its worker changes them.
+struct PodClaims<'a> {
+    ctx: &'a Context,
+    uid: &'a str,
+    records: Vec<Record>,
+}
+
+/// Asks neither the API nor a driver about claims that were prepared since the last boot.
+pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<Vec<Record>, ClaimError> {
+    let names = claim_names(pod);
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut claims = PodClaims::read(ctx, pod.uid()).await;
+    for name in names {
+        let name = match name {
+            ClaimName::NotNeeded => continue,
+            name => name.get().ok_or(ClaimError::NotGenerated)?,
+        };
+        if !claims.records.iter().any(|record| record.claim.name == name && is_prepared(record)) {
+            claims.prepare(fetch(ctx, pod, name).await?).await?;
+        }
+    }
+    Ok(claims.records)
+}
+
+/// Whether [`unprepare`] has something to do.
+pub fn has_any(ctx: &Context, uid: &str) -> bool {
+    ctx.paths.pod(uid).join(records::FILE).exists()
+}
+
+pub async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
+    if !has_any(ctx, uid) {
+        return Ok(());
+    }
+    let mut claims = PodClaims::read(ctx, uid).await;
+    while let Some(record) = claims.records.pop() {
+        // Until the record is gone: two pods that end together must not each leave the claim to the other.
+        let lock = ctx.device_locks.lock(&record.claim.uid).await;
+        if claims.of_others(&record.claim).await.is_empty() {
+            for driver in record.devices.keys() {
+                ctx.dra_drivers.unprepare(driver, &record.claim).await?;
+            }
+        }
+        claims.write(lock).await?;
+    }
+    Ok(std::fs::remove_file(ctx.paths.pod(uid).join(records::FILE))?)
+}
+
+fn is_prepared(record: &Record) -> bool {
+    record.prepared_in == Some(boot_id())
+}
+
+/// The record of a claim that is not prepared yet.
+async fn fetch(ctx: &Context, pod: &Pod, name: &str) -> Result<Record, ClaimError> {
+    let fetched = ctx.client.get(&RESOURCE_CLAIM, pod.namespace(), name).await;
+    let object = fetched.map_err(|status| ClaimError::Fetch(name.into(), status.into()))?;
+    let claim = object.view::<ResourceClaim>();
+    if claim.status.allocation.is_none() || !claim.is_reserved_for(pod.uid()) {
+        return Err(ClaimError::NotReserved(name.into()));
+    }
+
+    // A pod must not wait, when it is deleted, for a driver that was never asked.
+    let registered = ctx.dra_drivers.connected();
+    if let Some(device) = claim.devices().iter().find(|device| !registered.contains(&device.driver)) {
+        return Err(DriverError::NotRegistered(device.driver.clone()).into());
+    }
+    Ok(Record {
+        claim: ClaimId { namespace: pod.namespace().into(), uid: object.meta().uid().into(), name: name.into() },
+        devices: claim.devices().iter().map(|device| (device.driver.clone(), Vec::new())).collect(),
+        prepared_in: None,
+    })
+}
+
+impl<'a> PodClaims<'a> {
+    async fn read(ctx: &'a Context, uid: &'a str) -> Self {
+        let dir = ctx.paths.pod(uid);
+        Self { ctx, uid, records: Scope::blocking(move || records::read_own(&dir)).await }
+    }
+
+    async fn prepare(&mut self, mut record: Record) -> Result<(), ClaimError> {
+        let mut lock = self.ctx.device_locks.lock(&record.claim.uid).await;
+        match self.of_others(&record.claim).await.into_iter().flatten().find(is_prepared) {
+            Some(shared) => record = shared,
+            None => {
+                self.put(record.clone());
+                lock = self.write(lock).await?;
+                for (driver, devices) in &mut record.devices {
+                    *devices = self.ctx.dra_drivers.prepare(driver, &record.claim).await?;
+                }
+                record.prepared_in = Some(boot_id());
+            }
+        }
+        self.put(record);
+        self.write(lock).await?;
+        Ok(())
+    }
+
+    fn put(&mut self, record: Record) {
+        self.records.retain(|known| known.claim.uid != record.claim.uid);
+        self.records.push(record);
+    }
+
+    async fn of_others(&self, claim: &ClaimId) -> Vec<io::Result<Record>> {
+        let pods = self.ctx.paths.pods();
+        let uid = self.uid.to_owned();
+        let claim = claim.clone();
+        Scope::blocking(move || records::of_others(&pods, &uid, &claim)).await
+    }
+
+    /// The write keeps the claim's lock, also if the caller is cancelled.
+    async fn write(&self, lock: OwnedMutexGuard<()>) -> Result<OwnedMutexGuard<()>, FileError> {
+        let dir = self.ctx.paths.pod(self.uid);
+        let records = self.records.clone();
+        Scope::blocking(move || records::write(&dir, &records).map(|()| lock)).await
+    }
+}
