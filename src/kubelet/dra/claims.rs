@@ -26,6 +26,10 @@ pub enum ClaimError {
     Fetch(String, Box<Status>),
     #[error("the pod is not allowed to use ResourceClaim {0}: it is not allocated and reserved for it")]
     NotReserved(String),
+    #[error(
+        "old ResourceClaim with same name {name} and different UID {uid} still exists: its pod was deleted by force"
+    )]
+    Replaced { name: String, uid: String },
     #[error(transparent)]
     Driver(#[from] DriverError),
     #[error("cannot record the ResourceClaims: {}", ErrorChain(.0))]
@@ -74,7 +78,8 @@ pub async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
     while let Some(record) = claims.records.pop() {
         // Until the record is gone: two pods that end together must not each leave the claim to the other.
         let lock = ctx.device_locks.lock(&record.claim.uid).await;
-        if claims.of_others(&record.claim).await.is_empty() {
+        let others = claims.of_others(&record.claim).await;
+        if others.iter().all(|other| other.as_ref().is_ok_and(|other| other.claim.uid != record.claim.uid)) {
             for driver in record.devices.keys() {
                 ctx.dra_drivers.unprepare(driver, &record.claim).await?;
             }
@@ -117,7 +122,13 @@ impl<'a> PodClaims<'a> {
 
     async fn prepare(&mut self, mut record: Record) -> Result<(), ClaimError> {
         let mut lock = self.ctx.device_locks.lock(&record.claim.uid).await;
-        match self.of_others(&record.claim).await.into_iter().flatten().find(is_prepared) {
+        let others: Vec<Record> = self.of_others(&record.claim).await.into_iter().flatten().collect();
+        // Its successor usually gets the same devices.
+        if let Some(old) = others.iter().find(|other| other.claim.uid != record.claim.uid) {
+            return Err(ClaimError::Replaced { name: old.claim.name.clone(), uid: old.claim.uid.clone() });
+        }
+
+        match others.into_iter().find(is_prepared) {
             Some(shared) => record = shared,
             None => {
                 self.put(record.clone());

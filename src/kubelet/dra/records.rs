@@ -40,13 +40,15 @@ pub fn read_own(pod_dir: &Path) -> Vec<Record> {
     })
 }
 
-/// Blocks. The records of the claim in the directories of other pods. An error stands for a pod that may have it.
+/// Blocks. The records of claims with this name in the directories of other pods. An error stands for a pod that may have one.
 pub fn of_others(pods: &Path, own_uid: &str, claim: &ClaimId) -> Vec<io::Result<Record>> {
     let dirs = match std::fs::read_dir(pods) {
         Ok(dirs) => dirs.flatten().filter(|dir| dir.file_name() != own_uid),
         Err(error) => return vec![Err(error)],
     };
-    let find = |all: Vec<Record>| all.into_iter().find(|record| record.claim.uid == claim.uid);
+    let find = |all: Vec<Record>| {
+        all.into_iter().find(|record| record.claim.namespace == claim.namespace && record.claim.name == claim.name)
+    };
     dirs.filter_map(|dir| read(&dir.path()).map(find).transpose()).collect()
 }
 
