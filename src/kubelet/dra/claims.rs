@@ -30,6 +30,8 @@ pub enum ClaimError {
         "old ResourceClaim with same name {name} and different UID {uid} still exists: its pod was deleted by force"
     )]
     Replaced { name: String, uid: String },
+    #[error("device {0} is still prepared for a pod that was deleted without a grace period")]
+    StillPrepared(String),
     #[error(transparent)]
     Driver(#[from] DriverError),
     #[error("cannot record the ResourceClaims: {}", ErrorChain(.0))]
@@ -78,7 +80,7 @@ pub async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
     while let Some(record) = claims.records.pop() {
         // Until the record is gone: two pods that end together must not each leave the claim to the other.
         let lock = ctx.device_locks.lock(&record.claim.uid).await;
-        let others = claims.of_others(&record.claim).await;
+        let others = claims.of_others().await;
         if others.iter().all(|other| other.as_ref().is_ok_and(|other| other.claim.uid != record.claim.uid)) {
             for driver in record.devices.keys() {
                 ctx.dra_drivers.unprepare(driver, &record.claim).await?;
@@ -91,6 +93,17 @@ pub async fn unprepare(ctx: &Context, uid: &str) -> Result<(), ClaimError> {
 
 fn is_prepared(record: &Record) -> bool {
     record.prepared_in == Some(boot_id())
+}
+
+/// A pod that is deleted without a grace period leaves its claim at once, while its containers and drivers still have the devices.
+fn check_no_conflict(new: &Record, old: &Record) -> Result<(), ClaimError> {
+    if (&old.claim.namespace, &old.claim.name) == (&new.claim.namespace, &new.claim.name) {
+        return Err(ClaimError::Replaced { name: old.claim.name.clone(), uid: old.claim.uid.clone() });
+    }
+    match new.exclusive.intersection(&old.exclusive).next() {
+        Some(device) => Err(ClaimError::StillPrepared(device.clone())),
+        None => Ok(()),
+    }
 }
 
 /// The record of a claim that is not prepared yet.
@@ -107,7 +120,9 @@ async fn fetch(ctx: &Context, pod: &Pod, name: &str) -> Result<Record, ClaimErro
     if let Some(device) = claim.devices().iter().find(|device| !registered.contains(&device.driver)) {
         return Err(DriverError::NotRegistered(device.driver.clone()).into());
     }
+    let exclusive = claim.devices().iter().filter(|device| device.share_id.is_none() && !device.admin_access);
     Ok(Record {
+        exclusive: exclusive.map(|it| format!("{}/{}/{}", it.driver, it.pool, it.device)).collect(),
         claim: ClaimId { namespace: pod.namespace().into(), uid: object.meta().uid().into(), name: name.into() },
         devices: claim.devices().iter().map(|device| (device.driver.clone(), Vec::new())).collect(),
         prepared_in: None,
@@ -122,13 +137,11 @@ impl<'a> PodClaims<'a> {
 
     async fn prepare(&mut self, mut record: Record) -> Result<(), ClaimError> {
         let mut lock = self.ctx.device_locks.lock(&record.claim.uid).await;
-        let others: Vec<Record> = self.of_others(&record.claim).await.into_iter().flatten().collect();
-        // Its successor usually gets the same devices.
-        if let Some(old) = others.iter().find(|other| other.claim.uid != record.claim.uid) {
-            return Err(ClaimError::Replaced { name: old.claim.name.clone(), uid: old.claim.uid.clone() });
-        }
+        let others = self.of_others().await.into_iter().flatten();
+        let (sharing, others): (Vec<Record>, Vec<Record>) = others.partition(|it| it.claim.uid == record.claim.uid);
+        others.iter().try_for_each(|other| check_no_conflict(&record, other))?;
 
-        match others.into_iter().find(is_prepared) {
+        match sharing.into_iter().find(is_prepared) {
             Some(shared) => record = shared,
             None => {
                 self.put(record.clone());
@@ -149,11 +162,10 @@ impl<'a> PodClaims<'a> {
         self.records.push(record);
     }
 
-    async fn of_others(&self, claim: &ClaimId) -> Vec<io::Result<Record>> {
+    async fn of_others(&self) -> Vec<io::Result<Record>> {
         let pods = self.ctx.paths.pods();
         let uid = self.uid.to_owned();
-        let claim = claim.clone();
-        Scope::blocking(move || records::of_others(&pods, &uid, &claim)).await
+        Scope::blocking(move || records::of_others(&pods, &uid)).await
     }
 
     /// The write keeps the claim's lock, also if the caller is cancelled.

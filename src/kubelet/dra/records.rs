@@ -2,7 +2,7 @@
 //!
 //! It is synced before the first call, so a pod that is deleted during a power cut is cleaned up without the API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
@@ -19,6 +19,8 @@ pub struct Record {
     pub claim: ClaimId,
     /// By driver.
     pub devices: BTreeMap<String, Vec<Device>>,
+    /// The devices that no other claim may have meanwhile, as `DRIVER/POOL/NAME`.
+    pub exclusive: BTreeSet<String>,
     /// The boot in which all drivers have answered. A reboot removes what they made for the runtime.
     pub prepared_in: Option<String>,
 }
@@ -40,16 +42,17 @@ pub fn read_own(pod_dir: &Path) -> Vec<Record> {
     })
 }
 
-/// Blocks. The records of claims with this name in the directories of other pods. An error stands for a pod that may have one.
-pub fn of_others(pods: &Path, own_uid: &str, claim: &ClaimId) -> Vec<io::Result<Record>> {
+/// Blocks. The records in the directories of other pods. An error stands for a pod that may have any claim.
+pub fn of_others(pods: &Path, own_uid: &str) -> Vec<io::Result<Record>> {
     let dirs = match std::fs::read_dir(pods) {
         Ok(dirs) => dirs.flatten().filter(|dir| dir.file_name() != own_uid),
         Err(error) => return vec![Err(error)],
     };
-    let find = |all: Vec<Record>| {
-        all.into_iter().find(|record| record.claim.namespace == claim.namespace && record.claim.name == claim.name)
+    let each = |all: io::Result<Vec<Record>>| match all {
+        Ok(records) => records.into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error)],
     };
-    dirs.filter_map(|dir| read(&dir.path()).map(find).transpose()).collect()
+    dirs.flat_map(|dir| each(read(&dir.path()))).collect()
 }
 
 /// Blocks.

@@ -131,6 +131,7 @@ mod tests {
         let records = [Record {
             claim: ClaimId { name: "made".into(), ..ClaimId::default() },
             devices: [("d.io".to_owned(), vec![device("a", "x"), device("b", "y/large")])].into(),
+            exclusive: Default::default(),
             prepared_in: None,
         }];
 

@@ -13,7 +13,7 @@ fn add(site: &Site, kind: &str, name: &str, spec: &Value) {
 
 fn add_pod(site: &Site, name: &str, command: &str, claims: &Value, resources: &Value) {
     let container = json!({"name": "c", "image": IMAGE, "command": ["sh", "-c", command], "resources": resources});
-    let spec = json!({"terminationGracePeriodSeconds": 0, "restartPolicy": "Never", "resourceClaims": claims, "containers": [container]});
+    let spec = json!({"terminationGracePeriodSeconds": 1, "restartPolicy": "Never", "resourceClaims": claims, "containers": [container]});
     add(site, "Pod", name, &spec);
 }
 
@@ -64,10 +64,14 @@ fn a_claimed_device_goes_to_the_next_pod_only_after_it_is_unprepared() {
     driver.fail_with("stuck");
     site.launch(1);
     site.wait("the server", |site| field(site, "pod/second", ".metadata.name") == "second");
-    site.kubectl("delete pod second --wait=false --grace-period=1");
+    site.kubectl("delete pod second --wait=false");
     site.wait("the driver's error", |site| site.kubectl("get events").contains("ResourceClaim gpu: stuck"));
     assert_eq!(field(&site, "pod/second", ".status.phase"), "Running");
     assert_eq!(field(&site, "pod/third", ".spec.nodeName"), "");
+
+    // Force frees the claim, but not the device.
+    site.kubectl("delete pod second --force");
+    wait_for_field(&site, "pod/third", ".status.containerStatuses[0].state.waiting.message", "is still prepared");
 
     driver.fail_with("");
     wait_for_field(&site, "pod/third", ".status.phase", "Succeeded");
