@@ -240,5 +240,15 @@ mod tests {
         assert_eq!(reason(json!({"os": {"name": "windows"}}), json!({})), Err("PodOSNotSupported".into()));
         assert_eq!(reason(json!({"hostUsers": false}), json!({})), Err("UserNamespacesNotSupported".into()));
         assert_eq!(reason(json!({"hostUsers": true}), json!({})), Ok(()));
+        let claims = json!({"resourceClaims": [{"name": "gpu"}]});
+        assert_eq!(reason(claims, json!({})), Ok(()));
+        let profile = json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}});
+        assert_eq!(reason(profile, json!({})), Err("AppArmor".into()));
+        let odd = |name: &str| json!({"containers": [{"resources": {"requests": {name: "1"}}}]});
+        assert_eq!(reason(odd("hugepages-2Mi"), json!({})), Err("OutOfhugepages-2Mi".into()));
+        assert_eq!(reason(odd("example.com/gpu"), json!({})), Ok(()));
+        let huge = json!({"containers": [{"resources": {"requests": {"hugepages-1Gi": "1Gi"}}}]});
+        assert_eq!(reason(huge.clone(), json!({})), Ok(()));
+        assert_eq!(reason(huge.clone(), huge), Err("OutOfhugepages-1Gi".into()));
     }
 }
