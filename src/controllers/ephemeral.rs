@@ -4,7 +4,7 @@
 //! pod gets an event.
 
 use crate::runtime::{Controller, Plan, Wake};
-use crate::shared::ownership::controller_ref;
+use crate::shared::ownership::{controller_ref, controlling_pod};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::{PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::tree::json;
@@ -27,9 +27,7 @@ fn if_it_brings_volumes(_: &Snapshot, change: &Change) -> Vec<Key> {
 
 fn pod_of_lost_claim(_: &Snapshot, change: &Change) -> Vec<Key> {
     let lost = change.before.as_ref().filter(|_| change.after.is_none());
-    let owner = lost.and_then(|claim| claim.meta().controller().filter(|owner| owner.kind == POD.kind));
-    let key = owner.zip(lost).map(|(owner, claim)| POD.key(claim.key().namespace(), &owner.name));
-    key.into_iter().collect()
+    lost.and_then(controlling_pod).into_iter().collect()
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {

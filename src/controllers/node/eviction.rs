@@ -34,10 +34,8 @@ fn no_execute(node: &Node) -> Vec<Taint> {
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(pod) = snap.get::<Pod>(key).filter(|pod| pod.is_scheduled() && pod.is_active()) else { return };
     let Some(node) = snap.find::<Node>("", &pod.spec.node_name) else { return };
-    match leaves_at(&pod, &no_execute(&node), snap.now()) {
-        None => (),
-        Some(when) if when > snap.now() => plan.again_after(when.since(snap.now()) + Duration::from_millis(10)),
-        Some(_) => evict(snap, &pod, Cause::NodeTaint, plan),
+    if let Some(when) = leaves_at(&pod, &no_execute(&node), snap.now()) {
+        evict_at(snap, &pod, when, Cause::NodeTaint, plan);
     }
 }
 
@@ -64,7 +62,11 @@ pub(crate) enum Cause {
     DeviceTaint,
 }
 
-pub(crate) fn evict(snap: &Snapshot, pod: &ObjectView<Pod>, cause: Cause, plan: &mut Plan) {
+pub(crate) fn evict_at(snap: &Snapshot, pod: &ObjectView<Pod>, when: Timestamp, cause: Cause, plan: &mut Plan) {
+    if when > snap.now() {
+        return plan.again_after(when.since(snap.now()) + Duration::from_millis(10));
+    }
+
     let (manager, actor) = match cause {
         Cause::NodeTaint => ("TaintManager", "Taint manager"),
         Cause::DeviceTaint => ("DeviceTaintManager", "Device Taint manager"),

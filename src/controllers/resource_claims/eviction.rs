@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pods_of_claim;
-use crate::node::eviction::{Cause, evict};
+use crate::node::eviction::{Cause, evict_at};
 use crate::runtime::{Controller, Plan, Wake};
 use skiff_client::devices::{Claim, PoolId, Slice, find_device, taints_by_rule};
 use skiff_client::{Change, ObjectView, Snapshot};
@@ -60,10 +60,8 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         let taints = own.chain(taints_by_rule(&rules, pool, &device.device));
         taints.filter_map(|taint| leaves_at(device, taint, snap.now())).min()
     };
-    match claims.iter().flat_map(|claim| claim.devices()).filter_map(of_device).min() {
-        None => (),
-        Some(when) if when > snap.now() => plan.again_after(when.since(snap.now()) + Duration::from_millis(10)),
-        Some(_) => evict(snap, &pod, Cause::DeviceTaint, plan),
+    if let Some(when) = claims.iter().flat_map(|claim| claim.devices()).filter_map(of_device).min() {
+        evict_at(snap, &pod, when, Cause::DeviceTaint, plan);
     }
 }
 

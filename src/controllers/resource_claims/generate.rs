@@ -5,7 +5,7 @@
 use super::pods_of_claim;
 use crate::runtime::plan::reference;
 use crate::runtime::{Controller, Plan, StepEvents, Wake};
-use crate::shared::ownership::controller_ref;
+use crate::shared::ownership::{controller_ref, controlling_pod};
 use skiff_client::devices::{self, Claim};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::{POD, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE};
@@ -37,9 +37,7 @@ fn if_it_has_claims(_: &Snapshot, change: &Change) -> Vec<Key> {
 
 /// Its status does not name a new claim yet.
 fn owner_of_claim(_: &Snapshot, change: &Change) -> Vec<Key> {
-    let Some(claim) = change.latest() else { return Vec::new() };
-    let owner = claim.meta().controller().filter(|owner| owner.kind == POD.kind);
-    owner.map(|owner| POD.key(claim.key().namespace(), &owner.name)).into_iter().collect()
+    change.latest().and_then(controlling_pod).into_iter().collect()
 }
 
 fn pods_of_new_template(snap: &Snapshot, change: &Change) -> Vec<Key> {

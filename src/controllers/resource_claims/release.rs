@@ -4,6 +4,7 @@
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
+use crate::volumes::protection::unprotect;
 use skiff_client::devices::{Claim, FINALIZER};
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::kind::{POD, RESOURCE_CLAIM};
@@ -60,9 +61,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
 
     if is_ours && !is_allocated && (claim.is_deleting() || !is_awaited(snap, &claim)) {
-        let others: Vec<&str> =
-            claim.meta().finalizers.iter().map(String::as_str).filter(|it| *it != FINALIZER).collect();
-        return plan.update(&claim, |object| object["metadata"]["finalizers"] = others.into());
+        return unprotect(&claim, FINALIZER, plan);
     }
     // Otherwise a finished Job's claims would count against the quota until its pods are deleted.
     if !claim.is_deleting() && owner(snap, &claim).is_some_and(|pod| is_done(&pod)) {

@@ -32,8 +32,12 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
     let mut creates_at_once = 1;
     while let Some(step) = steps.next() {
         let is_guard = matches!(step, Step::EndIfAny(_) | Step::AbortIfCacheStale { .. });
-        if outcome.failure.is_some() && !is_guard && !matches!(step, Step::Status { .. }) {
-            continue;
+        if outcome.failure.is_some() {
+            match step {
+                Step::Status { .. } => (),
+                _ if is_guard => break,
+                _ => continue,
+            }
         }
         let at_once = match step {
             Step::Create { .. } => creates_at_once,

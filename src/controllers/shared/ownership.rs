@@ -3,6 +3,7 @@
 use crate::runtime::Plan;
 use crate::runtime::plan::kind_of;
 use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_object::kind::POD;
 use skiff_object::tree::json;
 use skiff_object::view::LabelSelector;
 use skiff_object::{Key, ObjectRef, PatchKind, Tree, View};
@@ -14,6 +15,12 @@ pub fn controller_ref<V: View>(owner: &ObjectView<V>) -> Tree {
         "apiVersion": kind.api_version(), "kind": kind.kind, "name": owner.name(), "uid": owner.uid(),
         "controller": true, "blockOwnerDeletion": true,
     })
+}
+
+/// The pod that controls `object`, such as a claim that was made for it.
+pub fn controlling_pod(object: &ObjectRef) -> Option<Key> {
+    let owner = object.meta().controller().filter(|owner| owner.kind == POD.kind)?;
+    Some(POD.key(object.key().namespace(), &owner.name))
 }
 
 /// Returns the objects that `owner` controls after this plan: its own that still match, and matching orphans in its
