@@ -8,7 +8,7 @@ mod capacity;
 pub mod extended;
 mod pools;
 pub mod readiness;
-mod requests;
+pub mod requests;
 pub mod search;
 #[cfg(test)]
 mod tests;
