@@ -1,16 +1,11 @@
 //! A CSI driver and its registrar on one socket. A volume is a directory, staged and published by bind mounts.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
-use http::{HeaderMap, Request, Response};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use futures_util::{StreamExt, stream};
 use nix::mount::{MsFlags, mount, umount};
 use prost::Message;
 use skiff::kubelet::csi::proto::{
@@ -19,6 +14,8 @@ use skiff::kubelet::csi::proto::{
 };
 use skiff::kubelet::plugins::{PluginInfo, RegistrationStatus};
 use skiff::kubelet::volumes::mounts::is_mounted;
+
+use super::grpc::{self, Reply};
 
 pub const NAME: &str = "csi.skiff.test";
 
@@ -75,53 +72,27 @@ impl Driver {
 
     pub fn restart(&mut self) {
         self.crash();
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         fs::create_dir_all(self.socket.parent().unwrap()).unwrap();
         let _ = fs::remove_file(&self.socket);
-        let listener = runtime.block_on(async { tokio::net::UnixListener::bind(&self.socket).unwrap() });
 
         let state = self.state.clone();
-        runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let state = state.clone();
-                let service = hyper::service::service_fn(move |request| answer(state.clone(), request));
-                let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
-            }
-        });
-        self.runtime = Some(runtime);
+        let answer = move |method: &str, message: &[u8]| answer(&mut state.lock().unwrap(), method, message);
+        self.runtime = Some(grpc::serve_fallible(&self.socket, answer));
     }
 }
 
-async fn answer(
-    state: Arc<Mutex<State>>,
-    request: Request<Incoming>,
-) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, Infallible> {
-    let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-    let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    let message = body.get(5..).unwrap_or_default();
-
+fn answer(state: &mut State, method: &str, message: &[u8]) -> Reply {
     // Every request about a volume begins with its ID.
     let call = format!("{method} {}", VolumeId::decode(message).unwrap_or_default().id);
-    let fault = state.lock().unwrap().faults.get(&call).copied();
-    let mut frame = Vec::new();
-    let code = match fault {
-        Some(Fault::Hang) => std::future::pending().await,
-        Some(Fault::Code(code)) => code,
+    match state.faults.get(&call) {
+        Some(Fault::Hang) => Ok(stream::pending().boxed()),
+        Some(&Fault::Code(code)) => Err((code, format!("fault-{code}."))),
         None => {
-            let mut state = state.lock().unwrap();
-            let reply = state.execute(&method, message);
+            let reply = state.execute(method, message);
             state.calls.push(call);
-            frame = [&[0][..], &u32::try_from(reply.len()).unwrap().to_be_bytes(), &reply].concat();
-            0
+            Ok(grpc::one(reply))
         }
-    };
-
-    let mut trailers = HeaderMap::new();
-    trailers.insert("grpc-status", u16::from(code).into());
-    trailers.insert("grpc-message", format!("fault-{code}.").parse().unwrap());
-    let body = Full::new(Bytes::from(frame)).with_trailers(std::future::ready(Some(Ok(trailers))));
-    Ok(Response::builder().header("content-type", "application/grpc").body(body).unwrap())
+    }
 }
 
 #[derive(Message)]
