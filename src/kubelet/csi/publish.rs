@@ -133,7 +133,7 @@ async fn prepare(
     }
 
     if request.can_expand() {
-        expand::if_pending(ctx, &driver, &request, publication).await?;
+        expand::if_needed(ctx, &driver, &request, publication, held).await?;
     }
     if !held.is_ready {
         if request.needs_ownership() {

@@ -33,6 +33,8 @@ pub struct Hold {
     pub is_staged: bool,
     /// Its name in the node's `volumesInUse`.
     pub in_use: Option<String>,
+    /// The claim's capacity that this node's mount is known to have. Kept only for claims that several nodes can mount.
+    pub capacity: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,8 +103,14 @@ impl Held {
         target: &Path,
         backing: Backing,
     ) -> Result<Self, VolumeError> {
-        let new =
-            Hold { target: target.to_owned(), backing, progress: Progress::Claimed, is_staged: false, in_use: None };
+        let new = Hold {
+            target: target.to_owned(),
+            backing,
+            progress: Progress::Claimed,
+            is_staged: false,
+            in_use: None,
+            capacity: None,
+        };
         // The name of a PersistentVolume can be as long as that of a file.
         let file = ctx.paths.pod(pod).join(DIR).join(format!("{}.json", hex(&Sha256::digest(entry)[..16])));
         let mut held = Self::lock(ctx, file, new.clone()).await?;
@@ -151,6 +159,11 @@ impl Held {
 
     pub async fn set_unpublished(&mut self) -> Result<(), VolumeError> {
         self.hold.progress = if self.hold.is_staged { Progress::Staged } else { Progress::Claimed };
+        self.save().await
+    }
+
+    pub async fn set_capacity(&mut self, capacity: &str) -> Result<(), VolumeError> {
+        self.hold.capacity = Some(capacity.to_owned());
         self.save().await
     }
 

@@ -77,6 +77,10 @@ allowVolumeExpansion: true
 
     /// A bound claim, and a pod of the same name.
     fn add(&self, name: &str) {
+        self.add_with_mode(name, "ReadWriteOnce");
+    }
+
+    fn add_with_mode(&self, name: &str, mode: &str) {
         self.site.apply(&format!(
             "
 apiVersion: v1
@@ -84,7 +88,7 @@ kind: PersistentVolume
 metadata: {{name: {name}}}
 spec:
   capacity: {{storage: 1Gi}}
-  accessModes: [ReadWriteOnce]
+  accessModes: [{mode}]
   storageClassName: test
   mountOptions: [noatime]
   claimRef: {{namespace: default, name: {name}}}
@@ -93,7 +97,7 @@ spec:
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{name: {name}}}
-spec: {{accessModes: [ReadWriteOnce], storageClassName: test, resources: {{requests: {{storage: 1Gi}}}}}}
+spec: {{accessModes: [{mode}], storageClassName: test, resources: {{requests: {{storage: 1Gi}}}}}}
 "
         ));
         self.run(name, claimed(name));
@@ -161,6 +165,7 @@ fn a_csi_volume_is_attached_staged_published_and_released() {
     assert_eq!(storage.history("a"), "Stage Publish Publish Unpublish");
 
     is_expanded(&storage);
+    follows_the_expansion_on_another_node(&storage);
     inline_volumes_are_not_staged(&storage);
     survives_a_restart_and_a_reboot(&mut storage);
 
@@ -179,6 +184,26 @@ fn is_expanded(Storage { site, driver, .. }: &Storage) {
 
     site.wait("the new size", |site| field(site, "pvc/a", ".status.capacity.storage") == "2Gi");
     assert_eq!(driver.state().expanded[0].capacity_range.clone().unwrap().required_bytes, 2 << 30);
+}
+
+fn follows_the_expansion_on_another_node(storage: &Storage) {
+    let Storage { site, driver, .. } = storage;
+    let sizes = || -> Vec<i64> {
+        let state = driver.state();
+        let calls = state.expanded.iter().filter(|call| call.volume_id == "shared");
+        calls.map(|call| call.capacity_range.clone().unwrap().required_bytes >> 30).collect()
+    };
+    storage.add_with_mode("shared", "ReadWriteMany");
+    wait_for_pod(site, "shared");
+
+    for size in [2, 3] {
+        let status = json!({"status": {"capacity": {"storage": format!("{size}Gi")}}});
+        site.kubectl(&format!("patch pvc shared --subresource=status -p {status}"));
+        site.kubectl(&format!("annotate pod shared look-{size}=now"));
+        site.wait("the expansion on this node", |_| sizes().contains(&size));
+    }
+    site.kubectl("delete pod shared");
+    assert_eq!(sizes(), [2, 3]);
 }
 
 fn inline_volumes_are_not_staged(storage: &Storage) {
