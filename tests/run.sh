@@ -172,7 +172,12 @@ end_to_end() {
   collect containers
 }
 
-containers() { count cargo test --quiet --test e2e; }
+# They are started without cargo, which would wait until clippy releases the build directory.
+build_container_tests() {
+  container_tests=$(cargo test --quiet --locked --test e2e --no-run --message-format json-render-diagnostics |
+    jq -r 'select(.target.name == "e2e").executable') || { failed=$((failed + 1)); finish; }
+}
+containers() { count "$container_tests"; }
 
 clients() {
   if curl --version 2>/dev/null | grep -q HTTP2; then
@@ -209,6 +214,7 @@ all)
   cargo fetch --quiet --locked
   say "building the tests"
   cargo test --quiet --locked --workspace --no-run || { failed=1; finish; }
+  build_container_tests
   use_binary unoptimized
   # In the time that the tests leave idle.
   in_background 19 lint
@@ -228,6 +234,7 @@ lint)
 release)
   install_packages
   use_binary ./install.sh build
+  build_container_tests
   end_to_end ;;
 vm)
   install_packages
