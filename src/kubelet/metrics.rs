@@ -26,6 +26,10 @@ macro_rules! counted {
 counted! {
     STARTED_PODS = "kubelet_started_pods_total" [] "Cumulative number of pods started";
     FAILED_PODS = "kubelet_started_pods_errors_total" [] "Cumulative number of errors when starting pods";
+    STARTED_USER_NAMESPACES = "kubelet_started_user_namespaced_pods_total" []
+        "Number of attempts to start a pod with a user namespace.";
+    FAILED_USER_NAMESPACES = "kubelet_started_user_namespaced_pods_errors_total" []
+        "Number of errors when starting a pod with a user namespace, or its containers.";
     STARTED_CONTAINERS = "kubelet_started_containers_total" ["container_type"]
         "Cumulative number of containers started";
     FAILED_CONTAINERS = "kubelet_started_containers_errors_total" ["container_type", "code"]

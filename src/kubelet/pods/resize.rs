@@ -5,9 +5,12 @@ use std::collections::HashMap;
 use super::allocate;
 use super::seen::Seen;
 use crate::cgroups::amounts::{self, millis, whole};
-use crate::cgroups::{qos::QosClass, totals};
+use crate::cgroups::{qos::QosClass, totals, tree::CgroupError};
 use crate::context::Context;
+use crate::cri::CriError;
 use crate::spec::{Container, Pod, Resources};
+use crate::usage;
+use skiff_base::error::ErrorChain;
 use skiff_object::StringMap;
 use skiff_object::tree::from_tree;
 
@@ -63,7 +66,22 @@ impl Amounts {
 #[derive(Clone, Debug, Default)]
 pub struct ResizeReport {
     pub in_progress: bool,
+    /// Why the last attempt has failed.
+    pub error: Option<String>,
     pub applied: Applied,
+}
+
+/// The messages are in the pod's status. One with the usage would change it, and so start the next attempt at once.
+#[derive(Debug, thiserror::Error)]
+pub enum ResizeError {
+    #[error("cannot set the memory limit ({limit}) below current usage of {user}")]
+    BelowUsage { user: String, limit: i64 },
+    #[error("cannot lower the memory limit of container {0}: the runtime does not report its usage")]
+    UnknownUsage(String),
+    #[error("cannot resize container {0}: {message}", message = .1.message())]
+    Runtime(String, CriError),
+    #[error("cannot resize the pod: {}", ErrorChain(.0))]
+    Cgroup(#[from] CgroupError),
 }
 
 /// Pending changes of a pod's resources.
@@ -102,11 +120,13 @@ pub fn wanted(pod: &Pod, seen: &Seen, applied: &mut Applied) -> Resizes {
             containers.push(Resize { id: instance.id.clone(), name: instance.name.clone(), needs_restart });
         }
     }
-    if seen.running().next().is_none() {
-        applied.pod = None;
+
+    // The cgroup is made with the sandbox, and stays while containers restart.
+    let now = totals::reported(&pod.spec, true);
+    if !seen.sandboxes.iter().any(|sandbox| sandbox.is_ready) {
+        applied.pod = Some(now);
         return Resizes::default();
     }
-    let now = totals::reported(&pod.spec, true);
     let of_pod = applied.pod.get_or_insert_with(|| pod_before(pod).unwrap_or_else(|| now.clone()));
     Resizes { containers, pod: *of_pod != now }
 }
@@ -138,44 +158,72 @@ fn needs_restart(container: &Container, given: Amounts, now: Amounts) -> bool {
 }
 
 /// Applies changed resources. The pod's limits are raised before those of its containers and lowered after them.
-pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Applied) {
-    limit_pod(ctx, pod).await;
+pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Applied) -> Result<(), ResizeError> {
+    // Cgroup v1 refuses this while a container has a higher limit.
+    let _ = limit_pod(ctx, pod, applied).await;
+
+    let mut outcome = Ok(());
     for resize in resizes.containers.iter().filter(|resize| !resize.needs_restart) {
-        let Some((_, container)) = pod.container(&resize.name) else { continue };
-        let mut linux = amounts::of_container(pod, container, ctx.memory_bytes as i64, &ctx.cgroup_features);
-        // 0 would keep the old limit.
-        if linux.cpu_quota == 0 {
-            linux.cpu_quota = -1;
-        }
-        match ctx.cri.update_resources(&resize.id, linux).await {
-            Ok(()) => drop(applied.containers.insert(resize.id.clone(), Given::new(pod, &container.resources))),
-            Err(error) => {
-                tracing::warn!(pod = %pod.display(), container = resize.name, %error, "cannot resize a container");
-                ctx.record_event(pod, Some(&resize.name), true, "ResizeError", error.message());
-            }
-        }
+        outcome = outcome.and(limit_container(ctx, pod, resize, applied).await);
     }
-    if limit_pod(ctx, pod).await {
-        applied.pod = Some(totals::reported(&pod.spec, true));
+
+    match limit_pod(ctx, pod, applied).await {
+        Ok(()) => applied.pod = Some(totals::reported(&pod.spec, true)),
+        // It is tried again when those containers have stopped.
+        Err(_) if resizes.containers.iter().any(|resize| resize.needs_restart) => (),
+        Err(error) => outcome = outcome.and(Err(error)),
     }
+    outcome
 }
 
-/// Updates the pod's cgroup. This fails while a container has a higher limit. Returns whether it succeeded.
-async fn limit_pod(ctx: &Context, pod: &Pod) -> bool {
-    let Some(cgroups) = &ctx.cgroups else { return true };
-    let applied = cgroups
-        .apply_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, ctx.config.settings.limits))
-        .await;
-    if let Err(error) = &applied {
-        tracing::debug!(pod = %pod.display(), %error, "cannot change the pod's limits yet");
+async fn limit_container(ctx: &Context, pod: &Pod, resize: &Resize, applied: &mut Applied) -> Result<(), ResizeError> {
+    let Some((_, container)) = pod.container(&resize.name) else { return Ok(()) };
+    let failed = |error| ResizeError::Runtime(resize.name.clone(), error);
+    let mut linux = amounts::of_container(pod, container, ctx.memory_bytes as i64, &ctx.cgroup_features);
+    // 0 would keep the old limit.
+    if linux.cpu_quota == 0 {
+        linux.cpu_quota = -1;
     }
-    applied.is_ok()
+
+    let limit = linux.memory_limit_in_bytes;
+    if is_lowered(applied.containers.get(&resize.id).map_or(0, |given| given.amounts.memory[1]), limit) {
+        let used = usage::of_containers(ctx).await.map_err(failed)?.into_iter().find(|used| used.id == resize.id);
+        let used = used.ok_or_else(|| ResizeError::UnknownUsage(resize.name.clone()))?;
+        check_fits(used.memory_bytes, limit, format!("container {}", resize.name))?;
+    }
+
+    ctx.cri.update_resources(&resize.id, linux).await.map_err(failed)?;
+    applied.containers.insert(resize.id.clone(), Given::new(pod, &container.resources));
+    Ok(())
+}
+
+async fn limit_pod(ctx: &Context, pod: &Pod, applied: &Applied) -> Result<(), ResizeError> {
+    let Some(cgroups) = &ctx.cgroups else { return Ok(()) };
+    let class = QosClass::of_pod(pod);
+    let config = amounts::of_pod(&pod.spec, ctx.config.settings.limits);
+
+    let limit = config.memory_bytes.unwrap_or(0);
+    if is_lowered(applied.pod.as_ref().map_or(0, |given| whole(&given.limits, "memory")), limit) {
+        let used = usage::group::read(cgroups, &cgroups.pod_path(pod.uid(), class));
+        check_fits(used.working_set_bytes, limit, "the pod".into())?;
+    }
+    Ok(cgroups.apply_pod(pod.uid(), class, &config).await?)
+}
+
+/// 0 is no limit.
+fn is_lowered(before: i64, now: i64) -> bool {
+    now != 0 && (before == 0 || now < before)
+}
+
+/// Cgroup v2 takes any limit, and kills what does not fit. It can drop the cache that is not in the working set.
+fn check_fits(working_set_bytes: u64, limit: i64, user: String) -> Result<(), ResizeError> {
+    if working_set_bytes < limit as u64 { Ok(()) } else { Err(ResizeError::BelowUsage { user, limit }) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pods::seen::{Instance, State};
+    use crate::pods::seen::{Instance, Sandbox, State};
     use serde_json::json;
     use skiff_object::Timestamp;
 
@@ -203,7 +251,7 @@ mod tests {
             recursive_read_only: Vec::new(),
             devices: Default::default(),
         };
-        Seen { sandboxes: Vec::new(), instances: vec![instance] }
+        Seen { sandboxes: vec![Sandbox { is_ready: true, ..Sandbox::default() }], instances: vec![instance] }
     }
 
     #[test]
@@ -226,6 +274,10 @@ mod tests {
         assert!(wanted(&pod("1Gi"), &seen, &mut applied).is_empty());
         let resizes = wanted(&pod("2Gi"), &seen, &mut applied);
         assert!(resizes.pod && resizes.containers.len() == 1);
+
+        let between_restarts = Seen { instances: Vec::new(), ..running() };
+        assert!(wanted(&pod("2Gi"), &between_restarts, &mut applied).pod);
         assert!(wanted(&pod("2Gi"), &Seen::default(), &mut applied).is_empty());
+        assert!(wanted(&pod("2Gi"), &between_restarts, &mut applied).is_empty(), "a new sandbox has the new limits");
     }
 }

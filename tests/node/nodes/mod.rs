@@ -13,6 +13,7 @@ mod ingress;
 mod load_balancer;
 mod logs;
 mod monitoring;
+mod resize;
 mod servers;
 mod services;
 mod settings;

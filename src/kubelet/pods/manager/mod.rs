@@ -5,7 +5,8 @@ mod pause;
 mod statics;
 mod sweep;
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -274,15 +275,21 @@ impl Pods {
         }
         worker.handle.updates.send_modify(|update| {
             update.pod = Arc::new(pod);
+            update.pending_since = pending.as_ref().map(|_| before.pending_since.unwrap_or(self.ctx.clock.elapsed()));
             update.pending = pending;
         });
     }
 
-    /// Retries pending resizes.
+    /// Retries pending resizes: by priority, then those of guaranteed pods, then the oldest.
     fn allocate_deferred(&self) {
         let workers = self.lock();
-        let is_waiting = |worker: &WorkerEntry| worker.handle.updates.borrow().pending.is_some();
-        for (uid, _) in workers.iter().filter(|(_, worker)| is_waiting(worker)) {
+        let rank = |worker: &WorkerEntry| {
+            let since = worker.handle.updates.borrow().pending_since?;
+            let pod = &worker.desired;
+            Some((Reverse(pod.priority()), QosClass::of_pod(pod) != QosClass::Guaranteed, since))
+        };
+        let waiting: BTreeSet<_> = workers.iter().filter_map(|(uid, worker)| Some((rank(worker)?, uid))).collect();
+        for (_, uid) in waiting {
             self.allocate(&workers, uid);
         }
     }

@@ -143,6 +143,17 @@ pub struct Health {
 }
 
 impl Memory {
+    /// A new image or size may be the remedy, so it is tried at once.
+    pub fn forget_failures_of_changed(&mut self, before: &Pod, now: &Pod) {
+        let is_resized = before.spec.resources != now.spec.resources;
+        for ((_, old), (_, new)) in before.all_containers().zip(now.all_containers()) {
+            if is_resized || old.image != new.image || old.resources != new.resources {
+                self.restarts.clear(&new.name);
+                self.failures.remove(&new.name);
+            }
+        }
+    }
+
     /// Whether the container is running and its startup probe has succeeded.
     pub fn is_started(&self, container: &Container, instance: &Instance) -> bool {
         instance.is_running()

@@ -181,6 +181,21 @@ fn a_container_that_keeps_ending_waits() {
 }
 
 #[test]
+fn a_new_image_ends_the_wait_of_its_container() {
+    let before = pod("Always", "c1 c2");
+    let mut now = before.clone();
+    now.spec.containers[0].image = "fixed".into();
+    let mut memory = Memory::default();
+    memory.restarts.tried("c1", at(90), at(90));
+    memory.restarts.tried("c2", at(90), at(90));
+
+    memory.forget_failures_of_changed(&before, &now);
+    let steps = next_steps(&now, None, &seen(&now, "ready", "c1=1 c2=1"), &memory, at(101));
+    assert!(matches!(&steps.steps[..], [Step::Start { name, .. }] if name == "c1"));
+    assert!(steps.waiting.contains_key("c2"));
+}
+
+#[test]
 fn a_dead_sandbox_is_replaced_unless_the_work_is_done() {
     check("Always", "c1", "stopped", "c1=137", expect!["make sandbox 1"]);
     check("OnFailure", "c1 c2", "stopped", "c1=0 c2=0", expect!["over"]);

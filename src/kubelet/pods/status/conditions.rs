@@ -60,7 +60,12 @@ pub fn conditions(facts: &Facts, statuses: &[ReportedContainer], phase: Phase, h
         let message = pending.message.clone();
         Condition { reason: pending.reason, message, ..Condition::yes("PodResizePending") }
     });
-    let in_progress = facts.memory.resized.in_progress.then(|| Condition::yes("PodResizeInProgress"));
+    let resized = &facts.memory.resized;
+    let in_progress = resized.in_progress.then(|| Condition {
+        reason: if resized.error.is_some() { "Error" } else { "" },
+        message: resized.error.clone().unwrap_or_default(),
+        ..Condition::yes("PodResizeInProgress")
+    });
     for condition in pending.into_iter().chain(in_progress) {
         list.push(written(condition, old, pod.metadata.generation, now));
     }

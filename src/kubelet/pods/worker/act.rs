@@ -7,7 +7,10 @@ use futures_util::future::join_all;
 use super::{FAILURE_PAUSE, PodUpdate, RETRY_FIRST, Worker, lock};
 use crate::devices::assign;
 use crate::logs::history;
-use crate::metrics::{FAILED_CONTAINERS, FAILED_PODS, POD_WORKER_SECONDS, STARTED_CONTAINERS, STARTED_PODS};
+use crate::metrics::{
+    Counted, FAILED_CONTAINERS, FAILED_PODS, FAILED_USER_NAMESPACES, POD_WORKER_SECONDS, STARTED_CONTAINERS,
+    STARTED_PODS, STARTED_USER_NAMESPACES,
+};
 use crate::pods::kill;
 use crate::pods::plan::{Failure, KillReason, Step, Steps, Waiting};
 use crate::pods::seen::{Seen, State};
@@ -107,6 +110,7 @@ impl Worker {
                     Ok(()) => drop(lock(&self.memory).failures.remove(name)),
                     Err(failure) => {
                         ctx.counts.add(&FAILED_CONTAINERS, &[kind, &failure.waiting.reason]);
+                        self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);
                         lock(&self.memory).failures.insert(name.clone(), failure);
                     }
                 }
@@ -140,6 +144,7 @@ impl Worker {
             self.ctx.record_event(pod, None, false, "SandboxChanged", message);
         }
         self.ctx.counts.add(&STARTED_PODS, &[]);
+        self.count_user_namespace(pod, &STARTED_USER_NAMESPACES);
         match start::sandbox(&self.ctx, &self.signals.calls, pod, attempt).await {
             Ok(_) => {
                 lock(&self.memory).sandbox_failure = None;
@@ -147,6 +152,7 @@ impl Worker {
             }
             Err(error) => {
                 self.ctx.counts.add(&FAILED_PODS, &[]);
+                self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);
                 let (reason, message) = match &error {
                     SandboxError::Device(assign::DeviceError::Claim(_)) => {
                         ("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {error}"))
@@ -162,6 +168,12 @@ impl Worker {
                 lock(&self.memory).sandbox_failure = Some(Failure { waiting, retry_at });
                 false
             }
+        }
+    }
+
+    fn count_user_namespace(&self, pod: &Pod, what: &'static Counted) {
+        if pod.spec.host_users == Some(false) {
+            self.ctx.counts.add(what, &[]);
         }
     }
 

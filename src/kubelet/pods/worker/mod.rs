@@ -5,6 +5,7 @@
 
 mod act;
 mod end;
+mod resizing;
 mod volumes;
 
 use std::collections::HashSet;
@@ -46,6 +47,7 @@ const LAG_STEP_MAX: Duration = Duration::from_millis(240);
 const LAG_PERIOD: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
 const CLEAN_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
+const RESIZE_RETRY: Duration = Duration::from_secs(10);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 
 /// The desired state of a pod.
@@ -60,13 +62,23 @@ pub struct PodUpdate {
     pub evicted: Option<Eviction>,
     /// Set if a resize is pending.
     pub pending: Option<Pending>,
+    /// When it began to be, on the monotonic clock.
+    pub pending_since: Option<Duration>,
     /// The worker only reports: the machine is shutting down.
     pub is_paused: bool,
 }
 
 impl PodUpdate {
     pub fn of(pod: Arc<Pod>) -> Self {
-        Self { pod, is_gone: false, rejected: None, evicted: None, pending: None, is_paused: false }
+        Self {
+            pod,
+            is_gone: false,
+            rejected: None,
+            evicted: None,
+            pending: None,
+            pending_since: None,
+            is_paused: false,
+        }
     }
 
     /// A pod that disappears while it terminates was deleted by force. The update that says so may have been skipped.
@@ -184,8 +196,11 @@ impl Worker {
         let mut log_record = Default::default();
         let mut starting_since = self.updates.borrow().pod.start_time().is_none().then(|| self.ctx.clock.elapsed());
         let mut period = LOOK_PERIOD_MIN;
+        let mut known = self.updates.borrow().pod.clone();
         loop {
             let update = self.updates.borrow_and_update().clone();
+            lock(&self.memory).forget_failures_of_changed(&known, &update.pod);
+            known = update.pod.clone();
             seen = match self.look(update.pod.uid(), &seen).await {
                 Ok(now) => {
                     period = if now == seen { (period * 2).min(LOOK_PERIOD_MAX) } else { LOOK_PERIOD_MIN };
@@ -210,18 +225,8 @@ impl Worker {
             probes.follow(&update.pod, &seen);
             lock(&self.memory).health = probes.health();
             self.check_devices(&seen);
-            let resizes = match ending {
-                None => resize::wanted(&update.pod, &seen, &mut applied),
-                Some(_) => resize::Resizes::default(),
-            };
-            lock(&self.memory).resized =
-                resize::ResizeReport { in_progress: !resizes.is_empty(), applied: applied.clone() };
-            if !resizes.is_empty() {
-                self.publish(&update, &seen, &Steps::default(), None).await;
-                self.resize(&update.pod, &resizes, &mut applied).await;
-                let left = resize::wanted(&update.pod, &seen, &mut applied);
-                lock(&self.memory).resized =
-                    resize::ResizeReport { in_progress: !left.is_empty(), applied: applied.clone() };
+            if !Box::pin(self.resize(&update, &seen, ending.as_ref(), &mut applied)).await {
+                period = period.min(RESIZE_RETRY);
             }
             if update.pod.metadata.is_deleting() {
                 // Probe failures do not matter during termination.
@@ -294,17 +299,6 @@ impl Worker {
         }
     }
 
-    /// Applies changed resources. Containers that must restart are killed by the next actions.
-    async fn resize(&self, pod: &Pod, resizes: &resize::Resizes, applied: &mut resize::Applied) {
-        resize::apply(&self.ctx, pod, resizes, applied).await;
-        let mut memory = lock(&self.memory);
-        for resize in resizes.containers.iter().filter(|resize| resize.needs_restart) {
-            if let Some(health) = memory.health.get_mut(&resize.id) {
-                health.failed = Some((KillReason::Resized, None));
-            }
-        }
-    }
-
     /// Reads the pod's state, and repeats it until the state reflects all events or a timeout expires.
     async fn look(&self, uid: &str, before: &Seen) -> crate::cri::CriResult<Arc<Seen>> {
         let began = self.ctx.clock.elapsed();
@@ -325,7 +319,7 @@ impl Worker {
             lock(&self.signals.ended).retain(|id| !hints.contains(id) || live.contains(id));
             let ids = seen.instances.iter().map(|one| &one.id).chain(seen.sandboxes.iter().map(|one| &one.id));
             *lock(&self.signals.known_ids) = ids.cloned().collect();
-            self.count_ends(before, &seen);
+            self.count_ends(&self.signals.seen(), &seen);
             let seen = Arc::new(seen);
             *lock(&self.signals.seen) = seen.clone();
             return Ok(seen);
@@ -335,7 +329,9 @@ impl Worker {
     /// Updates the metrics of exited containers.
     fn count_ends(&self, before: &Seen, now: &Seen) {
         let pod = &self.updates.borrow().pod;
-        let ran = |one: &&Instance| before.instance(&one.id).is_some_and(|old| old.exit().is_none());
+        // A short container has ended when it is first seen. Those of the very first look ended before this process began.
+        let is_later_look = !before.sandboxes.is_empty();
+        let ran = |one: &&Instance| before.instance(&one.id).map_or(is_later_look, |old| old.exit().is_none());
         for instance in now.instances.iter().filter(ran) {
             let Some(exit) = instance.exit() else { continue };
             let kind = pod.container(&instance.name).map_or("container", |(role, _)| role.counted_as());
