@@ -14,8 +14,8 @@ use skiff_object::quantity::Quantity;
 use skiff_object::quota;
 use skiff_object::sums::{Sum, add};
 use skiff_object::tree::{Tree, json};
-use skiff_object::view::ResourceQuota;
-use skiff_object::{Key, TreePath};
+use skiff_object::view::{DeviceClass, ResourceQuota};
+use skiff_object::{Key, TreePath, View};
 
 pub static CONTROLLER: Controller = Controller {
     name: "resourcequota-controller",
@@ -31,7 +31,8 @@ fn quotas_nearby(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let (namespace, resource) = (object.key().namespace(), object.key().resource());
     let came_or_went = change.before.is_none() != change.after.is_none();
     let counts_by_content = matches!(resource, "pods" | "services" | "persistentvolumeclaims");
-    if namespace.is_empty() || !(came_or_went || counts_by_content) {
+    let renames_devices = resource == DeviceClass::RESOURCE;
+    if !renames_devices && (namespace.is_empty() || !(came_or_went || counts_by_content)) {
         return Vec::new();
     }
     snap.list::<ResourceQuota>(namespace).iter().map(|quota| quota.key().clone()).collect()
@@ -41,19 +42,19 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(seen) = snap.get::<ResourceQuota>(key) else { return };
     let mut quota = seen.object().tree();
     quota.set("status.hard", json!(seen.spec.hard));
-    let resources: BTreeSet<&str> = seen.spec.hard.keys().filter_map(|name| quota::resource_of(name)).collect();
+    let resources: BTreeSet<&str> = seen.spec.hard.keys().flat_map(|name| quota::resources_of(name)).collect();
     let mut used = Sum::new();
     for resource in &resources {
         add(&mut used, &use_of_all(snap, &quota, resource));
     }
-    let counted = seen.spec.hard.keys().filter(|name| quota::resource_of(name).is_some());
+    let counted = seen.spec.hard.keys().filter(|name| !quota::resources_of(name).is_empty());
     let used: BTreeMap<&str, String> =
         counted.map(|name| (name, used.get(name).copied().unwrap_or(Quantity::ZERO).to_string())).collect();
     let is_reported = |name: &str, number: &str| {
         quota.at("status.used").and_then(|reported| reported.get(name)).and_then(Tree::as_str) == Some(number)
     };
     let changed = used.iter().filter(|(name, number)| !is_reported(name, number));
-    let changed: BTreeSet<&str> = changed.filter_map(|(name, _)| quota::resource_of(name)).collect();
+    let changed: BTreeSet<&str> = changed.flat_map(|(name, _)| quota::resources_of(name)).collect();
     changed.into_iter().for_each(|resource| confirm(snap, &seen, resource, plan));
     plan.status(&seen, json!({"hard": seen.spec.hard, "used": used}));
 }
@@ -69,11 +70,12 @@ fn confirm(snap: &Snapshot, quota: &ObjectView<ResourceQuota>, resource: &str, p
 
 /// The total usage of a resource's objects in the quota's namespace.
 fn use_of_all(snap: &Snapshot, quota: &Tree, resource: &str) -> Sum {
+    let lookup = |key: &Key| snap.object(key).map(|object| object.tree());
     let mut used = Sum::new();
     for object in snap.range(&format!("{resource}/{}/", quota.text("metadata.namespace"))) {
         let object = object.tree();
         if quota::covers(quota, resource, &object) {
-            add(&mut used, &quota::use_of(resource, &object, snap.now()));
+            add(&mut used, &quota::use_of(resource, &object, &lookup, snap.now()));
         }
     }
     used

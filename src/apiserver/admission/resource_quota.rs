@@ -6,7 +6,7 @@ use crate::pipeline::Api;
 use crate::pipeline::resolved_request::ResolvedRequest;
 use skiff_object::sums::{Sum, add, amounts};
 use skiff_object::tree::{Map, Tree, TreePath};
-use skiff_object::{GroupResource, ObjectRef, Quantity, Reason, Status, quota};
+use skiff_object::{GroupResource, Key, ObjectRef, Quantity, Reason, Status, quota};
 use skiff_store::{Action, Command, Expect, KeyRange, Outcome, Write};
 
 use super::{Attributes, Operation};
@@ -156,12 +156,13 @@ fn joined<'n>(names: impl Iterator<Item = &'n String>) -> Option<String> {
 
 /// The additional usage of a write. Only the quota controller lowers usage.
 fn difference(on: &Attributes<'_>, quota: &Tree, resource: &str, new: &Tree) -> Sum {
-    let mut asked = quota::use_of(resource, new, on.now);
+    let lookup = |key: &Key| on.state.get(key).map(|object| object.tree());
+    let mut asked = quota::use_of(resource, new, &lookup, on.now);
     let Some(old) = on.old.filter(|old| on.operation == Operation::Update && quota::covers(quota, resource, old))
     else {
         return asked;
     };
-    for (name, before) in quota::use_of(resource, old, on.now) {
+    for (name, before) in quota::use_of(resource, old, &lookup, on.now) {
         if let Some(amount) = asked.get_mut(&name) {
             *amount = if *amount > before { *amount - before } else { Quantity::ZERO };
         }

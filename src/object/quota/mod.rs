@@ -7,6 +7,7 @@ mod devices;
 mod pods;
 mod scopes;
 
+use super::Key;
 use super::quantity::Quantity;
 use super::sums::{Sum, amounts};
 use super::time::Timestamp;
@@ -14,6 +15,9 @@ use super::tree::{Tree, TreePath};
 
 pub use pods::missing as missing_in_pod;
 pub use scopes::{attributes_classes, covers};
+
+/// Reads a stored object on which the usage of another depends.
+pub type Lookup<'a> = &'a dyn Fn(&Key) -> Option<Tree>;
 
 const ONE: i64 = 1;
 /// Resources that can also be counted without the `count/` prefix.
@@ -46,22 +50,22 @@ pub fn speaks_of(name: &str, resource: &str) -> bool {
     }
 }
 
-/// The API resource that a quota resource other than `count/…` measures.
-pub fn resource_of(name: &str) -> Option<&str> {
+/// The API resources that a quota resource measures.
+pub fn resources_of(name: &str) -> Vec<&str> {
     if let Some(resource) = name.strip_prefix("count/") {
-        return Some(resource);
+        return vec![resource];
     }
-    let mut known = COUNTED.iter().chain(&["pods", "services", devices::CLAIMS]);
-    known.find(|resource| speaks_of(name, resource)).copied()
+    let known = COUNTED.iter().chain(&["pods", "services", devices::CLAIMS]);
+    known.filter(|resource| speaks_of(name, resource)).copied().collect()
 }
 
 /// The usage of an object of `resource` at `now`.
-pub fn use_of(resource: &str, object: &Tree, now: Timestamp) -> Sum {
+pub fn use_of(resource: &str, object: &Tree, lookup: Lookup<'_>, now: Timestamp) -> Sum {
     let mut used = match resource {
         "pods" => pods::use_of(object, now),
         "services" => use_of_service(object),
         "persistentvolumeclaims" => use_of_claim(object),
-        devices::CLAIMS => devices::use_of(object),
+        devices::CLAIMS => devices::use_of(object, lookup, now),
         _ => Sum::new(),
     };
     used.insert(format!("count/{resource}"), Quantity::from_int(ONE));
@@ -111,7 +115,7 @@ mod tests {
     use crate::tree::json;
 
     fn used(resource: &str, object: Tree) -> String {
-        let used = use_of(resource, &object, Timestamp::from_secs(0));
+        let used = use_of(resource, &object, &|_| None, Timestamp::from_secs(0));
         used.iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>().join(" ")
     }
 
@@ -143,10 +147,10 @@ mod tests {
 
     #[test]
     fn quota_names_map_to_resources() {
-        assert_eq!(resource_of("count/widgets.example.com"), Some("widgets.example.com"));
-        assert_eq!(resource_of("requests.example.com/gpu"), Some("pods"));
-        assert_eq!(resource_of("gold.storageclass.storage.k8s.io/requests.storage"), Some("persistentvolumeclaims"));
-        assert_eq!(resource_of("services.nodeports"), Some("services"));
-        assert_eq!(resource_of("nonsense"), None);
+        assert_eq!(resources_of("count/widgets.example.com"), ["widgets.example.com"]);
+        assert_eq!(resources_of("requests.example.com/gpu"), ["pods", devices::CLAIMS]);
+        assert_eq!(resources_of("gold.storageclass.storage.k8s.io/requests.storage"), ["persistentvolumeclaims"]);
+        assert_eq!(resources_of("services.nodeports"), ["services"]);
+        assert!(resources_of("nonsense").is_empty());
     }
 }

@@ -16,6 +16,15 @@ views! {
 
 /// The most devices that one claim can have.
 pub const CLAIM_DEVICES_MAX: usize = 32;
+/// Followed by the name of a DeviceClass, it is an extended resource without any configuration.
+pub const DEVICE_CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
+
+/// The claim for a pod's extended resources. It is the same in every attempt, so that a pod cannot get two.
+pub fn extended_claim_name(pod: &str, uid: &str) -> String {
+    let name = pod[..pod.len().min(200)].trim_end_matches('.');
+    let id: String = uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+    format!("{name}-extended-resources-{id}")
+}
 
 fields! {
     DeviceClass {

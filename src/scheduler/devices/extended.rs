@@ -6,11 +6,12 @@ use skiff_client::devices::FINALIZER;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::kind::RESOURCE_CLAIM;
 use skiff_object::tree::json;
-use skiff_object::view::{Container, DeviceClaim, DeviceClass, DeviceRequest, ExactDeviceRequest, Pod, RequestMapping};
+use skiff_object::view::{
+    Container, DEVICE_CLASS_PREFIX, DeviceClaim, DeviceClass, DeviceRequest, ExactDeviceRequest, Pod, RequestMapping,
+    extended_claim_name,
+};
 use skiff_object::{Key, Tree};
 
-/// Followed by the name of a class, it is a resource without any configuration.
-const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// An extended resource and its class.
@@ -29,7 +30,7 @@ pub struct NewClaim {
 
 /// Of several classes with the same resource, the newest counts.
 pub fn class_of(snap: &Snapshot, resource: &str) -> Option<Backed> {
-    let class: ObjectView<DeviceClass> = match resource.strip_prefix(CLASS_PREFIX) {
+    let class: ObjectView<DeviceClass> = match resource.strip_prefix(DEVICE_CLASS_PREFIX) {
         Some(name) => snap.find("", name)?,
         None => {
             let classes = snap.list::<DeviceClass>("").into_iter();
@@ -40,11 +41,8 @@ pub fn class_of(snap: &Snapshot, resource: &str) -> Option<Backed> {
     Some(Backed { resource: resource.into(), class: class.name().into() })
 }
 
-/// The same in every attempt, so that a pod cannot get two.
 pub fn claim_key(pod: &ObjectView<Pod>) -> Key {
-    let name = pod.name()[..pod.name().len().min(200)].trim_end_matches('.');
-    let id: String = pod.uid().chars().filter(char::is_ascii_alphanumeric).take(8).collect();
-    RESOURCE_CLAIM.key(pod.namespace(), &format!("{name}-extended-resources-{id}"))
+    RESOURCE_CLAIM.key(pod.namespace(), &extended_claim_name(pod.name(), pod.uid()))
 }
 
 impl NewClaim {
