@@ -1,6 +1,7 @@
 //! Definition of a built-in resource: data, and rules that the schema cannot express.
 
 use skiff_object::field::FieldErrors;
+use skiff_object::time::Timestamp;
 use skiff_object::tree::Tree;
 
 use super::column::Column;
@@ -245,6 +246,9 @@ pub trait Rules: Send + Sync + 'static {
     /// Resets fields that an update cannot change. The pipeline has already reset `status` (or, for a status
     /// update, everything else) and keeps `metadata.generation` by comparing `spec`.
     fn prepare_update(&self, new: &mut Tree, old: &Tree) {}
+
+    /// Sets fields whose default is the time of the write, after either of the above. A new object's `old` is null.
+    fn default_times(&self, new: &mut Tree, old: &Tree, now: Timestamp) {}
 
     fn prepare_status(&self, new: &mut Tree, old: &Tree) {}
 

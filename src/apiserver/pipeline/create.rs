@@ -104,6 +104,7 @@ impl Api {
         }
         let shares_labels = resolved.shares_labels && metadata::has_labels_of_pods(tree);
         rules.prepare_create(tree);
+        rules.default_times(tree, &Tree::Null, self.now());
         if shares_labels {
             metadata::share_labels(tree);
         }

@@ -45,6 +45,7 @@ pub fn keep_others(resolved: &ResolvedRequest, part: Part, new: &mut Tree, old: 
                 restore(new, old, "status");
             }
             rules.prepare_update(new, old);
+            rules.default_times(new, old, now);
         }
         Part::Status => {
             let names: Vec<String> = [&*new, old]

@@ -6,7 +6,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::drivers::DriverError;
 use super::proto::ClaimId;
-use super::records::{self, Record};
+use super::records::{self, Record, Unreadable};
 use super::usage::claim_names;
 use crate::context::Context;
 use crate::node::facts::boot_id;
@@ -32,6 +32,8 @@ pub enum ClaimError {
     Replaced { name: String, uid: String },
     #[error("device {0} is still prepared for a pod that was deleted without a grace period")]
     StillPrepared(String),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
     #[error(transparent)]
     Driver(#[from] DriverError),
     #[error("cannot record the ResourceClaims: {}", ErrorChain(.0))]
@@ -137,8 +139,11 @@ impl<'a> PodClaims<'a> {
 
     async fn prepare(&mut self, mut record: Record) -> Result<(), ClaimError> {
         let mut lock = self.ctx.device_locks.lock(&record.claim.uid).await;
-        let others = self.of_others().await.into_iter().flatten();
-        let (sharing, others): (Vec<Record>, Vec<Record>) = others.partition(|it| it.claim.uid == record.claim.uid);
+        let mut others = self.of_others().await;
+        // The scheduler keeps the devices of a pod that the API still has.
+        others.retain(|other| !other.as_ref().is_err_and(|unreadable| self.is_of_live_pod(unreadable)));
+        let others: Vec<Record> = others.into_iter().collect::<Result<_, _>>()?;
+        let (sharing, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.claim.uid == record.claim.uid);
         others.iter().try_for_each(|other| check_no_conflict(&record, other))?;
 
         match sharing.into_iter().find(is_prepared) {
@@ -162,7 +167,12 @@ impl<'a> PodClaims<'a> {
         self.records.push(record);
     }
 
-    async fn of_others(&self) -> Vec<io::Result<Record>> {
+    fn is_of_live_pod(&self, unreadable: &Unreadable) -> bool {
+        let pods = self.ctx.cache.snapshot().pods_on_node(&self.ctx.config.node_name);
+        pods.iter().any(|pod| pod.is_active() && unreadable.dir.ends_with(pod.uid()))
+    }
+
+    async fn of_others(&self) -> Vec<Result<Record, Unreadable>> {
         let pods = self.ctx.paths.pods();
         let uid = self.uid.to_owned();
         Scope::blocking(move || records::of_others(&pods, &uid)).await

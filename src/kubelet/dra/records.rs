@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,12 @@ pub struct Record {
     pub prepared_in: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {FILE} in {}: a pod that was deleted may still have the devices", dir.display())]
+pub struct Unreadable {
+    pub dir: PathBuf,
+}
+
 /// Blocks.
 pub fn read(pod_dir: &Path) -> io::Result<Vec<Record>> {
     match std::fs::read(pod_dir.join(FILE)) {
@@ -43,16 +49,13 @@ pub fn read_own(pod_dir: &Path) -> Vec<Record> {
 }
 
 /// Blocks. The records in the directories of other pods. An error stands for a pod that may have any claim.
-pub fn of_others(pods: &Path, own_uid: &str) -> Vec<io::Result<Record>> {
-    let dirs = match std::fs::read_dir(pods) {
-        Ok(dirs) => dirs.flatten().filter(|dir| dir.file_name() != own_uid),
-        Err(error) => return vec![Err(error)],
-    };
-    let each = |all: io::Result<Vec<Record>>| match all {
+pub fn of_others(pods: &Path, own_uid: &str) -> Vec<Result<Record, Unreadable>> {
+    let Ok(dirs) = std::fs::read_dir(pods) else { return vec![Err(Unreadable { dir: pods.to_owned() })] };
+    let each = |dir: PathBuf| match read(&dir) {
         Ok(records) => records.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(error)],
+        Err(_) => vec![Err(Unreadable { dir })],
     };
-    dirs.flat_map(|dir| each(read(&dir.path()))).collect()
+    dirs.flatten().filter(|dir| dir.file_name() != own_uid).flat_map(|dir| each(dir.path())).collect()
 }
 
 /// Blocks.

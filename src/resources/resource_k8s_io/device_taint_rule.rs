@@ -1,7 +1,8 @@
 //! DeviceTaintRule: taints devices that match.
 
+use super::resource_slice::default_time_added;
 use crate::cells::age;
-use crate::{Column, ResourceDef, Subresource, Version};
+use crate::{Column, ResourceDef, Rules, Subresource, Version};
 use skiff_object::time::Timestamp;
 use skiff_object::tree::{Tree, TreePath};
 
@@ -15,6 +16,7 @@ pub static DEF: ResourceDef = ResourceDef {
         Column::with_now("TimeAdded", added),
         Column::AGE,
     ],
+    rules: &DeviceTaintRule,
     ..ResourceDef::cluster(
         "resource.k8s.io",
         "DeviceTaintRule",
@@ -26,6 +28,20 @@ pub static DEF: ResourceDef = ResourceDef {
         ],
     )
 };
+
+struct DeviceTaintRule;
+
+impl Rules for DeviceTaintRule {
+    fn default_times(&self, new: &mut Tree, old: &Tree, now: Timestamp) {
+        let Some(taint) = new.at_mut("spec.taint") else { return };
+        let before = &old["spec"]["taint"];
+        // An edit of the effect sends the old time back.
+        if taint["effect"] != before["effect"] && taint["timeAdded"] == before["timeAdded"] {
+            taint.unset("timeAdded");
+        }
+        default_time_added(taint, std::slice::from_ref(before), now);
+    }
+}
 
 fn added(object: &Tree, now: Timestamp) -> Tree {
     if object.has("spec.taint.timeAdded") { age(object, "spec.taint.timeAdded", now).into() } else { "".into() }

@@ -4,6 +4,7 @@ use super::slice_checks::{self, LISTS};
 use crate::check::{Field, immutable};
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::time::Timestamp;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {
@@ -42,6 +43,16 @@ impl Rules for ResourceSlice {
         drop_unserved(new, old);
     }
 
+    fn default_times(&self, new: &mut Tree, old: &Tree, now: Timestamp) {
+        for device in new.at_mut("spec.devices").and_then(Tree::as_array_mut).into_iter().flatten() {
+            let before = old.items("spec.devices").iter().find(|before| before["name"] == device["name"]);
+            let known = before.map_or(&[][..], |before| before.items("taints"));
+            for taint in device.at_mut("taints").and_then(Tree::as_array_mut).into_iter().flatten() {
+                default_time_added(taint, known, now);
+            }
+        }
+    }
+
     fn has_generation(&self) -> bool {
         true
     }
@@ -56,6 +67,13 @@ impl Rules for ResourceSlice {
         }
         slice_checks::check_contents(&spec, errors);
     }
+}
+
+/// Tolerations count from this time. A taint that is written again without it keeps the one that it had.
+pub(super) fn default_time_added(taint: &mut Tree, known: &[Tree], now: Timestamp) {
+    let same = known.iter().find(|known| known["key"] == taint["key"] && known["effect"] == taint["effect"]);
+    let added = same.and_then(|same| same.at("timeAdded")).cloned();
+    taint.set_default("timeAdded", added.unwrap_or_else(|| now.into()));
 }
 
 /// Drops fields whose feature gate is off by default unless the old object has them: node allocatable
@@ -83,6 +101,21 @@ fn drop_unserved(new: &mut Tree, old: &Tree) {
 mod tests {
     use super::*;
     use skiff_object::tree::json;
+
+    #[test]
+    fn a_taint_has_the_time_since_which_it_has_its_effect() {
+        let write = |effect: &str, old: &Tree, secs: i64| {
+            let mut new = json!({"spec": {"devices": [{"name": "a", "taints": [{"key": "k", "effect": effect}]}]}});
+            ResourceSlice.default_times(&mut new, old, Timestamp::from_secs(secs));
+            new
+        };
+        let added = |slice: &Tree| slice["spec"]["devices"][0]["taints"][0]["timeAdded"].clone();
+
+        let first = write("NoSchedule", &Tree::Null, 1);
+        assert_eq!(added(&first), "1970-01-01T00:00:01Z");
+        assert_eq!(write("NoSchedule", &first, 2), first);
+        assert_eq!(added(&write("NoExecute", &first, 3)), "1970-01-01T00:00:03Z");
+    }
 
     #[test]
     fn disabled_fields_are_dropped_unless_already_in_use() {

@@ -39,3 +39,35 @@ pub fn of(claim: &Claim, now: Timestamp) -> Progress {
         _ => Progress::Waiting,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use skiff_controllers::testing::snapshot;
+
+    fn progress(true_conditions: &[&str], secs: i64) -> String {
+        let conditions: Vec<_> = true_conditions.iter().map(|kind| json!({"type": kind, "status": "True"})).collect();
+        let status = json!([{"driver": "d.io", "pool": "p", "device": "a", "conditions": conditions}]);
+        let device = json!({
+            "driver": "d.io", "pool": "p", "device": "a",
+            "bindingConditions": ["Attached", "Powered"], "bindingFailureConditions": ["Broken"],
+        });
+        let allocation = json!({"allocationTimestamp": "1970-01-01T00:00:00Z", "devices": {"results": [device]}});
+        let snap = snapshot(&format!("resourceclaim c status.allocation={allocation} status.devices={status}"));
+
+        match of(&snap.find("default", "c").unwrap(), Timestamp::from_secs(secs)) {
+            Progress::Waiting => "waiting".into(),
+            Progress::Bound => "ready".into(),
+            Progress::Failed(why) => why,
+        }
+    }
+
+    #[test]
+    fn a_pod_waits_for_all_conditions_until_one_fails_or_the_time_is_over() {
+        assert_eq!(progress(&["Attached"], 599), "waiting");
+        assert_eq!(progress(&["Attached"], 600), "device binding timeout: claim=c");
+        assert_eq!(progress(&["Attached", "Powered"], 600), "ready");
+        assert!(progress(&["Attached", "Powered", "Broken"], 0).starts_with("device binding failed: claim=c"));
+    }
+}
