@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -95,7 +96,7 @@ fn pool(subordinate_ids: &str) -> Range<u32> {
 }
 
 /// Fails if another pod's record cannot be read: its containers may have any range.
-fn allocate(pods: &Path, own: &Path, mut pool: Range<u32>) -> Result<Mapping, UserNamespaceError> {
+fn allocate(pods: &Path, own: &Path, pool: Range<u32>) -> Result<Mapping, UserNamespaceError> {
     if let Some(mapping) = read(own)? {
         return Ok(mapping);
     }
@@ -106,7 +107,11 @@ fn allocate(pods: &Path, own: &Path, mut pool: Range<u32>) -> Result<Mapping, Us
             taken.extend(host_id / IDS_PER_POD..host_id.saturating_add(length).div_ceil(IDS_PER_POD));
         }
     }
-    let free = pool.find(|unit| !taken.contains(unit)).ok_or(UserNamespaceError::Exhausted)?;
+
+    // Not the first free range: a pod would get the IDs of its predecessor, and with them whatever that has left.
+    let start = BuildHasherDefault::<DefaultHasher>::default().hash_one(own) as usize % pool.len().max(1);
+    let mut units = pool.clone().skip(start).chain(pool);
+    let free = units.find(|unit| !taken.contains(unit)).ok_or(UserNamespaceError::Exhausted)?;
 
     let mapping = Mapping { host_id: free * IDS_PER_POD, container_id: 0, length: IDS_PER_POD };
     let json = skiff_object::tree::to_tree(&Record { uid_mappings: [mapping], gid_mappings: [mapping] }).to_string();
@@ -137,13 +142,14 @@ mod tests {
                 allocate(pods.path(), &pods.path().join(pod), pool("user:100000:65536\nkubelet:131072:131072\n"));
             allocated.map(|mapping| mapping.host_id).map_err(|error| error.to_string())
         };
-        assert_eq!(["a", "b", "a"].map(first_id), [Ok(131_072), Ok(196_608), Ok(131_072)]);
+        let [a, b, again] = ["a", "b", "a"].map(|pod| first_id(pod).unwrap());
+        assert_eq!((a.min(b), a.max(b), again), (131_072, 196_608, a));
         assert!(first_id("c").unwrap_err().contains("in use"));
 
         fs::write(pods.path().join("a/userns"), "").unwrap();
         assert!(first_id("c").unwrap_err().contains("a/userns"));
         fs::remove_dir_all(pods.path().join("a")).unwrap();
-        assert_eq!(first_id("c"), Ok(131_072));
+        assert_eq!(first_id("c"), Ok(a));
     }
 
     #[test]

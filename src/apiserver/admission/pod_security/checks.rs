@@ -26,9 +26,6 @@ const fn restricted(id: &'static str, from: u32, instead_of: &'static str, check
 }
 
 /// In the order in which violations are reported.
-///
-/// From version 1.35 on upstream relaxes `procMount`, `runAsNonRoot` and `runAsUser` for pods with `hostUsers: false`.
-/// The kubelet here creates no user namespaces, so root in such a pod would be the node's root: nothing is relaxed.
 const CHECKS: &[VersionedCheck] = &[
     baseline("appArmorProfile", 0, b::app_armor_profile),
     baseline("capabilities_baseline", 0, b::capabilities),
@@ -38,6 +35,7 @@ const CHECKS: &[VersionedCheck] = &[
     baseline("hostProbesAndHostLifecycle", 34, b::probe_hosts),
     baseline("privileged", 0, b::privileged),
     baseline("procMount", 0, b::proc_mount),
+    baseline("procMount", 35, |pod| unless_user_namespace(pod, b::proc_mount)),
     baseline("seLinuxOptions", 0, |pod| b::se_linux_options(pod, &b::SE_LINUX_TYPES[..4])),
     baseline("seLinuxOptions", 31, |pod| b::se_linux_options(pod, b::SE_LINUX_TYPES)),
     baseline("seccompProfile_baseline", 0, b::seccomp_annotations),
@@ -51,9 +49,12 @@ const CHECKS: &[VersionedCheck] = &[
     restricted("allowPrivilegeEscalation", 25, "", |pod| unless_windows(pod, r::allow_privilege_escalation)),
     restricted("capabilities_restricted", 22, "capabilities_baseline", r::capabilities),
     restricted("capabilities_restricted", 25, "capabilities_baseline", |pod| unless_windows(pod, r::capabilities)),
+    restricted("procMount_restricted", 35, "procMount", b::proc_mount),
     restricted("restrictedVolumes", 0, "hostPathVolumes", r::volumes),
     restricted("runAsNonRoot", 0, "", r::run_as_non_root),
+    restricted("runAsNonRoot", 35, "", |pod| unless_user_namespace(pod, r::run_as_non_root)),
     restricted("runAsUser", 23, "", r::run_as_user),
+    restricted("runAsUser", 35, "", |pod| unless_user_namespace(pod, r::run_as_user)),
     restricted("seccompProfile_restricted", 19, "seccompProfile_baseline", r::seccomp_profile),
     restricted("seccompProfile_restricted", 25, "seccompProfile_baseline", |pod| {
         unless_windows(pod, r::seccomp_profile)
@@ -62,6 +63,10 @@ const CHECKS: &[VersionedCheck] = &[
 
 fn unless_windows(pod: &Subject<'_>, check: Check) -> Option<Violation> {
     if pod.is_windows() { None } else { check(pod) }
+}
+
+fn unless_user_namespace(pod: &Subject<'_>, check: Check) -> Option<Violation> {
+    if pod.has_user_namespace { None } else { check(pod) }
 }
 
 /// A pod's violations of a standard.
@@ -125,15 +130,19 @@ mod tests {
     }
 
     #[test]
-    fn user_namespaces_do_not_relax_the_checks() {
+    fn user_namespaces_relax_the_checks_from_version_35() {
         let security = json!({"runAsUser": 0, "runAsNonRoot": false, "procMount": "Unmasked"});
         let pod = json!({"spec": {"hostUsers": false, "containers": [{"name": "c", "securityContext": security}]}});
         let baseline = "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\")";
-        assert_eq!(violation_details(Level::Baseline, None, &pod), baseline);
-        let restricted = violation_details(Level::Restricted, None, &pod);
-        for reason in ["procMount (", "runAsNonRoot != true (", "runAsUser=0 ("] {
-            assert!(restricted.contains(reason), "{restricted}");
-        }
+        assert_eq!(violation_details(Level::Baseline, Some(34), &pod), baseline);
+        assert_eq!(violation_details(Level::Baseline, None, &pod), "");
+
+        let violated = |version| {
+            let details = violation_details(Level::Restricted, version, &pod);
+            ["procMount (", "runAsNonRoot != true (", "runAsUser=0 ("].map(|reason| details.contains(reason))
+        };
+        assert_eq!(violated(Some(34)), [true, true, true]);
+        assert_eq!(violated(None), [true, false, false]);
     }
 
     #[test]

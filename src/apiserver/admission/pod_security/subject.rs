@@ -6,6 +6,8 @@ use skiff_object::tree::{Tree, TreePath};
 
 pub struct Subject<'p> {
     pub pod: &'p Tree,
+    /// Root in the pod is not root on its node.
+    pub has_user_namespace: bool,
 }
 
 /// A failed check: a short reason, and the offending containers and values.
@@ -19,7 +21,7 @@ pub type Values = BTreeSet<String>;
 
 impl<'p> Subject<'p> {
     pub fn of(pod: &'p Tree) -> Self {
-        Self { pod }
+        Self { pod, has_user_namespace: pod.flag("spec.hostUsers") == Some(false) }
     }
 
     pub fn containers(&self) -> impl Iterator<Item = &'p Tree> {
