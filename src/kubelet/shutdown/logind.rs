@@ -16,6 +16,8 @@ const PATH: &str = "/org/freedesktop/login1";
 const MANAGER: &str = "org.freedesktop.login1.Manager";
 /// Gone after a reboot. Its name sorts after the file of unattended-upgrades, which sets 30 s.
 const DROP_IN: &str = "/run/systemd/logind.conf.d/zz-skiff.conf";
+/// systemd's default for stopping a service.
+const LAST_STAGE_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogindError {
@@ -62,7 +64,11 @@ async fn follow(shutdown: &Shutdown) -> Result<(), LogindError> {
 
         shutdown.stop_pods().await;
         drop(lock);
-        logind.until_shutting_down(false).await?;
+        if let Err(error) = logind.until_shutting_down(false).await {
+            // logind and the bus stop with the machine. That is a failure only if this process is still there later.
+            tokio::time::sleep(LAST_STAGE_MAX).await;
+            return Err(error);
+        }
     }
 }
 
