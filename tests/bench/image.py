@@ -29,7 +29,7 @@ def main(path, tag, program=None, architecture=None):
     config = {
         "architecture": architecture or {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
         "os": "linux",
-        "config": {"Env": ["PATH=/bin"], "Cmd": ["sh"]},
+        "config": {"Env": ["PATH=/bin"], "Cmd": ["sleep", "1d"]},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
     }
     with tarfile.open(path, mode="w") as archive:
