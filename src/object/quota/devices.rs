@@ -76,8 +76,11 @@ mod tests {
         let requests = json!([{"exactly": of("gpu", 1)}, {"firstAvailable": [of("gpu", 4), of("gpu", 2), all]}]);
 
         let used = use_of(&json!({"spec": {"devices": {"requests": requests}}}), &|_| None, Timestamp::UNIX_EPOCH);
-        let of_class = |class: &str| used[&format!("{class}{OF_CLASS}")].to_string();
-        assert_eq!([of_class("gpu"), of_class("nic")], ["5", "32"]);
+        let used: Vec<String> = used.iter().map(|(name, count)| format!("{name}={count}")).collect();
+        let by_class = [format!("gpu{OF_CLASS}=5"), format!("nic{OF_CLASS}=32")];
+        let extended =
+            [format!("requests.{DEVICE_CLASS_PREFIX}gpu=5"), format!("requests.{DEVICE_CLASS_PREFIX}nic=32")];
+        assert_eq!(used, [by_class, extended].concat());
     }
 
     #[test]
