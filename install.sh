@@ -670,8 +670,15 @@ install_binary() {
         rm -rf "$lib_dir/runtime"
         mv "$staging/runtime" "$lib_dir/runtime"
     fi
+    label_programs
     update_links
     if ! have kubectl && [ ! -e "$bin_dir/kubectl" ]; then say "kubectl is not installed; versions from 1.27 work"; fi
+}
+
+# A moved file keeps the SELinux label of the staging directory, with which systemd may not start it.
+label_programs() {
+    if have restorecon; then restorecon "$bin_dir/skiff" 2>/dev/null || true; fi
+    if have chcon && [ -d "$lib_dir/runtime" ]; then chcon -R --reference="$bin_dir/skiff" "$lib_dir/runtime" 2>/dev/null || true; fi
 }
 
 install_images() {
@@ -924,7 +931,7 @@ for name in $services; do
     systemd) systemctl disable "$name.service" 2>/dev/null; rm -f "$systemd_dir/$name.service" ;;
     openrc) rc-update delete "$name" default 2>/dev/null; rm -f "/etc/init.d/$name" ;;
     esac
-    rm -f "/var/log/$name.log" "$etc_dir/$name.env" "$etc_dir/$name.run" "$etc_dir/$name.upgrade"
+    rm -f "/var/log/$name.log" "/var/log/$name.log".[0-9]* "/etc/logrotate.d/$name" "$etc_dir/$name.env" "$etc_dir/$name.run" "$etc_dir/$name.upgrade"
 done
 [ "$supervisor" = systemd ] && systemctl daemon-reload
 [ "$supervisor" = systemd ] && rm /run/systemd/logind.conf.d/zz-skiff.conf 2>/dev/null &&
@@ -973,12 +980,20 @@ install_service() {
         is_true "${SKIFF_INSTALL_SKIP_ENABLE:-}" || systemctl enable --quiet "$name.service" ;;
     openrc)
         write_runner
+        rotate_log
         openrc_script >"/etc/init.d/$name.new"
         chmod 0755 "/etc/init.d/$name.new"
         mv -f "/etc/init.d/$name.new" "/etc/init.d/$name"
         is_true "${SKIFF_INSTALL_SKIP_ENABLE:-}" || rc-update add "$name" default >/dev/null ;;
-    none) write_runner ;;
+    none) write_runner; rotate_log ;;
     esac
+}
+
+# Without a journal, the log would fill the disk. The service keeps its file open.
+rotate_log() {
+    if [ ! -d /etc/logrotate.d ]; then say "warning: /var/log/$name.log grows without a limit; install logrotate and run this again"; return; fi
+    [ ! -e "/etc/logrotate.d/$name" ] || return 0
+    printf '/var/log/%s.log {\n    size 10M\n    rotate 3\n    copytruncate\n    compress\n    missingok\n}\n' "$name" >"/etc/logrotate.d/$name"
 }
 
 unit() {
@@ -1021,10 +1036,11 @@ output_log="/var/log/$name.log"
 error_log="/var/log/$name.log"
 respawn_delay=2
 respawn_max=0
+rc_ulimit="\${rc_ulimit:--n 1048576}"
 # At a shutdown, skiff stops its pods first.
 retry="TERM/600/KILL/5"
 # Not every distribution has a service that provides net.
-depend() { want net; use dns; after firewall networking; }
+depend() { want net cgroups; use dns; after firewall networking cgroups; }
 SCRIPT
 }
 
