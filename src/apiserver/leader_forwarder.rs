@@ -55,6 +55,22 @@ pub trait LeaderForwarder: Send + Sync + 'static {
         user: &'a User,
         request: &'a Request,
     ) -> BoxFuture<'a, Result<(StatusCode, HeaderMap, Bytes), NoAnswer>>;
+
+    /// The name and address of a member.
+    fn describe(&self, member: u64) -> String;
+}
+
+tokio::task_local! {
+    static READS_STALE: ();
+}
+
+/// Runs `work` on the local state, without asking a leader whether that is current.
+pub async fn reading_stale<T>(work: impl Future<Output = T>) -> T {
+    READS_STALE.scope((), work).await
+}
+
+fn reads_stale() -> bool {
+    READS_STALE.try_with(|()| ()).is_ok()
 }
 
 /// Whether the write was not appended to the log because this server is not the leader.
@@ -97,16 +113,24 @@ impl Api {
                     return Ok(answer(code, &headers, bytes));
                 }
                 Err(NoAnswer::Lost(status)) => return Err(status),
+                Err(NoAnswer::Untouched(_)) if !self.store.has_quorum() => return Err(self.no_quorum().await),
                 Err(NoAnswer::Untouched(status)) if tokio::time::Instant::now() > deadline => return Err(status),
                 Err(NoAnswer::Untouched(_)) => tokio::time::sleep(LOOK_EVERY).await,
             }
         }
     }
 
+    /// The refusal of a server without a quorum.
+    pub async fn no_quorum(&self) -> Status {
+        let describe = |id| Some(self.leader_forwarder.get()?.describe(id));
+        let silent: Vec<String> = self.store.silent_voters().await.into_iter().filter_map(describe).collect();
+        Status::no_quorum(&if silent.is_empty() { "a leader".to_owned() } else { silent.join(", ") })
+    }
+
     /// Waits until the local state has reached the resource version `version`, or all acknowledged writes if it is
     /// empty.
     pub async fn fresh(&self, version: &str) -> Result<(), Status> {
-        if self.store.is_alone() {
+        if self.store.is_alone() || reads_stale() {
             return Ok(());
         }
         match version.parse::<u64>() {
@@ -117,6 +141,7 @@ impl Api {
                 Ok(())
             }
             Ok(_) => Ok(()),
+            Err(_) if !self.store.has_quorum() => Err(Status::no_quorum("other servers")),
             Err(_) => self.store.read_barrier().await.map_err(refused),
         }
     }
@@ -124,7 +149,7 @@ impl Api {
     /// Runs a call, and repeats it if its result was based only on local state that turns out to be stale. Committed
     /// writes need no such check.
     pub(super) async fn run_decided(&self, mut call: Call) -> Result<object::Answer, Status> {
-        if call.verb.is_read() || self.store.is_alone() {
+        if call.verb.is_read() || self.store.is_alone() || reads_stale() {
             return self.run(call).await;
         }
         // An in-process object is decoded from its JSON anyway, and bytes can be kept for a retry without copying.

@@ -10,12 +10,14 @@ use http::header;
 
 use super::answer::{Answer, warn, write};
 use super::context::RequestContext;
+use super::node_sync::Whole;
 use super::pipeline::Api;
 use super::pipeline::resolved_request::{no_such_method, no_such_resource};
 use super::respond::View;
 use super::route::{check_route, has_wrong_scope};
-use super::{aggregate, audit, body, costly, crd, endpoints, negotiate, options, stream, subresources};
-use skiff_object::{self as object, Call, Encoding, Status, Verb};
+use super::{aggregate, audit, body, costly, crd, endpoints, extension, negotiate, options, stream, subresources};
+use skiff_object::node_sync::QUIET;
+use skiff_object::{self as object, Call, Encoding, Reply, Status, Verb};
 use skiff_resources::{Resource, metrics};
 
 /// Dispatches a request by its path.
@@ -45,7 +47,7 @@ pub async fn serve(api: &Arc<Api>, context: RequestContext, body: Body) -> Resul
             return Err(Status::bad_request("history cannot be combined with fieldSelector"));
         }
         let selector = context.line.param("labelSelector").unwrap_or_default();
-        return subresources::metrics::history(api, &target, selector).map(IntoResponse::into_response);
+        return Box::pin(subresources::metrics::history(api, &target, selector)).await.map(IntoResponse::into_response);
     }
     match verb.ok_or_else(no_such_method)? {
         Verb::Watch => {
@@ -116,6 +118,12 @@ impl Api {
             body,
             user_agent: context.header(header::USER_AGENT).into(),
         };
+        if let Some(whole) = Whole::of(context).filter(|_| verb == Verb::List)
+            && let Reply::List(list) = Box::pin(self.run_decided(call.clone())).await?.reply
+        {
+            return Ok(whole.list(context, &list));
+        }
+
         // An invalid `includeObject` is reported only after the request has run.
         let late_error = include.err();
 
@@ -129,9 +137,13 @@ impl Api {
     }
 
     async fn respond(&self, call: Call, view: View, late_error: Option<Status>) -> Result<Answer, Status> {
+        let is_quiet = call.options.other(QUIET).is_some();
         let answer = self.run_decided(call).await?;
         late_error.map_or(Ok(()), Err)?;
         audit::reply(&answer.reply, || view.shown(&answer.reply));
+        if is_quiet {
+            return Ok(extension::Reply::Json(b"{}".into()).into_response());
+        }
         let mut response = write(view.reply(answer.reply)?);
         warn(response.headers_mut(), &answer.warnings);
         Ok(response)

@@ -52,6 +52,10 @@ const NODE_WINDOW_BYTES: u32 = 1 << 30;
 const HEADERS_BYTES_MAX: u32 = 256 * 1024;
 /// The grace period for connections at shutdown. Requests still in flight then have until the request timeout.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Agents check their connections themselves, as often as their link allows. These pings only free dead ones.
+const NODE_PING_INTERVAL: Duration = Duration::from_secs(150);
+const PROXY_PING_INTERVAL: Duration = Duration::from_secs(900);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Answers the requests of a peer.
@@ -214,8 +218,14 @@ impl Listener {
 
         let scope =
             if user.as_ref().is_some_and(|user| user.name == SERVER_USER) { &self.peers } else { &self.clients };
-        let is_of_node = user.is_some_and(|user| is_node(&user));
-        let connection = Connection { app: self.app.clone(), peer, place, is_of_node, scope: scope.clone() };
+        let is_of_node = user.as_ref().is_some_and(|user| is_node(user));
+        let ping_interval = match user {
+            _ if is_of_node => NODE_PING_INTERVAL,
+            Some(user) if user.name == "system:kube-proxy" => PROXY_PING_INTERVAL,
+            _ => PING_INTERVAL,
+        };
+        let connection =
+            Connection { app: self.app.clone(), peer, place, is_of_node, ping_interval, scope: scope.clone() };
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         scope.spawn("connection", connection.serve(stream));
     }
@@ -226,6 +236,7 @@ struct Connection {
     peer: Arc<Peer>,
     place: Arc<Place>,
     is_of_node: bool,
+    ping_interval: Duration,
     scope: Scope,
 }
 
@@ -277,7 +288,7 @@ impl Connection {
             .timer(TokioTimer::new())
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
             .max_header_list_size(HEADERS_BYTES_MAX)
-            .keep_alive_interval(Duration::from_secs(30));
+            .keep_alive_interval(self.ping_interval);
         if self.is_of_node {
             builder.http2().max_concurrent_streams(NODE_STREAMS_MAX).initial_connection_window_size(NODE_WINDOW_BYTES);
         }

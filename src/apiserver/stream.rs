@@ -9,6 +9,7 @@ use futures_util::stream::Fuse;
 use futures_util::{Stream, StreamExt};
 use http::header::{self, HeaderValue};
 
+use skiff_base::listener::rarely;
 use skiff_object::tree::{Tree, json};
 use skiff_object::{Call, Encoding, Event, ObjectRef, Revision, Status, Verb};
 use skiff_resources::Resource;
@@ -18,6 +19,7 @@ use super::body::{Body, BoxError};
 use super::context::RequestContext;
 use super::flow::Seat;
 use super::negotiate::{self, Format, Shape};
+use super::node_sync::Whole;
 use super::pipeline::{Api, Events};
 use super::respond::{EncodedResponse, Include, View};
 use super::{encode, options};
@@ -35,6 +37,14 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
             "" => format!("metadata.name={}", target.name),
             other => format!("{other},metadata.name={}", target.name),
         };
+    }
+    let for_node = Whole::of(&context);
+    if for_node.is_some() {
+        options.allow_watch_bookmarks = false;
+        // The cluster was restored, or this server lags: only a list can tell what the node has missed.
+        if options.resource_version.parse().is_ok_and(|known| Revision(known) > api.state().revision()) {
+            return Err(Status::expired("the resource version is newer than the cluster's"));
+        }
     }
     let scope = match (target.name.is_empty(), target.namespace.is_empty()) {
         (false, _) => "resource",
@@ -67,18 +77,24 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
     let mut writer = Writer { view, columns_sent: false };
     let api_clock = api.clone();
     let watching = api.flow.estimates().watching(&context.line);
-    let frames =
-        InitializingWatch { events: api.watch_authorized(call)?, seat: context.take_seat() }.map(move |event| {
-            let _held = (&watching, &counted);
-            if writer.view.format.shape == Shape::Table {
-                writer.view.now = api_clock.now();
-            }
-            let frame = writer.event(event);
+    let events = InitializingWatch { events: api.watch_authorized(call)?, seat: context.take_seat() };
+    let frames = events.filter_map(move |event| {
+        let _held = (&watching, &counted);
+        if writer.view.format.shape == Shape::Table {
+            writer.view.now = api_clock.now();
+        }
+        let frame = match &for_node {
+            Some(whole) => whole.event(event),
+            None => Some(writer.event(event)),
+        };
+        if let Some(frame) = &frame {
             sent.add(1);
             sizes.observe_number(frame.len() as f64);
-            frame
-        });
-    let chunks = Joined(frames.fuse());
+        }
+        std::future::ready(frame)
+    });
+    // A silent watch would keep its client from looking for a server that has news.
+    let chunks = Joined(frames.fuse()).take_until(rarely(api.store.until_quorum_is(false)));
     let content_type = match format.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch".into(),
         encoding => negotiate::content_type(encoding).into(),
@@ -141,6 +157,7 @@ impl Writer {
                 let object = self.bookmark(revision, initial_done);
                 self.frame("BOOKMARK", object)
             }
+            Ok(Event::Patched(_)) => self.error(&Status::internal("the store has no deltas")),
             Err(status) => self.error(&status),
         }
     }

@@ -20,6 +20,7 @@ pub mod memory;
 pub mod metrics;
 pub mod nft;
 pub mod platform;
+pub mod problems;
 pub mod rand;
 pub mod resolver;
 pub mod seal;

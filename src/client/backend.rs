@@ -17,4 +17,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Starts a watch. `call.verb` is [`skiff_object::Verb::Watch`].
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>>;
+
+    /// Whether no server with a quorum can be reached, so that reads may return saved state.
+    fn is_offline(&self) -> bool {
+        false
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! The cache lists and watches the selected resources, publishes a new [`Snapshot`] after every batch of changes, and
 //! then notifies its subscribers of the changed keys. It reconnects and lists again by itself. Its state may be stale,
-//! but never goes back.
+//! and goes back only when the cluster is restored.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -11,12 +11,14 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
+use super::assumed::AssumedReadiness;
 use super::list_watch_update::{ListWatchUpdate, gone_change};
 use super::snapshot::{Snapshot, State};
 use super::subscription::{Change, Mailbox, Subscription};
 use super::{Client, custom, reflector};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
+use skiff_object::kind::ENDPOINT_SLICE;
 use skiff_object::{GroupResource, Key, Kind, Revision, Timestamp};
 
 /// Selects the objects of a resource to watch.
@@ -58,6 +60,7 @@ pub struct Cache {
 #[derive(Default)]
 struct Shared {
     state: State,
+    assumed: AssumedReadiness,
     listeners: Vec<Weak<Mailbox>>,
     followers: HashMap<GroupResource, (WatchSelector, Scope)>,
 }
@@ -94,7 +97,7 @@ impl Cache {
                 return;
             }
             let scope = self.scope.child("follow");
-            shared.state.reach(&follow.kind, Revision::ZERO, false);
+            shared.state.reach(&follow.kind, Revision::ZERO);
             if let Some((_, old)) = shared.followers.insert(resource, (follow.clone(), scope.clone())) {
                 old.cancel();
             }
@@ -187,9 +190,23 @@ impl Cache {
         if !shared.followers.get(&follow.kind.resource()).is_some_and(|(current, _)| current == follow) {
             return;
         }
-        let (state, now) = (&mut shared.state, self.now());
-        let changes = update.apply(state, &follow.kind, now);
+        let Shared { state, assumed, .. } = &mut *shared;
+        let now = self.now();
+        let mut changes = update.apply(state, &follow.kind, now);
+        if !changes.is_empty() && follow.kind == ENDPOINT_SLICE {
+            changes.extend(assumed.apply(state, now));
+        }
         self.publish(&mut shared, &changes);
+    }
+
+    /// Makes EndpointSlices show a readiness of `pod` that the kubelet cannot report; `None` ends that.
+    pub fn assume_readiness(&self, pod: &Key, is_ready: Option<bool>) {
+        let mut shared = self.lock();
+        let Shared { state, assumed, .. } = &mut *shared;
+        if assumed.set(pod, is_ready) {
+            let changes = assumed.apply(state, self.now());
+            self.publish(&mut shared, &changes);
+        }
     }
 
     fn publish(&self, shared: &mut Shared, changes: &[(Key, Change)]) {

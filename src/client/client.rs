@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::backend::{Backend, WatchStream};
+use skiff_object::node_sync::QUIET;
+use skiff_object::patch::merge;
 use skiff_object::tree::json;
 use skiff_object::{
     Body, Call, Key, Kind, List, Object, ObjectRef, Options, PatchKind, Reason, Reply, Revision, Status, Target, Tree,
@@ -74,6 +76,11 @@ impl Client {
         &self.user
     }
 
+    /// See [`Backend::is_offline`].
+    pub fn is_offline(&self) -> bool {
+        self.backend.is_offline()
+    }
+
     /// Reads an object from the API, not from the cache.
     pub async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<ObjectRef, Status> {
         let target = target(kind, namespace, name, "");
@@ -130,6 +137,21 @@ impl Client {
         let place = target(kind, key.namespace(), key.name(), subresource);
         let body = Body::Patch(patch, Bytes::from(body.to_string()));
         object(kind, self.send(Verb::Patch, place, Options::default(), body).await?)
+    }
+
+    /// A merge patch whose result the server does not send back.
+    pub async fn patch_quietly(&self, kind: &Kind, key: &Key, subresource: &str, body: &Tree) -> Result<(), Status> {
+        let place = target(kind, key.namespace(), key.name(), subresource);
+        let options = Options { other: vec![(QUIET.into(), "1".into())], ..Options::default() };
+        let body = Body::Patch(PatchKind::Merge, Bytes::from(body.to_string()));
+        self.send(Verb::Patch, place, options, body).await.map(drop)
+    }
+
+    /// As [`Client::update_status`], but sends only how `new` differs from `old`.
+    pub async fn change_status(&self, kind: &Kind, old: &ObjectRef, new: &Tree) -> Result<(), Status> {
+        let mut patch = merge::difference(&old.tree(), new);
+        patch.set("metadata.resourceVersion", old.revision().to_string());
+        self.patch_quietly(kind, old.key(), "status", &patch).await
     }
 
     /// Server-side apply as `manager`; `force` takes ownership of conflicting fields.

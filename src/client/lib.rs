@@ -3,6 +3,7 @@
 //! [`Client`] sends requests, [`Cache`] watches resources and provides [`Snapshot`]s of them, [`EventRecorder`] records
 //! events.
 
+mod assumed;
 pub mod backend;
 pub mod cache;
 mod client;
@@ -14,6 +15,8 @@ mod list_watch_update;
 mod metrics;
 pub mod mirror;
 mod object_view;
+mod object_watches;
+pub mod offline;
 pub mod quarantine;
 mod reflector;
 pub mod remote;
@@ -26,5 +29,6 @@ pub use cache::{Cache, WatchSelector};
 pub use client::{Client, DeleteOptions, Propagation, target};
 pub use events::{EventRecorder, EventType, ObjectEvent};
 pub use object_view::ObjectView;
+pub use object_watches::ObjectWatches;
 pub use snapshot::Snapshot;
 pub use subscription::{Change, Subscription};

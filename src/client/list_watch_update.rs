@@ -22,12 +22,12 @@ impl ListWatchUpdate {
     /// Applies the update. Returns the changes.
     pub fn apply(self, state: &mut State, kind: &Kind, now: Timestamp) -> Vec<(Key, Change)> {
         match self {
-            Self::Found(items) => items.into_iter().filter_map(|item| put(state, item, now)).collect(),
+            Self::Found(items) => items.into_iter().filter_map(|item| put_listed(state, item, now)).collect(),
             Self::Listed { mut found, rest, revision } => {
                 found.extend(rest.iter().map(|item| item.key().clone()));
-                let mut changes = take_missing(state, kind, &found, revision);
-                changes.extend(rest.into_iter().filter_map(|item| put(state, item, now)));
-                state.reach(kind, revision, true);
+                let mut changes = take_missing(state, kind, &found);
+                changes.extend(rest.into_iter().filter_map(|item| put_listed(state, item, now)));
+                state.listed_at(kind, revision);
                 changes
             }
             Self::Changed(events) => absorb(state, kind, events, now),
@@ -39,11 +39,11 @@ pub(super) fn gone_change(before: ObjectRef) -> (Key, Change) {
     (before.key().clone(), Change { before: Some(before), after: None })
 }
 
-/// Removes objects that were not listed, unless they are newer than the list.
-fn take_missing(state: &mut State, kind: &Kind, listed: &HashSet<Key>, revision: Revision) -> Vec<(Key, Change)> {
+/// Removes objects that were not listed.
+fn take_missing(state: &mut State, kind: &Kind, listed: &HashSet<Key>) -> Vec<(Key, Change)> {
     let prefix = kind.resource().prefix();
-    let known = state.range(&prefix).filter(|known| known.revision() <= revision);
-    let missing: Vec<Key> = known.map(|known| known.key()).filter(|key| !listed.contains(*key)).cloned().collect();
+    let known = state.range(&prefix).map(|known| known.key());
+    let missing: Vec<Key> = known.filter(|key| !listed.contains(*key)).cloned().collect();
     missing.iter().filter_map(|key| state.remove(key)).map(gone_change).collect()
 }
 
@@ -64,10 +64,22 @@ fn absorb(state: &mut State, kind: &Kind, events: Vec<Event>, now: Timestamp) ->
                 object.revision()
             }
             Event::Bookmark { revision, .. } => revision,
+            // Only an `Uplink` asks for these, and it resolves them.
+            Event::Patched(_) => continue,
         };
-        state.reach(kind, revision, false);
+        state.reach(kind, revision);
     }
     changes
+}
+
+/// A list is the cluster's present state. After a restore, its objects are older than the known ones.
+fn put_listed(state: &mut State, object: ObjectRef, now: Timestamp) -> Option<(Key, Change)> {
+    let is_same = |known: &ObjectRef| known.revision() == object.revision() && known.bytes() == object.bytes();
+    if state.get(object.key()).is_some_and(is_same) {
+        return None;
+    }
+    let before = state.replace(object.clone(), now);
+    Some((object.key().clone(), Change { before, after: Some(object) }))
 }
 
 fn put(state: &mut State, object: ObjectRef, now: Timestamp) -> Option<(Key, Change)> {
@@ -113,6 +125,15 @@ mod tests {
         );
         assert_eq!(apply_update(&mut state, changed(Event::Deleted(pod("c", 12)))), [("c".into(), false)]);
         assert_eq!(state.revision(&POD.resource()), Some(Revision(12)));
+    }
+
+    #[test]
+    fn a_list_of_a_restored_cluster_brings_older_objects_back() {
+        let mut state = State::default();
+        apply_update(&mut state, listed(vec![pod("a", 8), pod("b", 9)], 9));
+        let changes = apply_update(&mut state, listed(vec![pod("a", 3)], 4));
+        assert_eq!(changes, [("b".into(), false), ("a".into(), true)]);
+        assert_eq!(state.revision(&POD.resource()), Some(Revision(4)));
     }
 
     #[test]

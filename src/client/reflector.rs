@@ -20,7 +20,12 @@ pub(super) async fn run(cache: &Cache, follow: &WatchSelector) {
     let (mut failures, mut absences) = (0, 0);
     let mut listed = false;
     loop {
+        let began = tokio::time::Instant::now();
         let result = if listed { watch(cache, follow, &mut failures).await } else { list(cache, follow).await };
+        // A watch may work for hours without an event.
+        if began.elapsed() > RETRY.max {
+            failures = 0;
+        }
         let pause = match result {
             Ok(()) => {
                 listed = true;
@@ -124,8 +129,7 @@ mod tests {
 
     impl Backend for Short {
         fn call(&self, _: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            let list =
-                List { items: Vec::new(), revision: Revision(1), continue_token: String::new(), remaining: None };
+            let list = List { items: Vec::new(), revision: Revision(1), ..List::default() };
             Box::pin(async { Ok(Answer { reply: Reply::List(list), warnings: Vec::new() }) })
         }
 
@@ -149,7 +153,7 @@ mod tests {
             let there = (0..PODS).filter(|number| is_first || !matches!(number, 7 | 2_100));
             let items = there.map(pod).collect();
             let revision = Revision(if is_first { 1 } else { 2 });
-            let list = List { items, revision, continue_token: String::new(), remaining: None };
+            let list = List { items, revision, ..List::default() };
             Box::pin(async { Ok(Answer { reply: Reply::List(list), warnings: Vec::new() }) })
         }
 

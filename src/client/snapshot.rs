@@ -52,10 +52,15 @@ impl State {
     /// Stores an object and returns the previous one. Fails if the known state is the same or newer, because lists and
     /// watches may overlap.
     pub fn put(&mut self, object: ObjectRef, now: Timestamp) -> Result<Option<ObjectRef>, Stale> {
-        let before = self.objects.get(object.key()).cloned();
-        if before.as_ref().is_some_and(|before| before.revision() >= object.revision()) {
+        if self.get(object.key()).is_some_and(|before| before.revision() >= object.revision()) {
             return Err(Stale);
         }
+        Ok(self.replace(object, now))
+    }
+
+    /// Stores an object whatever its revision, and returns the previous one.
+    pub fn replace(&mut self, object: ObjectRef, now: Timestamp) -> Option<ObjectRef> {
+        let before = self.objects.insert(object.key().clone(), object.clone());
         if let Some(before) = &before {
             self.unindex(before);
         }
@@ -63,8 +68,7 @@ impl State {
         if object.key().resource() == Lease::RESOURCE {
             self.arrived.insert(object.key().clone(), now);
         }
-        self.objects.insert(object.key().clone(), object);
-        Ok(before)
+        before
     }
 
     pub fn remove(&mut self, key: &Key) -> Option<ObjectRef> {
@@ -75,14 +79,24 @@ impl State {
     }
 
     /// Records that `kind` is known up to `revision`.
-    pub fn reach(&mut self, kind: &Kind, revision: Revision, synced: bool) {
-        let entry = self.followed.entry(kind.resource()).or_insert_with(|| WatchedKinds {
-            kind: kind.clone(),
-            revision: Revision::ZERO,
-            synced: false,
-        });
-        entry.revision = entry.revision.max(revision);
-        entry.synced |= synced;
+    pub fn reach(&mut self, kind: &Kind, revision: Revision) {
+        let watched = self.watched(kind);
+        watched.revision = watched.revision.max(revision);
+    }
+
+    /// Records that `kind` is complete as of `revision`.
+    pub fn listed_at(&mut self, kind: &Kind, revision: Revision) {
+        let watched = self.watched(kind);
+        watched.synced = true;
+        // A resource that is no longer served has none.
+        if revision != Revision::ZERO {
+            watched.revision = revision;
+        }
+    }
+
+    fn watched(&mut self, kind: &Kind) -> &mut WatchedKinds {
+        let new = || WatchedKinds { kind: kind.clone(), revision: Revision::ZERO, synced: false };
+        self.followed.entry(kind.resource()).or_insert_with(new)
     }
 
     /// Removes a resource. Returns its objects.
@@ -190,7 +204,7 @@ impl Snapshot {
     pub fn of(objects: impl IntoIterator<Item = ObjectRef>, now: Timestamp) -> Self {
         let mut state = State::default();
         for kind in skiff_object::kind::BUILT_IN {
-            state.reach(kind, Revision::ZERO, true);
+            state.listed_at(kind, Revision::ZERO);
         }
         for object in objects {
             let renewed = ObjectView::<Lease>::new(&object).and_then(|lease| lease.spec.renew_time);

@@ -15,6 +15,7 @@ use reach::OwnNode;
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
+use skiff_client::offline::{self, Uplink};
 use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
 use skiff_cluster::join::{self, PROXY_USER};
@@ -59,8 +60,20 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
     let joined = join::agent::join(config).await?;
     let pool = joined.credentials.backend.clone();
-    let backend: Arc<dyn Backend> = pool.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
+    let storage = join::agent::offline_storage(config).unwrap_or_else(|error| {
+        tracing::error!("{error:#}; without the key of the offline copy, pods need a server to start");
+        None
+    });
+    let uplink = offline::Setup {
+        servers: pool.clone(),
+        node: config.node.name.clone(),
+        user: node_user.clone(),
+        storage,
+        starts_offline: joined.is_offline,
+        heartbeat_interval: config.node.kubelet.heartbeat_interval,
+    };
+    let backend: Arc<dyn Backend> = Uplink::start(root, uplink);
     let reader = Client::new(backend.clone(), node_user.clone(), "skiff-agent");
     let recorder = EventRecorder::start(root, reader.clone(), clock.clone(), "skiff", &config.node.name);
     let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());

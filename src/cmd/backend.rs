@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 
 use skiff_apiserver::Api;
 use skiff_apiserver::aggregate::remote;
-use skiff_apiserver::leader_forwarder::{LEADERLESS_MAX, NoAnswer, is_not_leader};
+use skiff_apiserver::leader_forwarder::{LEADERLESS_MAX, NoAnswer, is_not_leader, reading_stale};
 use skiff_client::remote::request::Wire;
-use skiff_client::{Backend, WatchStream};
+use skiff_client::{Backend, WatchStream, offline};
 use skiff_cluster::cluster::RemoteLeader;
 use skiff_object::{Answer, Call, Reply, Status, Verb};
 
@@ -60,6 +60,29 @@ impl Backend for InProcessBackend {
             self.api.fresh(&call.options.resource_version).await?;
             self.api.watch(call)
         })
+    }
+}
+
+/// For the server's own node and its cache. Without a quorum they get from the local state what an agent gets from its
+/// copy.
+pub struct NodeBackend(pub Arc<InProcessBackend>);
+
+impl Backend for NodeBackend {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+        let api = &self.0.api;
+        match self.is_offline() {
+            false => self.0.call(call),
+            true if offline::is_kept(&call) => Box::pin(reading_stale(api.handle(call))),
+            true => Box::pin(async { Err(api.no_quorum().await) }),
+        }
+    }
+
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
+        self.0.watch(call)
+    }
+
+    fn is_offline(&self) -> bool {
+        !self.0.api.store.has_quorum()
     }
 }
 

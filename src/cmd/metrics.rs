@@ -17,22 +17,29 @@ use skiff_object::tree::Tree;
 use skiff_store::KeyRange;
 
 /// Scrapes the kubelets in `scope`, and serves their metrics.
-pub fn start(api: &Arc<Api>, scope: &Scope, clock: ClockRef) {
-    let metrics = metrics_api::start(scope, Arc::new(OfApi(api.clone())), clock);
+pub fn start(api: &Arc<Api>, scope: &Scope, own_node: Option<String>, clock: ClockRef) {
+    let metrics = metrics_api::start(scope, Arc::new(OfApi { api: api.clone(), own_node }), clock);
     metrics::serve(api, Arc::new(Source(metrics)));
 }
 
-struct OfApi(Arc<Api>);
+struct OfApi {
+    api: Arc<Api>,
+    own_node: Option<String>,
+}
 
 impl Kubelets for OfApi {
     fn nodes(&self) -> Vec<String> {
-        let state = self.0.state();
+        let state = self.api.state();
         state.range(&KeyRange::resource(&NODE.resource())).map(|node| node.key().name().to_owned()).collect()
+    }
+
+    fn own_node(&self) -> Option<String> {
+        self.own_node.clone()
     }
 
     fn read<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
-            let answer = ask_kubelet(&self.0, node, Method::GET, "/metrics/resource", Bytes::new()).await;
+            let answer = ask_kubelet(&self.api, node, Method::GET, "/metrics/resource", Bytes::new()).await;
             answer.map_err(|status| status.message)
         })
     }
@@ -41,6 +48,10 @@ impl Kubelets for OfApi {
 struct Source(Arc<Metrics>);
 
 impl UsageSource for Source {
+    fn prepare(&self, nodes: Vec<String>) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.0.prepare(&nodes).await })
+    }
+
     fn node(&self, name: &str) -> Option<Tree> {
         self.0.node(name).map(|usage| usage.to_tree())
     }

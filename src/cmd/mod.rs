@@ -31,6 +31,7 @@ mod witness;
 use std::ffi::OsString;
 
 use anyhow::{Context, Result, bail};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use config::Task;
 use skiff_base::service::{compute, status};
@@ -64,6 +65,10 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
 }
 
 fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
+    // Shells and OpenRC start it with 1,024. Raising the limit to its maximum is always allowed.
+    let files = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+
     let runtime = runtime()?;
     let result = runtime.block_on(node);
     // A thread on a dead mount never returns, and one that copies a volume may take hours.

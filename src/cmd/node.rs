@@ -16,6 +16,8 @@ use crate::{ingress, kubelet, network, proxy, security, upgrade};
 use skiff_base::child::{self, Children};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
+use skiff_base::nft;
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_base::telemetry::LogSettings;
 use skiff_client::{Backend, Cache, Client, EventRecorder};
@@ -25,7 +27,7 @@ use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
-use skiff_network::{PodNetwork, overlay, policy};
+use skiff_network::{PodNetwork, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::view::Node;
 use skiff_security::dynamic_certificate::DynamicCertificate;
@@ -80,7 +82,8 @@ pub fn end_children(children: &Children) {
 impl Setup {
     /// Starts the node in `scope` and returns at once.
     pub fn start(self, scope: &Scope) -> Arc<Shutdown> {
-        let plan = NetworkPlan::of(&self);
+        let problems = Problems::in_dir(&Paths::of(&self.data_dir).run);
+        let plan = NetworkPlan::of(&self, problems.clone(), nft::monitor::start(scope));
         let user = User::named(
             &security::pki::node_client(&self.node.name).common_name,
             &["system:nodes", "system:authenticated"],
@@ -100,14 +103,20 @@ impl Setup {
         }
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
-        let shutdown =
-            kubelet::start(scope, self.kubelet(), client, self.cache.clone(), self.clock.clone(), network_failure);
-        proxy::start(scope, self.cache.clone(), plan.proxies(&self.ips.borrow()));
+        let shutdown = kubelet::start(
+            scope,
+            self.kubelet(problems),
+            client,
+            self.cache.clone(),
+            self.clock.clone(),
+            network_failure,
+        );
+        proxy::start(scope, self.cache.clone(), plan.proxies(&self.ips.borrow()), plan.nftables.clone());
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
             let config =
                 policy::Config { node: self.node.name.clone(), table: format!("{}-policy", plan.table), socket };
-            policy::start(scope, self.policies, config);
+            policy::start(scope, self.policies, config, plan.nftables.clone());
         }
         scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure), |state| {
             let (plan, scope, api, ips, failure) = state;
@@ -151,7 +160,7 @@ impl Setup {
         is_enabled.then(|| self.node.logging.clone())
     }
 
-    fn kubelet(&self) -> Config {
+    fn kubelet(&self, problems: Problems) -> Config {
         let node = &self.node;
         Config {
             node_name: node.name.clone(),
@@ -187,6 +196,7 @@ impl Setup {
             host_resolv_conf: node.resolv_conf.clone().unwrap_or_else(resolv_conf),
             children: self.children.clone(),
             has_external_cni: self.network.backend == overlay::Backend::None,
+            problems,
         }
     }
 }
@@ -205,10 +215,12 @@ struct NetworkPlan {
     paths: Paths,
     state_dir: PathBuf,
     overlay: overlay::Config,
+    problems: Problems,
+    nftables: nft::monitor::Changes,
 }
 
 impl NetworkPlan {
-    fn of(setup: &Setup) -> Self {
+    fn of(setup: &Setup, problems: Problems, nftables: nft::monitor::Changes) -> Self {
         let suffix = suffix(&setup.data_dir);
         Self {
             network: setup.network.clone(),
@@ -230,6 +242,8 @@ impl NetworkPlan {
                 cluster_cidrs: setup.network.cluster_cidrs.clone(),
                 suffix,
             },
+            problems,
+            nftables,
         }
     }
 
@@ -291,6 +305,13 @@ impl NetworkPlan {
         let pods = until_done(failure, set_up).await;
         tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");
         self.start_dns(scope, api.cache.clone());
+        let firewall = firewall::Setup {
+            network: pods.cni(pods.mtu()),
+            pod_networks: self.network.cluster_cidrs.clone(),
+            dns: self.dns.ips.first().copied().filter(|_| self.dns.is_own),
+            problems: self.problems.clone(),
+        };
+        firewall.start(scope, self.nftables.clone());
         overlay::start(scope, api, self.overlay.clone(), pods, ips);
     }
 
@@ -325,8 +346,11 @@ impl NetworkPlan {
         let network = &self.network;
         let own_addresses = [network.cluster_cidrs.as_slice(), &network.service_cidrs].concat();
         let setup = dns::feed::Setup {
-            zone: Zone { domain: network.cluster_domain.to_lowercase(), own_addresses },
+            zone: Zone { domain: network.cluster_domain.to_lowercase(), own_addresses, servers: self.dns.ips.clone() },
             addresses: self.dns.ips.clone(),
+            // Other CNI plugins may deliver packets without passing the rule that redirects them.
+            port: if self.has_external_cni() { dns::PORT } else { dns::LISTEN_PORT },
+            problems: self.problems.clone(),
             cache,
             namespaces: self.namespaces.clone(),
             config_maps: self.dns_config.clone(),

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use ipnet::IpNet;
 use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use tokio::sync::watch;
 
@@ -11,16 +12,27 @@ use crate::NodeConfig;
 use skiff_base::service::Scope;
 use skiff_network::netlink::monitor;
 
-/// Detects one address of each family, IPv4 first: of the given interface, or that of the default route.
+/// Detects one address of each family, IPv4 first: of the given interface, that of the default route, or the first one.
 pub fn detect(iface: Option<&str>) -> Option<Vec<IpAddr>> {
     let found = match iface {
         Some(iface) => of_interface(iface),
-        None => [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")]
-            .into_iter()
-            .filter_map(|(local, remote)| source_address(local, remote))
-            .collect(),
+        None => of_default_routes(),
     };
-    (!found.is_empty()).then_some(found)
+    let without_route = || iface.is_none().then(of_first_interface).flatten();
+    (!found.is_empty()).then_some(found).or_else(without_route)
+}
+
+fn of_default_routes() -> Vec<IpAddr> {
+    let probes = [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")];
+    probes.into_iter().filter_map(|(local, remote)| source_address(local, remote)).collect()
+}
+
+/// For a network without a router. The links of containers, skiff's own among them, lead to no other machine.
+fn of_first_interface() -> Option<Vec<IpAddr>> {
+    const VIRTUAL: [&str; 10] = ["lo", "skiff", "veth", "docker", "br-", "virbr", "cni", "flannel", "cali", "cilium"];
+    let up = getifaddrs().ok()?.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP));
+    let names = up.map(|entry| entry.interface_name).filter(|name| !VIRTUAL.iter().any(|it| name.starts_with(it)));
+    names.map(|name| of_interface(&name)).find(|ips| !ips.is_empty())
 }
 
 /// The node's addresses of the families that the cluster uses, in the same order. Returns configured addresses, and those
@@ -107,6 +119,11 @@ impl Follower {
             // Keep the addresses while the network is down: they are usually the same afterwards.
             let Some(ips) = detect(self.iface.as_deref()) else { continue };
             let ips = of_families(&ips, false, &self.cluster_cidrs);
+            // Losing the uplink's route is no reason to move to another interface.
+            let is_held = |ip: &IpAddr| !ip.is_loopback() && UdpSocket::bind((*ip, 0)).is_ok();
+            if self.iface.is_none() && of_default_routes().is_empty() && self.sender.borrow().iter().all(is_held) {
+                continue;
+            }
             if self.sender.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
                 (self.on_loss)();
             }

@@ -109,6 +109,8 @@ pub struct AgentFlags {
     pub join: JoinFlags,
     #[command(flatten)]
     pub node: NodeFlags,
+    #[command(flatten)]
+    pub offline: super::offline::OfflineFlags,
 }
 
 #[derive(Debug, Args)]

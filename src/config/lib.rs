@@ -23,6 +23,7 @@ pub mod local;
 pub mod merge;
 pub mod migrate;
 mod node_lifecycle;
+pub mod offline;
 mod resources;
 pub mod restored;
 mod snapshots;
@@ -182,6 +183,7 @@ pub struct AgentConfig {
     pub server: ServerUrl,
     pub token: Option<SecretText>,
     pub node: NodeConfig,
+    pub offline: offline::Offline,
 }
 
 /// Configuration of the node in this process.
@@ -422,6 +424,7 @@ fn agent(flags: AgentFlags, mut warnings: Vec<String>) -> Result<AgentConfig> {
         server: flags.join.server,
         token: token("--token-file", flags.join.token, flags.join.token_file.as_deref())?,
         node,
+        offline: flags.offline.read()?,
     })
 }
 

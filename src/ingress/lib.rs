@@ -19,7 +19,6 @@ mod path;
 pub mod process;
 mod reservation;
 mod rule;
-mod secrets;
 mod server;
 mod settings;
 mod spelling;

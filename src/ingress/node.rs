@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use super::feed;
 use super::owner::ProxyOwner;
 use super::process::{KIND, Settings};
-use super::secrets::SecretWatches;
 use super::server::Reporter;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate, unless_quarantined,
@@ -22,7 +21,7 @@ use skiff_base::backoff::Backoff;
 use skiff_base::child::{Children, Desired, Endpoint, Protocol};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription, WatchSelector};
+use skiff_client::{Cache, Change, Client, EventRecorder, ObjectWatches, Snapshot, Subscription, WatchSelector};
 use skiff_object::kind::{
     CONFIG_MAP, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, NETWORK_POLICY, POD, SECRET, SERVICE,
 };
@@ -102,7 +101,7 @@ impl Setup {
         let mut other_changes = self.cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &SECRET, &CONFIG_MAP]);
         let mut policy_changes = self.policies.subscribe(&[&NETWORK_POLICY, &NAMESPACE]);
         let mut pod_changes = None;
-        let mut secrets = SecretWatches::new(Scope::clone(scope), self.client.clone(), self.clock.clone());
+        let mut secrets = ObjectWatches::new(Scope::clone(scope), self.client.clone(), self.clock.clone());
         let mut memo = Memo::default();
         // After a restart, clients should not meet the self-signed certificate.
         self.build(owner, &routes, &mut secrets, &mut memo).await;
@@ -123,7 +122,7 @@ impl Setup {
                     changes = other_changes.next() => changes,
                     changes = policy_changes.next() => changes,
                     changes = next_of(&mut pod_changes) => changes,
-                    () = secrets.changed() => break,
+                    _ = secrets.changed() => break,
                     () = policies_read, if references.has_policies && !had_policies => break,
                 };
                 if changes.iter().any(|change| references.is_affected_by(change)) {
@@ -138,7 +137,7 @@ impl Setup {
         &self,
         owner: &ProxyOwner,
         routes: &Cache,
-        secrets: &mut SecretWatches,
+        secrets: &mut ObjectWatches,
         memo: &mut Memo,
     ) -> (Desired, References) {
         let routes = routes.snapshot();

@@ -57,6 +57,7 @@ pub struct Config {
     pub host_resolv_conf: PathBuf,
     /// Whether somebody else installs the CNI plugin, where such plugins expect it.
     pub has_external_cni: bool,
+    pub problems: skiff_base::problems::Problems,
 }
 
 /// Where images come from, besides the registries in their names.

@@ -79,6 +79,7 @@ pub fn start(
             "the reserved resources exceed the node's capacity: check --kube-reserved and --system-reserved"
         );
     }
+    node::host::check(&config.problems);
     let runtime = node::RuntimeSlot::default();
     let pressures = Arc::new(evict::pressure::Pressures::lasting(config.settings.eviction.transition));
     let settled = config.runtime_endpoint.is_none().then(|| containerd::supervise(&scope, &config));
@@ -88,6 +89,7 @@ pub fn start(
         config: config.clone(),
         facts: facts.clone(),
         client: client.clone(),
+        cache: cache.clone(),
         recorder: recorder.clone(),
         clock: clock.clone(),
         runtime: runtime.clone(),

@@ -20,6 +20,7 @@ pub struct Settings {
     /// Whether containers without a seccomp profile get `RuntimeDefault`.
     pub has_default_seccomp: bool,
     pub restart_delay_max: Duration,
+    pub heartbeat_interval: Duration,
     pub limits: LimitPolicy,
     pub eviction: evict::thresholds::Policy,
     pub image_collection: images::collect::Policy,

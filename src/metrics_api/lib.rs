@@ -1,7 +1,8 @@
 //! Resource metrics of nodes and pods, read from the kubelets, for `metrics.k8s.io` and for graphs.
 //!
-//! Each kubelet's `/metrics/resource` is scraped every 15 seconds. CPU usage is the difference of two readings, so a
-//! node or pod has metrics from its second reading. The last hour is kept in memory (see [`history`]).
+//! A kubelet's `/metrics/resource` is scraped every 15 seconds while somebody reads its metrics; that of the server's
+//! own node always, since it costs no traffic. CPU usage is the difference of two readings, so the first reader waits
+//! for two. The last hour is kept in memory (see [`history`]).
 //! `api::subresources::metrics` serves the API; this module uses neither sockets nor the store.
 
 pub mod history;
@@ -9,12 +10,15 @@ pub mod reading;
 mod samples;
 pub mod usage;
 
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use self::history::Point;
 use self::samples::Samples;
@@ -26,6 +30,11 @@ use skiff_object::Timestamp;
 const PERIOD: Duration = Duration::from_secs(15);
 /// The shorter scrape interval while a node has only one reading.
 const FIRST_PERIOD: Duration = Duration::from_secs(5);
+/// A node is scraped for so long after its metrics were read.
+const WANTED_FOR: Duration = Duration::from_secs(120);
+/// Between the first two readings for a waiting reader.
+const FIRST_WINDOW: Duration = Duration::from_secs(1);
+const READER_WAIT_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const PARALLEL_MAX: usize = 100;
 
@@ -34,6 +43,9 @@ pub trait Kubelets: Send + Sync + 'static {
     /// Names of all nodes.
     fn nodes(&self) -> Vec<String>;
 
+    /// The node of this process.
+    fn own_node(&self) -> Option<String>;
+
     /// Scrapes `/metrics/resource` from the node's kubelet.
     fn read<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<Bytes, String>>;
 }
@@ -41,19 +53,47 @@ pub trait Kubelets: Send + Sync + 'static {
 /// The resource usage of nodes and pods.
 pub struct Metrics {
     samples: Mutex<Samples>,
+    demand: watch::Sender<Demand>,
     clock: ClockRef,
+}
+
+#[derive(Default)]
+struct Demand {
+    /// Until when each node is scraped.
+    wanted: HashMap<String, Instant>,
+    /// Nodes whose first readings are awaited.
+    cold: HashSet<String>,
 }
 
 /// Starts scraping the kubelets in a task of `scope`.
 pub fn start(scope: &Scope, kubelets: Arc<dyn Kubelets>, clock: ClockRef) -> Arc<Metrics> {
-    let metrics = Arc::new(Metrics { samples: Mutex::default(), clock });
+    let metrics = Arc::new(Metrics { samples: Mutex::default(), demand: Default::default(), clock });
     scope.supervise_with("metrics", (metrics.clone(), kubelets), |(metrics, kubelets)| {
-        Box::pin(metrics.run(&**kubelets))
+        Box::pin(async { _ = tokio::join!(metrics.run(&**kubelets), metrics.warm_up(&**kubelets)) })
     });
     metrics
 }
 
 impl Metrics {
+    /// Has these nodes scraped for a while, and waits for their first readings.
+    pub async fn prepare(&self, nodes: &[String]) {
+        let now = Instant::now();
+        let is_unknown = |node: &&String| self.node(node).is_none();
+        let unknown: HashSet<&String> = nodes.iter().filter(is_unknown).collect();
+        self.demand.send_modify(|demand| {
+            for node in nodes {
+                let was_wanted = demand.wanted.insert(node.clone(), now + WANTED_FOR).is_some_and(|until| until > now);
+                if !was_wanted && unknown.contains(node) {
+                    demand.cold.insert(node.clone());
+                }
+            }
+        });
+
+        let mut demand = self.demand.subscribe();
+        let warm = demand.wait_for(|demand| !nodes.iter().any(|node| demand.cold.contains(node)));
+        drop(timeout(READER_WAIT_MAX, warm).await);
+    }
+
     /// The node's current usage, or `None` before its second reading.
     pub fn node(&self, name: &str) -> Option<Usage> {
         self.lock().node(name, self.clock.elapsed())
@@ -84,10 +124,32 @@ impl Metrics {
     }
 
     async fn read_all(&self, kubelets: &dyn Kubelets) {
-        let nodes = kubelets.nodes();
+        let mut nodes = kubelets.nodes();
         self.lock().keep_only(&nodes);
+
+        let own = kubelets.own_node();
+        self.demand.send_if_modified(|demand| {
+            demand.wanted.retain(|_, until| *until > Instant::now());
+            nodes.retain(|node| demand.wanted.contains_key(node) || Some(node) == own.as_ref());
+            false
+        });
         let read = nodes.into_iter().map(|node| async move { self.read(kubelets, &node).await });
         stream::iter(read).buffer_unordered(PARALLEL_MAX).for_each(async |()| ()).await;
+    }
+
+    /// Takes the first two readings of nodes that have just become wanted.
+    async fn warm_up(&self, kubelets: &dyn Kubelets) {
+        let mut demand = self.demand.subscribe();
+        while let Ok(cold) = demand.wait_for(|demand| !demand.cold.is_empty()).await.map(|demand| demand.cold.clone()) {
+            let read = cold.into_iter().map(|node| async move {
+                self.read(kubelets, &node).await;
+                sleep(FIRST_WINDOW).await;
+                self.read(kubelets, &node).await;
+                self.demand.send_modify(|demand| _ = demand.cold.remove(&node));
+            });
+            // They mostly sleep.
+            stream::iter(read).buffer_unordered(10 * PARALLEL_MAX).for_each(async |()| ()).await;
+        }
     }
 
     async fn read(&self, kubelets: &dyn Kubelets, node: &str) {
@@ -130,6 +192,10 @@ mod tests {
             vec!["well".into(), "gone".into()]
         }
 
+        fn own_node(&self) -> Option<String> {
+            None
+        }
+
         fn read<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<Bytes, String>> {
             Box::pin(async move {
                 if node == "gone" {
@@ -147,16 +213,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_has_metrics_after_two_scrapes_even_if_another_hangs() {
+    async fn a_node_is_scraped_while_it_is_read_even_if_another_hangs() {
         let (scope, clock) = (Scope::root("test"), ManualClock::starting_at(0));
-        let metrics = start(&scope, Arc::new(Halves(AtomicU64::new(0))), clock);
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(metrics.node("well"), None);
-        tokio::time::sleep(Duration::from_secs(20)).await;
+        let kubelets = Arc::new(Halves(AtomicU64::new(0)));
+        let scrapes = || kubelets.0.load(Ordering::SeqCst);
+        let metrics = start(&scope, kubelets.clone(), clock);
+        sleep(10 * PERIOD).await;
+        assert_eq!((metrics.node("well"), scrapes()), (None, 0));
+
+        metrics.prepare(&kubelets.nodes()).await;
         let used = metrics.node("well").unwrap();
         assert_eq!((used.cpu_nanos, used.memory_bytes), (500_000_000, 4096));
         assert_eq!(metrics.node("gone"), None);
         assert!(!metrics.node_history("well").is_empty());
+
+        sleep(2 * WANTED_FOR).await;
+        let before = scrapes();
+        sleep(10 * PERIOD).await;
+        assert!(before > 5 && scrapes() == before);
         scope.cancel();
     }
 }

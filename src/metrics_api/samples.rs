@@ -40,6 +40,11 @@ impl Samples {
     /// Stores a node's scrape result.
     pub fn add(&mut self, name: &str, reading: NodeReading, now: Duration) {
         let node = self.nodes.entry(name.to_owned()).or_default();
+        // After a pause, the usage would be the average of all that time.
+        if now.saturating_sub(node.read_at) > KEPT_FOR {
+            node.own = None;
+            node.pods.values_mut().for_each(|pod| pod.containers.clear());
+        }
         (node.read_at, node.failures) = (now, 0);
         node.own = reading.node.map(|new| Pair::next(node.own.as_ref(), new));
         if let Some(usage) = node.own.and_then(|pair| pair.usage()) {

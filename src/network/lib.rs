@@ -2,6 +2,7 @@
 
 pub mod cni;
 pub mod dns;
+pub mod firewall;
 pub mod host;
 mod kernel;
 pub mod lb;
@@ -62,18 +63,24 @@ impl PodNetwork {
     /// Sets the MTU of the bridge and of new pods.
     pub async fn set_mtu(&mut self, mtu: u32) -> Result<(), SetUpError> {
         let config = &self.config;
-        let network = Network {
-            bridge: config.bridge.clone(),
-            subnets: config.pod_cidrs.clone(),
-            state_dir: config.state_dir.clone(),
-            mtu,
-            policy_socket: config.policy_socket.clone(),
-        };
+        let network = self.cni(mtu);
         host::set_up(&network, &config.cluster_dns, &config.service_cidrs).await?;
         let installed = cni::install::install(&config.binary, &config.cni_bin_dir, &config.cni_conf_dir, &network);
         installed.map_err(|source| SetUpError::Cni { dir: config.cni_conf_dir.clone(), source })?;
         self.mtu = mtu;
         Ok(())
+    }
+
+    /// The configuration of the plugin.
+    pub fn cni(&self, mtu: u32) -> Network {
+        let config = &self.config;
+        Network {
+            bridge: config.bridge.clone(),
+            subnets: config.pod_cidrs.clone(),
+            state_dir: config.state_dir.clone(),
+            mtu,
+            policy_socket: config.policy_socket.clone(),
+        }
     }
 
     pub fn mtu(&self) -> u32 {

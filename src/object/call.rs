@@ -188,6 +188,8 @@ pub struct List {
     pub revision: Revision,
     pub continue_token: String,
     pub remaining: Option<u64>,
+    /// Set if `items` has only what a [node](crate::node_sync) lacks.
+    pub unchanged: Option<super::node_sync::Unchanged>,
 }
 
 /// A reply with the warnings that go into its `Warning` headers.
@@ -205,6 +207,8 @@ pub enum Event {
         object: ObjectRef,
         previous: ObjectRef,
     },
+    /// A change for a [node](crate::node_sync), which has the previous state.
+    Patched(Box<super::node_sync::Delta>),
     /// The last state, at the revision of its deletion.
     Deleted(ObjectRef),
     /// `initial_done` marks the end of the initial events of a `sendInitialEvents` watch.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::key::{Key, Revision};
 use super::meta::Meta;
+use super::node_sync::Synced;
 use super::tree::Tree;
 use super::views::CachedView;
 
@@ -24,6 +25,7 @@ pub struct Object {
     bytes: Bytes,
     meta: OnceLock<Box<Meta>>,
     view: OnceLock<Arc<CachedView>>,
+    pub(crate) reduced: OnceLock<Arc<Synced>>,
 }
 
 /// A typed view of a resource's objects, with only the fields that components use.
@@ -47,7 +49,15 @@ impl Object {
 
     /// As [`Object::new`], where the digits of `revision` are known to begin at `revision_at`.
     pub fn with_revision_at(key: Key, revision: Revision, bytes: Bytes, revision_at: u32) -> ObjectRef {
-        Arc::new(Self { key, revision, revision_at, bytes, meta: OnceLock::new(), view: OnceLock::new() })
+        Arc::new(Self {
+            key,
+            revision,
+            revision_at,
+            bytes,
+            meta: OnceLock::new(),
+            view: OnceLock::new(),
+            reduced: OnceLock::new(),
+        })
     }
 
     /// An object from JSON that lacks only the digits of its revision, which belong at `revision_at`.

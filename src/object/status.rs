@@ -127,6 +127,8 @@ fn is_zero(n: &u32) -> bool {
     *n == 0
 }
 
+const NO_QUORUM: &str = "this server has no quorum";
+
 impl Status {
     pub fn with_warnings(self, warnings: &[String]) -> Self {
         Self { warnings: warnings.to_vec(), ..self }
@@ -152,6 +154,17 @@ impl Status {
 
     pub fn is(&self, reason: Reason) -> bool {
         self.reason == reason
+    }
+
+    /// A server without a quorum has refused the request. `missing` names the servers that it does not hear.
+    pub fn no_quorum(missing: &str) -> Self {
+        let message = format!("{NO_QUORUM} and is read-only: no answer from {missing}");
+        Self::new(Reason::ServiceUnavailable, message)
+    }
+
+    /// Such a request had no effect, so another server may get it.
+    pub fn is_no_quorum(&self) -> bool {
+        self.is(Reason::ServiceUnavailable) && self.message.starts_with(NO_QUORUM)
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {

@@ -1,4 +1,4 @@
-//! Rejections by a paused leader that does not know that it was deposed.
+//! Rejections by a paused leader that does not know that it was deposed, and by a server without a quorum.
 
 use std::time::Duration;
 
@@ -92,4 +92,44 @@ async fn a_paused_deposed_leader_returns_no_stale_responses() {
         let is_true = truth.is_some_and(|reason| status.is(reason));
         assert!(is_not_leader(&status) || is_true, "{status:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_state_is_served_only_without_a_quorum() {
+    let cluster = TestCluster::of(3, 11).await;
+    let old = cluster.leader().await;
+    let place = (0..3).find(|place| cluster.store(*place).id() == old.id()).unwrap();
+    let world = world_on(old.clone()).await;
+    world.api.handle(create("old")).await.unwrap();
+    let read = |name: &str| format!("GET /api/v1/namespaces/default/configmaps/{name}");
+
+    let others: Vec<usize> = (0..3).filter(|other| *other != place).collect();
+    for other in &others {
+        cluster.net.block(place, *other);
+        cluster.net.block(*other, place);
+    }
+    let new = loop {
+        match others.iter().map(|other| cluster.store(*other)).find(Store::leads) {
+            Some(new) => break new,
+            None => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    };
+    new.read_barrier().await.unwrap();
+    commit(&new, Command::create(Key::of("configmaps", "default", "new"), payload("new"))).await;
+
+    // Until it knows that it is cut off, it answers nothing.
+    assert!(old.has_quorum());
+    assert_eq!(world.send(&read("new"), Tree::Null).await.0, 503);
+
+    old.until_quorum_is(false).await;
+    assert!(new.has_quorum());
+    assert_eq!(old.silent_voters().await.len(), 2);
+    assert_eq!(world.send(&read("old"), Tree::Null).await.0, 200);
+    assert_eq!(world.send(&read("new"), Tree::Null).await.0, 404);
+    assert_eq!(world.send("GET /api/v1/configmaps?watch=1", Tree::Null).await.0, 503);
+    assert_eq!(world.send("POST /api/v1/namespaces/default/configmaps", object("more")).await.0, 503);
+
+    cluster.net.unblock_all();
+    old.until_quorum_is(true).await;
+    assert_eq!(world.send(&read("new"), Tree::Null).await.0, 200);
 }

@@ -27,6 +27,7 @@ mod metrics;
 pub mod mvcc;
 pub mod network;
 mod pack;
+mod quorum;
 mod raft;
 mod range;
 mod reserve;
@@ -216,6 +217,7 @@ pub struct Store {
     health: tokio::sync::watch::Receiver<Health>,
     role: tokio::sync::watch::Receiver<Role>,
     alone: Arc<AtomicBool>,
+    has_quorum: tokio::sync::watch::Receiver<bool>,
     damages: Damages,
     dir: Arc<Path>,
     id: u64,
@@ -234,11 +236,15 @@ impl Store {
         let (opened, opening) = oneshot::channel();
         let outer = scope.child("network");
         let clock = options.clock.clone();
-        let (driver, store) = Scope::blocking(move || Self::recover(options, inputs, outer, opened)).await?;
+        let (driver, mut store) = Scope::blocking(move || Self::recover(options, inputs, outer, opened)).await?;
         let running = scope.clone();
         scope.spawn_vital("store", async move { driver.run(received, running).await });
         opening.await.map_err(|_| OpenError::Ended)?;
         store.watch_cache.start(scope, store.metrics.clone(), clock);
+
+        let has_quorum = tokio::sync::watch::Sender::new(true);
+        store.has_quorum = has_quorum.subscribe();
+        scope.supervise_with("quorum", (store.role(), has_quorum), |(role, has)| Box::pin(quorum::follow(role, has)));
         Ok(store)
     }
 
@@ -306,6 +312,7 @@ impl Store {
             health: shared.health.subscribe(),
             role: shared.role.subscribe(),
             alone: shared.alone.clone(),
+            has_quorum: tokio::sync::watch::channel(true).1,
             damages: shared.damages.clone(),
             dir: path.into(),
             id: dir.member,

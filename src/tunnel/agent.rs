@@ -97,6 +97,8 @@ impl Agent {
                     self.pool.set_up(server, true);
                     let ended = self.serve(server, session, scope).await;
                     self.pool.set_up(server, false);
+                    // They are pinged less often, and would notice much later.
+                    server.remote.disconnect(|user| user != self.user);
                     tracing::warn!(server = authority, why = ended, "lost the connection to a server");
                     failures = if began.elapsed() < SETTLED { failures + 1 } else { 1 };
                     RETRY.delay(failures)

@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
-use rustls::ClientConfig;
 use tokio::sync::watch;
 
 use super::choice::{in_order, to_hold};
-use skiff_client::remote::{Endpoint, RemoteBackend, Undelivered};
+use skiff_client::remote::{Endpoint, Login, RemoteBackend, Undelivered};
 use skiff_client::{Backend, WatchStream};
 use skiff_object::{Answer, Call, Reason, Status};
 
@@ -24,7 +23,7 @@ type ServerCall<T> = for<'a> fn(&'a RemoteBackend, &'a Call) -> BoxFuture<'a, Re
 pub struct ServerPool {
     node: String,
     seed: Endpoint,
-    identities: Vec<(String, ClientConfig)>,
+    logins: Vec<Login>,
     /// The advertised servers, and the clients for them and `seed` in order of preference.
     known: ArcSwap<(Vec<Endpoint>, Vec<Arc<Server>>)>,
     /// Incremented whenever the servers or their sessions change.
@@ -40,17 +39,12 @@ pub struct Server {
 }
 
 impl ServerPool {
-    /// `advertised` is the last advertised server list. `identities` has the TLS configuration of each user.
-    pub fn new(
-        node: &str,
-        seed: Endpoint,
-        advertised: Vec<Endpoint>,
-        identities: Vec<(String, ClientConfig)>,
-    ) -> Arc<Self> {
+    /// `advertised` is the last advertised server list.
+    pub fn new(node: &str, seed: Endpoint, advertised: Vec<Endpoint>, logins: Vec<Login>) -> Arc<Self> {
         let pool = Self {
             node: node.into(),
             seed,
-            identities,
+            logins,
             known: ArcSwap::default(),
             changes: watch::Sender::new(0),
             renewals: watch::Sender::new(0),
@@ -76,7 +70,7 @@ impl ServerPool {
         let servers = all.into_iter().map(|endpoint| {
             let known = before.1.iter().find(|server| server.endpoint == endpoint).cloned();
             known.unwrap_or_else(|| {
-                let remote = RemoteBackend::new(endpoint.clone(), self.identities.iter().cloned());
+                let remote = RemoteBackend::with_logins(endpoint.clone(), self.logins.iter().cloned());
                 Arc::new(Server { endpoint, remote, is_up: AtomicBool::new(false) })
             })
         });
@@ -91,7 +85,7 @@ impl ServerPool {
 
     /// Closes all connections. Sessions and watches start again on new ones.
     pub fn disconnect(&self) {
-        self.known.load().1.iter().for_each(|server| server.remote.disconnect());
+        self.known.load().1.iter().for_each(|server| server.remote.disconnect(|_| true));
     }
 
     /// All servers, those with a session first.
@@ -127,6 +121,7 @@ impl ServerPool {
         let mut failed = Status::new(Reason::ServiceUnavailable, "no server is known");
         for server in self.servers().iter().take(TRIES_MAX) {
             match ask(&server.remote, call).await {
+                Ok(Err(status)) if status.is_no_quorum() => failed = status,
                 Ok(answer) => return answer,
                 Err(failure) if failure.was_sent && !call.verb.is_read() => return Err(failure.status),
                 Err(failure) => failed = failure.status,

@@ -86,7 +86,7 @@ fn configure(server: &Machine, more: &str) {
     ));
 }
 
-fn add_agent(server: &Machine, number: u8) {
+pub fn add_agent(server: &Machine, number: u8) {
     let token = server.run("skiff token");
     install_with(&server.other(number), &format!("SKIFF_URL=https://10.77.0.1:6443 SKIFF_TOKEN={token}"));
     server.wait(&format!("kubectl get node vm{number} | grep ' Ready '"));

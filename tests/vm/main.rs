@@ -7,6 +7,7 @@
 
 mod cluster;
 mod containment;
+mod edge;
 #[path = "../e2e/image.rs"]
 mod image;
 mod machine;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, containment, image, node, offline, recovery, release, storage};
+use super::{cluster, containment, edge, image, node, offline, recovery, release, storage};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -53,6 +53,10 @@ pub const STEPS: &[(&str, Step)] = &[
     ("watchdog", containment::watchdog),
     ("hostile_clients", containment::hostile_clients),
     ("uninstall_children", containment::uninstall),
+    ("edge", edge::install),
+    ("edge_outage", edge::outage),
+    ("edge_poor_link", edge::poor_link),
+    ("edge_uninstall", edge::uninstall),
     ("node_serial_device", node::serial_device),
     ("node_poweroff", node::poweroff),
 ];

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::{Attributes, Operation, Plugin};
-use crate::pod_references::{CONFIG_MAPS, SECRETS, is_mirror};
+use skiff_object::pod_references::{CONFIG_MAPS, SECRETS, is_mirror};
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{Status, Target};
 use skiff_security::x509;

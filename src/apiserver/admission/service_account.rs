@@ -1,10 +1,10 @@
 //! ServiceAccount: gives every pod a service account and mounts its token at the standard path.
 
 use super::{Attributes, Plugin};
-use crate::pod_references::{SECRETS, is_mirror};
 use skiff_base::rand::name_suffix;
 use skiff_object::Status;
 use skiff_object::pick::pick;
+use skiff_object::pod_references::{SECRETS, is_mirror};
 use skiff_object::tree::{Tree, TreePath, json};
 
 const VOLUME_PREFIX: &str = "kube-api-access-";

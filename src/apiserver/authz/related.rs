@@ -1,6 +1,6 @@
 //! Finds the objects related to a node through the pods bound to it.
 
-use crate::pod_references::{CONFIG_MAPS, SECRETS, is_mirror, volume_needs_secret};
+use skiff_object::pod_references::{CONFIG_MAPS, SECRETS, claims, is_mirror, resource_claims, volume_needs_secret};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::view::Pod;
 use skiff_object::{GroupResource, Key, ObjectRef};
@@ -27,7 +27,7 @@ pub fn is_related(state: &State, node: &str, resource: &str, namespace: &str, na
         "volumeattachments.storage.k8s.io" | "resourceslices.resource.k8s.io" => {
             stored().is_some_and(|object| object.tree().text("spec.nodeName") == node)
         }
-        "resourceclaims.resource.k8s.io" => any_pod(&|pod| uses_resource_claim(pod, name)),
+        "resourceclaims.resource.k8s.io" => any_pod(&|pod| resource_claims(pod).any(|claim| claim == name)),
         _ => false,
     }
 }
@@ -45,17 +45,7 @@ fn is_on(pod: &ObjectRef, node: &str) -> bool {
 }
 
 fn uses_claim(pod: &Tree, claim: &str) -> bool {
-    pod.items("spec.volumes").iter().any(|volume| match volume.has("ephemeral") {
-        true => claim == format!("{}-{}", pod.text("metadata.name"), volume.text("name")),
-        false => claim == volume.text("persistentVolumeClaim.claimName"),
-    })
-}
-
-fn uses_resource_claim(pod: &Tree, claim: &str) -> bool {
-    let named = pod.items("spec.resourceClaims").iter();
-    let generated = pod.items("status.resourceClaimStatuses");
-    let extended = pod.at("status.extendedResourceClaimStatus");
-    named.chain(generated).chain(extended).any(|used| used.text("resourceClaimName") == claim)
+    claims(pod).any(|name| name == claim)
 }
 
 /// Whether a pod on the node uses the claim that a PersistentVolume is bound to.

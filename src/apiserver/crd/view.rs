@@ -77,7 +77,7 @@ impl CustomView {
             Event::Deleted(object) => {
                 Some(self.object(api, object).await?).filter(|it| self.selects(it)).map(Event::Deleted)
             }
-            bookmark @ Event::Bookmark { .. } => Some(bookmark),
+            other @ (Event::Bookmark { .. } | Event::Patched(_)) => Some(other),
         })
     }
 

@@ -10,6 +10,7 @@ mod errors;
 mod lifecycle;
 pub mod metrics;
 mod priority;
+mod quorum;
 pub mod request_id;
 pub mod timeout;
 
@@ -77,6 +78,13 @@ pub async fn guard<F: Future<Output = Answer>>(
             Err(status) => status.into_response(),
         }
     });
-    let seated = pin!(priority::layer(api, progress, authorized));
+    // Outside authorization, whose refusals may be stale too.
+    let current = pin!(async {
+        match api.store.has_quorum() {
+            true => authorized.await,
+            false => Box::pin(quorum::layer(api, progress, authorized)).await,
+        }
+    });
+    let seated = pin!(priority::layer(api, progress, current));
     timeout::layer(api, progress, seated).await
 }

@@ -3,7 +3,10 @@
 //! Nodes and pods are selected as in their own lists. Those without metrics yet are left out of lists, as
 //! metrics-server does. An APIService that gives the group to another server has precedence.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 
 use crate::negotiate::Format;
 use crate::pipeline::Api;
@@ -23,6 +26,11 @@ const HISTORIES_MAX: usize = 200;
 
 /// The source of node and pod resource usage.
 pub trait UsageSource: Send + Sync + 'static {
+    /// Somebody is about to read the usage on these nodes. Returns when there is one, or after a few seconds.
+    fn prepare(&self, _nodes: Vec<String>) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// A NodeMetrics without kind and metadata.
     fn node(&self, name: &str) -> Option<Tree>;
 
@@ -44,7 +52,7 @@ pub fn serve(api: &Api, source: Arc<dyn UsageSource>) {
 }
 
 /// Answers a read of the group.
-pub fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
+pub async fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
     let source = api.usage.get().ok_or_else(no_such_resource)?;
     // The nodes and pods themselves.
     let of = GroupResource::new("", &resolved.resource.plural);
@@ -54,13 +62,15 @@ pub fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
         Verb::Get => {
             let key = Key::new(&of, resolved.namespace(), resolved.name());
             let object = state.get(&key).ok_or_else(|| Status::not_found(&of, resolved.name()))?;
+            source.prepare(nodes_of(&[object])).await;
             Reply::Tree { tree: read(object).ok_or_else(|| no_metrics(&resolved))?, created: false }
         }
         _ => {
             let selection = Selection::of(&resolved)?;
             let range = range_of(&of, resolved.namespace());
-            let selected = state.range(&range).filter(|object| selection.matches(object));
-            let items = selected.filter_map(|object| {
+            let selected: Vec<_> = state.range(&range).filter(|object| selection.matches(object)).collect();
+            source.prepare(nodes_of(&selected)).await;
+            let items = selected.into_iter().filter_map(|object| {
                 let bytes = encode::object(&read(object)?, resolved.version(), Format::JSON);
                 let key = Key::new(&resolved.resource.name, object.key().namespace(), object.key().name());
                 Some(Object::new(key, Default::default(), bytes))
@@ -72,7 +82,7 @@ pub fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
 }
 
 /// Answers a read of the group with skiff's parameter `history`: the last hour of each selected node or pod.
-pub fn history(api: &Api, target: &Target, selector: &str) -> Result<extension::Reply, Status> {
+pub async fn history(api: &Api, target: &Target, selector: &str) -> Result<extension::Reply, Status> {
     let (source, labels) = (api.usage.get().ok_or_else(no_such_resource)?, LabelQuery::parse(selector)?);
     let (state, range) = (api.state(), range_of(&GroupResource::new("", &target.resource), &target.namespace));
     let named = state.range(&range).filter(|object| target.name.is_empty() || object.key().name() == target.name);
@@ -84,7 +94,17 @@ pub fn history(api: &Api, target: &Target, selector: &str) -> Result<extension::
     if selected.len() > HISTORIES_MAX {
         return Err(Status::bad_request(format!("history is limited to {HISTORIES_MAX} {}", target.resource)));
     }
+    source.prepare(nodes_of(&selected)).await;
     Ok(extension::Reply::json(&selected.into_iter().map(history).collect::<Vec<_>>()))
+}
+
+/// The names of these nodes, or of the nodes of these pods.
+fn nodes_of(objects: &[&ObjectRef]) -> Vec<String> {
+    let node = |object: &&ObjectRef| match object.key().namespace() {
+        "" => object.key().name().to_owned(),
+        _ => object.view::<Pod>().spec.node_name.clone(),
+    };
+    objects.iter().map(node).filter(|node| !node.is_empty()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn range_of(resource: &GroupResource, namespace: &str) -> KeyRange {

@@ -63,7 +63,7 @@ async fn part(api: &Api, resolved: ResolvedRequest, part: Part) -> Result<Answer
 pub async fn run_unstored(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status> {
     match resolved.resource.name.as_str() {
         "bindings" => binding::bind(api, resolved).await,
-        "nodes.metrics.k8s.io" | "pods.metrics.k8s.io" => metrics::run(api, resolved),
+        "nodes.metrics.k8s.io" | "pods.metrics.k8s.io" => metrics::run(api, resolved).await,
         _ => reviews::run(api, resolved).await,
     }
 }

@@ -154,6 +154,9 @@ impl Keeper {
             // Until the state is known, a child keeps what it has.
             None => return Ok(()),
         }
+        if self.sockets.next_retry().is_none() {
+            owner.listens_everywhere();
+        }
 
         if self.sockets.open.is_empty() {
             self.has_work = false;

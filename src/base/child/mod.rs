@@ -75,6 +75,8 @@ pub struct Entry {
 pub trait Owner: Send + Sync + 'static {
     /// Called for each retry.
     fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error);
+    /// Called while no endpoint fails.
+    fn listens_everywhere(&self) {}
     /// What the child has passed to [`report`]. It may be anything.
     fn reported(&self, _message: &[u8]) {}
     /// Appends to the child's metrics.

@@ -1,6 +1,7 @@
 //! nftables: typed expressions, atomic transactions, and tables that are updated incrementally.
 
 pub mod expr;
+pub mod monitor;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]

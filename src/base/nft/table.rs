@@ -1,6 +1,6 @@
 //! Incremental updates of one nftables table.
 
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use nftables::types::NfFamily;
 use tokio::io::AsyncWriteExt;
@@ -21,7 +21,7 @@ pub trait Rules: Sized {
 pub struct Table<R> {
     family: NfFamily,
     name: String,
-    /// A chain that always exists, to detect that the table was removed.
+    /// A chain that always has rules, to detect that the table was removed or flushed.
     chain: &'static str,
     /// The applied rules. Unknown initially and after a failure.
     last: Option<R>,
@@ -71,9 +71,10 @@ impl<R: Rules> Table<R> {
             _ => "inet",
         };
         let mut nft = Command::new("nft");
-        nft.args(["-t", "list", "chain", family, &self.name, self.chain]);
-        let listed = nft.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if self.last.is_some() && listed.await.is_ok_and(|status| !status.success()) {
+        nft.args(["-t", "-j", "list", "chain", family, &self.name, self.chain]);
+        let listed = nft.stdin(Stdio::null()).stderr(Stdio::null());
+        let has_rules = |output: Output| output.stdout.windows(7).any(|text| text == br#"{"rule""#);
+        if self.last.is_some() && listed.output().await.is_ok_and(|output| !has_rules(output)) {
             tracing::warn!(table = self.name, "the table was removed; recreating it");
             self.last = None;
         }

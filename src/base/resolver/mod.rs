@@ -25,6 +25,11 @@ use crate::text;
 
 const DNS_PORT: u16 = 53;
 
+/// The servers in the content of a `resolv.conf`.
+pub fn name_servers(resolv_conf: &[u8]) -> Vec<SocketAddr> {
+    ResolvConf::parse(String::from_utf8_lossy(resolv_conf).trim_start_matches('\u{feff}'), "", DNS_PORT).servers
+}
+
 /// Why a name has no address.
 #[derive(Debug, thiserror::Error)]
 enum LookupError {

@@ -10,6 +10,7 @@ pub mod request;
 mod unsent;
 
 use std::collections::HashMap;
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,22 +23,26 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use tokio::time::timeout;
 
 use super::backend::{Backend, WatchStream};
 use connect::Connector;
 use reply::Lines;
 use request::Wire;
 use skiff_base::address;
-use skiff_object::{Answer, Call, Reason, Status};
+use skiff_object::node_sync::SYNC;
+use skiff_object::{Answer, Call, Reason, Status, Verb};
 use unsent::{RequestBody, never_began};
 
 pub use unsent::StreamBody;
 
-/// Timeout of a call. Watches have none.
+/// Timeout of a response, and of each of its parts: a large list on a slow link takes longer. Watches have none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(70);
 /// Detects an unresponsive server before its nodes are considered unreachable.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection without new requests is reused for so long, or for two pings.
+const POOL_IDLE_MIN: Duration = Duration::from_secs(90);
 /// Flow-control window of a stream.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Flow-control window of a connection. It exceeds the windows of all streams together, so that an unread stream
@@ -78,32 +83,48 @@ pub struct RemoteBackend {
 /// The connections of one user.
 struct Identity {
     connector: Connector,
+    ping_interval: Duration,
     http: ArcSwap<Http>,
+}
+
+/// How one user connects.
+#[derive(Clone)]
+pub struct Login {
+    pub user: String,
+    pub tls: rustls::ClientConfig,
+    /// After this time without data, the connection is checked.
+    pub ping_interval: Duration,
 }
 
 impl RemoteBackend {
     /// `identities` are user names and their TLS configurations.
     pub fn new(endpoint: Endpoint, identities: impl IntoIterator<Item = (String, rustls::ClientConfig)>) -> Self {
-        let connect = |tls| {
+        let logins = identities.into_iter().map(|(user, tls)| Login { user, tls, ping_interval: PING_INTERVAL });
+        Self::with_logins(endpoint, logins)
+    }
+
+    pub fn with_logins(endpoint: Endpoint, logins: impl IntoIterator<Item = Login>) -> Self {
+        let connect = |Login { user, tls, ping_interval }| {
             let connector = Connector::new(endpoint.clone(), Arc::new(tls));
-            Identity { http: ArcSwap::from_pointee(http_client(connector.clone())), connector }
+            let http = ArcSwap::from_pointee(http_client(connector.clone(), ping_interval));
+            (user, Identity { http, connector, ping_interval })
         };
-        let identities = identities.into_iter().map(|(user, tls)| (user, connect(tls))).collect();
+        let identities = logins.into_iter().map(connect).collect();
         Self { endpoint, identities }
     }
 
     /// Uses new connections, which authenticate with the current certificates, for later requests. Running requests
     /// finish on the old ones.
     pub fn reconnect(&self) {
-        for identity in self.identities.values() {
-            identity.http.store(Arc::new(http_client(identity.connector.clone())));
-        }
+        self.identities.values().for_each(Identity::reconnect);
     }
 
-    /// As [`RemoteBackend::reconnect`], but running requests and watches fail at once.
-    pub fn disconnect(&self) {
-        self.identities.values().for_each(|identity| identity.connector.close_all());
-        self.reconnect();
+    /// As [`RemoteBackend::reconnect`], but the running requests and watches of the chosen users fail at once.
+    pub fn disconnect(&self, is_chosen: impl Fn(&str) -> bool) {
+        for (_, identity) in self.identities.iter().filter(|(user, _)| is_chosen(user)) {
+            identity.connector.close_all();
+            identity.reconnect();
+        }
     }
 
     /// Sends a request as one of the identities.
@@ -148,6 +169,9 @@ impl RemoteBackend {
         if !wire.content_type.is_empty() {
             request = request.header(header::CONTENT_TYPE, wire.content_type);
         }
+        if call.verb == Verb::List && call.options.other(SYNC.0).is_some() {
+            request = request.header(header::ACCEPT_ENCODING, "gzip");
+        }
         if let Ok(agent) = HeaderValue::from_str(&call.user_agent) {
             request = request.header(header::USER_AGENT, agent);
         }
@@ -158,22 +182,18 @@ impl RemoteBackend {
 
     /// Sends a call and returns the server's response. The outer error means that there was no response.
     pub async fn ask(&self, call: &Call) -> Result<Result<Answer, Status>, Undelivered> {
-        match tokio::time::timeout(CALL_TIMEOUT, self.ask_at_leisure(call)).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                let status = Status::new(Reason::Timeout, format!("no answer from {}", self.endpoint.authority()));
-                Err(Undelivered { status, was_sent: true })
-            }
-        }
-    }
-
-    async fn ask_at_leisure(&self, call: &Call) -> Result<Result<Answer, Status>, Undelivered> {
         let wire = match Wire::of(call) {
             Ok(wire) => wire,
             Err(status) => return Ok(Err(status)),
         };
-        let (head, body) = self.exchange(call, wire).await?.into_parts();
-        let bytes = read(body).await.map_err(|status| Undelivered { status, was_sent: true })?;
+        let lost = |status| Undelivered { status, was_sent: true };
+        let late = |_| lost(Status::new(Reason::Timeout, format!("no answer from {}", self.endpoint.authority())));
+        let (head, body) = timeout(CALL_TIMEOUT, self.exchange(call, wire)).await.map_err(late)??.into_parts();
+        let mut bytes = read_steadily(body).await.map_err(lost)?;
+        if head.headers.contains_key(header::CONTENT_ENCODING) {
+            bytes = gunzip(&bytes).map_err(lost)?;
+        }
+
         if !head.status.is_success() {
             return Ok(Err(Status::from_wire(head.status.as_u16(), &bytes)));
         }
@@ -215,6 +235,12 @@ impl RemoteBackend {
     }
 }
 
+impl Identity {
+    fn reconnect(&self) {
+        self.http.store(Arc::new(http_client(self.connector.clone(), self.ping_interval)));
+    }
+}
+
 impl Backend for RemoteBackend {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
         Box::pin(async move { self.ask(&call).await.unwrap_or_else(|failure| Err(failure.status)) })
@@ -231,11 +257,30 @@ pub async fn read(body: Incoming) -> Result<Bytes, Status> {
     collected.map(|body| body.to_bytes()).map_err(|error| unavailable(format!("the response was interrupted: {error}")))
 }
 
-fn http_client(connector: Connector) -> Http {
+/// As [`read`], but fails if the body stalls.
+async fn read_steadily(body: Incoming) -> Result<Bytes, Status> {
+    let mut body = Limited::new(body, ANSWER_BYTES_MAX);
+    let mut bytes = Vec::new();
+    let stalled = |_| Status::new(Reason::Timeout, "the response has stalled");
+    while let Some(frame) = timeout(CALL_TIMEOUT, body.frame()).await.map_err(stalled)? {
+        let frame = frame.map_err(|error| unavailable(format!("the response was interrupted: {error}")))?;
+        bytes.extend_from_slice(frame.data_ref().map_or(&[][..], |data| &data[..]));
+    }
+    Ok(bytes.into_boxed_slice().into())
+}
+
+fn gunzip(compressed: &[u8]) -> Result<Bytes, Status> {
+    let mut bytes = Vec::new();
+    let read = flate2::read::GzDecoder::new(compressed).take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes);
+    read.map(|_| bytes.into()).map_err(|error| Status::internal(format!("invalid response: {error}")))
+}
+
+fn http_client(connector: Connector, ping_interval: Duration) -> Http {
     HttpClient::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
-        .http2_keep_alive_interval(PING_INTERVAL)
+        .pool_idle_timeout(POOL_IDLE_MIN.max(2 * ping_interval))
+        .http2_keep_alive_interval(ping_interval)
         .http2_keep_alive_timeout(PING_TIMEOUT)
         .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)

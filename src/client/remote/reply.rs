@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use skiff_object::node_sync::Unchanged;
 use skiff_object::{
     Call, Event, GroupResource, Key, List, Object, ObjectRef, Reply, Revision, Status, Tree, TreePath, Verb,
 };
@@ -32,6 +33,7 @@ struct HeadMeta {
     #[serde(rename = "continue")]
     continue_token: String,
     remaining_item_count: Option<u64>,
+    unchanged: Option<Unchanged>,
     annotations: std::collections::BTreeMap<String, String>,
 }
 
@@ -77,6 +79,7 @@ fn list(resource: &GroupResource, head: &Head, bytes: &Bytes) -> Result<Reply, S
         revision: head.metadata.revision(),
         continue_token: head.metadata.continue_token.clone(),
         remaining: head.metadata.remaining_item_count,
+        unchanged: head.metadata.unchanged.clone(),
     }))
 }
 
@@ -85,7 +88,7 @@ fn typed(item: &str, kind: &str, api_version: &str) -> Result<Bytes, Status> {
     let own: Head = parse(item.as_bytes())?;
     let inner =
         item.trim().strip_prefix('{').ok_or_else(|| Status::internal("invalid response: an item is not an object"))?;
-    if !own.kind.is_empty() {
+    if !own.kind.is_empty() || kind.is_empty() {
         return Ok(Bytes::copy_from_slice(item.as_bytes()));
     }
     let comma = if inner.trim_start().starts_with('}') { "" } else { "," };
@@ -155,12 +158,16 @@ impl Lines {
             let code = tree.int("code").and_then(|code| u16::try_from(code).ok()).unwrap_or(500);
             return Err(Status::from_wire(code, &bytes));
         }
+        if wire.kind == "PATCHED" {
+            return parse(&bytes).map(Event::Patched);
+        }
         let meta = parse::<Head>(&bytes)?.metadata;
         if wire.kind == "BOOKMARK" {
             let initial_done = meta.annotations.get("k8s.io/initial-events-end").is_some_and(|value| value == "true");
             return Ok(Event::Bookmark { revision: meta.revision(), initial_done });
         }
-        let object = object(&self.resource, &meta, bytes);
+        // A copy: a slice would keep the whole buffer for as long as the object is cached.
+        let object = object(&self.resource, &meta, Bytes::copy_from_slice(&bytes));
         match wire.kind {
             "ADDED" => Ok(Event::Added(object)),
             "MODIFIED" => Ok(Event::Modified { previous: object.clone(), object }),

@@ -57,6 +57,11 @@ impl RemoteLeader {
 }
 
 impl LeaderForwarder for RemoteLeader {
+    fn describe(&self, id: u64) -> String {
+        let member = self.peer_client.directory().stored(id);
+        member.map_or_else(|| format!("member {id:016x}"), |member| format!("{} ({})", member.name, member.address))
+    }
+
     fn ask<'a>(
         &'a self,
         user: &'a User,

@@ -94,7 +94,7 @@ impl PeerClient {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .values()
-                .for_each(|remote| remote.disconnect());
+                .for_each(|remote| remote.disconnect(|_| true));
         }
     }
 

@@ -1,21 +1,25 @@
 //! The agent's side of joining a cluster.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use futures_util::future::select_ok;
 use http::{Method, header};
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, PROXY_USER, predecessor};
 use skiff_base::clock::SystemClock;
-use skiff_base::fs;
-use skiff_client::remote::{Endpoint, RemoteBackend, read};
+use skiff_base::{fs, resolver};
+use skiff_client::offline::Storage;
+use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
+use skiff_config::offline::Offline;
 use skiff_config::{AgentConfig, NetworkConfig};
 use skiff_object::{Reason, Status, Timestamp};
 use skiff_security::dynamic_certificate::DynamicCertificate;
@@ -29,6 +33,10 @@ const CLOCK_SKEW_MAX_SECS: u64 = 86_400;
 const RETRY: Duration = Duration::from_secs(3);
 /// Time limit for a server's response if other servers or an earlier response are available.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a server to accept a connection, before the node starts from its copy. Enough for a satellite link.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// NAT gateways forget an idle connection after five minutes.
+const IDLE_MAX: Duration = Duration::from_secs(240);
 const ANONYMOUS: &str = "";
 /// Names of the key files.
 const KUBELET: &str = "client-kubelet";
@@ -39,6 +47,9 @@ const JOINED: &str = "joined.json";
 /// The servers of the cluster.
 const SERVERS: &str = "servers.json";
 const AUTHORITY: &str = "server-ca.crt";
+const OFFLINE_COPY: &str = "offline-copy";
+const OFFLINE_KEY: &str = "offline-key";
+const KEY_BYTES: std::ops::Range<usize> = 16..4_096;
 
 /// Result of joining: credentials and configuration of the node.
 pub struct JoinedNode {
@@ -48,6 +59,8 @@ pub struct JoinedNode {
     pub network: NetworkConfig,
     pub components: Components,
     pub images: ClusterImages,
+    /// All this is from an earlier start.
+    pub is_offline: bool,
 }
 
 /// Certificates of a node, and the connections that use them. Clones share them.
@@ -89,6 +102,15 @@ impl AgentCredentials {
 pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
     let files = AgentFiles(config.data_dir.join("agent"));
     fs::private_dir(&files.0)?;
+    let mut saved = files.answer().ok().flatten();
+    if let Some(answer) = saved.take_if(|_| files.at(OFFLINE_COPY).exists()) {
+        if !is_any_listening(&files.candidates(&config.server)).await {
+            tracing::info!("cannot reach a server; starting with the saved join response");
+            return joined(config, &files, answer).map(JoinedNode::offline);
+        }
+        saved = Some(answer);
+    }
+
     loop {
         match ask(config, &files).await {
             Ok(answer) => {
@@ -99,17 +121,57 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                 }
                 return joined(config, &files, answer);
             }
-            Err(JoinError::Final(error)) => return Err(error),
+            Err(JoinError::Final(error)) => {
+                // A node that was off for long is still the cluster's. One that was deleted is not.
+                let Some(answer) = saved.filter(|answer| files.has_expired(answer)) else { return Err(error) };
+                tracing::error!("{error:#}. This node's certificates have expired: restart it with a valid --token");
+                return joined(config, &files, answer).map(JoinedNode::offline);
+            }
             Err(JoinError::Unreachable(status)) => {
                 if let Some(answer) = files.answer()? {
                     tracing::warn!(%status, "cannot reach a server; starting with the saved join response");
-                    return joined(config, &files, answer);
+                    return joined(config, &files, answer).map(JoinedNode::offline);
                 }
                 tracing::warn!(%status, "cannot join the cluster yet; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
     }
+}
+
+impl JoinedNode {
+    fn offline(self) -> Self {
+        Self { is_offline: true, ..self }
+    }
+}
+
+/// Pods should not wait for the timeouts of a dead link.
+async fn is_any_listening(servers: &[Endpoint]) -> bool {
+    let connections = servers.iter().map(|server| Box::pin(resolver::connect(&server.host, server.port)));
+    tokio::time::timeout(CONNECT_TIMEOUT, select_ok(connections)).await.is_ok_and(|connected| connected.is_ok())
+}
+
+/// Where the agent keeps its copy of the cluster's objects. Removes one that is not wanted.
+pub fn offline_storage(config: &AgentConfig) -> Result<Option<Storage>> {
+    let files = AgentFiles(config.data_dir.join("agent"));
+    let secret = match &config.offline {
+        Offline::Disabled => {
+            fs::remove_if_exists(&files.at(OFFLINE_COPY))?;
+            return Ok(None);
+        }
+        Offline::WithOwnKey => files.ensure(OFFLINE_KEY, || Ok(hex(&random_bytes::<32>())))?.into_bytes(),
+        Offline::WithKeyFile(path) => {
+            fs::remove_if_exists(&files.at(OFFLINE_KEY))?;
+            let mut key = Vec::new();
+            let read = std::fs::File::open(path).and_then(|file| file.take(KEY_BYTES.end as u64).read_to_end(&mut key));
+            read.with_context(|| format!("cannot read --offline-key-file {}", path.display()))?;
+            ensure!(KEY_BYTES.contains(&key.len()), "--offline-key-file must have 16 to 4,095 bytes");
+            key
+        }
+    };
+    // A renamed node has other pods.
+    let secret = [&secret, config.node.name.as_bytes()].join(&0);
+    Ok(Some(Storage { file: files.at(OFFLINE_COPY), secret }))
 }
 
 /// Joins again with the same keys to renew the certificates. They are used at once and kept for the next start.
@@ -130,6 +192,14 @@ pub fn certificates(data_dir: &Path) -> Result<Vec<(&'static str, String)>> {
     let Some(JoinResponse { kubelet, proxy, serving, client_ca, .. }) = files.answer()? else { return Ok(Vec::new()) };
     let server_ca = fs::read_if_exists(&files.at(AUTHORITY))?.unwrap_or_default();
     Ok(vec![(KUBELET, kubelet), (PROXY, proxy), (SERVING, serving), ("client-ca", client_ca), ("server-ca", server_ca)])
+}
+
+/// The cluster's pod networks, as far as the agent in `data_dir` knows them. Before it has joined, the default.
+pub fn pod_networks(data_dir: &Path) -> Vec<ipnet::IpNet> {
+    match AgentFiles(data_dir.join("agent")).answer() {
+        Ok(Some(answer)) => answer.network.cluster_cidrs,
+        _ => vec![ipnet::IpNet::new_assert([10, 42, 0, 0].into(), 16)],
+    }
 }
 
 pub enum JoinError {
@@ -184,6 +254,18 @@ impl AgentFiles {
     fn answer(&self) -> Result<Option<JoinResponse>> {
         let text = fs::read_if_exists(&self.at(JOINED))?;
         text.map(|text| serde_json::from_str(&text).context("joined.json is damaged")).transpose()
+    }
+
+    fn has_expired(&self, answer: &JoinResponse) -> bool {
+        let now_secs = Timestamp::from_nanos(SystemClock::shared().wall_nanos()).as_secs();
+        let certificate = self.identity(KUBELET, &answer.kubelet).ok().and_then(|it| DynamicCertificate::new(it).ok());
+        certificate.is_some_and(|certificate| certificate.ends_secs() < now_secs)
+    }
+
+    /// The servers to ask, `seed` first.
+    fn candidates(&self, seed: &ServerUrl) -> Vec<Endpoint> {
+        let others = self.servers(seed).into_iter().filter(|server| *server != endpoint_of(seed));
+        [endpoint_of(seed)].into_iter().chain(others).collect()
     }
 
     /// The last known servers of the cluster, if this node joined at `seed`.
@@ -242,10 +324,7 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     let client_identity = client_identity.or_else(|| predecessor::identity(root, &config.node.name));
     let first_password = || Ok(predecessor::password(root).unwrap_or_else(|| hex(&random_bytes::<16>())));
 
-    let seed = endpoint_of(&config.server);
-    let mut servers = files.servers(&config.server);
-    servers.retain(|server| *server != seed);
-    servers.insert(0, seed);
+    let servers = files.candidates(&config.server);
     let limit = if before.is_some() || servers.len() > 1 { RESPONSE_TIMEOUT } else { Duration::MAX };
     let name = &config.node.name;
     let request = JoinRequest {
@@ -330,7 +409,9 @@ async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) 
             endpoint.authority()
         )));
     }
+    // What is left of another cluster.
     fs::remove_if_exists(&folder.join(FORMER_HASHES))?;
+    fs::remove_if_exists(&folder.join(OFFLINE_COPY))?;
     fs::write_atomic(file, pem.as_bytes(), 0o600)?;
     Ok(pem)
 }
@@ -380,9 +461,19 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
     let kubelet = DynamicCertificate::new(files.identity(KUBELET, &answer.kubelet)?)?;
     let proxy = DynamicCertificate::new(files.identity(PROXY, &answer.proxy)?)?;
     let serving = DynamicCertificate::new(files.identity(SERVING, &answer.serving)?)?;
-    let identities = vec![
-        (node_client(&config.node.name).common_name, tls::client_config_as(&authority, kubelet.clone())?),
-        (PROXY_USER.to_owned(), tls::client_config_as(&authority, proxy.clone())?),
+    let heartbeat = config.node.kubelet.heartbeat_interval;
+    let logins = vec![
+        Login {
+            user: node_client(&config.node.name).common_name,
+            tls: tls::client_config_as(&authority, kubelet.clone())?,
+            // The answer to a heartbeat makes a ping unnecessary.
+            ping_interval: heartbeat + Duration::from_secs(1),
+        },
+        Login {
+            user: PROXY_USER.to_owned(),
+            tls: tls::client_config_as(&authority, proxy.clone())?,
+            ping_interval: (6 * heartbeat).min(IDLE_MAX),
+        },
     ];
     let authorities = [tls::certificates(&authority)?, tls::certificates(&answer.client_ca)?];
     let ends =
@@ -391,7 +482,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
     let (seed, advertised) = (endpoint_of(&config.server), files.servers(&config.server));
     Ok(JoinedNode {
         credentials: AgentCredentials {
-            backend: ServerPool::new(&config.node.name, seed, advertised, identities),
+            backend: ServerPool::new(&config.node.name, seed, advertised, logins),
             kubelet,
             proxy,
             serving,
@@ -402,6 +493,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
         network: answer.network.into(),
         components: answer.disabled,
         images: answer.images,
+        is_offline: false,
     })
 }
 

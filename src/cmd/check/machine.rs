@@ -5,6 +5,7 @@ use std::path::Path;
 use super::Finding;
 use skiff_kubelet::containerd::{find_program, runtimes};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
+use skiff_kubelet::node::host;
 use skiff_kubelet::usage::disk::Disk;
 use skiff_object::Timestamp;
 
@@ -20,7 +21,6 @@ const MODULES: &[(&str, &str)] = &[
     ("overlay", "sharing image layers"),
     ("vxlan", "the default --flannel-backend"),
 ];
-const CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 const FREE_MIB_MIN: u64 = 16;
 /// 2026-01-01, before the first release.
 const PLAUSIBLE_SECS: i64 = 1_767_225_600;
@@ -31,10 +31,6 @@ pub fn kernel(root: &Path) -> Vec<Finding> {
     let release = release.trim();
     let mut findings = vec![version(release), cgroups(root)];
     findings.extend(modules(root, release));
-    if root.join("sys/class/net/docker0").exists() {
-        let text = "Docker's firewall rules may drop the traffic of pods; accept --cluster-cidr in the FORWARD chain";
-        findings.push(Finding::Warning(text.into()));
-    }
     findings
 }
 
@@ -108,20 +104,9 @@ fn modules(root: &Path, release: &str) -> Vec<Finding> {
 }
 
 fn cgroups(root: &Path) -> Finding {
-    let unified = read(root, "sys/fs/cgroup/cgroup.controllers");
-    let has = |name: &str| {
-        unified.split_whitespace().any(|one| one == name) || root.join("sys/fs/cgroup").join(name).exists()
-    };
-    let missing: Vec<&str> = CONTROLLERS.iter().copied().filter(|name| !has(name)).collect();
-    match missing.as_slice() {
-        [] => Finding::Ok(format!("cgroup v{} has {}", if unified.is_empty() { 1 } else { 2 }, CONTROLLERS.join(", "))),
-        all if all == CONTROLLERS => {
-            Finding::Warning("containers need cgroups; mount cgroup2 at /sys/fs/cgroup".into())
-        }
-        [name, ..] => Finding::Warning(format!(
-            "the {name} cgroup is disabled; add cgroup_enable={name} to the kernel command line"
-        )),
-    }
+    let version = if root.join("sys/fs/cgroup/cgroup.controllers").exists() { 2 } else { 1 };
+    host::cgroup_problem(root)
+        .map_or_else(|| Finding::Ok(format!("cgroup v{version} has cpu, memory, pids")), Finding::Warning)
 }
 
 #[cfg(test)]
@@ -137,14 +122,13 @@ mod tests {
             ("sys/module/overlay/refcnt", "1"),
             ("lib/modules/5.4.0-pi/modules.builtin", "k/bridge.ko\nk/veth.ko\n"),
             ("lib/modules/5.4.0-pi/modules.dep", "k/br_netfilter.ko.xz:\nk/nf_tables.ko:\nk/nf_conntrack.ko:\n"),
-            ("sys/class/net/docker0/mtu", "1500"),
         ] {
             std::fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
             std::fs::write(root.path().join(file), text).unwrap();
         }
         let findings = kernel(root.path());
-        assert_eq!(findings.len(), 4);
-        for (finding, advice) in findings.iter().zip(["upgrade to 5.13", "cgroup_enable=memory", "vxlan", "Docker"]) {
+        assert_eq!(findings.len(), 3);
+        for (finding, advice) in findings.iter().zip(["upgrade to 5.13", "cgroup_enable=memory", "vxlan"]) {
             assert!(matches!(finding, Finding::Warning(text) if text.contains(advice)), "{finding:?}");
         }
         assert!(matches!(version("6.1.0-9-amd64"), Finding::Ok(_)));

@@ -12,13 +12,19 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use ipnet::IpNet;
 
 use skiff_base::clock::SystemClock;
+use skiff_base::problems::Problems;
 use skiff_base::telemetry::LogSettings;
+use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
 use skiff_config::{self as config, NodeConfig, Task};
+use skiff_kubelet::config::Paths;
 use skiff_kubelet::containerd::runtimes::RUNC;
+use skiff_kubelet::node::host;
 use skiff_kubelet::usage::disk::Disk;
+use skiff_network::firewall;
 use skiff_object::Timestamp;
 
 #[derive(Debug, PartialEq)]
@@ -53,12 +59,16 @@ async fn examine(command: Vec<OsString>) -> Vec<Finding> {
             findings.push(ports::check(SocketAddr::new(config.bind_address, config.port), "--https-listen-port"));
             if config.run_node && !config.witness {
                 findings.extend(node(&config.node));
+                findings.extend(host(&config.data_dir, &config.network.cluster_cidrs).await);
             }
             findings.extend(deprecated::check(&config.kubeconfig).await);
             findings
         }
         Ok(Task::Agent(config)) => {
-            common(&config.data_dir, &config.log).into_iter().chain(node(&config.node)).collect()
+            let mut findings = common(&config.data_dir, &config.log);
+            findings.extend(node(&config.node));
+            findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
+            findings
         }
         Ok(_) => vec![Finding::Error("expected `server` or `agent`".into())],
         Err(error) => {
@@ -94,4 +104,14 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
         findings.extend((config.default_runtime != RUNC).then(|| machine::default_runtime(config.default_runtime)));
     }
     findings
+}
+
+/// What a running node has found, and what can be told without one.
+async fn host(data_dir: &Path, pod_networks: &[IpNet]) -> Vec<Finding> {
+    let mut problems = Problems::read(&Paths::of(data_dir).run);
+    problems.retain(|problem| Some(problem) != host::cgroup_problem(Path::new("/")).as_ref());
+    if problems.is_empty() {
+        problems.extend(firewall::suspicion(pod_networks).await);
+    }
+    problems.into_iter().map(Finding::Warning).collect()
 }

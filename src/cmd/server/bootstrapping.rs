@@ -15,7 +15,7 @@ use skiff_client::Client;
 use skiff_object::Status;
 use skiff_store::{Health, Role, Store};
 
-/// How long a start waits for a leader. Afterwards the node starts without one.
+/// How long a start waits for a leader of an external datastore. Afterwards the node starts without one.
 const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 /// Retry interval for bootstrap objects.
 const WRITE_RETRY: Duration = Duration::from_secs(1);
@@ -86,6 +86,7 @@ async fn is_elected(store: &Store) -> bool {
         settled = settled => return settled.is_ok_and(|role| matches!(*role, Role::Leader { .. })),
         // A store that cannot write never becomes the leader, but it can serve reads.
         _ = health.wait_for(|health| *health != Health::Good) => (),
+        () = store.until_quorum_is(false) => (),
         () = tokio::time::sleep(LEADERLESS_MAX) => tracing::warn!("no leader: a majority of the voting servers has to be running"),
     }
     false

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use super::{Server, Stages};
+use crate::cmd::backend::NodeBackend;
 use crate::cmd::controller_manager::ControllerManager;
 use crate::cmd::damage::DamageReporter;
 use crate::cmd::full_disk;
@@ -15,7 +16,7 @@ use crate::cmd::node;
 use crate::cmd::server_addresses;
 use skiff_base::child::Children;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, EventRecorder, WatchSelector, quarantine};
+use skiff_client::{Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::CertificateManager;
 use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
@@ -42,7 +43,7 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
     let node = config.node.name.as_str().into();
     DamageReporter { store: store.clone(), client: client.clone(), node, clock: clock.clone() }.start(http);
     if config.components.has(&METRICS_SERVER) && !config.is_safe_mode {
-        metrics::start(api, http, clock.clone());
+        metrics::start(api, http, config.run_node.then(|| config.node.name.clone()), clock.clone());
     }
 
     let kubeconfig = Kubeconfig::of(config);
@@ -73,7 +74,8 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
         return Ok(());
     }
     let scope = stages.next(root, "cache");
-    let cache = Cache::start(&scope, client.clone(), clock.clone(), WatchSelector::built_in());
+    let reader = Client::new(Arc::new(NodeBackend(backend.clone())), Arc::new(client.user().clone()), "kube-apiserver");
+    let cache = Cache::start(&scope, reader, clock.clone(), WatchSelector::built_in());
     cache.follow_custom_resources();
     let recorder = EventRecorder::start(&scope, client.clone(), clock.clone(), "skiff", &config.node.name);
     quarantine::start_reporting(&scope, cache.clone(), recorder);
@@ -107,7 +109,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         shown: None,
         to_kubelets: skiff_security::tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?,
         client_ca: pki.client_ca.anchors_pem(),
-        backend: backend.clone(),
+        backend: Arc::new(NodeBackend(backend.clone())),
         policies: policy::Sources { own: cache.clone(), cluster: cache.clone(), follows_pods_on_demand: false },
         config_maps: cache.clone(),
         cache,

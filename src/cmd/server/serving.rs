@@ -77,6 +77,7 @@ pub async fn start(
 
     let leader = Arc::new(RemoteLeader { peer_client: peer_client.clone(), store: store.clone() });
     let _ = api.leader_forwarder.set(leader.clone());
+    report_quorum(&api, &http);
     let backend = Arc::new(InProcessBackend { api: api.clone(), leader });
     let client = Client::new(backend.clone(), User::named("system:apiserver", &["system:masters"]), "kube-apiserver");
     let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::of(&config)));
@@ -92,6 +93,25 @@ pub async fn start(
     }
     server.api.started.reached(Step::State);
     Ok(server)
+}
+
+/// Logs each loss of the quorum once, and fails `/readyz` meanwhile, so that clients prefer another server.
+fn report_quorum(api: &Arc<Api>, http: &Scope) {
+    let store = api.store.clone();
+    let check = move || if store.has_quorum() { Ok(()) } else { Err("this server has no quorum".to_owned()) };
+    api.health.add("quorum", &[Page::Ready], Box::new(check));
+
+    http.supervise_with("quorum report", api.clone(), |api| {
+        Box::pin(async {
+            loop {
+                api.store.until_quorum_is(false).await;
+                let why = api.no_quorum().await.message;
+                tracing::warn!("{why}; a majority of the voting servers has to be running");
+                api.store.until_quorum_is(true).await;
+                tracing::info!("this server has a quorum again");
+            }
+        })
+    });
 }
 
 fn start_access_control(api: &Arc<Api>, config: &mut ServerConfig, http: &Scope, clock: &ClockRef) -> Result<()> {

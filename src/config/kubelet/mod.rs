@@ -53,6 +53,9 @@ pub struct KubeletFlags {
     /// Longest delay before a container is restarted, from 1s to 5m
     #[arg(long, value_name = "DURATION", env = "SKIFF_MAX_CONTAINER_RESTART_PERIOD", default_value = "5m")]
     max_container_restart_period: DurationValue,
+    /// Time between the node's heartbeats, from 10s to 5m. It counts as unreachable after four
+    #[arg(long, value_name = "DURATION", env = "SKIFF_HEARTBEAT_INTERVAL", default_value = "10s")]
+    heartbeat_interval: DurationValue,
     /// Maximum number of processes and threads of a pod; -1 is unlimited
     #[arg(long, value_name = "COUNT", env = "SKIFF_POD_MAX_PIDS", default_value_t = -1, allow_negative_numbers = true)]
     pod_max_pids: i64,
@@ -148,6 +151,11 @@ impl KubeletFlags {
             (Duration::from_secs(1)..=backoff::LONGEST).contains(&restart_delay_max),
             "invalid value for '--max-container-restart-period': expected 1s to 5m"
         );
+        let DurationValue(heartbeat_interval) = self.heartbeat_interval;
+        ensure!(
+            (Duration::from_secs(10)..=Duration::from_secs(300)).contains(&heartbeat_interval),
+            "invalid value for '--heartbeat-interval': expected 10s to 5m"
+        );
         ensure!(self.container_log_max_size > 0, "invalid value '0' for '--container-log-max-size'");
 
         let containerd = self.containerd.read()?;
@@ -161,6 +169,7 @@ impl KubeletFlags {
             unsafe_sysctls: self.allowed_unsafe_sysctls,
             has_default_seccomp: self.seccomp_default,
             restart_delay_max,
+            heartbeat_interval,
             limits: LimitPolicy {
                 pod_pids_max: Some(self.pod_max_pids).filter(|pids| *pids > 0),
                 ignores_cpu_limits: !self.cpu_cfs_quota,

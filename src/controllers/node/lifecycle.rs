@@ -11,6 +11,7 @@ use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{self, Conditions, condition};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::{LEASE, NODE, POD};
+use skiff_object::pick::pick;
 use skiff_object::tree::json;
 use skiff_object::view::{Condition, Node};
 use skiff_object::{Key, Timestamp, Tree, TreePath};
@@ -25,6 +26,8 @@ pub static CONTROLLER: Controller = Controller {
 
 /// Grace period for missing heartbeats.
 const GRACE: Duration = Duration::from_secs(40);
+/// A node on a metered link asks for more with the duration of its lease.
+const GRACE_MAX: Duration = Duration::from_secs(20 * 60);
 /// Grace period for a node that never posted its status.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 const LEASES: &str = "kube-node-lease";
@@ -69,10 +72,13 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 
 /// When the node's grace period ends, and whether it ever sent a heartbeat.
 fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
-    let lease = snap.renewed_at(&LEASE.key(LEASES, node.name()));
+    let key = LEASE.key(LEASES, node.name());
+    let lease = snap.renewed_at(&key);
+    let lease_secs = || snap.object(&key).and_then(|lease| pick(lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
+    let grace = lease_secs().map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX);
     let beats = node.status.conditions.iter().filter_map(|condition| condition.last_heartbeat_time);
     match lease.into_iter().chain(beats).max() {
-        Some(last) => (last + GRACE, true),
+        Some(last) => (last + grace, true),
         None if node.condition("Ready").is_some() => {
             let since = node.condition("Ready").and_then(|ready| ready.last_transition_time);
             (since.or(node.meta().creation_timestamp).unwrap_or(snap.now()) + GRACE, true)

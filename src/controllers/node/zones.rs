@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::taints;
 use skiff_client::{ObjectView, Snapshot};
-use skiff_object::view::Node;
+use skiff_object::view::{AUTONOMOUS_LABEL, Node};
 
 /// Nodes with this label do not count for the health of their zone.
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-disruption";
@@ -80,11 +80,18 @@ pub fn zone(node: &ObjectView<Node>) -> [&str; 2] {
 
 /// Whether the node counts for the health of its zone.
 pub fn counts(node: &ObjectView<Node>) -> bool {
-    node.meta().label(EXCLUDE_LABEL).is_none()
+    node.meta().label(EXCLUDE_LABEL).is_none() && !is_on_its_own(node)
 }
 
-pub fn has_failed(node: &Node) -> bool {
-    node.condition("Ready").is_some_and(|ready| matches!(ready.status.as_str(), "False" | "Unknown"))
+pub fn has_failed(node: &ObjectView<Node>) -> bool {
+    let is_unready = node.condition("Ready").is_some_and(|ready| matches!(ready.status.as_str(), "False" | "Unknown"));
+    is_unready && !is_on_its_own(node)
+}
+
+/// An autonomous node that is unreachable runs its pods nevertheless.
+fn is_on_its_own(node: &ObjectView<Node>) -> bool {
+    let is_unreachable = || node.condition("Ready").is_some_and(|ready| ready.status == "Unknown");
+    node.meta().label(AUTONOMOUS_LABEL) == Some("true") && is_unreachable()
 }
 
 /// A zone that failed completely has the normal rate: its pods should move to the others.
@@ -104,7 +111,7 @@ mod tests {
     use crate::testing::{ago_secs, snapshot};
 
     /// The decision for the last node. Each word is a zone and each letter a node: `r`eady, `f`ailed, failed and
-    /// e`x`cluded, or failed and `t`ainted four seconds ago.
+    /// e`x`cluded, failed and `a`utonomous, or failed and `t`ainted four seconds ago.
     #[track_caller]
     fn check(zones: &str, expected: Eviction) {
         let failed = r#"status.conditions=[{"type":"Ready","status":"Unknown"}]"#;
@@ -116,6 +123,7 @@ mod tests {
                 let marks = match state {
                     'r' => " ready".to_owned(),
                     'x' => format!(",{EXCLUDE_LABEL} {failed}"),
+                    'a' => format!(",{AUTONOMOUS_LABEL}:true {failed}"),
                     't' => format!(" {failed} spec.taints=[{taint}]"),
                     _ => format!(" {failed}"),
                 };
@@ -136,6 +144,12 @@ mod tests {
         check("rff", after(10));
         check("rtf", after(6));
         check("rt rf", Eviction::Now);
+    }
+
+    #[test]
+    fn autonomous_nodes_keep_their_pods_and_delay_no_others() {
+        check("ra", Eviction::No);
+        check("raaaaf", Eviction::Now);
     }
 
     #[test]

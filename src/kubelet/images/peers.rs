@@ -22,12 +22,15 @@ use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{self, Chunks, ImageError, Store};
 use crate::context::Context;
 use skiff_object::TreePath;
+use skiff_object::kind::NODE;
 use skiff_object::view::Node;
+use skiff_object::{ObjectRef, Options};
 
 /// `?name=IMAGE` lists the blobs of an image, its index or manifest first; `&digest=DIGEST` returns one.
 pub const PATH: &str = "/sharedImages";
 /// Maximum number of nodes that are asked for an image.
 const PEERS_MAX: usize = 16;
+const SEARCHED_NODES_MAX: i64 = 200;
 /// Timeout for checking whether a node has an image. An unreachable node delays pulls by this long.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 const STALL_LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +45,7 @@ struct Peer {
 pub async fn fetch(ctx: &Context, image: &str) -> Option<Image> {
     let name = &Reference::parse(image);
     let snapshotter = ctx.snapshotter.as_deref().filter(|_| ctx.config.images.shares(&name.registry))?;
-    let mut peers = candidates(ctx, &name.to_string())?;
+    let mut peers = candidates(ctx, &holders(ctx, &name.to_string()).await)?;
     loop {
         let (index, blobs) = first_offer(&peers, name).await?;
         let peer = peers.swap_remove(index);
@@ -59,8 +62,21 @@ pub async fn fetch(ctx: &Context, image: &str) -> Option<Image> {
     }
 }
 
-/// Ready nodes of this architecture, first those whose status lists the image.
-fn candidates(ctx: &Context, name: &str) -> Option<Vec<Peer>> {
+/// Nodes whose status lists the image. That matters only if not all can be asked, and agents do not watch that field.
+async fn holders(ctx: &Context, name: &str) -> Vec<String> {
+    if ctx.cache.snapshot().range(&NODE.resource().prefix()).nth(PEERS_MAX + 1).is_none() {
+        return Vec::new();
+    }
+    let some = Options { limit: Some(SEARCHED_NODES_MAX), ..Options::default() };
+    // Without the hint, the first nodes are asked.
+    let nodes = ctx.client.list(&NODE, "", some).await.map(|list| list.items).unwrap_or_default();
+    let has_image =
+        |node: &&ObjectRef| node.view::<Node>().status.images.iter().any(|it| it.names.iter().any(|it| it == name));
+    nodes.iter().filter(has_image).map(|node| node.key().name().to_owned()).collect()
+}
+
+/// Ready nodes of this architecture, the `holders` first.
+fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
     let tls = TlsConnector::from(ctx.config.tls.to_kubelets.clone());
     let snap = ctx.cache.snapshot();
     let own = snap.find::<Node>("", &ctx.config.node_name)?.object().tree();
@@ -73,11 +89,7 @@ fn candidates(ctx: &Context, name: &str) -> Option<Vec<Peer>> {
             tree.at("status.daemonEndpoints.kubeletEndpoint.Port").and_then(|port| u16::try_from(port.as_u64()?).ok());
         let Some(address) = ip.zip(port) else { continue };
         if is_same("status.nodeInfo.architecture") && !is_same("metadata.name") {
-            let lists = tree
-                .items("status.images")
-                .iter()
-                .flat_map(|one| one.items("names"))
-                .any(|one| one.as_str() == Some(name));
+            let lists = holders.iter().any(|holder| holder == node.name());
             peers.push((
                 lists,
                 Peer { node: tree.text("metadata.name").into(), address: address.into(), tls: tls.clone() },

@@ -1,12 +1,13 @@
 //! Registers the node, updates its status and renews its lease.
 //!
-//! The lease is renewed every ten seconds. The status is computed as often, but written only when it has changed, or
-//! after five minutes.
+//! The status is computed every ten seconds, but written only when it has changed, or after thirty heartbeats.
 
 pub mod cloud;
 pub mod enforce;
 pub mod facts;
+pub mod host;
 pub mod kernel;
+mod lease;
 mod readiness;
 pub mod reserved;
 pub mod status;
@@ -25,8 +26,9 @@ use super::devices;
 use super::evict::pressure::Pressures;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
-use skiff_client::{Client, EventRecorder, ObjectEvent};
-use skiff_object::kind::{LEASE, NODE};
+use skiff_client::offline::log_failure;
+use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
+use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
 use skiff_object::{Reason, Status, Timestamp, Tree, TreePath};
@@ -34,10 +36,8 @@ use skiff_object::{Reason, Status, Timestamp, Tree, TreePath};
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Poll interval while the node is not ready.
 const UNREADY_LOOK_PERIOD: Duration = Duration::from_millis(100);
-const WRITE_PERIOD: Duration = Duration::from_secs(300);
-const LEASE_SECONDS: i64 = 40;
+const HEARTBEATS_PER_WRITE: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const LEASE_NAMESPACE: &str = "kube-node-lease";
 const CONFLICTS_MAX: usize = 5;
 /// How often the image list is updated.
 const IMAGES_PERIOD: Duration = Duration::from_secs(60);
@@ -53,6 +53,7 @@ pub struct Node {
     pub config: Config,
     pub facts: Facts,
     pub client: Client,
+    pub cache: Arc<Cache>,
     pub recorder: EventRecorder,
     pub clock: ClockRef,
     pub runtime: RuntimeSlot,
@@ -88,7 +89,7 @@ impl Node {
 
     async fn keep_status(&self) {
         while let Err(error) = self.register().await {
-            tracing::warn!(%error, "cannot register the node");
+            log_failure(&error, format_args!("cannot register the node"));
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.note("Starting", "Starting kubelet.");
@@ -97,6 +98,7 @@ impl Node {
         let mut ready_file = self.config.ready_file.clone();
         let mut obstacle = self.obstacle.subscribe();
         let mut devices = self.devices.subscribe();
+        let mut problems = self.config.problems.subscribe();
         let mut node_ips = self.config.node_ips.clone();
         let mut tracked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
         loop {
@@ -107,7 +109,7 @@ impl Node {
                 continue;
             };
             if let Err(error) = self.write(&mut tracked, &readiness, pressure).await {
-                tracing::warn!(%error, "cannot write the node's status");
+                log_failure(&error, format_args!("cannot write the node's status"));
             } else if readiness.is_ok() {
                 skiff_base::fs::create_marker(ready_file.take());
             }
@@ -120,6 +122,7 @@ impl Node {
             tokio::select! {
                 () = tokio::time::sleep(period) => (),
                 Ok(()) = obstacle.changed() => (),
+                Ok(()) = problems.changed() => (),
                 // A plugin may report all the time.
                 Ok(()) = devices.changed() => tokio::time::sleep(UNREADY_LOOK_PERIOD).await,
                 // Clients that look for the node should find it immediately.
@@ -197,10 +200,14 @@ impl Node {
     }
 
     async fn write(&self, tracked: &mut StatusState, readiness: &Readiness, pressure: Pressure) -> Result<(), Status> {
+        let name = &self.config.node_name;
+        let mut cached = self.cache.snapshot().object(&NODE.key("", name)).cloned();
         for _ in 0..CONFLICTS_MAX {
-            let Some(object) = self.client.find(&NODE, "", &self.config.node_name).await? else {
-                return self.register().await;
+            let found = match cached.take() {
+                Some(cached) => Some(cached),
+                None => self.client.find(&NODE, "", name).await?,
             };
+            let Some(object) = found else { return self.register().await };
             let mut tree = object.tree();
             let old = tree.at("status").cloned().unwrap_or_default();
             let parts = status::Parts {
@@ -214,68 +221,21 @@ impl Node {
             };
             tree.set("status", status::status(&old, parts, readiness, pressure, self.now()));
             devices::advertise(&self.devices.borrow(), &mut tree);
-            let is_due = tracked.written_at.is_none_or(|at| self.clock.elapsed() - at >= WRITE_PERIOD);
+            host::report(&self.config.problems.all(), &mut tree["status"], self.now());
+            let period = HEARTBEATS_PER_WRITE * self.config.settings.heartbeat_interval;
+            let is_due = tracked.written_at.is_none_or(|at| self.clock.elapsed() - at >= period);
             if !is_due && !status::says_more(&old, &tree["status"]) {
                 return Ok(());
             }
             self.config.cloud.annotate(&mut tree);
-            match self.client.update_status(&NODE, tree).await {
-                Ok(_) => {
+            match self.client.change_status(&NODE, &object, &tree).await {
+                Ok(()) => {
                     tracked.written_at = Some(self.clock.elapsed());
                     return Ok(());
                 }
-                Err(status) if status.is(Reason::Conflict) => continue,
+                Err(status) if status.is(Reason::Conflict) || status.is(Reason::NotFound) => continue,
                 Err(status) => return Err(status),
             }
-        }
-        Ok(())
-    }
-
-    async fn keep_lease(&self) {
-        loop {
-            if let Err(error) = self.renew().await {
-                tracing::warn!(%error, "cannot renew the node's lease");
-                tokio::time::sleep(RETRY_PAUSE).await;
-                continue;
-            }
-            tokio::time::sleep(LOOK_PERIOD).await;
-        }
-    }
-
-    async fn renew(&self) -> Result<(), Status> {
-        let name = &self.config.node_name;
-        if let Some(object) = self.client.find(&LEASE, LEASE_NAMESPACE, name).await? {
-            let mut tree = object.tree();
-            tree.set("spec.holderIdentity", name.as_str());
-            tree.set("spec.leaseDurationSeconds", LEASE_SECONDS);
-            tree.set("spec.renewTime", self.now().micros());
-            if tree.items("metadata.ownerReferences").is_empty() {
-                // The lease may have been created before the Node object.
-                self.own(&mut tree).await?;
-            }
-            return match self.client.update(&LEASE, tree).await {
-                Err(status) if status.is(Reason::Conflict) => Ok(()),
-                other => other.map(drop),
-            };
-        }
-        let mut tree = json!({
-            "metadata": { "name": name, "namespace": LEASE_NAMESPACE },
-            "spec": {
-                "holderIdentity": name,
-                "leaseDurationSeconds": LEASE_SECONDS,
-                "renewTime": self.now().micros(),
-            },
-        });
-        self.own(&mut tree).await?;
-        self.client.create(&LEASE, tree).await.map(drop)
-    }
-
-    /// Sets the owner reference of the lease, if the Node object exists.
-    async fn own(&self, lease: &mut Tree) -> Result<(), Status> {
-        let name = &self.config.node_name;
-        if let Some(node) = self.client.find(&NODE, "", name).await? {
-            let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta().uid() });
-            lease.set("metadata.ownerReferences", vec![owner]);
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ pub mod hooks;
 pub mod kill;
 pub mod make;
 pub mod manager;
+mod offline;
 pub mod plan;
 mod preempt;
 mod relist;

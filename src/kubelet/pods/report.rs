@@ -1,6 +1,7 @@
 //! Writes pod statuses to the API when they change.
 
 use super::status::{BY_KUBELET, OWNED};
+use crate::context::Context;
 use crate::spec::Pod;
 use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::POD;
@@ -15,6 +16,8 @@ pub struct Report {
     sent: Option<Tree>,
     /// Of the object that has it. A static pod may get another mirror pod.
     uid: String,
+    /// The last write failed.
+    pub is_behind: bool,
 }
 
 impl Report {
@@ -24,30 +27,30 @@ impl Report {
     }
 
     /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it has changed. Deleted pods are ignored.
-    pub async fn send(
-        &mut self,
-        client: &Client,
-        pod: &Pod,
-        uid: &str,
-        api: &Tree,
-        status: Tree,
-    ) -> Result<(), Status> {
+    pub async fn send(&mut self, ctx: &Context, pod: &Pod, uid: &str, api: &Tree, status: Tree) -> Result<(), Status> {
         // The node controller makes the pods of an unreachable node not ready, and only the kubelet takes that back.
         let is_sent = self.uid == uid && self.sent.as_ref() == Some(&status) && is_ready(api) == is_ready(&status);
         if is_sent || (self.sent.is_none() && *api == status) {
             return Ok(());
         }
+        let client = &ctx.client;
+        let cached = ctx.cache.snapshot().object(&POD.key(pod.namespace(), pod.name())).cloned();
+        let mut cached = cached.filter(|cached| cached.meta().uid() == uid);
         for _ in 0..ATTEMPTS_MAX {
-            let Some(object) = client.find(&POD, pod.namespace(), pod.name()).await? else { return Ok(()) };
+            let found = match cached.take() {
+                Some(cached) => Some(cached),
+                None => client.find(&POD, pod.namespace(), pod.name()).await?,
+            };
+            let Some(object) = found else { return Ok(()) };
             if object.meta().uid() != uid {
                 return Ok(());
             }
             let mut tree = object.tree();
             let merged = with_others(&status, tree.at("status").unwrap_or(&Tree::Null));
             tree.set("status", merged);
-            match client.update_status(&POD, tree).await {
-                Ok(_) => {
-                    *self = Self { sent: Some(status), uid: uid.to_owned() };
+            match client.change_status(&POD, &object, &tree).await {
+                Ok(()) => {
+                    *self = Self { sent: Some(status), uid: uid.to_owned(), ..*self };
                     return Ok(());
                 }
                 Err(conflict) if conflict.is(Reason::Conflict) => (),
@@ -59,7 +62,7 @@ impl Report {
     }
 }
 
-fn is_ready(status: &Tree) -> bool {
+pub fn is_ready(status: &Tree) -> bool {
     status.items("conditions").iter().any(|one| one.text("type") == "Ready" && one.text("status") == "True")
 }
 

@@ -159,7 +159,12 @@ pub async fn container(
         ctx.record_event(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
         Failure { waiting: missing.waiting, retry_at: missing.retry_at }
     };
-    let image = images.ensure(ctx, pod, PullRequest::by(container), &sandbox_config).await.map_err(no_image)?;
+    let mut request = PullRequest::by(container);
+    // The registry is as far away as the servers, and has given this pod the image before.
+    if request.policy == "Always" && ctx.client.is_offline() && seen.newest(&container.name).is_some() {
+        request.policy = "IfNotPresent";
+    }
+    let image = images.ensure(ctx, pod, request, &sandbox_config).await.map_err(no_image)?;
     let mut volumes = volumes.clone();
     volumes::image::set_up(ctx, images, pod, container, &sandbox_config, &mut volumes).await.map_err(no_image)?;
 

@@ -4,7 +4,7 @@
 //! Directories have upstream's layout: `pods/<uid>/volumes/kubernetes.io~<plugin>/<name>`.
 
 pub mod atomic;
-mod claims;
+pub(crate) mod claims;
 pub mod copies;
 mod copy;
 mod empty_dir;

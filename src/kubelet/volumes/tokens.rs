@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::spec::volume::TokenProjection;
 use crate::spec::{Pod, Volume};
+use skiff_client::offline::log_failure;
 use skiff_object::kind::SERVICE_ACCOUNT;
 use skiff_object::tree::json;
 use skiff_object::{Status, Timestamp, Tree, TreePath};
@@ -43,7 +44,7 @@ impl Tokens {
                 match request(ctx, pod, wanted).await {
                     Ok(token) => drop(self.0.insert(place.clone(), token)),
                     Err(status) if !self.0.contains_key(&place) => return Err(status),
-                    Err(status) => tracing::warn!(pod = %pod.display(), %status, "cannot renew a token"),
+                    Err(status) => log_failure(&status, format_args!("cannot renew a token of pod {}", pod.display())),
                 }
             }
             if let Some(token) = self.0.get(&place) {

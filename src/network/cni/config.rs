@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
+
 /// The newest supported specification version. A result has the version of its request.
 pub const CNI_VERSION: &str = "1.0.0";
 pub const SUPPORTED_VERSIONS: &[&str] = &["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
@@ -56,6 +58,19 @@ pub struct Request {
     pub plugin: String,
     #[serde(flatten)]
     pub network: Option<Network>,
+    #[serde(default)]
+    runtime_config: serde_json::Value,
+}
+
+/// With this capability, containerd passes the sandbox's annotations.
+const ANNOTATIONS: &str = "io.kubernetes.cri.pod-annotations";
+
+impl Request {
+    /// The addresses that the pod had before.
+    pub fn previous_ips(&self) -> Vec<IpAddr> {
+        let text = self.runtime_config[ANNOTATIONS][PREVIOUS_IPS_ANNOTATION].as_str().unwrap_or_default();
+        text.split(',').filter_map(|ip| ip.parse().ok()).collect()
+    }
 }
 
 /// The environment that the runtime calls a plugin with.
@@ -136,6 +151,7 @@ impl Failure {
 pub fn conflist(network: &Network) -> serde_json::Value {
     let mut plugin = serde_json::to_value(network).unwrap_or_default();
     plugin["type"] = super::PLUGIN.into();
+    plugin["capabilities"][ANNOTATIONS] = true.into();
     serde_json::json!({ "cniVersion": CNI_VERSION, "name": network.bridge, "plugins": [plugin] })
 }
 

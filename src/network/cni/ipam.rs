@@ -75,6 +75,18 @@ impl Ipam {
         Err(IpamError::Exhausted(count, subnet))
     }
 
+    /// Gives `owner` this address of `subnet`, if it is one for pods and free.
+    pub fn prefer(&self, owner: &str, subnet: IpNet, address: IpAddr) -> Result<(), IpamError> {
+        let failed = |error| IpamError::State(self.dir.clone(), error);
+        let is_for_pods = (number(subnet.network()) + 2..number(subnet.broadcast())).contains(&number(address));
+        let has_one = self.held(owner).map_err(failed)?.iter().any(|held| subnet.contains(held));
+        let file = self.dir.join(address.to_string());
+        if subnet.contains(&address) && is_for_pods && !has_one && !file.exists() {
+            fs::write(file, owner).map_err(failed)?;
+        }
+        Ok(())
+    }
+
     /// Releases the addresses of `owner`. Idempotent, because DEL may be repeated.
     pub fn release(&self, owner: &str) -> Result<Vec<IpAddr>, IpamError> {
         let failed = |error| IpamError::State(self.dir.clone(), error);
@@ -123,6 +135,21 @@ mod tests {
 
     fn open(dir: &Path) -> Small {
         Small(Ipam::open(dir).unwrap())
+    }
+
+    #[test]
+    fn a_pod_gets_its_previous_address_unless_that_is_taken() {
+        let dir = tempfile::tempdir().unwrap();
+        let ipam = open(dir.path());
+        let given = |owner: &str, previous: &str| {
+            ipam.0.prefer(owner, "10.42.0.0/29".parse().unwrap(), previous.parse().unwrap()).unwrap();
+            ipam.allocate(owner).unwrap().to_string()
+        };
+        assert_eq!(given("a", "10.42.0.5"), "10.42.0.5");
+        assert_eq!(
+            [given("b", "10.42.0.5"), given("c", "10.42.0.1"), given("d", "10.42.9.5")],
+            ["10.42.0.2", "10.42.0.3", "10.42.0.4"]
+        );
     }
 
     #[test]

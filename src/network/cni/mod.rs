@@ -9,6 +9,7 @@ pub mod install;
 mod ipam;
 
 use std::io::Read;
+use std::net::IpAddr;
 use std::process::ExitCode;
 
 use ipnet::IpNet;
@@ -64,7 +65,7 @@ fn answer() -> Result<serde_json::Value, Failure> {
     let network =
         request.network.as_ref().ok_or_else(|| Failure::bad_config("bridge, subnets, stateDir or mtu is missing"))?;
     match env.command.as_str() {
-        "ADD" => add(&request.cni_version, &env, network),
+        "ADD" => add(&request, &env, network),
         "DEL" => delete(&env, network),
         "CHECK" => check(&env, network),
         other => Err(Failure::bad_env(&format!("CNI_COMMAND {other:?} is not ADD, DEL, CHECK or VERSION"))),
@@ -87,25 +88,32 @@ fn loopback(request: &Request, env: &Env) -> Result<serde_json::Value, Failure> 
     }))
 }
 
-fn add(version: &str, env: &Env, network: &Network) -> Result<serde_json::Value, Failure> {
-    let ipam = Ipam::open(&network.state_dir).map_err(io)?;
-    let owner = owner(env);
-    let mut addresses = Vec::with_capacity(network.subnets.len());
-    for subnet in &network.subnets {
-        let address = ipam.allocate(&owner, *subnet).map_err(io)?;
-        addresses.push(IpNet::new_assert(address, subnet.prefix_len()));
-    }
-    drop(ipam);
+fn add(request: &Request, env: &Env, network: &Network) -> Result<serde_json::Value, Failure> {
+    let addresses = allocate(env, network, &request.previous_ips())?;
     // The runtime must send DEL after a failed ADD, which cleans up.
     if let (Some(socket), Some(uid)) = (&network.policy_socket, &env.pod_uid) {
         let pod = StartingPod { uid: uid.clone(), ips: addresses.iter().map(IpNet::addr).collect() };
         gate::wait(socket, &pod).map_err(Failure::io)?;
     }
     connect(env, network, &addresses).map_err(io)?;
-    Ok(config::added(version, env, &addresses, &host_link(env)))
+    Ok(config::added(&request.cni_version, env, &addresses, &host_link(env)))
 }
 
-fn connect(env: &Env, network: &Network, addresses: &[IpNet]) -> Result<(), netlink::NetlinkError> {
+pub(crate) fn allocate(env: &Env, network: &Network, previous: &[IpAddr]) -> Result<Vec<IpNet>, Failure> {
+    let ipam = Ipam::open(&network.state_dir).map_err(io)?;
+    let owner = owner(env);
+    let mut addresses = Vec::with_capacity(network.subnets.len());
+    for subnet in &network.subnets {
+        for address in previous {
+            ipam.prefer(&owner, *subnet, *address).map_err(io)?;
+        }
+        let address = ipam.allocate(&owner, *subnet).map_err(io)?;
+        addresses.push(IpNet::new_assert(address, subnet.prefix_len()));
+    }
+    Ok(addresses)
+}
+
+pub(crate) fn connect(env: &Env, network: &Network, addresses: &[IpNet]) -> Result<(), netlink::NetlinkError> {
     let (host, peer) = (host_link(env), peer_link(env));
     here(|links| async move {
         let bridge = ensure_bridge(&links, network).await?;
@@ -124,7 +132,7 @@ pub async fn ensure_bridge(links: &Links, network: &Network) -> Result<u32, netl
     Ok(bridge)
 }
 
-fn delete(env: &Env, network: &Network) -> Result<serde_json::Value, Failure> {
+pub(crate) fn delete(env: &Env, network: &Network) -> Result<serde_json::Value, Failure> {
     let link = host_link(env);
     here(|links| async move { links.remove(&link).await }).map_err(io)?;
     let ipam = Ipam::open(&network.state_dir).map_err(io)?;

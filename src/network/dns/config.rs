@@ -1,7 +1,7 @@
 //! Parses the ConfigMap `coredns-custom` of k3s. Pure.
 //!
 //! `NAME.override` holds directives for the default block, `NAME.server` further server blocks. The CoreDNS plugins
-//! `forward`, `hosts`, `rewrite`, `cache` and `log` are supported. Anything else is ignored with a [`Warning`].
+//! `forward`, `hosts`, `rewrite`, `template`, `cache` and `log` are supported. Anything else is ignored with a [`Warning`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,8 +10,9 @@ use std::net::{IpAddr, SocketAddr};
 use super::cache::Rules;
 use super::corefile::{self, Directive};
 use super::hosts::Hosts;
-use super::in_zone;
 use super::rewrite::Rewrite;
+use super::template::Template;
+use super::{PORT, in_zone};
 use skiff_object::{Tree, TreePath};
 
 /// Namespace and name of the ConfigMap.
@@ -22,7 +23,6 @@ const FILES: &str = "/etc/coredns/custom/";
 const IGNORED_PLUGINS: &[&str] =
     &["errors", "health", "ready", "prometheus", "reload", "loop", "loadbalance", "bufsize", "minimal"];
 const DEFAULT_CACHE_SECS: u32 = 30;
-const PORT: u16 = 53;
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -37,6 +37,7 @@ pub struct Block {
     /// In lower case and without the final dot; an empty one is the root.
     pub zones: Vec<String>,
     pub rewrites: Vec<Rewrite>,
+    pub templates: Vec<Template>,
     pub hosts: Vec<Hosts>,
     pub forwards: Vec<Forward>,
     pub cache: Option<Rules>,
@@ -209,10 +210,13 @@ impl Reader<'_> {
                 hosts.map(|hosts| block.hosts.push(hosts))
             }
             "rewrite" => Rewrite::read(directive).map(|rule| block.rewrites.push(rule)),
+            "template" => Template::read(directive, &block.zones).map(|template| block.templates.push(template)),
             "cache" => self.cache(directive).map(|rules| block.cache = rules),
             "log" => self.log(directive).map(|log| block.log = Some(log)),
             name if IGNORED_PLUGINS.contains(&name) => Ok(()),
-            name => Err(format!("the plugin {name} is not supported, only forward, hosts, rewrite, cache and log")),
+            name => Err(format!(
+                "the plugin {name} is not supported, only forward, hosts, rewrite, template, cache and log"
+            )),
         };
         if let Err(why) = done {
             self.line = directive.line;
@@ -364,7 +368,7 @@ impl Reader<'_> {
 }
 
 /// Reads a zone such as `example.org`, `example.org:53`, `dns://.` or `10.0.0.0/8`.
-fn zone(text: &str) -> Result<String, String> {
+pub(super) fn zone(text: &str) -> Result<String, String> {
     let plain = match text.split_once("://") {
         Some(("dns", rest)) => rest,
         Some((scheme, _)) => return Err(format!("{text}: {scheme} is not served, only dns")),

@@ -10,17 +10,18 @@ use tokio::sync::watch;
 
 use super::config::CONFIG_MAP;
 use super::server::KIND;
-use super::zone::{SERVICE_NAME_LABEL, Zone};
+use super::zone::Zone;
 use skiff_base::child::{Children, Desired, Endpoint, Entry, Owner, Protocol};
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::mirror::{entry, reduced_entry};
-use skiff_client::{Cache, Change, ObjectView, Snapshot};
+use skiff_client::{Cache, Change, Snapshot};
 use skiff_object::kind::{self, ENDPOINT_SLICE, NAMESPACE, NODE, SERVICE};
 use skiff_object::tree::json;
-use skiff_object::view::{Node, Service};
+use skiff_object::view::Node;
 use skiff_object::{Key, ObjectRef, Revision, Tree};
 
-const PORT: u16 = 53;
+const REASON: &str = "DnsCannotListen";
 /// How long the first answers wait for namespaces and the configuration. Older servers do not let nodes read them.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,6 +30,8 @@ pub struct Setup {
     pub zone: Zone,
     /// Local addresses to serve on.
     pub addresses: Vec<IpAddr>,
+    pub port: u16,
+    pub problems: Problems,
     /// Watches Services, EndpointSlices and Nodes.
     pub cache: Arc<Cache>,
     pub namespaces: Arc<Cache>,
@@ -36,14 +39,14 @@ pub struct Setup {
     pub config_maps: Arc<Cache>,
 }
 
-struct DnsOwner;
+struct DnsOwner(Problems);
 
 impl Setup {
     /// Opens the sockets. The process starts with the first query.
     pub fn start(self, scope: &Scope, children: &Arc<Children>) {
         let (desired, receiver) = watch::channel(None);
         let settings = serde_json::to_value(&self.zone).expect("plain values");
-        children.keep(scope, &KIND, settings, receiver, Arc::new(DnsOwner));
+        children.keep(scope, &KIND, settings, receiver, Arc::new(DnsOwner(self.problems.clone())));
         scope.supervise_with("dns objects", (self, desired), |(setup, desired)| Box::pin(setup.follow(desired)));
     }
 
@@ -59,10 +62,10 @@ impl Setup {
         let mut config_maps = self.config_maps.subscribe(&[&kind::CONFIG_MAP]);
         let mut entries = BTreeMap::new();
         for existing in [objects.take(), namespaces.take(), config_maps.take()] {
-            apply(&mut entries, &self.cache.snapshot(), &existing);
+            apply(&mut entries, &existing);
         }
         let at = |ip: &IpAddr| {
-            [Protocol::Udp, Protocol::Tcp].map(|protocol| Endpoint { protocol, address: (*ip, PORT).into() })
+            [Protocol::Udp, Protocol::Tcp].map(|protocol| Endpoint { protocol, address: (*ip, self.port).into() })
         };
         desired.send_replace(Some(Desired { endpoints: self.addresses.iter().flat_map(at).collect(), entries }));
 
@@ -72,54 +75,44 @@ impl Setup {
                 changes = namespaces.next() => changes,
                 changes = config_maps.next() => changes,
             };
-            let snap = self.cache.snapshot();
-            desired
-                .send_if_modified(|desired| desired.as_mut().is_some_and(|it| apply(&mut it.entries, &snap, &changes)));
+            desired.send_if_modified(|desired| desired.as_mut().is_some_and(|it| apply(&mut it.entries, &changes)));
         }
     }
 }
 
 impl Owner for DnsOwner {
     fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
-        tracing::warn!(%endpoint, %error, "the DNS server cannot listen; retrying");
+        let (address, port) = (endpoint.address, endpoint.address.port());
+        let remedy =
+            format!("find the program with `ss -lntup sport = {port}`, and make it listen on its own addresses only");
+        self.0.set(REASON, Some(format!("the cluster's DNS cannot listen on {address}: {error}; {remedy}")));
+    }
+
+    fn listens_everywhere(&self) {
+        self.0.set(REASON, None);
     }
 }
 
 /// Returns whether an entry has changed.
-fn apply(entries: &mut BTreeMap<String, Entry>, snap: &Snapshot, changes: &[(Key, Change)]) -> bool {
+fn apply(entries: &mut BTreeMap<String, Entry>, changes: &[(Key, Change)]) -> bool {
     let mut has_changed = false;
-    let mut set = |key: &Key, entry: Option<Entry>| {
+    for (key, change) in changes {
+        let entry = change.after.as_ref().and_then(needed);
         has_changed |= entries.get(key.as_str()) != entry.as_ref();
         match entry {
             Some(entry) => entries.insert(key.as_str().to_owned(), entry),
             None => entries.remove(key.as_str()),
         };
-    };
-
-    for (key, change) in changes {
-        set(key, change.after.as_ref().and_then(|object| needed(snap, object)));
-
-        // Its slices may be older than the Service, or stay after it.
-        if change.states().filter_map(ObjectView::<Service>::new).any(|service| service.is_headless()) {
-            let prefix = ENDPOINT_SLICE.resource().namespace_prefix(key.namespace());
-            for slice in snap.range(&prefix).filter(|it| it.meta().label(SERVICE_NAME_LABEL) == Some(key.name())) {
-                set(slice.key(), needed(snap, slice));
-            }
-        }
     }
     has_changed
 }
 
 /// What the server needs of an object.
-fn needed(snap: &Snapshot, object: &ObjectRef) -> Option<Entry> {
+fn needed(object: &ObjectRef) -> Option<Entry> {
     let key = object.key();
     match key.resource() {
-        resource if SERVICE.is(resource) => Some(entry(object)),
+        resource if SERVICE.is(resource) || ENDPOINT_SLICE.is(resource) => Some(entry(object)),
         resource if NAMESPACE.is(resource) => Some(reduced_entry(&json!({}))),
-        resource if ENDPOINT_SLICE.is(resource) => {
-            let service = snap.find::<Service>(key.namespace(), object.meta().label(SERVICE_NAME_LABEL)?)?;
-            service.is_headless().then(|| entry(object))
-        }
         resource if NODE.is(resource) => {
             let node = object.view::<Node>();
             let known = node.status.addresses.iter();
@@ -133,7 +126,7 @@ fn needed(snap: &Snapshot, object: &ObjectRef) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skiff_object::{Object, Timestamp};
+    use skiff_object::Object;
 
     fn object(key: &str, revision: u64, tree: Tree) -> ObjectRef {
         Object::new(Key::parse(key).unwrap(), Revision(revision), tree.to_string().into())
@@ -144,29 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn slices_are_sent_while_their_service_is_headless() {
-        let labels = json!({"metadata": {"labels": {"kubernetes.io/service-name": "db"}}});
-        let slice = object("endpointslices.discovery.k8s.io/a/db-1", 1, labels);
-        let service = object("services/a/db", 2, json!({"spec": {"clusterIP": "None", "clusterIPs": ["None"]}}));
-        let snap = |objects: &[&ObjectRef]| Snapshot::of(objects.iter().copied().cloned(), Timestamp::UNIX_EPOCH);
-        let mut entries = BTreeMap::new();
-
-        assert!(!apply(&mut entries, &snap(&[&slice]), &change(None, Some(&slice))));
-        assert!(apply(&mut entries, &snap(&[&slice, &service]), &change(None, Some(&service))));
-        assert_eq!(Vec::from_iter(entries.keys()), [slice.key().as_str(), service.key().as_str()]);
-        assert!(apply(&mut entries, &snap(&[&slice]), &change(Some(&service), None)));
-        assert!(entries.is_empty());
-    }
-
-    #[test]
     fn other_config_maps_and_heartbeats_of_nodes_are_not_sent() {
-        let snap = Snapshot::of([], Timestamp::UNIX_EPOCH);
         let node =
             |revision| object("nodes//n1", revision, json!({"metadata": {"resourceVersion": format!("{revision}")}}));
         let mut entries = BTreeMap::new();
 
-        assert!(apply(&mut entries, &snap, &change(None, Some(&node(1)))));
-        assert!(!apply(&mut entries, &snap, &change(Some(&node(1)), Some(&node(2)))));
-        assert!(!apply(&mut entries, &snap, &change(None, Some(&object("configmaps/a/private", 3, json!({}))))));
+        assert!(apply(&mut entries, &change(None, Some(&node(1)))));
+        assert!(!apply(&mut entries, &change(Some(&node(1)), Some(&node(2)))));
+        assert!(!apply(&mut entries, &change(None, Some(&object("configmaps/a/private", 3, json!({}))))));
     }
 }

@@ -1,33 +1,74 @@
 //! Forwards queries to a zone's upstream servers or to the host's name servers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::config::{Forward, Policy, Target};
 use skiff_base::child::host_files::{self, RESOLV_CONF, RESOLVED_CONF};
+use skiff_base::resolver::name_servers;
 
 /// Timeout per server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers to try; clients time out after that.
 const SERVERS_MAX: usize = 3;
+/// A server that has failed is asked last for so long.
+const AVOIDED_FOR: Duration = Duration::from_secs(60);
 
-/// The first response of the zone's servers, or of the host's without a zone. `number` selects the server to start with.
-pub async fn ask(forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
-    let over_tcp = over_tcp || forward.is_some_and(|forward| forward.only_tcp);
-    for server in in_order(forward, number).await.into_iter().take(SERVERS_MAX) {
-        let attempt = async { if over_tcp { query_tcp(server, query).await } else { query_udp(server, query).await } };
-        match timeout(ANSWER_TIMEOUT, attempt).await {
-            Ok(Ok(answer)) => return Some(answer),
-            Ok(Err(error)) => tracing::debug!(%server, %error, "name server failed"),
-            Err(_) => tracing::debug!(%server, "name server did not answer in time"),
+#[derive(Default)]
+pub struct Forwarder {
+    /// Until when each server that has failed is avoided.
+    failed: Mutex<HashMap<SocketAddr, Instant>>,
+}
+
+impl Forwarder {
+    /// The first response of the zone's servers, or of the host's without a zone. `number` selects the server to start with.
+    pub async fn ask(&self, forward: Option<&Forward>, query: &[u8], over_tcp: bool, number: usize) -> Option<Vec<u8>> {
+        let only_tcp = forward.is_some_and(|forward| forward.only_tcp);
+        for server in self.working_first(in_order(forward, number).await).into_iter().take(SERVERS_MAX) {
+            let mut answer = None;
+            if over_tcp || only_tcp {
+                answer = attempt(server, query_tcp(server, query)).await;
+            }
+            // The name servers of many routers have no TCP.
+            if answer.is_none() && !only_tcp {
+                answer = attempt(server, query_udp(server, query)).await;
+            }
+            if answer.is_some() {
+                self.failed().remove(&server);
+                return answer;
+            }
+            self.failed().insert(server, Instant::now() + AVOIDED_FOR);
         }
+        None
     }
-    None
+
+    fn working_first(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        let now = Instant::now();
+        let mut failed = self.failed();
+        servers.sort_by_key(|server| failed.get(server).is_some_and(|until| *until > now));
+        // Only this query risks the wait for a server whose time is over.
+        if let Some(until) = servers.first().and_then(|first| failed.get_mut(first)) {
+            *until = now + AVOIDED_FOR;
+        }
+        failed.retain(|_, until| *until + AVOIDED_FOR > now);
+        servers
+    }
+
+    fn failed(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn attempt(server: SocketAddr, query: impl Future<Output = std::io::Result<Vec<u8>>>) -> Option<Vec<u8>> {
+    let answer = timeout(ANSWER_TIMEOUT, query).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    answer.inspect_err(|error| tracing::debug!(%server, %error, "name server failed")).ok()
 }
 
 async fn in_order(forward: Option<&Forward>, number: usize) -> Vec<SocketAddr> {
@@ -48,19 +89,13 @@ async fn in_order(forward: Option<&Forward>, number: usize) -> Vec<SocketAddr> {
 
 /// Those of `/etc/resolv.conf`, or of systemd-resolved where that file only points to its stub. They may change at any time.
 async fn host_servers() -> Vec<SocketAddr> {
-    let read =
-        |path: &'static str| host_files::read(path.as_ref()).map(|text| servers_in(&String::from_utf8_lossy(&text)));
-    let mut servers = read(RESOLV_CONF).await;
-    if servers.iter().all(IpAddr::is_loopback) {
-        servers = Some(read(RESOLVED_CONF).await).filter(|behind| !behind.is_empty()).unwrap_or(servers);
+    let read = |path: &'static str| host_files::read(path.as_ref()).map(|bytes| name_servers(&bytes));
+    let servers = read(RESOLV_CONF).await;
+    let is_local = |servers: &[SocketAddr]| servers.iter().all(|server| server.ip().is_loopback());
+    if is_local(&servers) {
+        return Some(read(RESOLVED_CONF).await).filter(|behind| !is_local(behind)).unwrap_or(servers);
     }
-    servers.into_iter().map(|ip| SocketAddr::new(ip, 53)).collect()
-}
-
-/// Addresses on the `nameserver` lines.
-fn servers_in(resolv_conf: &str) -> Vec<IpAddr> {
-    let server = |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse().ok();
-    resolv_conf.lines().filter_map(server).collect()
+    servers
 }
 
 /// Sends the query from a new port and accepts only the matching response.
@@ -93,11 +128,16 @@ async fn query_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>>
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_nameserver_lines_are_read() {
-        let servers =
-            servers_in("# nameserver 1.1.1.1\nsearch a.b\nnameserver 10.0.0.2\nnameserver bad\n nameserver ::1");
-        assert_eq!(servers, ["10.0.0.2".parse::<IpAddr>().unwrap(), "::1".parse().unwrap()]);
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_server_is_asked_last_until_one_query_tries_it_again() {
+        let [dead, alive] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 53)));
+        let forwarder = Forwarder::default();
+        let first = || forwarder.working_first(vec![dead, alive])[0];
+        forwarder.failed().insert(dead, Instant::now() + AVOIDED_FOR);
+        assert_eq!(first(), alive);
+
+        tokio::time::advance(AVOIDED_FOR).await;
+        assert_eq!([first(), first()], [dead, alive]);
     }
 
     #[tokio::test]

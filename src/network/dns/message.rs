@@ -1,7 +1,7 @@
 //! Decodes DNS queries and encodes responses.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
 use super::cache::{self, Kind, Lifetime};
@@ -19,6 +19,8 @@ pub struct Question {
     /// Lower-case, without the final dot.
     pub name: String,
     pub qtype: Lookup,
+    /// Chooses which address of an answer comes first.
+    rotation: usize,
 }
 
 /// The result of a lookup.
@@ -49,11 +51,17 @@ impl Question {
             (DNSClass::IN, RecordType::PTR) => Lookup::Ptr,
             (DNSClass::IN, RecordType::TXT) => Lookup::Txt,
             (DNSClass::IN, RecordType::CNAME) => Lookup::Cname,
+            (DNSClass::IN, RecordType::NS) => Lookup::Ns,
+            (DNSClass::IN, RecordType::SOA) => Lookup::Soa,
             (DNSClass::IN, RecordType::ANY) => Lookup::Any,
             _ => Lookup::Other,
         };
         let name = query.name().to_lowercase().to_ascii().trim_end_matches('.').to_owned();
-        Ok(Self { message, name, qtype })
+        Ok(Self { message, name, qtype, rotation: 0 })
+    }
+
+    pub fn rotated(self, rotation: usize) -> Self {
+        Self { rotation, ..self }
     }
 
     /// The same query for another name; `None` if the name is invalid.
@@ -61,7 +69,7 @@ impl Question {
         let mut message = self.message.clone();
         message.queries.first_mut()?.set_name(fqdn(name)?);
         message.metadata.recursion_desired = true;
-        Some(Self { message, name: name.to_owned(), qtype: self.qtype })
+        Some(Self { message, name: name.to_owned(), ..*self })
     }
 
     pub fn to_vec(&self) -> Vec<u8> {
@@ -117,7 +125,7 @@ impl Question {
                 record.name = own.clone();
             }
         }
-        Some(self.adapt(&message, self.message.max_payload(), over_tcp))
+        Some(self.adapt(message, self.message.max_payload(), over_tcp))
     }
 
     /// How long a response may be cached; `None` if it is not cacheable.
@@ -171,16 +179,34 @@ impl Question {
             edns.set_max_payload(DATAGRAM_BYTES_MAX);
             reply.set_edns(edns);
         }
-        self.adapt(&reply, original.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
+        self.adapt(reply, original.max_payload().clamp(512, DATAGRAM_BYTES_MAX), over_tcp)
     }
 
-    fn adapt(&self, reply: &Message, limit: u16, over_tcp: bool) -> Vec<u8> {
-        let bytes = reply.to_vec().unwrap_or_default();
-        if over_tcp || bytes.len() <= usize::from(limit) {
-            bytes
-        } else {
-            reply.truncate().to_vec().unwrap_or_default()
+    /// Rotates the addresses, and leaves out the records that do not fit: some clients never retry over TCP.
+    fn adapt(&self, mut reply: Message, limit: u16, over_tcp: bool) -> Vec<u8> {
+        let is_address = |record: &&Record| matches!(record.data, RData::A(_) | RData::AAAA(_));
+        let count = reply.answers.iter().rev().take_while(is_address).count();
+        let first = reply.answers.len() - count;
+        reply.answers[first..].rotate_left(self.rotation % count.max(1));
+
+        let limit = usize::from(if over_tcp { u16::MAX } else { limit });
+        let encode = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= limit);
+        if let Some(bytes) = encode(&reply) {
+            return bytes;
         }
+        reply.metadata.truncation = true;
+        let with_first = |count: usize| {
+            let mut cut = reply.clone();
+            let mut left = count;
+            for section in [&mut cut.answers, &mut cut.authorities, &mut cut.additionals] {
+                section.truncate(left);
+                left -= section.len();
+            }
+            encode(&cut)
+        };
+        // No record has fewer than 12 bytes.
+        let counts: Vec<usize> = (1..=limit / 12).collect();
+        with_first(counts.partition_point(|count| with_first(*count).is_some())).unwrap_or_default()
     }
 }
 
@@ -218,6 +244,8 @@ fn record(record: &zone::Record, ttl: u32) -> Option<Record> {
         Data::Ptr(name) => RData::PTR(PTR(fqdn(name)?)),
         Data::Txt(text) => RData::TXT(TXT::try_from(text.clone()).ok()?),
         Data::Cname(name) => RData::CNAME(CNAME(fqdn(name)?)),
+        Data::Ns(name) => RData::NS(NS(fqdn(name)?)),
+        Data::Soa => return soa(&record.name),
     };
     Some(Record::from_rdata(fqdn(&record.name)?, ttl, data))
 }
@@ -274,6 +302,16 @@ mod tests {
         let given = answer(&original.about("web.shop.svc").unwrap(), 60);
         let adopted = Message::from_vec(&original.adopt(&given, 0, Some("web.shop.svc"), false).unwrap()).unwrap();
         assert_eq!(adopted.answers[0].name.to_ascii(), "shop.example.");
+    }
+
+    #[test]
+    fn a_large_answer_is_cut_and_begins_with_another_address_each_time() {
+        let record = |last| zone::Record { name: "a.example".into(), data: Data::A([192, 0, 2, last].into()) };
+        let records = Verdict::Records(Records { answers: (0..100).map(record).collect(), ..Records::default() });
+        let bytes = question("a.example", 1).rotated(107).reply(&records, &[], "example", false);
+        let reply = Message::from_vec(&bytes).unwrap();
+        assert!(reply.metadata.truncation && (497..=512).contains(&bytes.len()));
+        assert_eq!(reply.answers[0].data.to_string(), "192.0.2.7");
     }
 
     #[test]

@@ -13,9 +13,14 @@ pub mod message;
 pub mod resolver;
 mod rewrite;
 pub mod server;
+mod template;
 pub mod zone;
 
 use std::net::IpAddr;
+
+pub const PORT: u16 = 53;
+/// Where the server listens. A rule redirects port 53, which a name server of the host may have on all addresses.
+pub const LISTEN_PORT: u16 = 10_253;
 
 /// Whether `name` is `zone` or below it; all names are in the root, which is empty.
 fn in_zone(name: &str, zone: &str) -> bool {

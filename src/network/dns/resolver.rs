@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::cache::Cache;
 use super::config::{Block, Config};
-use super::forward;
+use super::forward::Forwarder;
 use super::message::{self, Question, Verdict};
 use super::rewrite::rewritten;
-use super::zone::{self, Answer, Records, Zone};
+use super::zone::{self, Answer, Lookup, Records, Zone};
 use skiff_base::metrics::metrics;
 use skiff_base::rand::{RandRef, SystemRand};
 use skiff_base::turns::Turns;
@@ -21,6 +21,8 @@ use skiff_client::snapshot::Snapshot;
 const FORWARDS_MAX: usize = 1024;
 /// So that a pod that asks for slow names leaves room for the others.
 const FORWARDS_PER_CLIENT_MAX: usize = 512;
+/// The longest chain of ExternalName Services.
+const ALIASES_MAX: usize = 8;
 
 metrics! { Kubelet:
     REQUESTS: Counter = "coredns_dns_requests_total" ["proto", "type"] "Number of DNS queries.";
@@ -36,6 +38,7 @@ pub struct Resolver {
     snapshot: Box<dyn Fn() -> Snapshot + Send + Sync>,
     rules: ArcSwap<ActiveConfig>,
     forwards: Turns,
+    forwarder: Forwarder,
     rand: RandRef,
     started: Instant,
 }
@@ -110,6 +113,7 @@ impl Resolver {
             snapshot: Box::new(snapshot),
             rules: ArcSwap::from_pointee(ActiveConfig::new(Config::default())),
             forwards: Turns::new(FORWARDS_MAX, FORWARDS_PER_CLIENT_MAX),
+            forwarder: Forwarder::default(),
             rand: SystemRand::shared(),
             started: Instant::now(),
         })
@@ -122,7 +126,7 @@ impl Resolver {
 
     pub fn answer_now(&self, query: &[u8], over_tcp: bool, client: SocketAddr) -> Resolution {
         let original = match Question::read(query) {
-            Ok(question) => question,
+            Ok(question) => question.rotated(self.rand.next_u64() as usize),
             Err(Some(reply)) => return Resolution::Reply(reply),
             Err(None) => return Resolution::Ignore,
         };
@@ -137,11 +141,14 @@ impl Resolver {
             }
         }
         let question = pending.question();
-        let hosts = &pending.rules.block(place).hosts;
-        let answer = hosts.iter().find_map(|hosts| hosts.answer(&question.name, question.qtype));
+        let Block { templates, hosts, .. } = pending.rules.block(place);
+        let answer = templates.iter().find_map(|template| template.answer(&question.name, question.kind().into()));
+        let answer = answer.or_else(|| hosts.iter().find_map(|hosts| hosts.answer(&question.name, question.qtype)));
         match answer.unwrap_or_else(|| self.zone.answer(&(self.snapshot)(), &question.name, question.qtype)) {
             Answer::Known(records) => Resolution::Reply(self.respond(&pending, &Verdict::Records(records))),
             Answer::NoSuchName => Resolution::Reply(self.respond(&pending, &Verdict::NoSuchName)),
+            Answer::Failed => Resolution::Reply(self.respond(&pending, &Verdict::Failed)),
+            Answer::Refused => Resolution::Reply(self.respond(&pending, &Verdict::Refused)),
             Answer::Alias { record, target } => {
                 pending.alias = Some((record, target));
                 Resolution::Forward(Box::new(pending))
@@ -164,14 +171,30 @@ impl Resolver {
                 None => self.respond(pending, &Verdict::Failed),
             };
         };
-        let about_target = pending.question().about(target).map(|question| question.to_vec());
-        let found = match about_target.map(|query| self.answer_now(&query, true, pending.client)) {
-            Some(Resolution::Reply(found)) => Some(found),
-            Some(Resolution::Forward(further)) if further.alias.is_none() => self.ask(&further).await,
-            _ => None,
-        };
+
+        let mut answers = vec![record.clone()];
+        let mut target = target.clone();
+        let mut found = None;
+        while answers.len() <= ALIASES_MAX && pending.question().qtype != Lookup::Cname {
+            let query = pending.question().about(&target).map(|question| question.to_vec());
+            match query.map(|query| self.answer_now(&query, pending.over_tcp, pending.client)) {
+                Some(Resolution::Reply(reply)) => found = Some(reply),
+                Some(Resolution::Forward(further)) => match &further.alias {
+                    Some((record, _)) if answers.contains(record) => (),
+                    Some((record, next)) => {
+                        answers.push(record.clone());
+                        target.clone_from(next);
+                        continue;
+                    }
+                    None => found = self.ask(&further).await,
+                },
+                _ => (),
+            }
+            break;
+        }
+
         let extra = found.map(|found| message::answers_in(&found)).unwrap_or_default();
-        let records = Records { answers: vec![record.clone()], ..Records::default() };
+        let records = Records { answers, ..Records::default() };
         let question = pending.question();
         let reply = question.reply(&Verdict::Records(records), &extra, &self.zone.domain, pending.over_tcp);
         self.finish_response(pending, reply)
@@ -194,7 +217,7 @@ impl Resolver {
         let number = self.rand.next_u64();
         let forward = pending.rules.block(pending.place).forwards.iter().find(|forward| forward.is_for(&question.name));
         let query = question.with_id(number as u16);
-        let answer = forward::ask(forward, &query, pending.over_tcp, (number >> 16) as usize).await;
+        let answer = self.forwarder.ask(forward, &query, pending.over_tcp, (number >> 16) as usize).await;
         let key = question.for_cache(pending.over_tcp);
         let Some(mut answer) = answer else {
             let found = pending.rules.cache(pending.place)?.get_stale(&key, self.started.elapsed())?;
@@ -243,7 +266,7 @@ mod tests {
     use skiff_object::Timestamp;
 
     fn resolver(overrides: &str) -> Arc<Resolver> {
-        let zone = Zone { domain: "cluster.local".into(), own_addresses: Vec::new() };
+        let zone = Zone { domain: "cluster.local".into(), own_addresses: Vec::new(), servers: Vec::new() };
         let resolver = Resolver::new(zone, || Snapshot::of([], Timestamp::UNIX_EPOCH));
         let (config, warnings) = parse(&[("a.override".into(), overrides.into())]);
         assert_eq!(warnings, []);
@@ -274,6 +297,25 @@ mod tests {
         let resolver = resolver("hosts {\n 192.0.2.1 nas.lan\n}\nrewrite name disk.example nas.lan");
         assert_eq!(ask(&resolver, "disk.example.").await, "disk.example. 192.0.2.1");
         assert_eq!(ask(&resolver, "nas.lan.").await, "nas.lan. 192.0.2.1");
+    }
+
+    #[tokio::test]
+    async fn a_template_answers_for_the_names_that_it_matches() {
+        let resolver = resolver(
+            r#"template IN A home.test {
+                match ^ip-(?P<last>[0-9]+)[.]home[.]test[.]$
+                answer "{{ .Name }} 60 IN A 192.0.2.{{ .Group.last }}"
+                fallthrough
+            }
+            template ANY ANY home.test {
+                answer "{{ .Name }} 60 IN CNAME nas.lan."
+            }
+            hosts {
+                192.0.2.1 nas.lan
+            }"#,
+        );
+        assert_eq!(ask(&resolver, "ip-7.home.test.").await, "ip-7.home.test. 192.0.2.7");
+        assert_eq!(ask(&resolver, "a.home.test.").await, "a.home.test. nas.lan., nas.lan. 192.0.2.1");
     }
 
     #[tokio::test]

@@ -97,7 +97,7 @@ impl Rewrite {
     }
 }
 
-fn compiled(pattern: &str) -> Result<Regex, Box<BuildError>> {
+pub(super) fn compiled(pattern: &str) -> Result<Regex, Box<BuildError>> {
     // Names are short, so precompiled automata are not worth their memory.
     let config = Config::new().nfa_size_limit(Some(PATTERN_BYTES_MAX)).hybrid(false).dfa(false);
     Builder::new().configure(config).build(pattern).map_err(Box::new)

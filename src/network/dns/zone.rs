@@ -1,8 +1,10 @@
-//! The cluster's zone (Kubernetes DNS specification 1.1.0).
+//! The cluster's zone (Kubernetes DNS specification 1.1.0), with the further answers of CoreDNS.
 //!
 //! Answers come straight from the snapshot: nothing is precomputed, so nothing can be out of date
 //! and an idle zone costs nothing.
 
+use std::collections::HashSet;
+use std::hash::Hash;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -10,11 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::reversed;
 use skiff_client::{ObjectView, Snapshot};
-use skiff_object::view::{Endpoint, EndpointPort, EndpointSlice, Node, Service};
+use skiff_object::ObjectRef;
+use skiff_object::kind::ENDPOINT_SLICE;
+use skiff_object::view::{EndpointSlice, Node, Service};
 
 /// The version of the specification, which `dns-version` answers.
 const SCHEMA_VERSION: &str = "1.1.0";
-pub(super) const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// The names for which this server is authoritative.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -23,6 +27,9 @@ pub struct Zone {
     pub domain: String,
     /// Ranges for whose reverse lookups it is authoritative.
     pub own_addresses: Vec<IpNet>,
+    /// The addresses of this server.
+    #[serde(default)]
+    pub servers: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +40,8 @@ pub enum Lookup {
     Ptr,
     Txt,
     Cname,
+    Ns,
+    Soa,
     /// All of the types above.
     Any,
     /// A type without records in this zone.
@@ -49,14 +58,21 @@ impl Lookup {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Data {
     A(Ipv4Addr),
     Aaaa(Ipv6Addr),
-    Srv { port: u16, weight: u16, target: String },
+    Srv {
+        port: u16,
+        weight: u16,
+        target: String,
+    },
     Ptr(String),
     Txt(String),
     Cname(String),
+    Ns(String),
+    /// That of the zone with the record's name.
+    Soa,
 }
 
 impl From<IpAddr> for Data {
@@ -69,7 +85,7 @@ impl From<IpAddr> for Data {
 }
 
 /// One record; names have no final dot.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Record {
     pub name: String,
     pub data: Data,
@@ -90,8 +106,14 @@ pub enum Answer {
     Known(Records),
     /// NXDOMAIN.
     NoSuchName,
+    /// SERVFAIL.
+    Failed,
+    Refused,
     /// An ExternalName Service, whose target has to be resolved.
-    Alias { record: Record, target: String },
+    Alias {
+        record: Record,
+        target: String,
+    },
     /// Outside the zone: forward the query.
     Elsewhere,
 }
@@ -110,6 +132,9 @@ impl Zone {
         };
         let labels: Vec<&str> = inner.split('.').rev().collect();
         match labels.as_slice() {
+            [""] if qtype == Lookup::Soa => known(name, qtype, Lookup::Soa, [Data::Soa]),
+            [""] if qtype == Lookup::Ns => known(name, qtype, Lookup::Ns, [Data::Ns(format!("ns.dns.{name}"))]),
+            ["dns", "ns"] => addresses(name, qtype, self.servers.iter().copied()),
             ["" | "svc" | "pod"] => Answer::Known(Records::default()),
             ["dns-version"] => known(name, qtype, Lookup::Txt, [Data::Txt(SCHEMA_VERSION.into())]),
             ["svc" | "pod", namespace] => {
@@ -141,95 +166,136 @@ impl Zone {
         rest: &[&str],
         qtype: Lookup,
     ) -> Answer {
+        let (host, port) = match rest {
+            [] => (None, None),
+            [host] => (Some(*host), None),
+            [protocol, port] => (None, Some([*port, *protocol].map(|label| label.strip_prefix('_').unwrap_or(label)))),
+            _ => return Answer::NoSuchName,
+        };
         if service.is_external_name() {
             let target = service.spec.external_name.trim_end_matches('.').to_owned();
             let record = Record { name: name.into(), data: Data::Cname(target.clone()) };
-            return if rest.is_empty() { Answer::Alias { record, target } } else { Answer::NoSuchName };
-        }
-        match rest {
-            [] if service.is_headless() => {
-                let members = self.members(snap, service);
-                // A headless Service without endpoints is NXDOMAIN.
-                exists_with(!members.is_empty(), addresses(name, qtype, members.into_iter().map(|(_, ip)| ip)))
-            }
-            [] => addresses(name, qtype, cluster_ips(service)),
-            [protocol, port] if protocol.starts_with('_') && port.starts_with('_') => {
-                self.srv(snap, name, service, &port[1..], &protocol[1..], qtype)
-            }
-            [host] if service.is_headless() => {
-                let members = self.members(snap, service).into_iter().filter(|(member, _)| member == host);
-                let ips: Vec<IpAddr> = members.map(|(_, ip)| ip).collect();
-                exists_with(!ips.is_empty(), addresses(name, qtype, ips))
-            }
-            _ => Answer::NoSuchName,
-        }
-    }
-
-    fn srv(
-        &self,
-        snap: &Snapshot,
-        name: &str,
-        service: &ObjectView<Service>,
-        port: &str,
-        protocol: &str,
-        qtype: Lookup,
-    ) -> Answer {
-        let base = format!("{}.{}.svc.{}", service.name(), service.namespace(), self.domain);
-        let mut targets: Vec<(u16, String, IpAddr)> = Vec::new();
-        if service.is_headless() {
-            for slice in slices(snap, service) {
-                for known in slice.ports.iter().filter(|known| port_is(known, port, protocol)) {
-                    for (host, ip) in ready(service, &slice) {
-                        targets.push((known.port.unwrap_or_default(), format!("{host}.{base}"), ip));
-                    }
-                }
-            }
-        } else {
-            let matching = |known: &&skiff_object::view::ServicePort| {
-                known.name.eq_ignore_ascii_case(port) && protocol_name(&known.protocol).eq_ignore_ascii_case(protocol)
+            return match (rest, qtype) {
+                ([], Lookup::Srv) => known(name, qtype, Lookup::Srv, [Data::Srv { port: 0, weight: 100, target }]),
+                ([], _) => Answer::Alias { record, target },
+                _ => Answer::NoSuchName,
             };
-            for known in service.spec.ports.iter().filter(matching) {
-                targets.extend(cluster_ips(service).map(|ip| (known.port, base.clone(), ip)));
-            }
         }
-        if targets.is_empty() {
-            return Answer::NoSuchName;
-        }
-        let weight = (100 / targets.len()).max(1) as u16;
-        let Answer::Known(mut records) = known(
-            name,
-            qtype,
-            Lookup::Srv,
-            unique(targets.iter().map(|(port, target, _)| Data::Srv { port: *port, weight, target: target.clone() })),
-        ) else {
-            return Answer::NoSuchName;
+
+        let mut targets = match service.is_headless() || host.is_some() {
+            true => slices(snap, service).iter().flat_map(endpoint_targets).collect(),
+            false => service_targets(service),
         };
-        if !records.answers.is_empty() {
-            let address = |(_, target, ip): &(u16, String, IpAddr)| Record { name: target.clone(), data: (*ip).into() };
-            records.additional = targets.iter().map(address).collect();
+        targets.retain(|target| {
+            let has_port = |[name, protocol]: [&str; 2]| target.port.as_ref().is_some_and(|it| it.is(name, protocol));
+            host.is_none_or(|host| target.host.as_deref() == Some(host)) && port.is_none_or(has_port)
+        });
+        match qtype {
+            _ if targets.is_empty() => Answer::NoSuchName,
+            Lookup::Srv => srv(name, &self.name_of(service.namespace(), service.name()), &targets),
+            _ => addresses(name, qtype, targets.iter().map(|target| target.ip)),
         }
-        Answer::Known(records)
     }
 
-    /// The endpoints of a headless Service, by host name.
-    fn members(&self, snap: &Snapshot, service: &ObjectView<Service>) -> Vec<(String, IpAddr)> {
-        slices(snap, service).iter().flat_map(|slice| ready(service, slice)).collect()
+    fn name_of(&self, namespace: &str, service: &str) -> String {
+        format!("{service}.{namespace}.svc.{}", self.domain)
     }
 
     fn reverse(&self, snap: &Snapshot, name: &str, ip: IpAddr, qtype: Lookup) -> Answer {
-        for service in snap.list::<Service>("") {
-            let base = || format!("{}.{}.svc.{}", service.name(), service.namespace(), self.domain);
-            if cluster_ips(&service).any(|own| own == ip) {
-                return known(name, qtype, Lookup::Ptr, [Data::Ptr(base())]);
-            }
-            if service.is_headless()
-                && let Some((host, _)) = self.members(snap, &service).into_iter().find(|(_, member)| *member == ip)
-            {
-                return known(name, qtype, Lookup::Ptr, [Data::Ptr(format!("{host}.{}", base()))]);
-            }
+        // Most objects need not be parsed.
+        let quoted = format!("\"{ip}\"");
+        let mentions = |object: &&ObjectRef| std::str::from_utf8(object.bytes()).is_ok_and(|it| it.contains(&quoted));
+
+        let mut names = Vec::new();
+        for service in snap.range("services/").filter(mentions).filter_map(ObjectView::<Service>::new) {
+            names.extend(
+                cluster_ips(&service)
+                    .filter(|own| *own == ip)
+                    .map(|_| self.name_of(service.namespace(), service.name())),
+            );
         }
-        if self.own_addresses.iter().any(|net| net.contains(&ip)) { Answer::NoSuchName } else { Answer::Elsewhere }
+        let prefix = ENDPOINT_SLICE.resource().prefix();
+        for slice in snap.range(&prefix).filter(mentions).filter_map(ObjectView::<EndpointSlice>::new) {
+            let Some(service) = slice.meta().label(SERVICE_NAME_LABEL) else { continue };
+            let hosts = endpoint_targets(&slice).into_iter().filter(|target| target.ip == ip).filter_map(|it| it.host);
+            names.extend(hosts.map(|host| format!("{host}.{}", self.name_of(slice.namespace(), service))));
+        }
+
+        match names.is_empty() {
+            false => known(name, qtype, Lookup::Ptr, unique(names.into_iter().map(Data::Ptr))),
+            true if self.own_addresses.iter().any(|net| net.contains(&ip)) => Answer::NoSuchName,
+            true => Answer::Elsewhere,
+        }
     }
+}
+
+/// One address and port behind a Service's name.
+struct Target {
+    /// `None` for a cluster IP.
+    host: Option<String>,
+    ip: IpAddr,
+    port: Option<Port>,
+}
+
+#[derive(Clone)]
+struct Port {
+    name: String,
+    protocol: String,
+    number: u16,
+}
+
+impl Port {
+    fn is(&self, name: &str, protocol: &str) -> bool {
+        let own_protocol = if self.protocol.is_empty() { "TCP" } else { &self.protocol };
+        self.name.eq_ignore_ascii_case(name) && own_protocol.eq_ignore_ascii_case(protocol)
+    }
+}
+
+/// Each address with each port, or without one if there is none.
+fn targets(hosts: impl Iterator<Item = (Option<String>, IpAddr)>, ports: impl Iterator<Item = Port>) -> Vec<Target> {
+    let mut ports: Vec<Option<Port>> = ports.map(Some).collect();
+    if ports.is_empty() {
+        ports.push(None);
+    }
+    let with_ports = |(host, ip): (Option<String>, IpAddr)| {
+        ports.iter().map(move |port| Target { host: host.clone(), ip, port: port.clone() })
+    };
+    hosts.flat_map(with_ports).collect()
+}
+
+fn service_targets(service: &ObjectView<Service>) -> Vec<Target> {
+    let ports = service.spec.ports.iter();
+    let ports = ports.map(|port| Port { name: port.name.clone(), protocol: port.protocol.clone(), number: port.port });
+    targets(cluster_ips(service).map(|ip| (None, ip)), ports)
+}
+
+/// Of the ready endpoints. One without a host name is named after its address.
+fn endpoint_targets(slice: &ObjectView<EndpointSlice>) -> Vec<Target> {
+    let ready = slice.endpoints.iter().filter(|endpoint| endpoint.conditions.ready.unwrap_or(true));
+    let hosts = ready.flat_map(|endpoint| {
+        endpoint.addresses.iter().filter_map(|address| {
+            let host = endpoint.hostname.clone().filter(|host| !host.is_empty());
+            Some((Some(host.unwrap_or_else(|| address.replace(['.', ':'], "-")).to_lowercase()), address.parse().ok()?))
+        })
+    });
+    let ports = slice.ports.iter().filter_map(|port| {
+        let (name, protocol) = (port.name.clone().unwrap_or_default(), port.protocol.clone().unwrap_or_default());
+        Some(Port { name, protocol, number: port.port? })
+    });
+    targets(hosts, ports)
+}
+
+/// `service` is the Service's own name.
+fn srv(name: &str, service: &str, targets: &[Target]) -> Answer {
+    let weight = (100 / targets.len()).max(1) as u16;
+    let host =
+        |target: &Target| target.host.as_ref().map_or_else(|| service.to_owned(), |host| format!("{host}.{service}"));
+    let with_port = || targets.iter().filter_map(|target| Some((target, target.port.as_ref()?.number)));
+
+    let answers = with_port().map(|(target, port)| Data::Srv { port, weight, target: host(target) });
+    let answers = unique(answers.map(|data| Record { name: name.into(), data }));
+    let additional = unique(with_port().map(|(target, _)| Record { name: host(target), data: target.ip.into() }));
+    Answer::Known(Records { answers, additional, ttl_secs: None })
 }
 
 /// Node names resolve, as in k3s.
@@ -245,31 +311,10 @@ fn slices(snap: &Snapshot, service: &ObjectView<Service>) -> Vec<ObjectView<Endp
     slices
 }
 
-/// Host names and addresses of the published endpoints.
-fn ready(service: &ObjectView<Service>, slice: &ObjectView<EndpointSlice>) -> Vec<(String, IpAddr)> {
-    let is_published =
-        |endpoint: &&Endpoint| service.spec.publish_not_ready_addresses || endpoint.conditions.ready.unwrap_or(true);
-    let named = |endpoint: &Endpoint| {
-        let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
-        let host = endpoint.hostname.clone().filter(|host| !host.is_empty());
-        Some((host.unwrap_or_else(|| ip.to_string().replace(['.', ':'], "-")).to_lowercase(), ip))
-    };
-    slice.endpoints.iter().filter(is_published).filter_map(named).collect()
-}
-
 fn cluster_ips(service: &ObjectView<Service>) -> impl Iterator<Item = IpAddr> {
     let spec = &service.spec;
     let ips = if spec.cluster_ips.is_empty() { std::slice::from_ref(&spec.cluster_ip) } else { &spec.cluster_ips };
     ips.iter().filter_map(|ip| ip.parse().ok())
-}
-
-fn port_is(known: &EndpointPort, name: &str, protocol: &str) -> bool {
-    known.name.as_deref().unwrap_or_default().eq_ignore_ascii_case(name)
-        && protocol_name(known.protocol.as_deref().unwrap_or_default()).eq_ignore_ascii_case(protocol)
-}
-
-fn protocol_name(protocol: &str) -> &str {
-    if protocol.is_empty() { "TCP" } else { protocol }
 }
 
 /// A positive answer with the addresses of the queried family.
@@ -289,21 +334,12 @@ fn known(name: &str, qtype: Lookup, kind: Lookup, data: impl IntoIterator<Item =
 }
 
 fn exists(exists: bool) -> Answer {
-    exists_with(exists, Answer::Known(Records::default()))
+    if exists { Answer::Known(Records::default()) } else { Answer::NoSuchName }
 }
 
-fn exists_with(exists: bool, answer: Answer) -> Answer {
-    if exists { answer } else { Answer::NoSuchName }
-}
-
-fn unique(data: impl Iterator<Item = Data>) -> Vec<Data> {
-    let mut all: Vec<Data> = Vec::new();
-    for one in data {
-        if !all.contains(&one) {
-            all.push(one);
-        }
-    }
-    all
+fn unique<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut seen = HashSet::new();
+    items.filter(|item| seen.insert(item.clone())).collect()
 }
 
 #[cfg(test)]

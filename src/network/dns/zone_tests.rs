@@ -69,6 +69,7 @@ fn resolve(name: &str, qtype: Lookup) -> String {
     let zone = Zone {
         domain: "cluster.local".into(),
         own_addresses: ["10.42.0.0/15", "fd42::/15"].map(|net| net.parse().unwrap()).to_vec(),
+        servers: Vec::new(),
     };
     match zone.answer(&cluster(), name, qtype) {
         Answer::Known(records) => {
@@ -79,6 +80,7 @@ fn resolve(name: &str, qtype: Lookup) -> String {
         Answer::NoSuchName => "no such name".into(),
         Answer::Alias { target, .. } => format!("see {target}"),
         Answer::Elsewhere => "elsewhere".into(),
+        other => format!("{other:?}"),
     }
 }
 
@@ -111,6 +113,20 @@ fn named_ports_have_srv_records() {
         r#"Srv { port: 5432, weight: 50, target: "db-0.db.shop.svc.cluster.local" }, Srv { port: 5432, weight: 50, target: "10-42-0-6.db.shop.svc.cluster.local" }"#
     );
     assert_eq!(resolve("_sql._udp.db.shop.svc.cluster.local", Lookup::Srv), "no such name");
+}
+
+#[test]
+fn a_service_and_its_endpoints_have_srv_records_without_a_port_in_the_name() {
+    let srv = |name| resolve(name, Lookup::Srv);
+    assert_eq!(
+        srv("web.shop.svc.cluster.local"),
+        r#"Srv { port: 80, weight: 50, target: "web.shop.svc.cluster.local" }"#
+    );
+    assert_eq!(
+        srv("db-0.db.shop.svc.cluster.local"),
+        r#"Srv { port: 5432, weight: 50, target: "db-0.db.shop.svc.cluster.local" }"#
+    );
+    assert_eq!(resolve("_http._tcp.web.shop.svc.cluster.local", Lookup::A), "A(10.43.0.7)");
 }
 
 #[test]

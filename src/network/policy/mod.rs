@@ -14,14 +14,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::gate::Waiting;
 use self::model::{Model, Starting};
 use self::ruleset::Ruleset;
 use skiff_base::error::ErrorChain;
-use skiff_base::nft::{ApplyError, Table};
+use skiff_base::nft::{ApplyError, Table, monitor};
 use skiff_base::service::Scope;
 use skiff_client::cache::{Cache, WatchSelector};
 use skiff_client::{ObjectView, Snapshot};
@@ -58,7 +58,7 @@ pub struct Sources {
 }
 
 /// Enforces policies until the scope stops.
-pub fn start(scope: &Scope, sources: Sources, config: Config) {
+pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::Changes) {
     let waiting = gate::start(scope, config.socket.clone());
     let enforcer = Enforcer {
         table: ruleset::table(&config.table),
@@ -69,6 +69,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config) {
         waiting: Vec::new(),
         is_open: false,
         follows_pods: false,
+        removals: kernel.own,
     };
     scope
         .supervise_with("network policies", (enforcer, waiting), |(enforcer, waiting)| Box::pin(enforcer.run(waiting)));
@@ -85,6 +86,7 @@ struct Enforcer {
     /// Whether the kernel is known to have no table.
     is_open: bool,
     follows_pods: bool,
+    removals: watch::Receiver<()>,
 }
 
 impl Enforcer {
@@ -105,6 +107,7 @@ impl Enforcer {
                 Some(waiting) = requests.recv() => self.admit(waiting),
                 _ = own_pods.next() => sleep(pause).await,
                 _ = changes.next() => sleep(pause).await,
+                Ok(()) = self.removals.changed() => next_check = Instant::now(),
                 () = sleep_until(again) => (),
             }
             while let Ok(waiting) = requests.try_recv() {

@@ -22,7 +22,7 @@ use self::model::{Model, Node};
 use self::ruleset::Ruleset;
 use skiff_base::error::ErrorChain;
 use skiff_base::metrics::metrics;
-use skiff_base::nft::Table;
+use skiff_base::nft::{Table, monitor};
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
 use skiff_client::{Change, ObjectView};
@@ -33,7 +33,7 @@ use skiff_object::{Key, kind};
 const GATHER: Duration = Duration::from_millis(20);
 /// The delay before a full sync after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// The interval for checking that the table still exists.
+/// The interval for checking that the table still exists, besides the notifications of the kernel.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 metrics! { Kubelet:
@@ -45,13 +45,13 @@ metrics! { Kubelet:
 
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
-pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>) {
-    scope.supervise_with("proxy", (scope.clone(), cache, nodes), |(scope, cache, nodes)| {
-        Box::pin(run(scope, cache, nodes.clone()))
+pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes) {
+    scope.supervise_with("proxy", (scope.clone(), cache, nodes, kernel.own), |(scope, cache, nodes, removals)| {
+        Box::pin(run(scope, cache, nodes.clone(), removals))
     });
 }
 
-async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
+async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut watch::Receiver<()>) {
     let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
     cache.synced().await;
@@ -88,10 +88,13 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>) {
         let patience = if is_applied { next_check.saturating_duration_since(Instant::now()) } else { RETRY };
         let changed =
             async { while !changes.next().await.iter().any(|(key, change)| is_relevant(&name, key, change)) {} };
-        if timeout(patience, changed).await.is_ok() {
-            changed_at.get_or_insert_with(Instant::now);
-            sleep_until(earliest).await;
-            changes.take();
+        tokio::select! {
+            changed = timeout(patience, changed) => if changed.is_ok() {
+                changed_at.get_or_insert_with(Instant::now);
+                sleep_until(earliest).await;
+                changes.take();
+            },
+            Ok(()) = removals.changed() => next_check = Instant::now(),
         }
         if Instant::now() >= next_check {
             for rules in &mut tables {
@@ -132,7 +135,10 @@ impl FamilyRules {
         if self.served.is_none() {
             conntrack::sysctl::configure();
         }
-        let served = conntrack::served(model);
+        let mut served = conntrack::served(model);
+        if let Some(ip) = self.node.cluster_dns.filter(|_| self.node.bridge.is_some()) {
+            served.add_dns(ip);
+        }
         if self.served.as_ref() != Some(&served) {
             self.served = Some(served.clone());
             match conntrack::clean(served, self.node.family()).await {

@@ -29,6 +29,16 @@ fn merge(target: &mut Tree, patch: Tree) {
     }
 }
 
+/// The merge patch that turns `old` into `new`.
+pub fn difference(old: &Tree, new: &Tree) -> Tree {
+    let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return new.clone() };
+    let removed =
+        old_fields.keys().filter(|name| !new_fields.contains_key(*name)).map(|name| (name.clone(), Tree::Null));
+    let changed = new_fields.iter().filter(|(name, value)| old_fields.get(*name) != Some(*value));
+    let changed = changed.map(|(name, value)| (name.clone(), difference(&old[&**name], value)));
+    Tree::Object(removed.chain(changed).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

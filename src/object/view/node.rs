@@ -6,6 +6,9 @@ use crate::time::Timestamp;
 
 views! { Node = "nodes", Lease = "leases.coordination.k8s.io" }
 
+/// With the value `true`, the node keeps its pods while it is unreachable. Nodes cannot set labels with this prefix.
+pub const AUTONOMOUS_LABEL: &str = "node-restriction.kubernetes.io/autonomous";
+
 fields! {
     Node {
         spec: NodeSpec,

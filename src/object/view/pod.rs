@@ -8,6 +8,9 @@ use crate::time::Timestamp;
 
 views! { Pod = "pods" }
 
+/// On a sandbox: the addresses of the pod's previous one, separated by commas.
+pub const PREVIOUS_IPS_ANNOTATION: &str = "skiff.io/previous-ips";
+
 fields! {
     Pod {
         spec: PodSpec,

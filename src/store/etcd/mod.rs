@@ -144,6 +144,7 @@ impl Store {
             health: health.subscribe(),
             role: roles.subscribe(),
             alone: Arc::default(),
+            has_quorum: tokio::sync::watch::channel(true).1,
             damages: Damages::new(metrics.clone()),
             dir: dir.into(),
             id,

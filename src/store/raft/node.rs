@@ -31,6 +31,8 @@ use skiff_base::rand::RandRef;
 pub(super) const TICK: Duration = Duration::from_millis(50);
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
+/// A new commit index is written after this time, unless entries take it along.
+const COMMIT_TICKS: usize = 10;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const READY_BYTES_MAX: u64 = 8 << 20;
 
@@ -49,6 +51,8 @@ pub(super) struct Work {
 struct Unwritten {
     write: LogWrite,
     must_sync: bool,
+    /// How long the commit index has been waiting.
+    ticks: usize,
     /// Messages to send when it is written.
     promises: Vec<Message>,
     /// The index of the included snapshot, which counts as applied when it is written.
@@ -172,6 +176,11 @@ impl Node {
             self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS + more as usize);
         }
         self.work(|node| node.raw.tick());
+
+        // A server that restarts without a quorum has nobody to tell it what was committed.
+        let is_alone = self.raw.raft.prs().is_singleton();
+        self.unwritten.ticks += usize::from(self.unwritten.write.hard_state.is_some() && !is_alone);
+        self.unwritten.must_sync |= self.unwritten.ticks >= COMMIT_TICKS;
     }
 
     /// The randomness, for a node that replaces this one.
@@ -394,7 +403,7 @@ impl Node {
         messages
     }
 
-    /// Whether only the commit index differs from the hard state on disk. It need not be written: a restart finds it
+    /// Whether only the commit index differs from the hard state on disk. Nothing waits for it: a restart finds it
     /// again.
     fn nothing_to_write(&mut self) -> Vec<Message> {
         debug_assert!(self.unwritten.write.entries.is_empty());

@@ -205,6 +205,19 @@ impl Site {
         process.wait().unwrap();
     }
 
+    /// Ends the skiff, containers and network of a machine, and keeps its data.
+    pub fn cut_power(&mut self, number: usize) {
+        if let Some(mut process) = self.machines[number - 1].process.take() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh");
+        let killall =
+            Command::new("sh").arg(script).arg("print-killall").env("SKIFF_DATA_DIR", self.data_dir(number)).output();
+        let killall = killall.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+        let _ = self.command(number, "sh").args(["-c", &killall]).status();
+    }
+
     /// Sends a signal to the skiff of a machine, and waits until it has exited.
     pub fn stop(&mut self, number: usize, signal: Signal) {
         nix::sys::signal::kill(Pid::from_raw(self.pid(number)), signal).unwrap();
@@ -344,20 +357,8 @@ impl Drop for Site {
         if std::thread::panicking() {
             println!("{}", self.describe());
         }
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh");
         for number in self.machines() {
-            if let Some(mut process) = self.machines[number - 1].process.take() {
-                let _ = process.kill();
-                let _ = process.wait();
-            }
-            let killall = Command::new("sh")
-                .arg(&script)
-                .arg("print-killall")
-                .env("SKIFF_DATA_DIR", self.data_dir(number))
-                .output();
-            let killall =
-                killall.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-            let _ = self.command(number, "sh").args(["-c", &killall]).status();
+            self.cut_power(number);
         }
         for place in self.machines().map(|number| number.to_string()).chain(["lan".to_owned()]) {
             let _ = Command::new("ip").args(["netns", "del", &self.space(&place)]).status();

@@ -68,6 +68,7 @@ impl Watcher {
                 Event::Modified { object, .. } => self.record_event(session, &object, Kind::Modified),
                 Event::Deleted(object) => self.record_event(session, &object, Kind::Deleted),
                 Event::Bookmark { revision, .. } => revision.0,
+                Event::Patched(_) => unreachable!("only nodes get deltas"),
             };
             self.record.bookmark(session, upto);
             self.from = self.record.session_end(session);

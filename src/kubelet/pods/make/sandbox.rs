@@ -11,6 +11,8 @@ use super::{names, security};
 use crate::config::Paths;
 use crate::pods::sysctls;
 use crate::spec::Pod;
+use skiff_object::TreePath;
+use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
 
 /// Maximum length of host names in Linux.
 const HOSTNAME_MAX: usize = 63;
@@ -42,10 +44,21 @@ pub fn config(
         dns_config: Some(dns),
         port_mappings: if pod.spec.host_network { Vec::new() } else { port_mappings(pod) },
         labels,
-        annotations: pod.metadata.annotations.to_pairs().collect(),
+        annotations: annotations(pod),
         linux: Some(linux(pod, cgroup_parent)),
         windows: None,
     }
+}
+
+/// Asks skiff's CNI plugin for the pod's previous addresses: without a server, nobody would learn new ones.
+fn annotations(pod: &Pod) -> HashMap<String, String> {
+    let mut annotations: HashMap<String, String> = pod.metadata.annotations.to_pairs().collect();
+    let previous: Vec<&str> = pod.status.items("podIPs").iter().map(|one| one.text("ip")).collect();
+    match previous.is_empty() {
+        true => annotations.remove(PREVIOUS_IPS_ANNOTATION),
+        false => annotations.insert(PREVIOUS_IPS_ANNOTATION.into(), previous.join(",")),
+    };
+    annotations
 }
 
 fn linux(pod: &Pod, cgroup_parent: &str) -> LinuxPodSandboxConfig {

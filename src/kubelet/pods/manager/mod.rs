@@ -31,12 +31,12 @@ use crate::spec::Pod;
 use crate::static_pods::{self, Manifest, mirror};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_client::{Change, quarantine};
+use skiff_client::{Change, ObjectWatches, quarantine};
 use skiff_object::kind::{CONFIG_MAP, POD, SECRET};
 use skiff_object::{Key, ObjectRef, Timestamp};
 
 const COMPONENT: &str = "kubelet";
-/// How often to reread ConfigMaps and Secrets on nodes that do not watch them.
+/// How often to reread ConfigMaps and Secrets while there are too many to watch.
 const REREAD_PERIOD: Duration = Duration::from_secs(60);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// How often to update the CPU shares of burstable pods, besides after changes.
@@ -135,11 +135,19 @@ impl Pods {
         let mut subscription = self.ctx.cache.subscribe(&[&POD, &CONFIG_MAP, &SECRET]);
         self.end_deleted();
 
+        // An agent may not list them, and watches those of its pods one by one.
+        let has_all_sources = self.ctx.cache.snapshot().kinds().any(|kind| *kind == SECRET);
+        let mut sources = ObjectWatches::new(self.scope.clone(), self.ctx.client.clone(), self.ctx.clock.clone());
         let mut reread = tokio::time::interval(REREAD_PERIOD);
         loop {
+            let misses_sources = !has_all_sources && sources.watch(&self.sources()).is_err();
             let mut changes = tokio::select! {
                 changes = subscription.next() => changes,
-                _ = reread.tick() => {
+                keys = sources.changed() => {
+                    keys.iter().for_each(|key| self.source_changed(key));
+                    continue;
+                }
+                _ = reread.tick(), if misses_sources => {
                     self.reread_sources();
                     continue;
                 }
@@ -340,11 +348,20 @@ impl Pods {
         }
     }
 
-    /// Updates volumes on nodes that do not watch Secrets.
-    fn reread_sources(&self) {
-        if self.ctx.cache.snapshot().kinds().any(|kind| *kind == SECRET) {
-            return;
+    /// The ConfigMaps and Secrets of the pods that may still use them.
+    fn sources(&self) -> BTreeSet<Key> {
+        let mut keys = BTreeSet::new();
+        for worker in self.lock().values().filter(|worker| worker.handle.updates.borrow().takes_room()) {
+            let namespace = worker.key.namespace();
+            let pull_secrets = worker.desired.spec.image_pull_secrets.iter().map(|secret| &secret.name);
+            let secrets = worker.wanted.secrets.iter().chain(pull_secrets).filter(|name| !name.is_empty());
+            keys.extend(secrets.map(|name| SECRET.key(namespace, name)));
+            keys.extend(worker.wanted.config_maps.iter().map(|name| CONFIG_MAP.key(namespace, name)));
         }
+        keys
+    }
+
+    fn reread_sources(&self) {
         for worker in self.lock().values() {
             if !worker.wanted.secrets.is_empty() || !worker.wanted.config_maps.is_empty() {
                 worker.handle.signals.source_changed();

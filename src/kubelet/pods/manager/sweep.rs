@@ -11,8 +11,8 @@ use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
 use crate::spec::Pod;
 use crate::volumes;
-use skiff_object::StringMap;
 use skiff_object::kind::POD;
+use skiff_object::{Options, StringMap};
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(120);
 
@@ -23,10 +23,8 @@ impl Pods {
         self.ctx.cache.synced().await;
         let mut drivers = self.ctx.csi_drivers.subscribe();
         loop {
-            match self.adopt_orphans().await {
-                // Only now is it known which directories have no containers.
-                Ok(()) => self.remove_orphan_dirs().await,
-                Err(error) => tracing::debug!(%error, "cannot list pod sandboxes"),
+            if let Err(error) = self.remove_orphans().await {
+                tracing::debug!(error, "cannot look for orphaned pods");
             }
             // A driver may be what an orphaned volume has been waiting for.
             let _ = tokio::time::timeout(SWEEP_PERIOD, drivers.changed()).await;
@@ -51,9 +49,34 @@ impl Pods {
         Ok(found)
     }
 
+    async fn remove_orphans(self: &Arc<Self>) -> Result<(), String> {
+        let mut found = self.in_runtime().await.map_err(|error| error.to_string())?;
+        let dirs = std::fs::read_dir(self.ctx.paths.pods()).into_iter().flatten().flatten();
+        let mut dirs: Vec<String> = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        let live = self.live_uids();
+        let is_unknown = |uid: &String| !live.contains(uid) && !self.lock().contains_key(uid);
+        found.retain(|uid, _| is_unknown(uid));
+        dirs.retain(is_unknown);
+        if found.is_empty() && dirs.is_empty() {
+            return Ok(());
+        }
+
+        // The cache may have what the node knew before an outage. A list with a limit comes from a server.
+        let field_selector = format!("spec.nodeName={}", self.ctx.config.node_name);
+        let options = Options { field_selector, limit: Some(i64::from(i32::MAX)), ..Options::default() };
+        let bound = self.ctx.client.list(&POD, "", options).await.map_err(|status| status.message)?.items;
+        let is_gone = |uid: &String| bound.iter().all(|pod| pod.meta().uid() != uid);
+        found.retain(|uid, _| is_gone(uid));
+        dirs.retain(is_gone);
+
+        self.adopt_orphans(found);
+        // Only now is it known which directories have no containers.
+        self.remove_orphan_dirs(dirs).await;
+        Ok(())
+    }
+
     /// Starts workers that terminate pods which exist only in the runtime.
-    async fn adopt_orphans(self: &Arc<Self>) -> CriResult<()> {
-        let found = self.in_runtime().await?;
+    fn adopt_orphans(self: &Arc<Self>, found: BTreeMap<String, Pod>) {
         let live = self.live_uids();
         let mut workers = self.lock();
         for (uid, mut pod) in found {
@@ -67,7 +90,6 @@ impl Pods {
             let update = PodUpdate { is_gone: true, ..PodUpdate::of(desired.clone()) };
             self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);
         }
-        Ok(())
     }
 
     /// UIDs of the pods that the API has on this node.
@@ -76,11 +98,8 @@ impl Pods {
         snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
     }
 
-    async fn remove_orphan_dirs(&self) {
-        let dir = self.ctx.paths.pods();
-        let uids = std::fs::read_dir(&dir).into_iter().flatten().flatten();
-        let uids = uids.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let orphans = uids.filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
+    async fn remove_orphan_dirs(&self, uids: Vec<String>) {
+        let orphans = uids.into_iter().filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
 
         // Side by side, and not for ever: a volume may be on a dead mount.
         let removals = orphans.map(|uid| async move {

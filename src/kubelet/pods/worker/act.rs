@@ -11,10 +11,10 @@ use crate::metrics::{
     Counted, FAILED_CONTAINERS, FAILED_PODS, FAILED_USER_NAMESPACES, POD_WORKER_SECONDS, STARTED_CONTAINERS,
     STARTED_PODS, STARTED_USER_NAMESPACES,
 };
-use crate::pods::kill;
 use crate::pods::plan::{Failure, KillReason, Step, Steps, Waiting};
 use crate::pods::seen::{Seen, State};
 use crate::pods::start::{self, SandboxError};
+use crate::pods::{kill, offline};
 use crate::probes::Probes;
 use crate::spec::Pod;
 
@@ -136,6 +136,14 @@ impl Worker {
     }
 
     pub(super) async fn make_sandbox(&self, pod: &Pod, attempt: u32) -> bool {
+        if let Err(why) = Box::pin(offline::confirm(&self.ctx, pod)).await {
+            let waiting = Waiting::new("ContainerCreating", why);
+            let failure = Failure { waiting: waiting.clone(), retry_at: self.ctx.now() + RETRY_FIRST * 2 };
+            if lock(&self.memory).sandbox_failure.replace(failure).is_none_or(|before| before.waiting != waiting) {
+                tracing::info!(pod = %pod.display(), "not starting a pod: {}", waiting.message);
+            }
+            return false;
+        }
         if !self.volumes_ready(pod, &Seen::default(), false).await {
             return false;
         }

@@ -7,6 +7,8 @@ use crate::pods::{report, user_namespace};
 use crate::spec::Pod;
 use crate::volumes::{self, mounts};
 use skiff_base::service::Scope;
+use skiff_client::offline::log_failure;
+use skiff_object::kind::POD;
 
 impl Worker {
     /// Has the drivers unprepare the ResourceClaims of a terminated pod. Returns whether it succeeded.
@@ -45,7 +47,7 @@ impl Worker {
         let pod = &update.pod;
         self.remove_remains(seen).await;
         if let Err(error) = report::delete(&self.ctx.client, pod).await {
-            tracing::warn!(pod = %pod.display(), %error, "cannot delete a pod that has ended");
+            log_failure(&error, format_args!("cannot delete pod {}, which has ended", pod.display()));
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
     }
@@ -63,6 +65,7 @@ impl Worker {
     pub(super) async fn forget(&self, pod: &Pod, seen: &Seen) {
         self.remove_remains(seen).await;
         self.images.forget_pod(pod.uid());
+        self.ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), None);
         self.ctx.probe_counts.forget(&[pod.name(), pod.namespace()]);
         if let Err(error) = volumes::tear_down(&self.ctx, pod.uid()).await {
             tracing::warn!(pod = %pod.display(), %error, "cannot remove a pod's directory");

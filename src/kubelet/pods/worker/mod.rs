@@ -18,10 +18,10 @@ use self::volumes::Volumes;
 use super::allocate::Pending;
 use super::backoff::BackOff;
 use super::plan::{Ending, Eviction, KillReason, Memory, Step, Steps, Waiting, next_steps};
-use super::report::Report;
+use super::report::{self, Report};
 use super::seen::{Instance, Seen};
 use super::status::{self, Facts};
-use super::{resize, runtime};
+use super::{offline, resize, runtime};
 use crate::context::ContextRef;
 use crate::images::Images;
 use crate::logs::history;
@@ -34,7 +34,9 @@ use crate::volumes::persistent;
 use crate::{devices, dra};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
-use skiff_object::{Timestamp, Tree};
+use skiff_client::offline::log_failure;
+use skiff_object::kind::POD;
+use skiff_object::{Timestamp, Tree, TreePath};
 
 /// Poll interval of a pod, since events may be lost. It doubles while nothing changes.
 const LOOK_PERIOD_MIN: Duration = Duration::from_secs(5);
@@ -402,15 +404,25 @@ impl Worker {
     }
 
     async fn send(&self, report: &mut Report, pod: &Pod, status: Tree) {
-        let client = &self.ctx.client;
+        let ctx = &self.ctx;
+        let is_ready = report::is_ready(&status);
+        let has_ended = matches!(status.text("phase"), "Succeeded" | "Failed");
         let sent = if pod.is_static {
-            let Some(mirror) = mirror::of(&self.ctx.cache.snapshot(), pod).cloned() else { return };
-            report.send(client, pod, mirror.meta().uid(), &mirror.tree()["status"], status).await
+            let Some(mirror) = mirror::of(&ctx.cache.snapshot(), pod).cloned() else { return };
+            report.send(ctx, pod, mirror.meta().uid(), &mirror.tree()["status"], status).await
         } else {
-            report.send(client, pod, pod.uid(), &pod.status, status).await
+            report.send(ctx, pod, pod.uid(), &pod.status, status).await
         };
+
+        // Also at the first success after a failure: the controllers have yet to update the endpoints.
+        let was_behind = std::mem::replace(&mut report.is_behind, sent.is_err());
+        let assumed = (was_behind || report.is_behind).then_some(is_ready);
+        ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), assumed);
         if let Err(error) = sent {
-            tracing::warn!(pod = %pod.display(), %error, "cannot write a pod's status");
+            log_failure(&error, format_args!("cannot write the status of pod {}", pod.display()));
+            if has_ended {
+                offline::note_end(ctx, pod);
+            }
         }
     }
 
@@ -421,6 +433,9 @@ impl Worker {
         let mut limit = steps.ask_again_at.map_or(period, until).min(period);
         if let Some(deadline) = self.deadline(&update.pod).filter(|_| !steps.is_over) {
             limit = limit.min(until(deadline));
+        }
+        if self.report.lock().await.is_behind {
+            limit = limit.min(LOOK_PERIOD_MIN);
         }
         let volumes = self.volumes.lock().await;
         // What is overdue has just failed, or waits for a running container.

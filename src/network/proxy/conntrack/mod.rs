@@ -34,6 +34,14 @@ pub struct Flow {
     tuple: Vec<u8>,
 }
 
+impl UdpEndpoints {
+    /// Flows to the node's DNS server from before its rule was there lead to no socket.
+    pub fn add_dns(&mut self, ip: IpAddr) {
+        let listener = Endpoint { ip, port: crate::dns::LISTEN_PORT };
+        self.addresses.insert(Endpoint { ip, port: crate::dns::PORT }, [listener].into());
+    }
+}
+
 /// The UDP ports of `model`.
 pub fn served(model: &Model) -> UdpEndpoints {
     let mut served = UdpEndpoints::default();

@@ -7,12 +7,13 @@ use nftables::expr::{Expression, FibFlag, MetaKey};
 use nftables::stmt::{Reject, RejectType, Statement};
 use nftables::types::{NfChainType, NfHook, RejectCode};
 
-use super::expr::{look_up, masquerade_marked};
+use super::expr::{look_up, masquerade_marked, translate_to_one_of};
 use super::{CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, PortMap, REFUSE, SERVICES};
+use crate::dns;
 use crate::proxy::model::Node;
 use skiff_base::nft::expr::{
-    address, concat, destination, goto, is, is_connection, is_local, is_not, is_not_local, jump, meta, named, network,
-    range, source, text,
+    address, concat, destination, destination_port, goto, is, is_connection, is_local, is_not, is_not_local, jump,
+    meta, named, network, number, range, set, source, text,
 };
 use skiff_base::nft::{Family, Transaction};
 
@@ -44,6 +45,7 @@ pub fn write<'a>(node: &'a Node, to: &mut Transaction<'a>) {
     }
     write_refuse(family, to);
     to.add_rule(DISCARD, vec![Statement::Drop(None)]);
+    redirect_dns(node, to);
     write_services(family, to);
     write_unserved(node, to);
     write_hooks(node, to);
@@ -61,6 +63,16 @@ fn write_refuse(family: Family, to: &mut Transaction) {
     let icmp = if family == Family::V4 { RejectType::ICMP } else { RejectType::ICMPv6 };
     to.add_rule(REFUSE, vec![is(meta(MetaKey::L4proto), text("tcp")), reject(RejectType::TCPReset, None)]);
     to.add_rule(REFUSE, vec![reject(icmp, Some(RejectCode::PortUnreach))]);
+}
+
+fn redirect_dns(node: &Node, to: &mut Transaction) {
+    let Some(ip) = node.cluster_dns.filter(|_| node.bridge.is_some()) else { return };
+    let is_for_dns = [
+        is(destination(node.family()), address(ip)),
+        is(meta(MetaKey::L4proto), set(["tcp", "udp"].map(text))),
+        is(destination_port(), number(dns::PORT)),
+    ];
+    to.add_rule(SERVICES, is_for_dns.into_iter().chain([translate_to_one_of(&[(ip, dns::LISTEN_PORT)])]).collect());
 }
 
 /// Dispatches a packet to its DNAT chain: Services first, then the node's published ports.

@@ -1,9 +1,9 @@
-//! The Secrets and ConfigMaps that a pod or a PersistentVolume refers to.
+//! The objects that a pod or a PersistentVolume refers to.
 //!
-//! These decide what a node may read. Each field is listed by its path, so that a free-form map such as `nodeSelector`
+//! These decide what a node may read, and what it keeps for an outage. Each field is listed by its path, so that a free-form map such as `nodeSelector`
 //! cannot pass for a reference.
 
-use skiff_object::tree::{Tree, TreePath};
+use crate::tree::{Tree, TreePath};
 
 const CONTAINER_LISTS: [&str; 3] = ["spec.initContainers", "spec.containers", "spec.ephemeralContainers"];
 
@@ -77,6 +77,23 @@ impl ReferencePaths {
         names.retain(|name| !name.is_empty());
         names
     }
+}
+
+/// The names of the pod's PersistentVolumeClaims.
+pub fn claims(pod: &Tree) -> impl Iterator<Item = String> {
+    let claim = |volume: &Tree| match volume.has("ephemeral") {
+        true => format!("{}-{}", pod.text("metadata.name"), volume.text("name")),
+        false => volume.text("persistentVolumeClaim.claimName").to_owned(),
+    };
+    pod.items("spec.volumes").iter().map(claim).filter(|name| !name.is_empty())
+}
+
+/// The names of the pod's ResourceClaims.
+pub fn resource_claims(pod: &Tree) -> impl Iterator<Item = &str> {
+    let named = pod.items("spec.resourceClaims").iter();
+    let generated = pod.items("status.resourceClaimStatuses");
+    let extended = pod.at("status.extendedResourceClaimStatus");
+    named.chain(generated).chain(extended).map(|used| used.text("resourceClaimName")).filter(|name| !name.is_empty())
 }
 
 /// Whether a kubelet needs this Secret to mount the PersistentVolume.

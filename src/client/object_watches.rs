@@ -1,20 +1,20 @@
-//! Watches the referenced Secrets and ConfigMaps one by one, on nodes that may not list them.
+//! Watches Secrets and ConfigMaps one by one, on nodes that may not list them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::select_all;
 
+use crate::{Cache, Client, Subscription, WatchSelector};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, Client, Subscription, WatchSelector};
 use skiff_object::kind::{CONFIG_MAP, SECRET};
 use skiff_object::{Key, ObjectRef};
 
-/// Each watch takes one of the streams of the node's connection, which the kubelet needs too.
+/// Each watch takes one of the streams of the node's connection, which the tunnel needs too.
 const WATCHES_MAX: usize = 500;
 
-pub struct SecretWatches {
+pub struct ObjectWatches {
     scope: Scope,
     client: Client,
     clock: ClockRef,
@@ -27,7 +27,7 @@ struct Watch {
     changes: Subscription,
 }
 
-impl SecretWatches {
+impl ObjectWatches {
     pub fn new(scope: Scope, client: Client, clock: ClockRef) -> Self {
         Self { scope, client, clock, watches: BTreeMap::new() }
     }
@@ -58,7 +58,7 @@ impl SecretWatches {
 
         if keys.len() < all.len() {
             return Err(format!(
-                "an agent loads at most {WATCHES_MAX} Secrets and ConfigMaps; routes use {}",
+                "an agent watches at most {WATCHES_MAX} Secrets and ConfigMaps; there are {}",
                 all.len()
             ));
         }
@@ -72,13 +72,14 @@ impl SecretWatches {
         }
     }
 
-    /// Waits for a change of any Secret. Cancel-safe.
-    pub async fn changed(&mut self) {
+    /// Waits for changes, and returns their keys. Cancel-safe.
+    pub async fn changed(&mut self) -> Vec<Key> {
         if self.watches.is_empty() {
             return std::future::pending().await;
         }
-        select_all(self.watches.values_mut().map(|watch| Box::pin(watch.changes.next()))).await;
-        self.watches.values_mut().for_each(|watch| drop(watch.changes.take()));
+        let first = select_all(self.watches.values_mut().map(|watch| Box::pin(watch.changes.next()))).await.0;
+        let others = self.watches.values_mut().flat_map(|watch| watch.changes.take());
+        first.into_iter().chain(others).map(|(key, _)| key).collect()
     }
 }
 
