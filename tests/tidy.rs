@@ -115,6 +115,8 @@ const PURE: &[&str] = &[
     "src/apiserver/flow/shares.rs",
     "src/apiserver/flow/shuffle.rs",
     "src/apiserver/flow/width.rs",
+    "src/client/indexer.rs",
+    "src/client/label_index.rs",
     "src/client/quarantine/suspects.rs",
     "src/client/assumed.rs",
     "src/client/offline/collection.rs",

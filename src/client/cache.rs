@@ -15,7 +15,7 @@ use super::assumed::AssumedReadiness;
 use super::list_watch_update::{ListWatchUpdate, gone_change};
 use super::snapshot::{Snapshot, State};
 use super::subscription::{Change, Mailbox, Subscription};
-use super::{Client, custom, reflector};
+use super::{Client, Indexer, custom, reflector};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_object::kind::ENDPOINT_SLICE;
@@ -80,6 +80,18 @@ impl Cache {
             cache.follow(follow);
         }
         cache
+    }
+
+    /// Starts another cache with the same client.
+    pub fn start_another(&self, scope: &Scope, follows: Vec<WatchSelector>) -> Arc<Self> {
+        Self::start(scope, self.client.clone(), self.clock.clone(), follows)
+    }
+
+    /// Maintains an index for [`Snapshot::index`]. Has no effect if it is already maintained.
+    pub fn add_indexer(&self, indexer: &'static Indexer) {
+        let mut shared = self.lock();
+        shared.state.add_indexer(indexer);
+        self.publish(&mut shared, &[]);
     }
 
     /// Watches custom resources as their definitions come and go.

@@ -7,6 +7,7 @@ use futures_util::{FutureExt, StreamExt};
 
 use super::cache::{Cache, WatchSelector};
 use super::list_watch_update::ListWatchUpdate;
+use super::subscription::NODE_LEASES;
 use skiff_base::backoff::Backoff;
 use skiff_object::{Event, ObjectRef, Options, Reason, Revision, Status};
 
@@ -14,6 +15,10 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_se
 /// Retry delay for a resource that the server does not serve (yet).
 const ABSENT_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(30));
 const BATCH_EVENTS_MAX: usize = 1024;
+/// Heartbeats of nodes within this time share one snapshot.
+const HEARTBEAT_PAUSE: Duration = Duration::from_millis(50);
+/// After a larger batch there is no pause, so that the watch does not fall behind.
+const HEARTBEAT_BATCH_MAX: usize = 128;
 
 /// Runs until it is cancelled.
 pub(super) async fn run(cache: &Cache, follow: &WatchSelector) {
@@ -93,12 +98,20 @@ async fn watch(cache: &Cache, follow: &WatchSelector, failures: &mut u32) -> Res
                 Some(None) | None => break,
             }
         }
+        let may_pause = batch.len() <= HEARTBEAT_BATCH_MAX && batch.iter().all(is_heartbeat);
         cache.take_in(follow, ListWatchUpdate::Changed(batch));
         if let Some(status) = end {
             return Err(status);
         }
+        if may_pause {
+            tokio::time::sleep(HEARTBEAT_PAUSE).await;
+        }
     }
     Ok(())
+}
+
+fn is_heartbeat(event: &Event) -> bool {
+    matches!(event, Event::Modified { object, .. } if object.key().as_str().starts_with(NODE_LEASES))
 }
 
 fn options(follow: &WatchSelector) -> Options {

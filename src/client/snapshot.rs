@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use imbl::{HashMap, OrdMap, OrdSet};
 
+use super::indexer::{Index, Indexer};
+use super::label_index::{LabelIndex, SERVICE_NAME_LABEL};
 use super::object_view::ObjectView;
 use super::volumes::index::{self, SizeIndex};
-use skiff_object::view::{Lease, Pod};
-use skiff_object::{GroupResource, Key, Kind, ObjectRef, Revision, Timestamp, View};
+use skiff_object::view::{EndpointSlice, LabelSelector, Lease, Pod};
+use skiff_object::{GroupResource, Key, Kind, ObjectRef, Revision, StringMap, Timestamp, View};
 
 /// The cache has the same or a newer state of an object.
 #[derive(Debug)]
@@ -24,6 +26,8 @@ pub struct State {
     by_owner: HashMap<Arc<str>, OrdSet<Key>>,
     by_size: SizeIndex,
     by_node: HashMap<Arc<str>, OrdSet<Key>>,
+    by_label: LabelIndex,
+    indexes: Vec<(&'static Indexer, Index)>,
     followed: OrdMap<GroupResource, WatchedKinds>,
     /// When each lease was last updated, according to this machine's clock.
     arrived: HashMap<Key, Timestamp>,
@@ -61,10 +65,7 @@ impl State {
     /// Stores an object whatever its revision, and returns the previous one.
     pub fn replace(&mut self, object: ObjectRef, now: Timestamp) -> Option<ObjectRef> {
         let before = self.objects.insert(object.key().clone(), object.clone());
-        if let Some(before) = &before {
-            self.unindex(before);
-        }
-        self.index(&object);
+        self.reindex(object.key(), before.as_ref(), Some(&object));
         if object.key().resource() == Lease::RESOURCE {
             self.arrived.insert(object.key().clone(), now);
         }
@@ -74,7 +75,7 @@ impl State {
     pub fn remove(&mut self, key: &Key) -> Option<ObjectRef> {
         let before = self.objects.remove(key)?;
         self.arrived.remove(key);
-        self.unindex(&before);
+        self.reindex(key, Some(&before), None);
         Some(before)
     }
 
@@ -124,41 +125,49 @@ impl State {
             .map(|(_, object)| object)
     }
 
-    fn index(&mut self, object: &ObjectRef) {
-        for owner in &object.meta().owner_references {
-            add(&mut self.by_owner, &owner.uid, object.key());
+    /// Maintains the index from now on.
+    pub fn add_indexer(&mut self, indexer: &'static Indexer) {
+        if self.maintained(indexer).is_none() {
+            self.indexes.push((indexer, self.build(indexer)));
         }
-        if let Some(orphans) = orphans_of(object) {
-            add(&mut self.by_owner, &orphans, object.key());
-        }
-        if let Some(node) = node_of(object) {
-            add(&mut self.by_node, &node, object.key());
-        }
-        for relation in relations(object) {
-            add(&mut self.by_owner, &relation, object.key());
-        }
-        self.by_size.add(object);
     }
 
-    fn unindex(&mut self, object: &ObjectRef) {
-        for owner in &object.meta().owner_references {
-            take(&mut self.by_owner, &owner.uid, object.key());
+    fn maintained(&self, indexer: &Indexer) -> Option<&Index> {
+        self.indexes.iter().find(|(known, _)| std::ptr::eq(*known, indexer)).map(|(_, index)| index)
+    }
+
+    fn build(&self, indexer: &Indexer) -> Index {
+        Index::of(indexer, self.range(&format!("{}/", indexer.resource)))
+    }
+
+    /// Most writes change no entry. They must leave the indexes alone: each edit copies nodes that snapshots share.
+    fn reindex(&mut self, key: &Key, before: Option<&ObjectRef>, after: Option<&ObjectRef>) {
+        let [old, new] = [before, after].map(|object| object.map(relations).unwrap_or_default());
+        if old != new {
+            old.iter().for_each(|name| take(&mut self.by_owner, name, key));
+            new.iter().for_each(|name| add(&mut self.by_owner, name, key));
         }
-        if let Some(orphans) = orphans_of(object) {
-            take(&mut self.by_owner, &orphans, object.key());
+
+        let [old, new] = [before, after].map(|object| object.and_then(node_of));
+        if old != new {
+            old.iter().for_each(|node| take(&mut self.by_node, node, key));
+            new.iter().for_each(|node| add(&mut self.by_node, node, key));
         }
-        if let Some(node) = node_of(object) {
-            take(&mut self.by_node, &node, object.key());
+
+        before.into_iter().for_each(|object| self.by_size.remove(object));
+        after.into_iter().for_each(|object| self.by_size.add(object));
+        self.by_label.update(key, before, after);
+        for (indexer, index) in self.indexes.iter_mut().filter(|(indexer, _)| indexer.resource == key.resource()) {
+            index.update(indexer, key, before, after);
         }
-        for relation in relations(object) {
-            take(&mut self.by_owner, &relation, object.key());
-        }
-        self.by_size.remove(object);
     }
 }
 
-fn relations(object: &ObjectRef) -> impl Iterator<Item = String> {
-    index::relations(object).into_iter().map(|relation| relation.name()).chain(super::devices::relations(object))
+/// The names under which `by_owner` has the object.
+fn relations(object: &ObjectRef) -> Vec<String> {
+    let owners = object.meta().owner_references.iter().map(|owner| owner.uid.clone());
+    let volumes = index::relations(object).into_iter().map(|relation| relation.name());
+    owners.chain(orphans_of(object)).chain(volumes).chain(super::devices::relations(object)).collect()
 }
 
 fn node_of(object: &ObjectRef) -> Option<String> {
@@ -240,6 +249,36 @@ impl Snapshot {
         self.state.range(&prefix).filter_map(ObjectView::new).collect()
     }
 
+    /// As [`Snapshot::list`], those that `selector` matches. Within one namespace, pods are found by index if the
+    /// selector requires the value of a label.
+    pub fn select<V: View>(&self, namespace: &str, selector: &LabelSelector) -> Vec<ObjectView<V>> {
+        let keys = (!namespace.is_empty()).then(|| self.state.by_label.selected(V::RESOURCE, namespace, selector));
+        let mut found: Vec<ObjectView<V>> = match keys.flatten() {
+            Some(keys) => keys.into_iter().filter_map(|key| self.get(key)).collect(),
+            None => self.list(namespace),
+        };
+        found.retain(|object| object.namespace() == namespace || namespace.is_empty());
+        found.retain(|object| selector.matches(&object.meta().labels));
+        found
+    }
+
+    /// The Services, disruption budgets or workloads (except Jobs) in `namespace` whose selector may match `labels`.
+    /// The caller has to match each: the meaning of an empty selector differs between resources.
+    pub fn maybe_selecting<V: View>(&self, namespace: &str, labels: &StringMap) -> Vec<ObjectView<V>> {
+        let keys = self.state.by_label.selecting(V::RESOURCE, namespace, labels);
+        keys.into_iter().filter(|key| key.namespace() == namespace).filter_map(|key| self.get(key)).collect()
+    }
+
+    /// The EndpointSlices of a Service, whoever manages them.
+    pub fn slices_of_service(&self, namespace: &str, name: &str) -> Vec<ObjectView<EndpointSlice>> {
+        self.select(namespace, &LabelSelector::of([(SERVICE_NAME_LABEL, name)].into()))
+    }
+
+    /// The index that `indexer` defines. If the cache does not maintain it, this reads all objects of the resource.
+    pub fn index(&self, indexer: &Indexer) -> Index {
+        self.state.maintained(indexer).cloned().unwrap_or_else(|| self.state.build(indexer))
+    }
+
     /// Objects of any resource whose key starts with `prefix`.
     pub fn range<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a ObjectRef> + 'a {
         self.state.range(prefix)
@@ -266,8 +305,9 @@ impl Snapshot {
     }
 
     /// Objects of an adoptable resource without a controller, in one namespace.
-    pub fn orphans<V: View>(&self, namespace: &str) -> Vec<ObjectView<V>> {
-        self.dependents(&orphans_name(V::RESOURCE, namespace)).filter_map(ObjectView::new).collect()
+    pub fn orphans<V: View>(&self, namespace: &str) -> impl Iterator<Item = ObjectView<V>> + use<'_, V> {
+        let keys = self.state.by_owner.get(orphans_name(V::RESOURCE, namespace).as_str());
+        keys.into_iter().flatten().filter_map(|key| self.get(key))
     }
 
     pub fn pods_on_node(&self, node: &str) -> Vec<ObjectView<Pod>> {

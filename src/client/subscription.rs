@@ -3,12 +3,16 @@
 //! A slow subscriber receives fewer, larger changes. The queue has at most one entry for each object.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
 use super::snapshot::State;
 use skiff_object::{GroupResource, Key, ObjectRef};
+
+/// The start of the keys of the nodes' leases.
+pub(super) const NODE_LEASES: &str = "leases.coordination.k8s.io/kube-node-lease/";
 
 /// The change of one object since the subscriber last received it.
 #[derive(Clone, Debug)]
@@ -27,6 +31,12 @@ impl Change {
     pub fn states(&self) -> impl Iterator<Item = &ObjectRef> {
         self.before.iter().chain(&self.after)
     }
+
+    /// Whether the object was updated and kept its UID, generation, labels, annotations, owners, finalizers and
+    /// deletion time.
+    pub fn keeps_metadata(&self) -> bool {
+        self.before.as_ref().zip(self.after.as_ref()).is_some_and(|(before, after)| before.meta() == after.meta())
+    }
 }
 
 /// Receives changes until it is dropped.
@@ -39,6 +49,7 @@ pub struct Subscription {
 pub(super) struct Mailbox {
     /// `None` for all resources.
     wanted: Option<Vec<GroupResource>>,
+    skips_heartbeats: AtomicBool,
     waiting: Mutex<HashMap<Key, Change>>,
     bell: Notify,
 }
@@ -46,8 +57,19 @@ pub(super) struct Mailbox {
 impl Subscription {
     /// A subscription to the `wanted` resources, or to all. `existing` objects are delivered first.
     pub(super) fn new(wanted: Option<Vec<GroupResource>>, existing: State) -> Self {
-        let mailbox = Arc::new(Mailbox { wanted, waiting: Mutex::default(), bell: Notify::new() });
+        let mailbox = Arc::new(Mailbox {
+            wanted,
+            skips_heartbeats: AtomicBool::new(false),
+            waiting: Mutex::default(),
+            bell: Notify::new(),
+        });
         Self { mailbox, existing: Some(existing) }
+    }
+
+    /// Leaves out renewals of the nodes' leases, which are nearly all changes of a large idle cluster.
+    pub fn without_heartbeats(self) -> Self {
+        self.mailbox.skips_heartbeats.store(true, Ordering::Relaxed);
+        self
     }
 
     /// Waits for changes and returns all pending ones. The first call returns all existing objects. Cancel-safe.
@@ -88,22 +110,25 @@ impl Mailbox {
     }
 
     pub(super) fn deliver<'a>(&self, changes: impl IntoIterator<Item = &'a (Key, Change)>) {
-        let mut rang = false;
+        let skips_heartbeats = self.skips_heartbeats.load(Ordering::Relaxed);
+        let is_skipped = |key: &Key, change: &Change| {
+            skips_heartbeats && key.as_str().starts_with(NODE_LEASES) && change.keeps_metadata()
+        };
+        let mut changes =
+            changes.into_iter().filter(|(key, change)| self.wants(key) && !is_skipped(key, change)).peekable();
+        if changes.peek().is_none() {
+            return;
+        }
+
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, change) in changes {
-            if !self.wants(key) {
-                continue;
-            }
-            rang = true;
             match waiting.get_mut(key) {
                 Some(earlier) => earlier.after = change.after.clone(),
                 None => drop(waiting.insert(key.clone(), change.clone())),
             }
         }
         drop(waiting);
-        if rang {
-            self.bell.notify_one();
-        }
+        self.bell.notify_one();
     }
 }
 
@@ -143,5 +168,24 @@ mod tests {
         };
         assert_eq!(revisions(subscription.take()), [1]);
         assert_eq!(revisions(subscription.take()), [4]);
+    }
+
+    #[test]
+    fn only_renewals_of_node_leases_are_heartbeats() {
+        let is_delivered = |namespace: &str, before: Option<&'static str>, after: Option<&'static str>| {
+            let key = skiff_object::kind::LEASE.key(namespace, "n1");
+            let lease = |json: &'static str| Object::new(key.clone(), Revision(1), json.into());
+            let mut subscription = Subscription::new(None, State::default()).without_heartbeats();
+            subscription
+                .mailbox
+                .deliver(&[(key.clone(), Change { before: before.map(lease), after: after.map(lease) })]);
+            !subscription.take().is_empty()
+        };
+        let renewed = Some(r#"{"spec":{"renewTime":"2030-01-01T00:00:00.000000Z"}}"#);
+        assert!(!is_delivered("kube-node-lease", Some("{}"), renewed));
+        assert!(is_delivered("kube-system", Some("{}"), renewed));
+        assert!(is_delivered("kube-node-lease", None, renewed));
+        assert!(is_delivered("kube-node-lease", renewed, None));
+        assert!(is_delivered("kube-node-lease", renewed, Some(r#"{"metadata":{"finalizers":["a"]}}"#)));
     }
 }

@@ -8,6 +8,8 @@ use skiff_object::tree::json;
 use skiff_object::view::LabelSelector;
 use skiff_object::{Key, ObjectRef, PatchKind, Tree, View};
 
+const ORPHANS_SCANNED_MAX: usize = 64;
+
 /// A controller reference to `owner`.
 pub fn controller_ref<V: View>(owner: &ObjectView<V>) -> Tree {
     let kind = kind_of::<V>();
@@ -47,13 +49,24 @@ pub fn claim<O: View, V: View>(
     if owner.is_deleting() || selector.is_empty() {
         return claimed;
     }
-    for object in snap.orphans::<V>(owner.namespace()) {
+    for object in orphans::<V>(snap, owner.namespace(), selector) {
         if selector.matches(&object.meta().labels) && !object.is_deleting() && counts(&object) {
             plan.patch(kind, object.key(), PatchKind::Strategic, adopt(&object, owner));
             claimed.push(object);
         }
     }
     claimed
+}
+
+/// Orphans that `selector` may match. Bare pods can be many, and are then found by their labels.
+fn orphans<V: View>(snap: &Snapshot, namespace: &str, selector: &LabelSelector) -> Vec<ObjectView<V>> {
+    let few: Vec<_> = snap.orphans::<V>(namespace).take(ORPHANS_SCANNED_MAX + 1).collect();
+    if few.len() <= ORPHANS_SCANNED_MAX {
+        return few;
+    }
+    let mut selected = snap.select::<V>(namespace, selector);
+    selected.retain(|object| is_orphan(object.object()));
+    selected
 }
 
 fn adopt<O: View, V: View>(object: &ObjectView<V>, owner: &ObjectView<O>) -> Tree {
@@ -67,7 +80,7 @@ fn release<V: View>(object: &ObjectView<V>, owner_uid: &str) -> Tree {
 /// The owners that could adopt the changed orphan.
 pub fn would_adopt<O: View>(snap: &Snapshot, change: &Change, selector: impl Fn(&O) -> LabelSelector) -> Vec<Key> {
     let Some(object) = change.after.as_ref().filter(|object| is_orphan(object)) else { return Vec::new() };
-    let owners = snap.list::<O>(object.key().namespace()).into_iter();
+    let owners = snap.maybe_selecting::<O>(object.key().namespace(), &object.meta().labels).into_iter();
     owners
         .filter(|owner| {
             let selector = selector(owner);
