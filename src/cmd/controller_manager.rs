@@ -62,6 +62,7 @@ impl ControllerManager {
             rand,
             settings: Settings {
                 cluster_cidrs: config.network.cluster_cidrs.clone(),
+                node_mask_sizes: config.node_mask_sizes,
                 root_ca: pki.server_ca.pem().to_owned(),
                 signer: Some(SignerRef(Arc::new(TokenSigner(pki.clone())))),
                 load_balancer: config.servicelb(),

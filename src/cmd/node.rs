@@ -330,8 +330,8 @@ impl NetworkPlan {
         }
         let cluster: Vec<String> = self.network.cluster_cidrs.iter().map(ToString::to_string).collect();
         let why = format!(
-            "no pod CIDR is assigned to this node: {} may be exhausted, since each node takes a /24 of IPv4 or a /64 of \
-             IPv6; delete unused Node objects, or create a cluster with a larger --cluster-cidr",
+            "no pod CIDR is assigned to this node: {} may be exhausted; delete unused Node objects, or give new nodes \
+             smaller ranges with --node-cidr-mask-size on the servers",
             cluster.join(",")
         );
         tracing::warn!("{why}");

@@ -76,6 +76,8 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub networking: NetworkingFlags,
     #[command(flatten)]
+    pub mask_sizes: super::node_lifecycle::MaskSizeFlags,
+    #[command(flatten)]
     pub load_balancer: super::load_balancer::LoadBalancerFlags,
     #[command(flatten)]
     pub eviction_rates: super::node_lifecycle::EvictionRateFlags,

@@ -86,6 +86,7 @@ pub struct ServerConfig {
     /// `--advertise-address` is set.
     pub has_fixed_address: bool,
     pub load_balancer: load_balancer::LoadBalancerFlags,
+    pub node_mask_sizes: skiff_controllers::node::ipam::MaskSizes,
     pub eviction_rates: skiff_controllers::node::zones::EvictionRates,
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
     pub port: u16,
@@ -313,6 +314,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
         advertise_address: flags.listener.advertise_address.unwrap_or(node.ips[0]),
         has_fixed_address: flags.listener.advertise_address.is_some(),
         load_balancer: flags.load_balancer,
+        node_mask_sizes: flags.mask_sizes.read(&net.cluster_cidr)?,
         eviction_rates: flags.eviction_rates.read(),
         terminated_pods_max: std::num::NonZeroUsize::new(flags.pod_gc.terminated_pod_gc_threshold),
         port: flags.listener.https_listen_port,

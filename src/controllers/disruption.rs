@@ -1,23 +1,28 @@
 //! The disruption controller: computes how many voluntary disruptions each PodDisruptionBudget allows.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition, to_tree};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
-use skiff_object::kind::{DEPLOYMENT, POD, POD_DISRUPTION_BUDGET};
+use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, POD, POD_DISRUPTION_BUDGET, REPLICA_SET};
+use skiff_object::pick::pick;
 use skiff_object::tree::json;
 use skiff_object::view::{
     Condition, Deployment, Pod, PodDisruptionBudget, ReplicaSet, ReplicationController, StatefulSet,
 };
-use skiff_object::{Key, Timestamp, Tree, TreePath};
+use skiff_object::{GroupResource, Key, Kind, ObjectRef, OwnerReference, Timestamp, Tree, TreePath, View};
 
 pub static CONTROLLER: Controller = Controller {
     name: "disruption-controller",
     component: "controllermanager",
     kind: Some(&POD_DISRUPTION_BUDGET),
-    woken_by: &[Wake::By(&POD, budgets_of_pod), Wake::By(&DEPLOYMENT, budgets_nearby)],
+    woken_by: &[
+        Wake::By(&POD, budgets_of_pod),
+        Wake::Any(budgets_of_owner),
+        Wake::By(&CUSTOM_RESOURCE_DEFINITION, all_budgets),
+    ],
     reconcile,
 };
 
@@ -25,15 +30,44 @@ pub static CONTROLLER: Controller = Controller {
 const EVICTION_MAX: Duration = Duration::from_secs(120);
 
 fn budgets_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let Some(namespace) = change.latest().map(|pod| pod.key().namespace()) else { return Vec::new() };
-    let budgets = snap.list::<PodDisruptionBudget>(namespace).into_iter();
-    let touched = budgets.filter(|budget| change.states().any(|pod| covers(budget, &pod.meta().labels)));
-    touched.map(|budget| budget.key().clone()).collect()
+    let is_ready = |pod: &Option<ObjectRef>| pod.as_ref().is_some_and(|pod| pod.view::<Pod>().is_ready());
+    if change.keeps_metadata() && is_ready(&change.before) == is_ready(&change.after) {
+        return Vec::new();
+    }
+    change.states().flat_map(|pod| covering(snap, pod)).collect()
 }
 
-fn budgets_nearby(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let Some(namespace) = change.latest().map(|object| object.key().namespace()) else { return Vec::new() };
-    snap.list::<PodDisruptionBudget>(namespace).iter().map(|budget| budget.key().clone()).collect()
+/// The budgets of the pods of any object whose scale may have changed.
+fn budgets_of_owner(snap: &Snapshot, change: &Change) -> Vec<Key> {
+    // A new scale is a new generation.
+    let Some(owner) = change.latest().filter(|_| !change.keeps_metadata()) else { return Vec::new() };
+    if snap.dependents(owner.meta().uid()).next().is_none() {
+        return Vec::new();
+    }
+    let namespace = owner.key().namespace();
+    if snap.range(&POD_DISRUPTION_BUDGET.resource().namespace_prefix(namespace)).next().is_none() {
+        return Vec::new();
+    }
+
+    let owned = || snap.dependents(owner.meta().uid());
+    let sets = owned().filter(|object| REPLICA_SET.is(object.key().resource()));
+    let all = owned().chain(sets.flat_map(|set| snap.dependents(set.meta().uid())));
+    let pods = all.filter(|object| POD.is(object.key().resource()));
+    pods.flat_map(|pod| covering(snap, pod)).collect::<BTreeSet<Key>>().into_iter().collect()
+}
+
+/// A definition may add, move or remove a scale subresource.
+fn all_budgets(snap: &Snapshot, change: &Change) -> Vec<Key> {
+    if change.keeps_metadata() {
+        return Vec::new();
+    }
+    snap.list::<PodDisruptionBudget>("").iter().map(|budget| budget.key().clone()).collect()
+}
+
+fn covering(snap: &Snapshot, pod: &ObjectRef) -> Vec<Key> {
+    let labels = &pod.meta().labels;
+    let budgets = snap.maybe_selecting::<PodDisruptionBudget>(pod.key().namespace(), labels);
+    budgets.iter().filter(|budget| covers(budget, labels)).map(|budget| budget.key().clone()).collect()
 }
 
 fn covers(budget: &PodDisruptionBudget, labels: &skiff_object::StringMap) -> bool {
@@ -42,8 +76,8 @@ fn covers(budget: &PodDisruptionBudget, labels: &skiff_object::StringMap) -> boo
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(budget) = snap.get::<PodDisruptionBudget>(key) else { return };
-    let mut pods = snap.list::<Pod>(budget.namespace());
-    pods.retain(|pod| covers(&budget, &pod.meta().labels));
+    let selector = budget.spec.selector.as_ref();
+    let pods = selector.map(|selector| snap.select::<Pod>(budget.namespace(), selector)).unwrap_or_default();
     if pods.is_empty() {
         plan.event(&budget, EventType::Normal, "NoPods", "No matching pods found");
     }
@@ -143,27 +177,38 @@ fn expected(
 
 /// The scales of all controllers of the pods, each counted once.
 fn scale_of_all(snap: &Snapshot, pods: &[ObjectView<Pod>]) -> Result<i64, String> {
+    let mut owners = HashSet::new();
     let mut seen = HashSet::new();
     let mut total = 0;
     for pod in pods {
         let Some(owner) = pod.meta().controller() else {
             continue; // does not count, and is not protected by a percentage
         };
+        if !owners.insert(owner.uid.as_str()) {
+            continue;
+        }
+
         let (namespace, name) = (pod.namespace(), owner.name.as_str());
-        let (uid, scale) = match owner.kind.as_str() {
-            "ReplicaSet" => match snap.find::<ReplicaSet>(namespace, name) {
+        let built_in = Kind::of_reference(&owner.api_version, &owner.kind).map(Kind::resource);
+        let (uid, scale) = match built_in.as_ref().map(GroupResource::as_str) {
+            Some(ReplicaSet::RESOURCE) => match snap.find::<ReplicaSet>(namespace, name) {
                 Some(set) => of_deployment(snap, &set).unwrap_or((set.uid().into(), set.spec.replicas.unwrap_or(1))),
                 None => continue,
             },
-            "StatefulSet" => match snap.find::<StatefulSet>(namespace, name) {
+            Some(StatefulSet::RESOURCE) => match snap.find::<StatefulSet>(namespace, name) {
                 Some(set) => (set.uid().to_owned(), set.spec.replicas.unwrap_or(1)),
                 None => continue,
             },
-            "ReplicationController" => match snap.find::<ReplicationController>(namespace, name) {
+            Some(ReplicationController::RESOURCE) => match snap.find::<ReplicationController>(namespace, name) {
                 Some(set) => (set.uid().to_owned(), set.spec.replicas.unwrap_or(1)),
                 None => continue,
             },
-            kind => return Err(format!("{} does not implement the scale subresource", kind.to_lowercase())),
+            Some(Deployment::RESOURCE) => match snap.find::<Deployment>(namespace, name) {
+                Some(deployment) => (deployment.uid().to_owned(), deployment.spec.replicas.unwrap_or(1)),
+                None => continue,
+            },
+            Some(resource) => return Err(no_scale(resource)),
+            None => (owner.uid.clone(), custom_scale(snap, pod, owner)?),
         };
         if seen.insert(uid) {
             total += scale;
@@ -172,13 +217,35 @@ fn scale_of_all(snap: &Snapshot, pods: &[ObjectView<Pod>]) -> Result<i64, String
     Ok(total)
 }
 
+/// What the scale subresource of a custom resource reports as its desired replicas.
+fn custom_scale(snap: &Snapshot, pod: &ObjectView<Pod>, owner: &OwnerReference) -> Result<i64, String> {
+    let unknown = || format!("no matches for kind {:?} in version {:?}", owner.kind, owner.api_version);
+    let kind = snap.kind_named(&owner.api_version, &owner.kind).ok_or_else(unknown)?;
+    let resource = kind.resource();
+    let definition = snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).ok_or_else(unknown)?;
+
+    // The path has to fit the version in which the cache has the object, if that has one.
+    let versions = pick(definition.bytes(), "spec.versions").unwrap_or_default();
+    let scalable = versions.as_array().into_iter().flatten().filter(|version| version.has("subresources.scale"));
+    let version = scalable.max_by_key(|version| version.text("name") == &*kind.version);
+    let path = version.ok_or_else(|| no_scale(resource.as_str()))?.text("subresources.scale.specReplicasPath");
+
+    let object = snap.object(&kind.key(pod.namespace(), &owner.name)).filter(|it| it.meta().uid() == owner.uid);
+    let object = object.ok_or_else(|| format!("found no controllers for pod {:?}", pod.name()))?;
+    Ok(pick(object.bytes(), path.trim_start_matches('.')).and_then(|replicas| replicas.as_i64()).unwrap_or(0))
+}
+
+fn no_scale(resource: &str) -> String {
+    format!("{resource} does not implement the scale subresource")
+}
+
 fn of_deployment(snap: &Snapshot, set: &ObjectView<ReplicaSet>) -> Option<(String, i64)> {
     let owner = set.meta().controller().filter(|owner| owner.kind == "Deployment")?;
     let deployment = snap.find::<Deployment>(set.namespace(), &owner.name)?;
     Some((deployment.uid().into(), deployment.spec.replicas.unwrap_or(1)))
 }
 
-/// Pods whose allowed eviction has not been observed yet, and when the next one times out.
+/// Pods whose allowed eviction has not been observed yet, and when the next one times out. `pods` are sorted by name.
 fn still_disrupted(
     budget: &PodDisruptionBudget,
     pods: &[ObjectView<Pod>],
@@ -186,7 +253,8 @@ fn still_disrupted(
 ) -> (BTreeMap<String, Timestamp>, Option<Duration>) {
     let mut kept = budget.status.disrupted_pods.clone();
     kept.retain(|name, since| {
-        let waits = pods.iter().any(|pod| pod.name() == name && !pod.is_deleting());
+        let found = pods.binary_search_by(|pod| pod.name().cmp(name.as_str()));
+        let waits = found.is_ok_and(|at| !pods[at].is_deleting());
         waits && *since + EVICTION_MAX > now
     });
     let next = kept.values().map(|since| (*since + EVICTION_MAX).since(now)).min();
@@ -196,8 +264,10 @@ fn still_disrupted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::check;
+    use crate::testing::{NOW, check, situation, snapshot};
     use expect_test::expect;
+    use skiff_client::snapshot::State;
+    use skiff_object::{Object, Revision};
 
     #[test]
     fn percentages_refer_to_the_desired_replicas() {
@@ -214,5 +284,70 @@ mod tests {
                 status poddisruptionbudget/b DisruptionAllowed=True(SufficientPods) currentHealthy=2 desiredHealthy=1 disruptionsAllowed=1 expectedPods=3 observedGeneration=1
             "#]],
         );
+    }
+
+    /// The plan for a budget over one pod of a custom resource whose `spec.size` is 3.
+    fn plan_for_herd(subresources: &str, uid: &str) -> String {
+        let mut objects = situation(&format!(
+            r#"
+            customresourcedefinition herds.lab.example spec.versions=[{{"name":"v1","subresources":{subresources}}}]
+            pdb b spec.maxUnavailable=1 selector=of:herd
+            pod p labels=of:herd metadata.ownerReferences=[{{"apiVersion":"lab.example/v1","kind":"Herd","name":"h","uid":"{uid}","controller":true}}]
+            "#
+        ));
+        let kind = Kind {
+            group: "lab.example".into(),
+            version: "v1".into(),
+            kind: "Herd".into(),
+            plural: "herds".into(),
+            namespaced: true,
+        };
+        objects.push(Object::new(
+            kind.key("default", "h"),
+            Revision(9),
+            r#"{"metadata":{"uid":"h"},"spec":{"size":3}}"#.into(),
+        ));
+
+        let now = Timestamp::from_secs(NOW);
+        let mut state = State::default();
+        state.listed_at(&kind, Revision(9));
+        for object in objects {
+            state.replace(object, now);
+        }
+        let mut plan = Plan::default();
+        reconcile(&Snapshot::new(state.into(), now), &POD_DISRUPTION_BUDGET.key("default", "b"), &mut plan);
+        plan.to_string()
+    }
+
+    #[test]
+    fn a_custom_resource_counts_by_its_scale_or_fails_the_budget() {
+        let scale = r#"{"scale":{"specReplicasPath":".spec.size"}}"#;
+        for (subresources, uid, expected) in [
+            (scale, "h", "desiredHealthy=2 disruptionsAllowed=0 expectedPods=3"),
+            (scale, "earlier", r#"found no controllers for pod "p""#),
+            ("{}", "h", "herds.lab.example does not implement the scale subresource"),
+        ] {
+            let plan = plan_for_herd(subresources, uid);
+            assert!(plan.contains(expected), "{plan}");
+        }
+    }
+
+    #[test]
+    fn a_scaled_deployment_wakes_only_the_budgets_of_its_pods() {
+        let snap = snapshot(
+            "
+            pdb mine selector=app:web
+            pdb other selector=app:db
+            deployment web
+            rs web-1 owner=web
+            pod a owner=web-1 labels=app:web
+            ",
+        );
+        let woken = |marks: &str| {
+            let [before, after] = ["", marks].map(|marks| situation(&format!("deployment web {marks}")).pop());
+            budgets_of_owner(&snap, &Change { before, after })
+        };
+        assert_eq!(woken("metadata.generation=2"), [POD_DISRUPTION_BUDGET.key("default", "mine")]);
+        assert!(woken("status.replicas=1").is_empty());
     }
 }

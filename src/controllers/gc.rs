@@ -24,7 +24,7 @@ const ORPHAN: &str = "orphan";
 /// The keys affected by a change: the object if it has owners or is terminating, its dependents if it is being deleted,
 /// and owners that wait for it.
 fn concerned(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let Some(object) = change.latest() else { return Vec::new() };
+    let Some(object) = change.latest().filter(|_| !change.keeps_metadata()) else { return Vec::new() };
     let meta = object.meta();
     let mut keys = Vec::new();
     let present = change.after.is_some();

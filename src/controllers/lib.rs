@@ -37,6 +37,17 @@ pub mod ttl;
 pub mod volumes;
 
 use runtime::Controller;
+use skiff_client::Indexer;
+
+/// The indexes that the cache maintains for the controllers.
+static INDEXERS: &[&Indexer] = &[
+    &endpoints::topology::CAPACITY,
+    &endpoints::topology::ENABLED,
+    &load_balancer::RELEVANT,
+    &node::ipam::RANGES,
+    &node::terminated::COLLECTABLE,
+    &node::zones::HEALTH,
+];
 
 /// Every controller, in the order in which they start.
 pub static CONTROLLERS: &[&Controller] = &[

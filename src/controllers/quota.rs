@@ -5,6 +5,7 @@
 //! server before it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
@@ -14,8 +15,8 @@ use skiff_object::quantity::Quantity;
 use skiff_object::quota;
 use skiff_object::sums::{Sum, add};
 use skiff_object::tree::{Tree, json};
-use skiff_object::view::{DeviceClass, ResourceQuota};
-use skiff_object::{Key, TreePath, View};
+use skiff_object::view::{DeviceClass, Pod, ResourceClaim, ResourceQuota};
+use skiff_object::{Key, ObjectRef, Revision, TreePath, View};
 
 pub static CONTROLLER: Controller = Controller {
     name: "resourcequota-controller",
@@ -24,6 +25,22 @@ pub static CONTROLLER: Controller = Controller {
     woken_by: &[Wake::Any(quotas_nearby)],
     reconcile,
 };
+
+/// The usage of each object as of the last reconcile, so that only changed objects are parsed.
+#[derive(Default)]
+struct Memo {
+    /// Of the quota; its scopes decide which objects count.
+    spec: Option<Tree>,
+    by_resource: BTreeMap<String, Vec<Counted>>,
+}
+
+struct Counted {
+    key: Key,
+    /// `None` if the usage can change without a write to the object.
+    revision: Option<Revision>,
+    /// Shared with equal neighbours, as the pods of one owner are.
+    usage: Arc<Sum>,
+}
 
 /// Usage changes when objects are created or deleted, and when pods finish.
 fn quotas_nearby(snap: &Snapshot, change: &Change) -> Vec<Key> {
@@ -35,7 +52,23 @@ fn quotas_nearby(snap: &Snapshot, change: &Change) -> Vec<Key> {
     if !renames_devices && (namespace.is_empty() || !(came_or_went || counts_by_content)) {
         return Vec::new();
     }
-    snap.list::<ResourceQuota>(namespace).iter().map(|quota| quota.key().clone()).collect()
+
+    let quotas = snap.list::<ResourceQuota>(namespace);
+    if quotas.is_empty() || (resource == Pod::RESOURCE && keeps_pod_usage(snap, change)) {
+        return Vec::new();
+    }
+    quotas.iter().map(|quota| quota.key().clone()).collect()
+}
+
+/// Whether a pod counts the same as before, for the same scopes. That of a terminating pod also depends on the time.
+fn keeps_pod_usage(snap: &Snapshot, change: &Change) -> bool {
+    let (Some(before), Some(after)) = (&change.before, &change.after) else { return false };
+    if change.states().any(|pod| pod.meta().is_deleting()) {
+        return false;
+    }
+    let [before, after] = [before, after].map(|pod| pod.tree());
+    let usage = |pod: &Tree| quota::use_of(Pod::RESOURCE, pod, &|_| None, snap.now());
+    before.get("spec") == after.get("spec") && usage(&before) == usage(&after)
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
@@ -44,9 +77,19 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     quota.set("status.hard", json!(seen.spec.hard));
     let resources: BTreeSet<&str> = seen.spec.hard.keys().flat_map(|name| quota::resources_of(name)).collect();
     let mut used = Sum::new();
-    for resource in &resources {
-        add(&mut used, &use_of_all(snap, &quota, resource));
+    let mut memo = plan.take_memo::<Memo>();
+    if memo.spec.as_ref() != quota.get("spec") {
+        memo = Memo { spec: quota.get("spec").cloned(), ..Memo::default() };
     }
+    for resource in resources {
+        let counted = memo.by_resource.entry(resource.to_owned()).or_default();
+        *counted = count(snap, &quota, resource, std::mem::take(counted));
+        for equal in counted.chunk_by(|a, b| Arc::ptr_eq(&a.usage, &b.usage)) {
+            add_times(&mut used, &equal[0].usage, equal.len());
+        }
+    }
+    plan.keep_memo(memo);
+
     let counted = seen.spec.hard.keys().filter(|name| !quota::resources_of(name).is_empty());
     let used: BTreeMap<&str, String> =
         counted.map(|name| (name, used.get(name).copied().unwrap_or(Quantity::ZERO).to_string())).collect();
@@ -68,23 +111,55 @@ fn confirm(snap: &Snapshot, quota: &ObjectView<ResourceQuota>, resource: &str, p
     plan.steps.push(Step::AbortIfCacheStale { kind, namespace, until, seen });
 }
 
-/// The total usage of a resource's objects in the quota's namespace.
-fn use_of_all(snap: &Snapshot, quota: &Tree, resource: &str) -> Sum {
-    let lookup = |key: &Key| snap.object(key).map(|object| object.tree());
-    let mut used = Sum::new();
+/// The usage of each of a resource's objects in the quota's namespace. Both lists are sorted by key.
+fn count(snap: &Snapshot, quota: &Tree, resource: &str, known: Vec<Counted>) -> Vec<Counted> {
+    let mut all: Vec<Counted> = Vec::with_capacity(known.len() + 1);
+    let mut known = known.into_iter().peekable();
     for object in snap.range(&format!("{resource}/{}/", quota.text("metadata.namespace"))) {
-        let object = object.tree();
-        if quota::covers(quota, resource, &object) {
-            add(&mut used, &quota::use_of(resource, &object, &lookup, snap.now()));
+        while known.next_if(|gone| gone.key < *object.key()).is_some() {}
+        let unchanged = known.next_if(|it| it.revision == Some(object.revision()) && it.key == *object.key());
+        let mut counted = unchanged.unwrap_or_else(|| count_one(snap, quota, object));
+        if let Some(last) = all.last().filter(|last| !Arc::ptr_eq(&last.usage, &counted.usage))
+            && last.usage == counted.usage
+        {
+            counted.usage = last.usage.clone();
         }
+        all.push(counted);
     }
-    used
+    all
+}
+
+fn count_one(snap: &Snapshot, quota: &Tree, object: &ObjectRef) -> Counted {
+    let resource = object.key().resource();
+    let tree = object.tree();
+    let lookup = |key: &Key| snap.object(key).map(|object| object.tree());
+    let is_covered = quota::covers(quota, resource, &tree);
+    let usage = if is_covered { quota::use_of(resource, &tree, &lookup, snap.now()) } else { Sum::new() };
+
+    // A terminating pod stops counting at its deadline, and a ResourceClaim depends on other objects.
+    let is_stable = !object.meta().is_deleting() && resource != ResourceClaim::RESOURCE;
+    Counted { key: object.key().clone(), revision: is_stable.then(|| object.revision()), usage: Arc::new(usage) }
+}
+
+/// Multiplies by doubling.
+fn add_times(sum: &mut Sum, each: &Sum, mut times: usize) {
+    let mut power = each.clone();
+    loop {
+        if times % 2 == 1 {
+            add(sum, &power);
+        }
+        times /= 2;
+        if times == 0 {
+            return;
+        }
+        power.values_mut().for_each(|amount| *amount = *amount + *amount);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::check;
+    use crate::testing::{check, situation, snapshot};
     use expect_test::expect;
 
     #[test]
@@ -133,5 +208,41 @@ mod tests {
                 status resourcequota/q hard={"count/configmaps":"9","pods":"5"} used={"count/configmaps":"1","pods":"1"}
             "#]],
         );
+    }
+
+    #[test]
+    fn remembered_usage_follows_pods_and_scopes() {
+        let pod = |name: &str, cpu: &str| {
+            format!(r#"pod {name} spec.containers=[{{"name":"c","resources":{{"requests":{{"cpu":"{cpu}"}}}}}}]"#)
+        };
+        let mut plan = Plan::default();
+        let mut assert_used = |scopes: &str, pods: &[String], expected: &str| {
+            let quota = format!(r#"resourcequota q spec.hard={{"cpu":"9"}} spec.scopes=[{scopes}]"#);
+            plan.steps.clear();
+            reconcile(
+                &snapshot(&format!("{quota}\n{}", pods.join("\n"))),
+                &RESOURCE_QUOTA.key("default", "q"),
+                &mut plan,
+            );
+            assert!(plan.to_string().contains(&format!(r#"used={{"cpu":"{expected}"}}"#)), "{plan}");
+        };
+
+        // An object's revision is its line.
+        let [a, b, c, d, e] = ["a", "b", "c", "d", "e"].map(|name| pod(name, "100m"));
+        assert_used("", &[a.clone(), b, c.clone(), d, e], "500m");
+        let pods = [a, pod("f", "1"), c, pod("b", "2")];
+        assert_used("", &pods, "3200m");
+        assert_used(r#""Terminating""#, &pods, "0");
+    }
+
+    #[test]
+    fn a_pod_wakes_the_quota_only_if_its_usage_or_scope_changes() {
+        let snap = snapshot("resourcequota q");
+        let wakes = |marks: &str| {
+            let [before, after] = ["", marks].map(|marks| situation(&format!("pod a {marks}")).pop());
+            !quotas_nearby(&snap, &Change { before, after }).is_empty()
+        };
+        assert!(!wakes("ready annotations=a:b"));
+        assert!(wakes("phase=Failed") && wakes("deleting") && wakes("spec.activeDeadlineSeconds=5"));
     }
 }

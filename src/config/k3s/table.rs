@@ -30,6 +30,9 @@ const ADDRESSES: Rule = Ignored("use --node-ip and --node-external-ip");
 const CONTROLLERS: Rule = Arguments(&[
     "cluster-cidr",
     "large-cluster-size-threshold",
+    "node-cidr-mask-size",
+    "node-cidr-mask-size-ipv4",
+    "node-cidr-mask-size-ipv6",
     "node-eviction-rate",
     "secondary-node-eviction-rate",
     "terminated-pod-gc-threshold",

@@ -25,10 +25,11 @@ use self::round::{Round, ScaleDecision};
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::{Cache, Client, EventRecorder, ObjectView, Snapshot};
-use skiff_object::kind::{HORIZONTAL_POD_AUTOSCALER, POD};
+use skiff_object::kind::HORIZONTAL_POD_AUTOSCALER;
+use skiff_object::selector::LabelQuery;
 use skiff_object::tree::json;
-use skiff_object::view::{HorizontalPodAutoscaler, Pod};
-use skiff_object::{Body, Key, Kind, Options, Reason, Reply, Status, Tree, TreePath, User};
+use skiff_object::view::{HorizontalPodAutoscaler, LabelSelector, Pod, Requirement};
+use skiff_object::{Body, Key, Kind, Reason, Reply, Status, Tree, TreePath, User};
 
 const NAME: &str = "horizontal-pod-autoscaler";
 const PERIOD: Duration = Duration::from_secs(15);
@@ -221,22 +222,19 @@ impl Autoscaler {
         if selector.is_empty() {
             return Err(round.bad_selector("SelectorRequired", "selector is required".into()));
         }
-        // A possibly stale local read is enough, and avoids a quorum check.
-        let options = Options { label_selector: selector.into(), resource_version: "0".into(), ..Options::default() };
-        let list = match self.client.list(&POD, hpa.namespace(), options).await {
-            Ok(list) => list,
-            Err(status) if status.is(Reason::BadRequest) => {
+        let pods = match LabelQuery::parse(selector) {
+            Ok(query) => self.cache.snapshot().select::<Pod>(hpa.namespace(), &selector_of(&query)),
+            Err(status) => {
                 let error_message = "couldn't convert selector into a corresponding internal selector object";
                 return Err(round.bad_selector("InvalidSelector", format!("{error_message}: {}", status.message)));
             }
-            Err(status) => return Err(status.message),
         };
-        let pods: Vec<ObjectView<Pod>> = list.items.iter().filter_map(ObjectView::new).collect();
         let mut found = lock(&self.found);
         found.insert(hpa.key().clone(), pods.iter().map(|pod| pod.uid().to_owned()).collect());
         let is_ours = |uids: &BTreeSet<String>| pods.iter().any(|pod| uids.contains(pod.uid()));
         let steering: Vec<String> = found
-            .iter()
+            .range(HORIZONTAL_POD_AUTOSCALER.key(hpa.namespace(), "")..)
+            .take_while(|(key, _)| key.namespace() == hpa.namespace())
             .filter(|(_, uids)| is_ours(uids))
             .map(|(key, _)| format!("{{{} {}}}", key.name(), key.namespace()))
             .collect();
@@ -260,6 +258,18 @@ impl Autoscaler {
             Ok(_) => Err("unexpected response from the metrics API".into()),
             Err(status) => Err(metric::error_message(&status, &target)),
         }
+    }
+}
+
+fn selector_of(query: &LabelQuery) -> LabelSelector {
+    let requirement = |tree: &Tree| Requirement {
+        key: tree.text("key").into(),
+        operator: tree.text("operator").into(),
+        values: tree.items("values").iter().filter_map(Tree::as_str).map(str::to_owned).collect(),
+    };
+    LabelSelector {
+        match_expressions: query.as_expressions().iter().map(requirement).collect(),
+        ..LabelSelector::default()
     }
 }
 

@@ -8,11 +8,11 @@ pub mod mirror;
 mod pack;
 mod ports;
 pub mod slices;
-mod topology;
+pub(crate) mod topology;
 mod write;
 
 use skiff_client::{Change, ObjectView, Snapshot};
-use skiff_object::view::{Pod, Service};
+use skiff_object::view::{LabelSelector, Pod, Service};
 use skiff_object::{Key, StringMap};
 
 /// The label that names the managing controller.
@@ -29,17 +29,17 @@ fn services_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key> {
     {
         return Vec::new();
     }
-    let services = snap.list::<Service>(namespace).into_iter();
-    services
-        .filter(|service| change.states().any(|pod| selects(service, &pod.meta().labels)))
-        .map(|service| service.key().clone())
-        .collect()
+    let selecting = |labels| {
+        snap.maybe_selecting::<Service>(namespace, labels).into_iter().filter(move |service| selects(service, labels))
+    };
+    change.states().flat_map(|pod| selecting(&pod.meta().labels)).map(|service| service.key().clone()).collect()
 }
 
 /// Whether a change of a pod can change any endpoint.
 fn matters(before: &Option<ObjectView<Pod>>, after: &Option<ObjectView<Pod>>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
-    before.meta().labels != after.meta().labels
+    before.uid() != after.uid()
+        || before.meta().labels != after.meta().labels
         || before.is_deleting() != after.is_deleting()
         || before.is_ready() != after.is_ready()
         || before.is_terminal() != after.is_terminal()
@@ -54,7 +54,8 @@ fn selects(service: &Service, labels: &StringMap) -> bool {
 
 /// The selected pods that have an IP and have not terminated.
 fn pods_of(snap: &Snapshot, service: &ObjectView<Service>, terminating_too: bool) -> Vec<ObjectView<Pod>> {
-    let mut pods = snap.list::<Pod>(service.namespace());
+    let Some(selector) = service.spec.selector.clone().filter(|labels| !labels.is_empty()) else { return Vec::new() };
+    let mut pods = snap.select::<Pod>(service.namespace(), &LabelSelector::of(selector));
     pods.retain(|pod| {
         !pod.is_terminal()
             && !pod.status.pod_ips.is_empty()

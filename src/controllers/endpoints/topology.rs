@@ -5,16 +5,31 @@
 use std::collections::BTreeMap;
 
 use super::ZONE;
-use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_client::{Change, Indexer, ObjectView, Snapshot};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Service};
-use skiff_object::{Key, ObjectRef, Quantity, Tree, TreePath};
+use skiff_object::{Key, ObjectRef, Quantity, Tree, TreePath, View};
 
 /// In order of precedence.
 const ANNOTATIONS: [&str; 2] = ["service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"];
 const CONTROL_PLANE_LABELS: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 /// Maximum load of an endpoint, relative to an even distribution.
 const LOAD_PERCENT_MAX: u128 = 120;
+
+/// The Services that ask for hints, under the empty value.
+pub static ENABLED: Indexer = Indexer {
+    resource: Service::RESOURCE,
+    values: |service| ObjectView::new(service).filter(is_enabled).map(|_| String::new()).into_iter().collect(),
+};
+
+/// Nodes by their [`capacity`], as `zone/millicores`.
+pub static CAPACITY: Indexer = Indexer {
+    resource: Node::RESOURCE,
+    values: |node| {
+        let capacity = ObjectView::new(node).and_then(|node| capacity(&node));
+        capacity.map(|(zone, millis)| format!("{zone}/{millis}")).into_iter().collect()
+    },
+};
 
 /// Why a Service gets no hints.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +54,7 @@ pub fn services_of_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
     if of(change.before.as_ref()) == of(change.after.as_ref()) {
         return Vec::new();
     }
-    snap.list::<Service>("").into_iter().filter(is_enabled).map(|service| service.key().clone()).collect()
+    snap.index(&ENABLED).keys("").cloned().collect()
 }
 
 /// Sets `hints.forZones` on all ready endpoints of one address family, or on none.
@@ -64,11 +79,11 @@ fn capacity(node: &ObjectView<Node>) -> Option<(String, u128)> {
 
 fn cpu_by_zone(snap: &Snapshot) -> Result<BTreeMap<String, u128>, NoHints> {
     let mut zones = BTreeMap::<String, u128>::new();
-    for (zone, millis) in snap.list::<Node>("").iter().filter_map(capacity) {
-        if zone.is_empty() || millis == 0 {
-            return Err(NoHints::IncompleteNode);
-        }
-        *zones.entry(zone).or_default() += millis;
+    for (capacity, nodes) in snap.index(&CAPACITY).values("") {
+        let parsed = capacity.rsplit_once('/').and_then(|(zone, millis)| Some((zone, millis.parse::<u128>().ok()?)));
+        let (zone, millis) =
+            parsed.filter(|(zone, millis)| !zone.is_empty() && *millis > 0).ok_or(NoHints::IncompleteNode)?;
+        *zones.entry(zone.to_owned()).or_default() += millis * nodes as u128;
     }
     if zones.len() < 2 { Err(NoHints::SingleZone) } else { Ok(zones) }
 }

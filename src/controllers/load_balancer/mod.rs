@@ -14,12 +14,12 @@ use self::nodes::NodeAllocator;
 use self::pools::{PoolAllocator, PoolRange};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition};
-use skiff_client::{Change, EventType, ObjectView, Snapshot};
+use skiff_client::{Change, EventType, Indexer, ObjectView, Snapshot};
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, POD, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::servicelb::{self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OTHER_CONTROLLER};
 use skiff_object::view::{Node, Pod, Service};
-use skiff_object::{Key, ObjectRef, Tree, TreePath};
+use skiff_object::{Key, ObjectRef, Tree, TreePath, View};
 
 pub static CONTROLLER: Controller = Controller {
     name: "service-controller",
@@ -32,6 +32,12 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&POD, on_pod),
     ],
     reconcile,
+};
+
+/// The Services that this controller has to look at, under the empty value.
+pub(crate) static RELEVANT: Indexer = Indexer {
+    resource: Service::RESOURCE,
+    values: |service| is_relevant(&service.view::<Service>()).then(String::new).into_iter().collect(),
 };
 
 #[derive(Clone, Debug, Default)]
@@ -89,8 +95,8 @@ fn is_foreign(service: &Service) -> bool {
 }
 
 fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
-    let mut services = snap.list::<Service>("");
-    services.retain(|service| is_relevant(service));
+    let mut services: Vec<ObjectView<Service>> =
+        snap.index(&RELEVANT).keys("").filter_map(|key| snap.get(key)).collect();
     // A Service keeps its ports; among the others, the oldest is first.
     services.sort_by_cached_key(|service| {
         let has_ports = matches!(servicelb::state(service), Some(NODE_ADDRESSES | nodes::NO_READY_NODE));

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use super::{Pending, family};
 use skiff_client::{ObjectView, Snapshot};
-use skiff_object::view::{EndpointSlice, Node, Pod, Service, servicelb};
+use skiff_object::view::{Node, Pod, Service, servicelb};
 
 pub const NO_READY_NODE: &str = "NoReadyNode";
 /// If any node has this label, only nodes where it is `true` are used.
@@ -85,9 +85,8 @@ impl<'a> NodeAllocator<'a> {
         nodes.retain(|node| node.is_ready);
         let is_local = service.spec.external_traffic_policy == "Local";
         if is_local {
-            let slices = snap.list::<EndpointSlice>(service.namespace());
-            let own = slices.iter().filter(|it| it.meta().label(servicelb::SERVICE_LABEL) == Some(service.name()));
-            let serving: BTreeSet<&str> = own.flat_map(|slice| servicelb::ready_nodes(slice)).collect();
+            let slices = snap.slices_of_service(service.namespace(), service.name());
+            let serving: BTreeSet<&str> = slices.iter().flat_map(|slice| servicelb::ready_nodes(slice)).collect();
             nodes.retain(|node| serving.contains(node.name.as_str()));
         }
         let mut ips = Vec::new();

@@ -20,7 +20,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "node-controller",
     component: "node-controller",
     kind: Some(&NODE),
-    woken_by: &[Wake::By(&LEASE, node_of_new_lease), Wake::By(&NODE, failed_nodes_if_a_zone_changed)],
+    woken_by: &[Wake::By(&LEASE, node_of_new_lease), Wake::By(&NODE, zones::affected_nodes)],
     reconcile,
 };
 
@@ -42,18 +42,6 @@ fn node_of_new_lease(_: &Snapshot, change: &Change) -> Vec<Key> {
     let appeared = change.before.is_none() != change.after.is_none();
     let lease = change.latest().filter(|lease| appeared && lease.key().namespace() == LEASES);
     lease.map(|lease| NODE.key("", lease.key().name())).into_iter().collect()
-}
-
-/// Whether pods may be evicted depends on all nodes together.
-fn failed_nodes_if_a_zone_changed(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let read = |node: &Option<_>| {
-        let node = node.as_ref().and_then(ObjectView::<Node>::new)?;
-        Some((node.is_ready(), zones::counts(&node), zones::zone(&node).map(str::to_owned)))
-    };
-    if read(&change.before) == read(&change.after) {
-        return Vec::new();
-    }
-    snap.list::<Node>("").iter().filter(|node| zones::has_failed(node)).map(|node| node.key().clone()).collect()
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
@@ -120,6 +108,16 @@ fn write_taints_and_labels(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut 
         plan.again_after(delay);
     }
     let wanted = taints::wanted(node, eviction == Eviction::Now, snap.now());
+    let meta = node.meta();
+    let outdated = |(from, to): &(&str, &'static str)| {
+        Some((*to, meta.label(from).filter(|value| meta.label(to) != Some(value))?))
+    };
+    let labels: Vec<(&str, &str)> = REPEATED_LABELS.iter().filter_map(outdated).collect();
+
+    // The timer of every healthy node leads here, and an update begins with parsing the whole node.
+    if wanted == node.spec.taints && labels.is_empty() {
+        return;
+    }
     plan.update(node, |object| {
         if wanted != node.spec.taints {
             object.unset("spec.taints");
@@ -127,10 +125,8 @@ fn write_taints_and_labels(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut 
                 object.set("spec.taints", Tree::Array(wanted.iter().map(taints::to_tree).collect()));
             }
         }
-        for (from, to) in REPEATED_LABELS {
-            if let Some(value) = node.meta().label(from).filter(|value| node.meta().label(to) != Some(value)) {
-                object["metadata"]["labels"][*to] = value.into();
-            }
+        for (name, value) in labels {
+            object["metadata"]["labels"][name] = value.into();
         }
     });
 }

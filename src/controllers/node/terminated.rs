@@ -6,10 +6,10 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use skiff_base::backoff::Backoff;
-use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_client::{Change, Indexer, ObjectView, Snapshot};
 use skiff_object::kind::POD;
 use skiff_object::view::Pod;
-use skiff_object::{Key, Revision};
+use skiff_object::{Key, Revision, View};
 
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::replacement;
@@ -22,7 +22,13 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// A pass reads all pods, so the pods that end within this time share one.
+/// The terminated pods that are not being deleted, under the empty value.
+pub(crate) static COLLECTABLE: Indexer = Indexer {
+    resource: Pod::RESOURCE,
+    values: |pod| ObjectView::new(pod).filter(is_collectable).map(|_| String::new()).into_iter().collect(),
+};
+
+/// A pass reads all terminated pods, so the pods that end within this time share one.
 const PERIOD: Duration = Duration::from_secs(20);
 const PASS: &str = "pass";
 
@@ -44,12 +50,12 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
     }
     plan.attempts.record(PASS, Revision::ZERO, snap.now());
 
-    let mut pods = snap.list::<Pod>("");
-    if pods.len() <= threshold {
+    let index = snap.index(&COLLECTABLE);
+    let excess = index.count("").saturating_sub(threshold);
+    if excess == 0 {
         return;
     }
-    pods.retain(|pod| is_collectable(&pod.unread()));
-    let excess = pods.len().saturating_sub(threshold);
+    let mut pods: Vec<ObjectView<Pod>> = index.keys("").filter_map(|key| snap.get(key)).collect();
 
     // Deleting the pod that a workload's back-off waits on would end the back-off.
     pods.retain(|pod| {

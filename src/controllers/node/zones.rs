@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use super::taints;
-use skiff_client::{ObjectView, Snapshot};
+use skiff_client::{Change, Index, Indexer, ObjectView, Snapshot};
 use skiff_object::view::{AUTONOMOUS_LABEL, Node};
+use skiff_object::{Key, ObjectRef, Timestamp, View};
 
 /// Nodes with this label do not count for the health of their zone.
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-disruption";
@@ -15,6 +16,15 @@ const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-disruption";
 const UNHEALTHY_NODES_MIN: usize = 3;
 /// Slower rates count as zero.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+/// Nodes by their part in the health of their zone. The values, with times that sort as text:
+///
+/// - [`READY`], `member/ZONE` and `unready/ZONE` for nodes that count
+/// - [`TAINTED`] and `tainted/ZONE/TIME` for nodes with the taint
+/// - `waits/ZONE` and `waiting/ZONE/TIME` for failed nodes without it
+pub(crate) static HEALTH: Indexer = Indexer { resource: Node::RESOURCE, values: health };
+const READY: &str = "ready";
+const TAINTED: &str = "tainted";
 
 /// Rates are in nodes per second and zone.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -48,42 +58,92 @@ pub fn eviction(snap: &Snapshot, node: &ObjectView<Node>, rates: &EvictionRates)
     if !has_failed(node) {
         return Eviction::No;
     }
-    let mut nodes = snap.list::<Node>("");
-    if !nodes.iter().any(|other| counts(other) && other.is_ready()) {
+    let index = snap.index(&HEALTH);
+    if index.count(READY) == 0 {
         return Eviction::No;
     }
     if taints::evicting(node).is_some() {
         return Eviction::Now;
     }
-    nodes.retain(|other| zone(other) == zone(node));
-    let interval = Duration::try_from_secs_f64(rate(&nodes, rates).recip()).ok();
+
+    let zone = zone(node);
+    let interval = Duration::try_from_secs_f64(rate(&index, &zone, rates).recip()).ok();
     let Some(interval) = interval.filter(|interval| *interval <= INTERVAL_MAX) else { return Eviction::No };
-    let tainted = nodes.iter().filter_map(|other| taints::evicting(other)?.time_added);
-    let next = tainted.filter(|time| *time <= snap.now()).max().map(|last| last + interval);
-    let waiting = nodes.iter().filter(|other| has_failed(other) && taints::evicting(other).is_none());
-    let first = waiting.min_by_key(|other| other.condition("Ready").and_then(|ready| ready.last_transition_time));
+    let next = last_tainted(&index, &zone, snap.now()).map(|last| last + interval);
     match next.filter(|next| *next > snap.now()) {
         Some(next) => Eviction::After(next.since(snap.now())),
-        None if first.is_some_and(|first| first.name() == node.name()) => Eviction::Now,
+        None if first_waiting(&index, &zone).as_ref() == Some(node.key()) => Eviction::Now,
         None => Eviction::After(interval),
     }
 }
 
-/// Region and zone.
-pub fn zone(node: &ObjectView<Node>) -> [&str; 2] {
+/// The nodes whose eviction a change of another node can start or stop. In each zone only the first can be next.
+pub fn affected_nodes(snap: &Snapshot, change: &Change) -> Vec<Key> {
+    if change.before.as_ref().map(health) == change.after.as_ref().map(health) {
+        return Vec::new();
+    }
+    let index = snap.index(&HEALTH);
+    if index.count(READY) == 0 {
+        return index.keys(TAINTED).cloned().collect();
+    }
+    let zones = index.values("waits/").filter_map(|(value, _)| value.strip_prefix("waits/"));
+    zones.filter_map(|zone| first_waiting(&index, zone)).collect()
+}
+
+fn health(node: &ObjectRef) -> Vec<String> {
+    let Some(node) = ObjectView::<Node>::new(node) else { return Vec::new() };
+    let zone = zone(&node);
+    let mut values = Vec::new();
+    if counts(&node) {
+        values.push(format!("member/{zone}"));
+        values.push(if node.is_ready() { READY.into() } else { format!("unready/{zone}") });
+    }
+
+    if let Some(taint) = taints::evicting(&node) {
+        values.push(TAINTED.into());
+        values.extend(taint.time_added.map(|time| format!("tainted/{zone}/{}", sortable(time))));
+    } else if has_failed(&node) {
+        let since = node.condition("Ready").and_then(|ready| ready.last_transition_time);
+        values.push(format!("waits/{zone}"));
+        values.push(format!("waiting/{zone}/{}", sortable(since.unwrap_or(Timestamp::UNIX_EPOCH))));
+    }
+    values
+}
+
+fn sortable(time: Timestamp) -> String {
+    format!("{:024}", time.as_nanos().max(0))
+}
+
+/// Ignores taints from the future.
+fn last_tainted(index: &Index, zone: &str, now: Timestamp) -> Option<Timestamp> {
+    let prefix = format!("tainted/{zone}/");
+    let last = index.value_up_to(&format!("{prefix}{}", sortable(now)))?;
+    last.strip_prefix(&prefix)?.parse().ok().map(Timestamp::from_nanos)
+}
+
+/// The node that has waited longest for its taint.
+fn first_waiting(index: &Index, zone: &str) -> Option<Key> {
+    let prefix = format!("waiting/{zone}/");
+    let (value, _) = index.values(&prefix).next()?;
+    index.keys(value).next().cloned()
+}
+
+/// `region/zone`. Label values have no slashes.
+fn zone(node: &ObjectView<Node>) -> String {
     [
         ["failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"],
         ["failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"],
     ]
     .map(|labels| labels.iter().find_map(|label| node.meta().label(label)).unwrap_or_default())
+    .join("/")
 }
 
 /// Whether the node counts for the health of its zone.
-pub fn counts(node: &ObjectView<Node>) -> bool {
+fn counts(node: &ObjectView<Node>) -> bool {
     node.meta().label(EXCLUDE_LABEL).is_none() && !is_on_its_own(node)
 }
 
-pub fn has_failed(node: &ObjectView<Node>) -> bool {
+fn has_failed(node: &ObjectView<Node>) -> bool {
     let is_unready = node.condition("Ready").is_some_and(|ready| matches!(ready.status.as_str(), "False" | "Unknown"));
     is_unready && !is_on_its_own(node)
 }
@@ -95,9 +155,9 @@ fn is_on_its_own(node: &ObjectView<Node>) -> bool {
 }
 
 /// A zone that failed completely has the normal rate: its pods should move to the others.
-fn rate(zone: &[ObjectView<Node>], rates: &EvictionRates) -> f64 {
-    let all = zone.iter().filter(|node| counts(node)).count();
-    let unready = zone.iter().filter(|node| counts(node) && !node.is_ready()).count();
+fn rate(index: &Index, zone: &str, rates: &EvictionRates) -> f64 {
+    let all = index.count(&format!("member/{zone}"));
+    let unready = index.count(&format!("unready/{zone}"));
     match (UNHEALTHY_NODES_MIN..all).contains(&unready) && unready as f64 / all as f64 >= rates.unhealthy_fraction {
         false => rates.normal,
         true if all > rates.large_zone_nodes => rates.secondary,
@@ -166,5 +226,27 @@ mod tests {
     fn a_failed_zone_is_evacuated_unless_all_have_failed() {
         check("r tfff", after(6));
         check("f ffft", Eviction::No);
+    }
+
+    #[test]
+    fn a_failure_wakes_the_next_node_of_each_zone_or_all_tainted_ones() {
+        let failed = r#"status.conditions=[{"type":"Ready","status":"Unknown"}]"#;
+        let nodes = format!(
+            r#"
+            node a1 {failed} spec.taints=[{{"key":"node.kubernetes.io/unreachable","effect":"NoExecute"}}]
+            node a2 {failed}
+            node a3 {failed}
+            node b1 {failed} labels=topology.kubernetes.io/zone:b
+            "#
+        );
+        let woken = |text: &str, existed: bool| {
+            let snap = snapshot(text);
+            let after = snap.object(&Key::of("nodes", "", "a3")).cloned();
+            let change = Change { before: after.clone().filter(|_| existed), after };
+            affected_nodes(&snap, &change).iter().map(Key::name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(woken(&format!("{nodes} node well ready"), false), "a2 b1");
+        assert_eq!(woken(&format!("{nodes} node well ready"), true), "");
+        assert_eq!(woken(&nodes, false), "a1");
     }
 }

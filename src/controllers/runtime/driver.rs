@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use super::attempts::Attempts;
 use super::execute::{Expectation, Outcome, execute};
 use super::metrics::{QueueMetrics, RETRIES, WORK};
-use super::plan::{Failure, Plan};
+use super::plan::{Failure, Memo, Plan};
 use super::{Controller, Settings, Wake};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
@@ -26,6 +26,14 @@ const PARALLEL_KEYS_MAX: usize = 32;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(120));
 /// How long to wait for a commit to show up in the snapshot: only a broken watch takes longer.
 const HOLD_MAX: Duration = Duration::from_secs(10);
+/// A key whose reconcile took this long, such as a DaemonSet on thousands of nodes, collects its changes for a while.
+const SLOW_RECONCILE: Duration = Duration::from_millis(2);
+/// Such a key runs once in this many times its duration, and so takes a tenth of a core.
+const SLOW_PERIOD_FACTOR: u32 = 10;
+const SLOW_PERIOD_MAX: Duration = Duration::from_secs(1);
+/// Timers of at least this length are rounded up to [`TIMER_STEP`], so that those of all nodes share few wake-ups.
+const LONG_TIMER: Duration = Duration::from_secs(10);
+const TIMER_STEP: Duration = Duration::from_millis(250);
 
 /// Starts `controllers` in tasks of `scope`; they stop with it.
 pub fn start(
@@ -36,6 +44,8 @@ pub fn start(
     settings: Settings,
     controllers: &[&'static Controller],
 ) {
+    crate::INDEXERS.iter().for_each(|indexer| cache.add_indexer(indexer));
+
     let settings = Arc::new(settings);
     for controller in controllers {
         let driver = Arc::new(Driver {
@@ -72,17 +82,37 @@ struct ReconcileResult {
     key: Key,
     again_after: Option<Duration>,
     failure: Option<Failure>,
+    carried: Carried,
+}
+
+/// What one plan for a key passes to the next.
+#[derive(Default)]
+struct Carried {
     attempts: Attempts,
+    memo: Option<Memo>,
+}
+
+/// The minimum time from the start of a reconcile that computed for `took` to the start of the next.
+fn period_min(took: Duration) -> Duration {
+    if took < SLOW_RECONCILE { Duration::ZERO } else { (took * SLOW_PERIOD_FACTOR).min(SLOW_PERIOD_MAX) }
+}
+
+fn due_at(now: Duration, delay: Duration) -> Duration {
+    let exact = now + delay;
+    if delay < LONG_TIMER {
+        return exact;
+    }
+    Duration::new(exact.as_secs(), exact.subsec_nanos().next_multiple_of(TIMER_STEP.subsec_nanos()))
 }
 
 impl Driver {
     async fn run(&self) -> Result<(), Infallible> {
         self.cache.synced().await;
-        let mut changes = self.subscribe();
+        let mut changes = self.subscribe().without_heartbeats();
         let mut queue = WorkQueue::default();
         let mut metrics = QueueMetrics::new(self.controller.name);
         let mut failures: HashMap<Key, (u32, Failure)> = HashMap::new();
-        let mut attempts: HashMap<Key, Attempts> = HashMap::new();
+        let mut carried: HashMap<Key, Carried> = HashMap::new();
         let mut running = FuturesUnordered::new();
         loop {
             // With many objects this loop is always ready, so yield to other tasks.
@@ -92,8 +122,8 @@ impl Driver {
                 let Some(key) = queue.pop(now) else { break };
                 metrics.popped(queue.len(), now);
                 let failure = failures.get(&key).map(|(_, failure)| failure.clone());
-                let attempts = attempts.remove(&key).unwrap_or_default();
-                running.push(self.turn(key, failure, attempts));
+                let carried = carried.remove(&key).unwrap_or_default();
+                running.push(self.turn(key, failure, carried));
             }
             metrics.set_len(queue.len(), now);
             let timer = queue.next_timer().map(|at| at.saturating_sub(now));
@@ -108,11 +138,11 @@ impl Driver {
                 Some(turn) = running.next() => {
                     let now = self.cache.elapsed();
                     queue.done(&turn.key);
-                    if !turn.attempts.is_empty() {
-                        attempts.insert(turn.key.clone(), turn.attempts);
+                    if !turn.carried.attempts.is_empty() || turn.carried.memo.is_some() {
+                        carried.insert(turn.key.clone(), turn.carried);
                     }
                     if let Some(delay) = turn.again_after {
-                        queue.add_at(turn.key.clone(), now + delay);
+                        queue.add_at(turn.key.clone(), due_at(now, delay));
                     }
                     match turn.failure {
                         None => drop(failures.remove(&turn.key)),
@@ -171,32 +201,31 @@ impl Driver {
     }
 
     /// Does nothing for an object that has crashed this controller.
-    async fn turn(&self, key: Key, failure: Option<Failure>, attempts: Attempts) -> ReconcileResult {
+    async fn turn(&self, key: Key, failure: Option<Failure>, carried: Carried) -> ReconcileResult {
         let object = self.cache.snapshot().object(&key).cloned();
-        let reconciling = pin!(self.reconcile(key.clone(), failure, attempts));
+        let reconciling = pin!(self.reconcile(key.clone(), failure, carried));
         let result = quarantine::guard(self.controller.name, || object.clone(), reconciling).await;
-        result.unwrap_or_else(|| ReconcileResult {
-            key,
-            again_after: None,
-            failure: None,
-            attempts: Attempts::default(),
-        })
+        result.unwrap_or_else(|| ReconcileResult { key, again_after: None, failure: None, carried: Carried::default() })
     }
 
-    async fn reconcile(&self, key: Key, failure: Option<Failure>, attempts: Attempts) -> ReconcileResult {
-        let _timer = WORK.timer(&[self.controller.name]);
+    async fn reconcile(&self, key: Key, failure: Option<Failure>, carried: Carried) -> ReconcileResult {
+        let timer = WORK.timer(&[self.controller.name]);
+        let started = self.cache.elapsed();
         let snap = self.cache.snapshot();
         let mut plan = Plan::new(self.settings.clone(), failure);
         // The attempts of a deleted object would never be looked at again, and so never expire.
         if self.controller.kind.is_none() || snap.object(&key).is_some() {
-            plan.attempts = attempts;
+            plan.attempts = carried.attempts;
+            plan.memo = carried.memo;
             plan.attempts.expire(snap.now());
         }
         let reconciled = catch_unwind(AssertUnwindSafe(|| (self.controller.reconcile)(&snap, &key, &mut plan)));
+        let took = self.cache.elapsed().saturating_sub(started);
+        let carried = Carried { attempts: std::mem::take(&mut plan.attempts), memo: plan.memo.take() };
         if reconciled.is_err() {
             tracing::error!(controller = self.controller.name, %key, "reconcile panicked; this is a bug worth reporting");
             let failure = Some(Failure::new("reconcile", Reason::InternalError, "reconcile panicked"));
-            return ReconcileResult { key, again_after: None, failure, attempts: plan.attempts };
+            return ReconcileResult { key, again_after: None, failure, carried };
         }
         drop(snap);
         if !plan.steps.is_empty() {
@@ -211,7 +240,13 @@ impl Driver {
         if tokio::time::timeout(HOLD_MAX, self.hold(held)).await.is_err() {
             tracing::warn!(controller = self.controller.name, %key, "timed out waiting for the cache to observe own writes");
         }
-        ReconcileResult { key, again_after, failure, attempts: plan.attempts }
+        drop(timer);
+
+        let pause = (started + period_min(took)).saturating_sub(self.cache.elapsed());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        ReconcileResult { key, again_after: again_after.map(|delay| delay.saturating_sub(pause)), failure, carried }
     }
 
     /// Logs a failure. Conflicts are expected: the next attempt sees the other write.
@@ -238,5 +273,22 @@ impl Driver {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_slow_keys_are_paced_and_by_at_most_a_second() {
+        let periods = [1, 5, 400].map(|took| period_min(Duration::from_millis(took)).as_millis());
+        assert_eq!(periods, [0, 50, 1_000]);
+    }
+
+    #[test]
+    fn long_timers_are_rounded_up_and_short_ones_are_exact() {
+        let due = |delay| due_at(Duration::from_millis(10), Duration::from_millis(delay)).as_millis();
+        assert_eq!([100, 40_100, 40_240, 40_900].map(due), [110, 40_250, 40_250, 41_000]);
     }
 }

@@ -49,6 +49,7 @@ pub enum Wake {
 pub struct Settings {
     /// Pod CIDRs, one per IP family. Empty if node CIDRs are allocated externally.
     pub cluster_cidrs: Vec<ipnet::IpNet>,
+    pub node_mask_sizes: super::node::ipam::MaskSizes,
     /// The certificates that clients in the cluster should trust, in PEM.
     pub root_ca: String,
     /// Signs CSRs and tokens. `None` disables signing.

@@ -1,5 +1,6 @@
 //! Plans: the API operations that a reconciler requests.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,13 @@ pub struct Plan {
     pub again_after: Option<Duration>,
     /// As the last plan for this key left them.
     pub attempts: Attempts,
+    pub(crate) memo: Option<Memo>,
     settings: Arc<Settings>,
     failure: Option<Failure>,
 }
+
+/// What a reconciler has computed and need not compute again.
+pub(crate) type Memo = Box<dyn Any + Send + Sync>;
 
 pub enum Step {
     Create {
@@ -151,6 +156,16 @@ impl Plan {
     /// Why the last attempt at this key ended early, if it did.
     pub fn failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
+    }
+
+    /// What the last plan for this key kept. It can be lost at any time, so it may save work but decide nothing.
+    pub(crate) fn take_memo<T: Any + Default>(&mut self) -> T {
+        self.memo.take().and_then(|memo| memo.downcast().ok()).map(|memo: Box<T>| *memo).unwrap_or_default()
+    }
+
+    /// Passes `memo` to the next plan for this key.
+    pub(crate) fn keep_memo(&mut self, memo: impl Any + Send + Sync) {
+        self.memo = Some(Box::new(memo));
     }
 
     pub fn create(&mut self, kind: &Kind, object: Tree) {

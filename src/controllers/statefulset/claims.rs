@@ -30,16 +30,22 @@ pub fn from_templates(set: &ObjectView<StatefulSet>, ordinal: i64) -> Vec<Tree> 
     claims.collect()
 }
 
+/// The names of a pod's claims, without the ordinal.
+pub fn prefixes(set: &ObjectView<StatefulSet>) -> Vec<String> {
+    let templates = set.spec.volume_claim_templates.iter();
+    templates.map(|template| format!("{}-{}", template.tree().text("metadata.name"), set.name())).collect()
+}
+
 /// The sets whose existing or future pods use the changed claim.
 pub fn users(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let Some(claim) = change.latest().map(|object| object.key()) else { return Vec::new() };
-    let uses = |set: &ObjectView<StatefulSet>| {
-        set.spec.volume_claim_templates.iter().any(|template| {
-            let prefix = format!("{}-{}", template.tree().text("metadata.name"), set.name());
-            ordinal(&prefix, claim.name()).is_some()
-        })
-    };
-    snap.list::<StatefulSet>(claim.namespace()).iter().filter(|set| uses(set)).map(|set| set.key().clone()).collect()
+    let Some((prefix, _)) = claim.name().rsplit_once('-') else { return Vec::new() };
+
+    // The name is `template-set-ordinal`, and both names may have dashes.
+    let names = prefix.match_indices('-').map(|(at, _)| &prefix[at + 1..]);
+    let sets = names.filter_map(|name| snap.find::<StatefulSet>(claim.namespace(), name));
+    let uses = |set: &ObjectView<StatefulSet>| prefixes(set).iter().any(|it| ordinal(it, claim.name()).is_some());
+    sets.filter(uses).map(|set| set.key().clone()).collect()
 }
 
 /// Whether a claim waits for the garbage collector: it belongs to an earlier pod of the same name.

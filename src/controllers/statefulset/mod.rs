@@ -57,6 +57,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         pods.iter().enumerate().filter_map(|(at, pod)| Some((pods::ordinal(set.name(), pod.name())?, at))).collect();
     let state = State {
         positions,
+        claim_prefixes: claims::prefixes(&set),
         current: current.unwrap_or_else(|| update.clone()),
         update,
         set: &set,
@@ -87,6 +88,7 @@ struct State<'a> {
     pods: Vec<ObjectView<Pod>>,
     /// Positions in `pods` by ordinal.
     positions: HashMap<i64, usize>,
+    claim_prefixes: Vec<String>,
     current: String,
     update: String,
     /// The revision collision count.
@@ -221,8 +223,8 @@ impl State<'_> {
 
     /// The existing claims of a pod, from the set's templates.
     fn claims_of(&self, ordinal: i64) -> impl Iterator<Item = ObjectView<PersistentVolumeClaim>> {
-        let claims = claims::from_templates(self.set, ordinal).into_iter();
-        claims.filter_map(|claim| self.snap.find(self.set.namespace(), claim.text("metadata.name")))
+        let names = self.claim_prefixes.iter().map(move |prefix| format!("{prefix}-{ordinal}"));
+        names.filter_map(|name| self.snap.find(self.set.namespace(), &name))
     }
 
     fn has_stale_claim(&self, ordinal: i64) -> bool {
@@ -320,6 +322,11 @@ impl State<'_> {
 
     /// Creates the claims that a pod lacks. One that is being deleted cannot be used, nor created before it is gone.
     fn create_claims(&self, ordinal: i64, plan: &mut Plan) -> Option<ObjectView<PersistentVolumeClaim>> {
+        // Asked for every pending pod. Building its claims costs far more than finding them.
+        if self.claims_of(ordinal).filter(|claim| !claim.is_deleting()).count() == self.claim_prefixes.len() {
+            return None;
+        }
+
         let mut leaving = None;
         for claim in claims::from_templates(self.set, ordinal) {
             match self.snap.find::<PersistentVolumeClaim>(self.set.namespace(), claim.text("metadata.name")) {
@@ -564,5 +571,19 @@ mod tests {
                 status statefulset/db availableReplicas=0 collisionCount=0 currentRevision=db-7dbbfb5bf8 observedGeneration=1 replicas=0 updateRevision=db-7dbbfb5bf8
             "#]],
         );
+    }
+
+    #[test]
+    fn a_claim_wakes_the_sets_whose_names_fit() {
+        let snap = crate::testing::snapshot(
+            r#"
+            sts my-db spec.volumeClaimTemplates=[{"metadata":{"name":"a-data"}}]
+            sts db spec.volumeClaimTemplates=[{"metadata":{"name":"other"}}]
+            pvc a-data-my-db-12
+            "#,
+        );
+        let claim = snap.object(&PERSISTENT_VOLUME_CLAIM.key("default", "a-data-my-db-12")).cloned();
+        let woken = claims::users(&snap, &skiff_client::Change { before: None, after: claim });
+        assert_eq!(woken, [STATEFUL_SET.key("default", "my-db")]);
     }
 }
