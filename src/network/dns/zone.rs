@@ -183,7 +183,9 @@ impl Zone {
         }
 
         let mut targets = match service.is_headless() || host.is_some() {
-            true => slices(snap, service).iter().flat_map(endpoint_targets).collect(),
+            true => {
+                snap.slices_of_service(service.namespace(), service.name()).iter().flat_map(endpoint_targets).collect()
+            }
             false => service_targets(service),
         };
         targets.retain(|target| {
@@ -303,12 +305,6 @@ fn node(snap: &Snapshot, name: &str, qtype: Lookup) -> Answer {
     let Some(node) = snap.find::<Node>("", name) else { return Answer::Elsewhere };
     let internal = node.status.addresses.iter().filter(|address| address.kind == "InternalIP");
     addresses(name, qtype, internal.filter_map(|address| address.address.parse().ok()))
-}
-
-fn slices(snap: &Snapshot, service: &ObjectView<Service>) -> Vec<ObjectView<EndpointSlice>> {
-    let mut slices = snap.list::<EndpointSlice>(service.namespace());
-    slices.retain(|slice| slice.meta().label(SERVICE_NAME_LABEL) == Some(service.name()));
-    slices
 }
 
 fn cluster_ips(service: &ObjectView<Service>) -> impl Iterator<Item = IpAddr> {

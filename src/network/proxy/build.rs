@@ -1,6 +1,8 @@
 //! Builds the Service model from a snapshot, selecting the endpoints for each kind of traffic.
+//!
+//! After the first time, only the Services that changed are read again.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -11,6 +13,8 @@ use super::model::{
 use skiff_base::nft::Family;
 use skiff_client::quarantine;
 use skiff_client::{ObjectView, Snapshot};
+use skiff_object::Key;
+use skiff_object::kind::{ENDPOINT_SLICE, SERVICE};
 use skiff_object::view::{self, EndpointHints, EndpointSlice, Named, Pod, Service, servicelb};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
@@ -22,58 +26,98 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const AFFINITY_SECS_DEFAULT: u32 = 10_800;
 
 /// What the Node object says about this node.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct Location {
     zone: String,
     ips: Vec<IpAddr>,
 }
 
-/// Builds the model of `node`, skipping the Service that its own DNS server handles. Uses only addresses of the node's
-/// family.
-pub fn model(snap: &Snapshot, node: &Node) -> Model {
-    let family = node.family();
-    // An external CNI plugin implements host ports itself.
-    let pods = node.bridge.as_ref().map(|_| snap.pods_on_node(&node.name)).unwrap_or_default();
-    let mut host_ports: Vec<HostPort> = pods.iter().flat_map(|pod| pod_host_ports(pod, family)).collect();
-    host_ports.sort_by(|a, b| (&a.pod, a.port).cmp(&(&b.pod, b.port)));
-    if !node.proxies_services {
-        return Model { host_ports, ..Model::default() };
-    }
-    let address_type = if family == Family::V4 { "IPv4" } else { "IPv6" };
-    let mut slices: HashMap<(String, String), Vec<ObjectView<EndpointSlice>>> = HashMap::new();
-    for slice in snap.list::<EndpointSlice>("") {
-        let service = slice.meta().label(SERVICE_NAME_LABEL).map(str::to_owned);
-        if [OTHER_PROXY_LABEL, HEADLESS_LABEL].iter().any(|label| slice.meta().label(label).is_some()) {
-            continue;
+/// The model of one node and IP family, without the Service that the node's own DNS server handles.
+#[derive(Default)]
+pub struct Builder {
+    pub model: Model,
+    /// `None` before the first update.
+    location: Option<Location>,
+    /// The Service whose ports have each slice's endpoints.
+    service_of_slice: HashMap<Key, Key>,
+}
+
+impl Builder {
+    /// Brings the model up to date. `changed` has the Services and slices that changed since the last call. Returns the
+    /// Services that were read again, as `namespace/name`.
+    pub fn update(&mut self, snap: &Snapshot, node: &Node, changed: &[Key]) -> Vec<String> {
+        let family = node.family();
+        // An external CNI plugin implements host ports itself.
+        let pods = node.bridge.as_ref().map(|_| snap.pods_on_node(&node.name)).unwrap_or_default();
+        self.model.host_ports = pods.iter().flat_map(|pod| pod_host_ports(pod, family)).collect();
+        self.model.host_ports.sort_by(|a, b| (&a.pod, a.port).cmp(&(&b.pod, b.port)));
+        if !node.proxies_services {
+            return Vec::new();
         }
-        if let Some(service) = service.filter(|_| slice.address_type == address_type) {
-            slices.entry((slice.namespace().to_owned(), service)).or_default().push(slice);
+
+        let location = snap.find::<view::Node>("", &node.name).map_or_else(Location::default, |own| Location {
+            zone: own.meta().label(ZONE_LABEL).unwrap_or_default().to_owned(),
+            ips: addresses(own.status.addresses.iter().map(|it| &it.address), family),
+        });
+        self.model.node_port_networks = node_port_networks(node, &location);
+
+        let mut services = BTreeSet::new();
+        if self.location.as_ref() != Some(&location) {
+            services.extend(snap.range(&SERVICE.resource().prefix()).map(|service| service.key().clone()));
         }
+        for key in changed {
+            if SERVICE.is(key.resource()) {
+                services.insert(key.clone());
+            } else if ENDPOINT_SLICE.is(key.resource()) {
+                let current = snap.object(key).and_then(|slice| slice.meta().label(SERVICE_NAME_LABEL));
+                services.extend(current.map(|name| SERVICE.key(key.namespace(), name)));
+                services.extend(self.service_of_slice.remove(key));
+            }
+        }
+
+        let names = services.iter().map(|key| self.update_service(snap, node, &location, key)).collect();
+        self.location = Some(location);
+        names
     }
-    let location = snap.find::<view::Node>("", &node.name).map_or_else(Location::default, |own| Location {
-        zone: own.meta().label(ZONE_LABEL).unwrap_or_default().to_owned(),
-        ips: addresses(own.status.addresses.iter().map(|it| &it.address), family),
-    });
-    let mut services = Vec::new();
-    let mut health = BTreeMap::new();
-    for service in snap.list::<Service>("") {
+
+    fn update_service(&mut self, snap: &Snapshot, node: &Node, location: &Location, key: &Key) -> String {
+        let name = format!("{}/{}", key.namespace(), key.name());
+        self.model.health.retain(|_, health| health.service != name);
+        let service = snap.get::<Service>(key);
+        let ports = service.map(|service| self.add_service(snap, node, location, &service)).unwrap_or_default();
+        self.model.services.splice(self.model.ports_of(&name), ports);
+        name
+    }
+
+    /// Adds the health check of a Service and returns its ports.
+    fn add_service(
+        &mut self,
+        snap: &Snapshot,
+        node: &Node,
+        location: &Location,
+        service: &ObjectView<Service>,
+    ) -> Vec<ServicePort> {
+        let family = node.family();
         let skipped =
             service.is_headless() || service.is_external_name() || service.meta().label(OTHER_PROXY_LABEL).is_some();
-        if skipped || node.cluster_dns.is_some_and(|dns| cluster_ips(&service, family).contains(&dns)) {
-            continue;
+        if skipped || node.cluster_dns.is_some_and(|dns| cluster_ips(service, family).contains(&dns)) {
+            return Vec::new();
         }
-        let Some(_working) = quarantine::enter("proxy", service.object()) else { continue };
+        let Some(_working) = quarantine::enter("proxy", service.object()) else { return Vec::new() };
 
-        let key = (service.namespace().to_owned(), service.name().to_owned());
-        let slices = slices.get(&key).map_or(&[][..], Vec::as_slice);
+        let address_type = if family == Family::V4 { "IPv4" } else { "IPv6" };
+        let mut slices = snap.slices_of_service(service.namespace(), service.name());
+        slices.retain(|slice| {
+            [OTHER_PROXY_LABEL, HEADLESS_LABEL].iter().all(|label| slice.meta().label(label).is_none())
+                && slice.address_type == address_type
+        });
+        self.service_of_slice.extend(slices.iter().map(|slice| (slice.key().clone(), service.key().clone())));
+
         if service.spec.health_check_node_port != 0 && service.spec.external_traffic_policy == "Local" {
-            health.insert(service.spec.health_check_node_port, health_of(&service, slices, &node.name));
+            self.model.health.insert(service.spec.health_check_node_port, health_of(service, &slices, &node.name));
         }
-        services.extend(
-            (0..service.spec.ports.len()).filter_map(|port| service_port(&service, port, slices, node, &location)),
-        );
+        (0..service.spec.ports.len()).filter_map(|port| service_port(service, port, &slices, node, location)).collect()
     }
-    Model { services, host_ports, node_port_networks: node_port_networks(node, &location), health }
 }
 
 fn node_port_networks(node: &Node, location: &Location) -> Vec<IpNet> {

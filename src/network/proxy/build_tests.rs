@@ -20,6 +20,12 @@ fn node() -> Node {
     }
 }
 
+fn model(snap: &Snapshot, node: &Node) -> Model {
+    let mut builder = Builder::default();
+    builder.update(snap, node, &[]);
+    builder.model
+}
+
 fn object(resource: &str, name: &str, mut body: Value) -> ObjectRef {
     body["metadata"]["name"] = name.into();
     body["metadata"]["namespace"] = "shop".into();
@@ -236,5 +242,38 @@ fn a_node_behind_nat_serves_its_load_balancer_at_the_internal_address() {
         let status = json!({"loadBalancer": {"ingress": [{"ip": ip}]}, "conditions": [mark]});
         let snap = Snapshot::of([service_with(json!({}), status), node_object()], Timestamp::UNIX_EPOCH);
         assert_eq!(servicelb::message(&model(&snap, &node()).services[0].load_balancer.ips), expected);
+    }
+}
+
+#[test]
+fn an_update_reads_only_the_changed_services_and_equals_a_new_model() {
+    let service = |name: &str, port: u16| {
+        let spec = json!({
+            "clusterIP": "10.43.0.7", "ports": [{"port": port}, {"name": "b", "port": 1}],
+            "externalTrafficPolicy": "Local", "healthCheckNodePort": port,
+        });
+        object("services", name, json!({ "spec": spec }))
+    };
+    let slice = |service: &str| {
+        let body = json!({
+            "metadata": {"labels": {SERVICE_NAME_LABEL: service}}, "addressType": "IPv4", "ports": [{"port": 8080}],
+            "endpoints": [{"addresses": ["10.42.0.2"], "nodeName": "n1"}],
+        });
+        object("endpointslices.discovery.k8s.io", "s", body)
+    };
+    let [a, b, c] = [service("a", 80), service("b", 81), service("c", 82)];
+    let (slice_key, b_key) = (slice("").key().clone(), b.key().clone());
+
+    let mut builder = Builder::default();
+    for (objects, changed, expected) in [
+        (vec![a.clone(), c.clone(), slice("a")], vec![], "shop/a shop/c"),
+        (vec![a.clone(), b.clone(), c.clone(), slice("a")], vec![b_key.clone()], "shop/b"),
+        (vec![a.clone(), b.clone(), c.clone(), slice("c")], vec![slice_key.clone()], "shop/a shop/c"),
+        (vec![a.clone(), b, c.clone()], vec![slice_key], "shop/c"),
+        (vec![a, c], vec![b_key], "shop/b"),
+    ] {
+        let snap = Snapshot::of(objects, Timestamp::UNIX_EPOCH);
+        assert_eq!(builder.update(&snap, &node(), &changed).join(" "), expected);
+        assert_eq!(builder.model, model(&snap, &node()));
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::build::Builder;
 use self::healthz::SyncStatus;
 use self::model::{Model, Node};
 use self::ruleset::Ruleset;
@@ -25,7 +26,7 @@ use skiff_base::metrics::metrics;
 use skiff_base::nft::{Table, monitor};
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
-use skiff_client::{Change, ObjectView};
+use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::view::Pod;
 use skiff_object::{Key, kind};
 
@@ -65,16 +66,20 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut
     let name = main.name.clone();
     let mut tables: Vec<FamilyRules> = nodes.into_iter().map(FamilyRules::new).collect();
     let mut changed_at: Option<Instant> = None;
+    let mut pending: Vec<Key> = Vec::new();
     loop {
         let started = Instant::now();
         let snap = cache.snapshot();
         progress.send_modify(|progress| _ = progress.pending_since.get_or_insert(snap.now()));
-        let models: Vec<Model> = tables.iter().map(|rules| build::model(&snap, &rules.node)).collect();
+        for rules in &mut tables {
+            rules.update(&snap, &pending);
+        }
+        pending = Vec::new();
         drop(snap);
-        models.first().into_iter().for_each(|main| health.follow(main));
+        tables.first().into_iter().for_each(|main| health.follow(&main.builder.model));
         let mut is_applied = true;
-        for (rules, model) in tables.iter_mut().zip(&models) {
-            is_applied &= rules.apply(model).await;
+        for rules in &mut tables {
+            is_applied &= rules.apply().await;
         }
         SYNC_SECONDS.with(&[]).observe(started.elapsed());
         SYNC_FAILURES.with(&[]).add(u64::from(!is_applied));
@@ -86,15 +91,20 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut
         }
         let earliest = Instant::now() + GATHER;
         let patience = if is_applied { next_check.saturating_duration_since(Instant::now()) } else { RETRY };
-        let changed =
-            async { while !changes.next().await.iter().any(|(key, change)| is_relevant(&name, key, change)) {} };
+        let relevant = |(key, change): (Key, Change)| is_relevant(&name, &key, &change).then_some(key);
+        let changed = async {
+            while pending.is_empty() {
+                pending.extend(changes.next().await.into_iter().filter_map(relevant));
+            }
+        };
         tokio::select! {
-            changed = timeout(patience, changed) => if changed.is_ok() {
-                changed_at.get_or_insert_with(Instant::now);
-                sleep_until(earliest).await;
-                changes.take();
-            },
+            _ = timeout(patience, changed) => (),
             Ok(()) = removals.changed() => next_check = Instant::now(),
+        }
+        if !pending.is_empty() {
+            changed_at.get_or_insert_with(Instant::now);
+            sleep_until(earliest).await;
+            pending.extend(changes.take().into_iter().filter_map(relevant));
         }
         if Instant::now() >= next_check {
             for rules in &mut tables {
@@ -116,6 +126,8 @@ fn is_relevant(node: &str, key: &Key, change: &Change) -> bool {
 /// The rules for one IP family.
 struct FamilyRules {
     node: Arc<Node>,
+    builder: Builder,
+    desired: Ruleset,
     table: Table<Ruleset>,
     /// The valid UDP endpoints as of the last sync.
     served: Option<conntrack::UdpEndpoints>,
@@ -123,19 +135,26 @@ struct FamilyRules {
 
 impl FamilyRules {
     fn new(node: Node) -> Self {
-        Self { table: ruleset::table(&node), node: Arc::new(node), served: None }
+        let node = Arc::new(node);
+        let desired = ruleset::ruleset(&node, &Model::default());
+        Self { table: ruleset::table(&node), node, builder: Builder::default(), desired, served: None }
     }
 
-    /// Applies `model` to the kernel. Returns whether that succeeded.
-    async fn apply(&mut self, model: &Model) -> bool {
-        if let Err(error) = self.table.apply(ruleset::ruleset(&self.node, model)).await {
+    fn update(&mut self, snap: &Snapshot, changed: &[Key]) {
+        let services = self.builder.update(snap, &self.node, changed);
+        self.desired.update(&self.builder.model, &services);
+    }
+
+    /// Applies the desired rules to the kernel. Returns whether that succeeded.
+    async fn apply(&mut self) -> bool {
+        if let Err(error) = self.table.apply(self.desired.clone()).await {
             tracing::error!(error = %ErrorChain(&error), retry_secs = RETRY.as_secs(), "services may not be reachable on this node");
             return false;
         }
         if self.served.is_none() {
             conntrack::sysctl::configure();
         }
-        let mut served = conntrack::served(model);
+        let mut served = conntrack::served(&self.builder.model);
         if let Some(ip) = self.node.cluster_dns.filter(|_| self.node.bridge.is_some()) {
             served.add_dns(ip);
         }

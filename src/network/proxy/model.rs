@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::str::FromStr;
 
 use ipnet::IpNet;
@@ -61,12 +62,21 @@ impl FromStr for NodePortAddress {
 /// All Service ports and host ports that this node proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Model {
+    /// Sorted by Service.
     pub services: Vec<ServicePort>,
     pub host_ports: Vec<HostPort>,
     /// Node ports are open on the node's addresses in these disjoint networks; on all if empty.
     pub node_port_networks: Vec<IpNet>,
     /// The Service and its local endpoint count, by health check node port.
     pub health: BTreeMap<u16, Health>,
+}
+
+impl Model {
+    /// Where `services` has the ports of `namespace/name`, or would have them.
+    pub fn ports_of(&self, service: &str) -> Range<usize> {
+        let start = self.services.partition_point(|port| port.service.as_str() < service);
+        start..self.services.partition_point(|port| port.service.as_str() <= service)
+    }
 }
 
 /// A Service's health check response on this node.

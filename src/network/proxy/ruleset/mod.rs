@@ -39,28 +39,32 @@ const CLIENTS_MAX: u32 = 65_536;
 #[derive(Clone, Debug)]
 pub struct Ruleset {
     node: Arc<Node>,
-    services: ServiceRules,
+    /// By `namespace/name`. A copy of the ruleset shares them, so that unchanged ones need no comparison.
+    services: BTreeMap<Arc<str>, Arc<ServiceRules>>,
+    host_ports: ServiceRules,
+    node_port_networks: BTreeSet<IpNet>,
 }
 
-/// The part of the ruleset that depends on Services.
+/// The rules of one Service, or of all host ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ServiceRules {
     chains: BTreeMap<String, Vec<Rule>>,
     /// The chain for packets to a port, by map.
-    ports: BTreeMap<PortMap, BTreeMap<Port, String>>,
+    ports: BTreeMap<(PortMap, Port), String>,
     hairpins: BTreeSet<IpAddr>,
-    node_port_networks: BTreeSet<IpNet>,
     /// The session affinity sets, with their timeout in seconds.
     affinity: BTreeMap<String, u32>,
 }
 
-static EMPTY: ServiceRules = ServiceRules {
-    chains: BTreeMap::new(),
-    ports: BTreeMap::new(),
-    hairpins: BTreeSet::new(),
-    node_port_networks: BTreeSet::new(),
-    affinity: BTreeMap::new(),
-};
+/// The rules of many Services together. Chains and sets have one Service; ports and hairpins can have several.
+#[derive(Default)]
+struct MergedRules<'a> {
+    chains: BTreeMap<&'a str, &'a [Rule]>,
+    ports: BTreeMap<(PortMap, Port), &'a str>,
+    hairpins: BTreeSet<IpAddr>,
+    node_port_networks: BTreeSet<IpNet>,
+    affinity: BTreeMap<&'a str, u32>,
+}
 
 /// A destination port. Without an IP it applies to all node addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,18 +140,80 @@ pub fn table(node: &Node) -> Table<Ruleset> {
 
 /// Builds the ruleset for `model`.
 pub fn ruleset(node: &Arc<Node>, model: &Model) -> Ruleset {
-    let node_port_networks = match model.node_port_networks.as_slice() {
-        [] => [IpNet::new_assert(node.service_cidr.addr(), 0).trunc()].into(),
-        networks => networks.iter().copied().collect(),
-    };
-    let mut services = ServiceRules { node_port_networks, ..ServiceRules::default() };
+    let mut services = BTreeMap::<Arc<str>, Arc<ServiceRules>>::new();
     for port in &model.services {
-        services.add_service(port);
+        Arc::make_mut(services.entry(port.service.as_str().into()).or_default()).add_service(port);
     }
-    for port in &model.host_ports {
-        services.add_host_port(port);
+    let mut ruleset = Ruleset {
+        node: node.clone(),
+        services,
+        host_ports: ServiceRules::default(),
+        node_port_networks: BTreeSet::new(),
+    };
+    ruleset.update(model, &[]);
+    ruleset
+}
+
+impl Ruleset {
+    /// Takes from `model` these Services, and all that belongs to no Service.
+    pub(super) fn update(&mut self, model: &Model, services: &[String]) {
+        for name in services {
+            let mut rules = ServiceRules::default();
+            let ports = &model.services[model.ports_of(name)];
+            ports.iter().for_each(|port| rules.add_service(port));
+            if ports.is_empty() {
+                self.services.remove(name.as_str());
+            } else {
+                self.services.insert(name.as_str().into(), Arc::new(rules));
+            }
+        }
+
+        self.host_ports = ServiceRules::default();
+        model.host_ports.iter().for_each(|port| self.host_ports.add_host_port(port));
+        self.node_port_networks = match model.node_port_networks.as_slice() {
+            [] => [IpNet::new_assert(self.node.service_cidr.addr(), 0).trunc()].into(),
+            networks => networks.iter().copied().collect(),
+        };
     }
-    Ruleset { node: node.clone(), services }
+
+    /// The rules of each Service in order, and whether `other` shares them.
+    fn parts<'a>(&'a self, other: Option<&Self>) -> Vec<(&'a ServiceRules, bool)> {
+        let mut others = other.into_iter().flat_map(|other| &other.services).peekable();
+        let mut parts = vec![(&self.host_ports, false)];
+        for (name, rules) in &self.services {
+            while others.next_if(|(other, _)| *other < name).is_some() {}
+            parts.push((&**rules, others.peek().is_some_and(|(_, other)| Arc::ptr_eq(rules, other))));
+        }
+        parts
+    }
+
+    /// Merges the `parts` that are not shared.
+    fn merge<'a>(&self, parts: &[(&'a ServiceRules, bool)]) -> MergedRules<'a> {
+        let mut merged = MergedRules { node_port_networks: self.node_port_networks.clone(), ..MergedRules::default() };
+        for (rules, _) in parts.iter().filter(|(_, is_shared)| !is_shared) {
+            merged.chains.extend(rules.chains.iter().map(|(name, rules)| (name.as_str(), rules.as_slice())));
+            merged.ports.extend(rules.ports.iter().map(|(port, chain)| (*port, chain.as_str())));
+            merged.hairpins.extend(&rules.hairpins);
+            merged.affinity.extend(rules.affinity.iter().map(|(name, secs)| (name.as_str(), *secs)));
+        }
+        merged
+    }
+}
+
+impl<'a> MergedRules<'a> {
+    /// Adds what unchanged Services contribute to these ports and hairpins. Of several with one port, the last has it.
+    fn add_shared(
+        &mut self,
+        parts: &[(&'a ServiceRules, bool)],
+        ports: &BTreeSet<(PortMap, Port)>,
+        hairpins: &BTreeSet<IpAddr>,
+    ) {
+        for (rules, _) in parts {
+            let contested = rules.ports.iter().filter(|(port, _)| ports.contains(port));
+            self.ports.extend(contested.map(|(port, chain)| (*port, chain.as_str())));
+            self.hairpins.extend(rules.hairpins.intersection(hairpins));
+        }
+    }
 }
 
 impl ServiceRules {
@@ -248,7 +314,7 @@ impl ServiceRules {
     }
 
     fn map(&mut self, map: PortMap, port: Port, chain: &str) {
-        self.ports.entry(map).or_default().insert(port, chain.to_owned());
+        self.ports.insert((map, port), chain.to_owned());
     }
 }
 
@@ -279,27 +345,35 @@ impl Rules for Ruleset {
         let family = self.node.family();
         let mut transaction = Transaction::new(family.of_tables(), &self.node.table);
         base::write(&self.node, &mut transaction);
-        write_difference(family, &EMPTY, &self.services, &mut transaction);
+        write_difference(family, &MergedRules::default(), &self.merge(&self.parts(None)), &mut transaction);
         transaction
     }
 
     fn difference<'a>(&'a self, old: &'a Self) -> Transaction<'a> {
         let family = self.node.family();
         let mut transaction = Transaction::new(family.of_tables(), &self.node.table);
-        write_difference(family, &old.services, &self.services, &mut transaction);
+
+        let (old_parts, new_parts) = (old.parts(Some(self)), self.parts(Some(old)));
+        let (mut before, mut after) = (old.merge(&old_parts), self.merge(&new_parts));
+        let ports = before.ports.keys().chain(after.ports.keys()).copied().collect();
+        let hairpins = before.hairpins.symmetric_difference(&after.hairpins).copied().collect();
+        before.add_shared(&old_parts, &ports, &hairpins);
+        after.add_shared(&new_parts, &ports, &hairpins);
+
+        write_difference(family, &before, &after, &mut transaction);
         transaction
     }
 }
 
 /// Order matters in the transaction: objects are added before their references and deleted after them.
-fn write_difference<'a>(family: Family, old: &'a ServiceRules, new: &'a ServiceRules, to: &mut Transaction<'a>) {
-    for (set, secs) in new.affinity.iter().filter(|(set, secs)| old.affinity.get(*set) != Some(secs)) {
+fn write_difference<'a>(family: Family, old: &MergedRules<'a>, new: &MergedRules<'a>, to: &mut Transaction<'a>) {
+    for (&set, secs) in new.affinity.iter().filter(|(set, secs)| old.affinity.get(*set) != Some(secs)) {
         to.add_memory(set, address_types(family), *secs, CLIENTS_MAX);
     }
-    for chain in new.chains.keys().filter(|chain| !old.chains.contains_key(*chain)) {
+    for chain in new.chains.keys().copied().filter(|chain| !old.chains.contains_key(*chain)) {
         to.add_chain(chain);
     }
-    for (chain, rules) in new.chains.iter().filter(|(chain, rules)| old.chains.get(*chain) != Some(rules)) {
+    for (&chain, &rules) in new.chains.iter().filter(|(chain, rules)| old.chains.get(*chain) != Some(rules)) {
         if old.chains.contains_key(chain) {
             to.flush_chain(chain);
         }
@@ -313,19 +387,19 @@ fn write_difference<'a>(family: Family, old: &'a ServiceRules, new: &'a ServiceR
     let [before, after] = [old, new].map(|ruleset| &ruleset.node_port_networks);
     to.delete_elements(NODE_PORT_ADDRESSES, before.difference(after).copied().map(network).collect());
     to.add_elements(NODE_PORT_ADDRESSES, after.difference(before).copied().map(network).collect());
-    static NO_PORTS: BTreeMap<Port, String> = BTreeMap::new();
     for map in PortMap::ALL {
-        let [before, after] = [old, new].map(|ruleset| ruleset.ports.get(&map).unwrap_or(&NO_PORTS));
-        let gone = before.iter().filter(|(port, chain)| after.get(port) != Some(chain));
-        to.delete_elements(map.name(), gone.map(|(port, _)| port.key()).collect());
-        let fresh = after.iter().filter(|(port, chain)| before.get(port) != Some(chain));
-        let element = |(port, chain): (&Port, &'a String)| Expression::List(vec![port.key(), goto_verdict(chain)]);
-        to.add_elements(map.name(), fresh.map(element).collect());
+        let only_in = |one: &MergedRules<'a>, other: &MergedRules<'a>| -> Vec<(Port, &'a str)> {
+            let ports = one.ports.iter().filter(|(port, chain)| port.0 == map && other.ports.get(port) != Some(chain));
+            ports.map(|((_, port), chain)| (*port, *chain)).collect()
+        };
+        to.delete_elements(map.name(), only_in(old, new).into_iter().map(|(port, _)| port.key()).collect());
+        let element = |(port, chain): (Port, &'a str)| Expression::List(vec![port.key(), goto_verdict(chain)]);
+        to.add_elements(map.name(), only_in(new, old).into_iter().map(element).collect());
     }
-    let gone = || old.chains.keys().filter(|chain| !new.chains.contains_key(*chain));
+    let gone = || old.chains.keys().copied().filter(|chain| !new.chains.contains_key(*chain));
     gone().for_each(|chain| to.flush_chain(chain));
     gone().for_each(|chain| to.delete_chain(chain));
-    for set in old.affinity.keys().filter(|set| !new.affinity.contains_key(*set)) {
+    for set in old.affinity.keys().copied().filter(|set| !new.affinity.contains_key(*set)) {
         to.delete_set(set);
     }
 }

@@ -241,3 +241,28 @@ fn a_load_balancer_drops_what_comes_from_elsewhere() {
     "#]],
     );
 }
+
+#[test]
+fn updating_one_service_gives_the_transaction_of_a_full_comparison() {
+    let node = Arc::new(node());
+    // All have the same address and port, and share endpoints.
+    let named = |name: &str, endpoints: &[&str]| ServicePort { service: name.into(), ..web(endpoints) };
+    let [one, two, three] = ["10.42.0.2", "10.42.0.3", "10.42.0.4"];
+    let mut model = Model { services: vec![named("x/b", &[one, two])], ..Model::default() };
+    let mut rules = ruleset(&node, &model);
+    for (name, endpoints) in [
+        ("x/a", Some(&[two, three][..])),
+        ("x/c", Some(&[one][..])),
+        ("x/b", Some(&[three][..])),
+        ("x/c", Some(&[][..])),
+        ("x/b", None),
+        ("x/c", None),
+        ("x/a", None),
+    ] {
+        let (old, old_in_full) = (rules.clone(), ruleset(&node, &model));
+        model.services.splice(model.ports_of(name), endpoints.map(|endpoints| named(name, endpoints)));
+        rules.update(&model, &[name.to_owned()]);
+        assert_eq!(written(&rules.difference(&old)), written(&ruleset(&node, &model).difference(&old_in_full)));
+        assert!(!rules.difference(&old).is_empty());
+    }
+}
