@@ -7,8 +7,10 @@
 mod blocks;
 pub mod gate;
 pub mod model;
+mod peers;
 pub mod ruleset;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,21 +20,24 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::gate::Waiting;
-use self::model::{Model, Starting};
+use self::model::{Model, PeerNamespaces, PeerPods, Starting};
+use self::peers::PeerWatches;
 use self::ruleset::Ruleset;
 use skiff_base::error::ErrorChain;
 use skiff_base::nft::{ApplyError, Table, monitor};
 use skiff_base::service::Scope;
-use skiff_client::cache::{Cache, WatchSelector};
-use skiff_client::{ObjectView, Snapshot};
+use skiff_client::cache::Cache;
+use skiff_client::{ObjectView, Snapshot, Subscription};
 use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, POD};
-use skiff_object::view::{NetworkPolicy, Pod};
+use skiff_object::view::Pod;
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(2);
 /// How long pods wait for the initial sync of policies.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the rules stay as they are while the pods of a new peer namespace are listed.
+const PEER_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of the check that the table still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -51,9 +56,9 @@ pub struct Config {
 pub struct Sources {
     /// Contains the pods of this node.
     pub own: Arc<Cache>,
-    /// Contains policies, namespaces and the pods of all nodes.
+    /// Contains policies and namespaces.
     pub cluster: Arc<Cache>,
-    /// Whether `cluster` watches pods only while policies exist.
+    /// Whether `cluster` lacks the pods of all nodes, so that the enforcer watches those that it needs.
     pub follows_pods_on_demand: bool,
 }
 
@@ -64,11 +69,12 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         table: ruleset::table(&config.table),
         name: config.table.as_str().into(),
         node: config.node,
+        peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
+        needed: PeerNamespaces::Only(BTreeSet::new()),
         sources,
         starting: Starting::new(),
         waiting: Vec::new(),
         is_open: false,
-        follows_pods: false,
         removals: kernel.own,
     };
     scope
@@ -85,7 +91,9 @@ struct Enforcer {
     waiting: Vec<oneshot::Sender<()>>,
     /// Whether the kernel is known to have no table.
     is_open: bool,
-    follows_pods: bool,
+    peers: PeerWatches,
+    /// As of the last sync.
+    needed: PeerNamespaces,
     removals: watch::Receiver<()>,
 }
 
@@ -95,6 +103,8 @@ impl Enforcer {
         let mut own_pods = own.subscribe(&[&POD]);
         let mut changes = cluster.subscribe(&[&NETWORK_POLICY, &NAMESPACE, &POD]);
         self.wait_for_policies(requests).await;
+        // After a restart, the rules in the kernel are better than rules without peers.
+        self.peer_pods(&own.snapshot(), &cluster.snapshot(), INITIAL_SYNC_TIMEOUT).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let started = Instant::now();
@@ -105,8 +115,8 @@ impl Enforcer {
             tokio::select! {
                 // A waiting pod triggers a sync immediately.
                 Some(waiting) = requests.recv() => self.admit(waiting),
-                _ = own_pods.next() => sleep(pause).await,
-                _ = changes.next() => sleep(pause).await,
+                () = relevant_change(&mut own_pods, &mut changes, &self.node, &self.needed) => sleep(pause).await,
+                () = self.peers.changed() => sleep(pause).await,
                 Ok(()) = self.removals.changed() => next_check = Instant::now(),
                 () = sleep_until(again) => (),
             }
@@ -153,11 +163,12 @@ impl Enforcer {
 
     /// Applies the current policies. Returns whether it succeeded.
     async fn enforce(&mut self) -> bool {
-        let cluster = self.cluster().await;
         let own = self.sources.own.snapshot();
+        let cluster = self.sources.cluster.snapshot();
+        let peers = self.peer_pods(&own, &cluster, PEER_SYNC_TIMEOUT).await;
         self.forget_started(&own);
-        let model = model::model(&own, &cluster, &self.node, &self.starting);
-        drop((own, cluster));
+        let model = model::model(&own, &cluster, &peers, &self.node, &self.starting);
+        drop((own, cluster, peers));
         let applied = if model == Model::default() {
             self.open().await
         } else {
@@ -186,22 +197,16 @@ impl Enforcer {
         Ok(())
     }
 
-    /// A snapshot of the cluster, with all pods if policies need them.
-    async fn cluster(&mut self) -> Snapshot {
-        let cluster = &self.sources.cluster;
-        let snap = cluster.snapshot();
-        let has_policies = !snap.list::<NetworkPolicy>("").is_empty();
-        if !self.sources.follows_pods_on_demand || has_policies == self.follows_pods {
-            return snap;
+    /// The pods that the policies of this node's pods need, as far as they are listed within `sync_timeout`.
+    async fn peer_pods(&mut self, own: &Snapshot, cluster: &Snapshot, sync_timeout: Duration) -> PeerPods {
+        self.needed = model::peer_namespaces(own, cluster, &self.node);
+        if !self.sources.follows_pods_on_demand {
+            return [(String::new(), cluster.clone())].into();
         }
-        self.follows_pods = has_policies;
-        if has_policies {
-            cluster.follow(WatchSelector::all(&POD));
-            cluster.synced().await;
-        } else {
-            cluster.unfollow(&POD.resource());
+        if self.peers.follow(&self.needed) && timeout(sync_timeout, self.peers.synced()).await.is_err() {
+            tracing::warn!("the peers of a network policy are not listed yet; their traffic is dropped until they are");
         }
-        cluster.snapshot()
+        self.peers.pods()
     }
 
     /// Forgets the addresses of pods that have them in their status by now, or are gone.
@@ -216,5 +221,24 @@ impl Enforcer {
             let pod = pods.iter().find(|pod| pod.uid() == uid);
             pod.is_some_and(|pod| !ips.iter().all(|ip| has(pod, ip)))
         });
+    }
+}
+
+/// Waits for a change of a policy, a namespace, a pod of `node` or a possible peer.
+async fn relevant_change(own_pods: &mut Subscription, cluster: &mut Subscription, node: &str, peers: &PeerNamespaces) {
+    loop {
+        let changes = tokio::select! {
+            changes = own_pods.next() => changes,
+            changes = cluster.next() => changes,
+        };
+        let is_relevant = changes.iter().any(|(key, change)| {
+            // A pod that came and went has no state, but the last sync may have seen it.
+            let is_local =
+                || change.latest().is_none() || change.states().any(|it| it.view::<Pod>().spec.node_name == node);
+            !POD.is(key.resource()) || peers.contains(key.namespace()) || is_local()
+        });
+        if is_relevant {
+            return;
+        }
     }
 }

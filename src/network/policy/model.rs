@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use super::blocks;
 use skiff_client::{ObjectView, Snapshot, quarantine};
 use skiff_object::StringMap;
+use skiff_object::kind::NETWORK_POLICY;
 use skiff_object::view::{
     IntOrPercent, LabelSelector, Namespace, NetworkPolicy, Pod, PolicyPeer, PolicyPort, PolicyRule,
 };
@@ -74,6 +75,25 @@ pub struct Ports {
 /// Addresses of pods that are about to start, by UID: their status does not have them yet.
 pub type Starting = BTreeMap<String, Vec<IpAddr>>;
 
+/// The namespaces whose pods the model of a node reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerNamespaces {
+    All,
+    Only(BTreeSet<String>),
+}
+
+/// Snapshots with the pods of one namespace each, or under the empty name with those of all.
+pub type PeerPods = BTreeMap<String, Snapshot>;
+
+impl PeerNamespaces {
+    pub fn contains(&self, namespace: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) => names.contains(namespace),
+        }
+    }
+}
+
 impl Protocol {
     pub fn parse(name: &str) -> Option<Self> {
         match name {
@@ -85,23 +105,38 @@ impl Protocol {
     }
 }
 
-/// Builds the model of `node`. `own` contains its pods; `cluster` contains policies, namespaces and all pods.
-pub fn model(own: &Snapshot, cluster: &Snapshot, node: &str, starting: &Starting) -> Model {
-    let mut policies: BTreeMap<String, Vec<ObjectView<NetworkPolicy>>> = BTreeMap::new();
-    for policy in cluster.list::<NetworkPolicy>("") {
-        policies.entry(policy.namespace().to_owned()).or_default().push(policy);
+/// The namespaces that the policies of the pods of `node` name as peers.
+pub fn peer_namespaces(own: &Snapshot, cluster: &Snapshot, node: &str) -> PeerNamespaces {
+    let mut names = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    for pod in local_pods(own, cluster, node) {
+        for direction in [Direction::Ingress, Direction::Egress] {
+            for policy in selecting(cluster, &pod, direction) {
+                if !seen.insert((direction, policy.key().clone())) {
+                    continue;
+                }
+                for rule in rules(&policy, direction) {
+                    // Any pod of the cluster may have a port of that name.
+                    if direction == Direction::Egress && rule.peers.is_empty() && has_named_port(rule) {
+                        return PeerNamespaces::All;
+                    }
+                    names.extend(rule.peers.iter().flat_map(|peer| namespaces_of(cluster, policy.namespace(), peer)));
+                }
+            }
+        }
     }
+    PeerNamespaces::Only(names)
+}
+
+/// Builds the model of `node`. `own` contains its pods; `cluster` contains policies and namespaces. Pods that `peers`
+/// lacks are not allowed.
+pub fn model(own: &Snapshot, cluster: &Snapshot, peers: &PeerPods, node: &str, starting: &Starting) -> Model {
     let mut model = Model::default();
-    if policies.is_empty() {
-        return model;
-    }
-    let pods = Pods { namespaces: cluster.list("").iter().map(of_namespace).collect(), all: cluster, starting };
-    let local = own.pods_on_node(node).into_iter().filter(has_own_network).collect::<Vec<_>>();
+    let pods = Pods { cluster, peers, starting };
+    let local = local_pods(own, cluster, node);
     for direction in [Direction::Ingress, Direction::Egress] {
         for pod in &local {
-            let candidates = policies.get(pod.namespace()).into_iter().flatten();
-            let selecting: Vec<_> =
-                candidates.filter(|policy| concerns(policy, direction, &pod.meta().labels)).collect();
+            let selecting = selecting(cluster, pod, direction);
             if selecting.is_empty() {
                 continue;
             }
@@ -124,8 +159,37 @@ fn full_name(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-fn of_namespace(namespace: &ObjectView<Namespace>) -> (String, StringMap) {
-    (namespace.name().to_owned(), namespace.meta().labels.clone())
+/// The pods of `node` that a policy may select.
+fn local_pods(own: &Snapshot, cluster: &Snapshot, node: &str) -> Vec<ObjectView<Pod>> {
+    let policies = NETWORK_POLICY.resource();
+    let has_policies = |namespace: &str| cluster.range(&policies.namespace_prefix(namespace)).next().is_some();
+    own.pods_on_node(node).into_iter().filter(|pod| has_policies(pod.namespace()) && has_own_network(pod)).collect()
+}
+
+fn selecting(cluster: &Snapshot, pod: &ObjectView<Pod>, direction: Direction) -> Vec<ObjectView<NetworkPolicy>> {
+    let mut policies = cluster.list::<NetworkPolicy>(pod.namespace());
+    policies.retain(|policy| concerns(policy, direction, &pod.meta().labels));
+    policies
+}
+
+fn rules(policy: &NetworkPolicy, direction: Direction) -> &[PolicyRule] {
+    match direction {
+        Direction::Ingress => &policy.spec.ingress,
+        Direction::Egress => &policy.spec.egress,
+    }
+}
+
+fn has_named_port(rule: &PolicyRule) -> bool {
+    rule.ports.iter().any(|port| matches!(port.port, Some(IntOrPercent::Text(_))))
+}
+
+/// The namespaces in which a peer of a policy in `namespace` selects pods.
+fn namespaces_of(cluster: &Snapshot, namespace: &str, peer: &PolicyPeer) -> Vec<String> {
+    match &peer.namespace_selector {
+        _ if peer.ip_block.is_some() => Vec::new(),
+        None => vec![namespace.to_owned()],
+        Some(selector) => cluster.select::<Namespace>("", selector).iter().map(|it| it.name().to_owned()).collect(),
+    }
 }
 
 /// Policies do not apply to host-network pods or finished pods.
@@ -157,8 +221,8 @@ fn concerns(policy: &NetworkPolicy, direction: Direction, labels: &StringMap) ->
 
 /// The pods of the cluster, for evaluating selectors.
 struct Pods<'a> {
-    namespaces: BTreeMap<String, StringMap>,
-    all: &'a Snapshot,
+    cluster: &'a Snapshot,
+    peers: &'a PeerPods,
     starting: &'a Starting,
 }
 
@@ -173,23 +237,20 @@ impl Pods<'_> {
         let Some(_working) = quarantine::enter("network policies", policy.object()) else { return Vec::new() };
 
         let namespace = policy.namespace();
-        let rules = match direction {
-            Direction::Ingress => &policy.spec.ingress,
-            Direction::Egress => &policy.spec.egress,
-        };
         let allowed = |rule: &PolicyRule| {
             let selected = self.peers(namespace, &rule.peers);
             let ports = (!rule.ports.is_empty()).then(|| {
-                let is_named = rule.ports.iter().any(|port| matches!(port.port, Some(IntOrPercent::Text(_))));
                 let servers = match direction {
-                    _ if !is_named => Vec::new(),
+                    _ if !has_named_port(rule) => Vec::new(),
                     Direction::Ingress => {
                         let is_selected = |pod: &&ObjectView<Pod>| {
                             pod.namespace() == namespace && policy.spec.pod_selector.matches(&pod.meta().labels)
                         };
                         local.iter().filter(is_selected).cloned().collect()
                     }
-                    Direction::Egress if rule.peers.is_empty() => self.all.list::<Pod>(""),
+                    Direction::Egress if rule.peers.is_empty() => {
+                        self.peers.values().flat_map(|snap| snap.list::<Pod>("")).collect()
+                    }
                     Direction::Egress => selected.clone(),
                 };
                 self.ports(&rule.ports, &servers)
@@ -200,29 +261,28 @@ impl Pods<'_> {
             });
             Allowed { peers, ports }
         };
-        rules.iter().map(allowed).collect()
+        rules(policy, direction).iter().map(allowed).collect()
     }
 
     /// The pods that any of `peers` selects.
     fn peers(&self, namespace: &str, peers: &[PolicyPeer]) -> Vec<ObjectView<Pod>> {
         let mut found: BTreeMap<String, ObjectView<Pod>> = BTreeMap::new();
-        for peer in peers.iter().filter(|peer| peer.ip_block.is_none()) {
-            let namespaces: Vec<&str> = match &peer.namespace_selector {
-                None => vec![namespace],
-                Some(selector) => {
-                    let matching = self.namespaces.iter().filter(|(_, labels)| selector.matches(labels));
-                    matching.map(|(name, _)| name.as_str()).collect()
-                }
-            };
-            let everybody = LabelSelector::default();
+        let everybody = LabelSelector::default();
+        for peer in peers {
             let selector = peer.pod_selector.as_ref().unwrap_or(&everybody);
-            for pod in namespaces.iter().flat_map(|namespace| self.all.list::<Pod>(namespace)) {
-                if has_own_network(&pod) && selector.matches(&pod.meta().labels) {
-                    found.insert(full_name(pod.namespace(), pod.name()), pod);
-                }
+            let namespaces = namespaces_of(self.cluster, namespace, peer);
+            for pod in namespaces.iter().flat_map(|namespace| self.select(namespace, selector)).filter(has_own_network)
+            {
+                found.insert(full_name(pod.namespace(), pod.name()), pod);
             }
         }
         found.into_values().collect()
+    }
+
+    fn select(&self, namespace: &str, selector: &LabelSelector) -> Vec<ObjectView<Pod>> {
+        // While one watch replaces another there are two, and the new one may not have listed yet.
+        let sources = ["", namespace].into_iter().filter_map(|name| self.peers.get(name));
+        sources.max_by_key(|snap| snap.is_synced()).map(|snap| snap.select(namespace, selector)).unwrap_or_default()
     }
 
     fn ports(&self, ports: &[PolicyPort], servers: &[ObjectView<Pod>]) -> Ports {

@@ -39,8 +39,16 @@ fn cluster(policy: Value) -> Vec<ObjectRef> {
 }
 
 fn model_of(objects: Vec<ObjectRef>, starting: &Starting) -> Model {
-    let snap = Snapshot::of(objects, Timestamp::UNIX_EPOCH);
-    model(&snap, &snap, "n1", starting)
+    let snap = Snapshot::of(objects.clone(), Timestamp::UNIX_EPOCH);
+    let of_server = model(&snap, &snap, &[(String::new(), snap.clone())].into(), "n1", starting);
+
+    // An agent has only the pods of the namespaces that it asks for.
+    if let PeerNamespaces::Only(names) = peer_namespaces(&snap, &snap, "n1") {
+        let pods = |name: &str| objects.iter().filter(|it| it.key().namespace() == name).cloned().collect::<Vec<_>>();
+        let peers = names.iter().map(|name| (name.clone(), Snapshot::of(pods(name), Timestamp::UNIX_EPOCH))).collect();
+        assert_eq!(model(&snap, &snap, &peers, "n1", starting), of_server);
+    }
+    of_server
 }
 
 /// The pods that the policy selects on node `n1`, and the traffic that it allows them.
@@ -126,4 +134,35 @@ fn a_starting_pod_is_isolated_before_its_status_has_an_address() {
     let ip: IpAddr = "10.42.0.9".parse().unwrap();
     assert!(model_of(objects.clone(), &Starting::new()).pods[0].ips.is_empty());
     assert_eq!(model_of(objects, &[("shop-new".to_owned(), vec![ip])].into()).pods[0].ips, [ip]);
+}
+
+#[test]
+fn a_node_needs_only_the_namespaces_that_the_policies_of_its_pods_name() {
+    let needed = |policy: Value| {
+        let snap = Snapshot::of(cluster(policy), Timestamp::UNIX_EPOCH);
+        match peer_namespaces(&snap, &snap, "n1") {
+            PeerNamespaces::All => "all".to_owned(),
+            PeerNamespaces::Only(names) => Vec::from_iter(names).join(" "),
+        }
+    };
+    let from =
+        |app: &str, peer: Value| json!({"podSelector": {"matchLabels": {"app": app}}, "ingress": [{"from": [peer]}]});
+    assert_eq!(needed(from("web", json!({"podSelector": {}}))), "shop");
+    assert_eq!(needed(from("web", json!({"namespaceSelector": {"matchLabels": {"team": "ops"}}}))), "ops");
+    assert_eq!(needed(from("web", json!({"ipBlock": {"cidr": "10.0.0.0/8"}}))), "");
+    assert_eq!(needed(from("cart", json!({"namespaceSelector": {}}))), "");
+    assert_eq!(needed(json!({"podSelector": {}, "egress": [{"ports": [{"port": 53}]}]})), "");
+    assert_eq!(needed(json!({"podSelector": {}, "egress": [{"ports": [{"port": "http"}]}]})), "all");
+}
+
+#[test]
+fn peers_that_are_not_known_are_not_allowed() {
+    let policy = json!({"podSelector": {}, "ingress": [{"from": [{"namespaceSelector": {}}]}]});
+    let snap = Snapshot::of(cluster(policy), Timestamp::UNIX_EPOCH);
+    let model = model(&snap, &snap, &PeerPods::new(), "n1", &Starting::new());
+    assert_eq!(model.pods.len(), 2);
+    assert_eq!(
+        Vec::from_iter(model.policies.into_values()),
+        [[Allowed { peers: Some(Peers::default()), ports: None }]]
+    );
 }
