@@ -44,8 +44,11 @@ fn budgets_of_owner(snap: &Snapshot, change: &Change) -> Vec<Key> {
     if snap.dependents(owner.meta().uid()).next().is_none() {
         return Vec::new();
     }
-    let namespace = owner.key().namespace();
-    if snap.range(&POD_DISRUPTION_BUDGET.resource().namespace_prefix(namespace)).next().is_none() {
+    let budgets = match owner.key().namespace() {
+        "" => POD_DISRUPTION_BUDGET.resource().prefix(),
+        namespace => POD_DISRUPTION_BUDGET.resource().namespace_prefix(namespace),
+    };
+    if snap.range(&budgets).next().is_none() {
         return Vec::new();
     }
 
@@ -349,5 +352,12 @@ mod tests {
         };
         assert_eq!(woken("metadata.generation=2"), [POD_DISRUPTION_BUDGET.key("default", "mine")]);
         assert!(woken("status.replicas=1").is_empty());
+    }
+
+    #[test]
+    fn a_cluster_scoped_owner_wakes_budgets_too() {
+        let snap = snapshot("pdb b selector=app:web\n node n1\n pod a owner=n1 labels=app:web");
+        let change = Change { before: None, after: situation("node n1").pop() };
+        assert_eq!(budgets_of_owner(&snap, &change), [POD_DISRUPTION_BUDGET.key("default", "b")]);
     }
 }
