@@ -80,7 +80,10 @@ impl Record {
     }
 
     fn apply(self, collections: &mut BTreeMap<String, Collection>) -> Option<()> {
-        let Some(revision) = self.revision else { return Some(drop(collections.remove(&self.name))) };
+        let Some(revision) = self.revision else {
+            collections.remove(&self.name);
+            return Some(());
+        };
         let collection = collections.entry(self.name).or_default();
         collection.revision = Revision(revision);
         for (key, revision, json) in self.put {

@@ -56,14 +56,14 @@ fn unsupported_settings_are_reported_and_skipped() {
     let (config, warnings) = read(&[
         (
             "a.override",
-            "template ANY ANY\nforward . tls://9.9.9.9 1.1.1.1\ncache {\n  serve_stale 1h\n  success 10 60\n}",
+            "autopath @kubernetes\nforward . tls://9.9.9.9 1.1.1.1\ncache {\n  serve_stale 1h\n  success 10 60\n}",
         ),
         ("b.server", "example.com:5353 {\n}\n. {\n}"),
         ("c.server", "example.org {"),
         ("Corefile", ".:53 {}"),
     ]);
     let wanted = "\
-a.override, line 1: the plugin template is not supported, only forward, hosts, rewrite, cache and log
+a.override, line 1: the plugin autopath is not supported, only forward, hosts, rewrite, template, cache and log
 a.override, line 2: forward: ignoring tls://9.9.9.9: tls is not supported
 b.server, line 1: example.com:5353: port 5353 is not served, only 53
 b.server, line 3: the root zone already has a server block: use a key that ends in .override

@@ -70,6 +70,7 @@ fn the_table_of_a_node_without_services() {
         add rule refuse meta l4proto tcp reject with tcp reset
         add rule refuse reject with icmp type port-unreachable
         add rule discard drop
+        add rule services ip daddr 10.43.0.10 meta l4proto { tcp, udp } th dport 53 dnat to 10.43.0.10:10253
         add rule services ip daddr . meta l4proto . th dport vmap @service-ips
         add rule services ip daddr != @service-addresses fib daddr type local jump published
         add rule published ip daddr . meta l4proto . th dport vmap @host-ip-ports
