@@ -38,7 +38,8 @@ pub struct ControllerManager {
     pub rand: RandRef,
     pub settings: Settings,
     pub run_controllers: bool,
-    pub run_scheduler: bool,
+    /// If it is enabled.
+    pub scheduler: Option<Arc<scheduler::Config>>,
     pub packaged: PackagedControllers,
     /// If it is enabled.
     pub storage: Option<LocalStorage>,
@@ -71,7 +72,7 @@ impl ControllerManager {
                 ..Settings::default()
             },
             run_controllers: config.run_controllers,
-            run_scheduler: config.run_scheduler,
+            scheduler: config.run_scheduler.then(|| config.scheduler.clone()),
             packaged: PackagedControllers::of(config),
             storage,
             has_dns: config.components.has(&COREDNS),
@@ -124,11 +125,11 @@ impl ControllerManager {
             }
             self.packaged.start(scope, &self.cache, &client, &recorder);
         }
-        if self.run_scheduler {
+        if let Some(config) = &self.scheduler {
             let user = User::named("system:kube-scheduler", &["system:authenticated"]);
             let client = self.client(user, "kube-scheduler", term);
             let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), scheduler::NAME, "");
-            scheduler::start(scope, &self.cache, &client, &recorder, &self.rand);
+            scheduler::start(scope, config, &self.cache, &client, &recorder, &self.rand);
         }
     }
 

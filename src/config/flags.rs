@@ -589,6 +589,9 @@ pub struct ComponentFlags {
     /// Disable the scheduler
     #[arg(long, env = "SKIFF_DISABLE_SCHEDULER")]
     pub disable_scheduler: bool,
+    /// KubeSchedulerConfiguration (kubescheduler.config.k8s.io/v1) with profiles and extenders
+    #[arg(long, value_name = "FILE", env = "SKIFF_SCHEDULER_CONFIG")]
+    pub scheduler_config: Option<PathBuf>,
     /// Start only the store and the API, to repair or delete an object that crashes the rest. Containers keep running
     #[arg(long, env = "SKIFF_SAFE_MODE", conflicts_with = "witness")]
     pub safe_mode: bool,

@@ -26,6 +26,7 @@ mod node_lifecycle;
 pub mod offline;
 mod resources;
 pub mod restored;
+mod scheduler;
 mod snapshots;
 pub mod values;
 
@@ -119,6 +120,7 @@ pub struct ServerConfig {
     pub is_safe_mode: bool,
     pub run_controllers: bool,
     pub run_scheduler: bool,
+    pub scheduler: std::sync::Arc<skiff_scheduler::Config>,
     /// Run a node in this process.
     pub run_node: bool,
     pub node: NodeConfig,
@@ -307,6 +309,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
             "safe mode: this server runs no controllers, scheduler or node until it starts without --safe-mode".into(),
         );
     }
+    let scheduler = scheduler::read(&flags.components, &mut warnings)?.into();
     load_balancer::check(ServerConfig {
         limits,
         log: log(flags.common, warnings),
@@ -356,6 +359,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
         is_safe_mode,
         run_controllers: !is_safe_mode && !flags.components.disable_controller_manager,
         run_scheduler: !is_safe_mode && !flags.components.disable_scheduler,
+        scheduler,
         run_node: !is_safe_mode && !flags.components.disable_agent,
         node,
         tokens,

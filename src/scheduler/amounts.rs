@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
+
+use skiff_client::ObjectView;
 use skiff_object::quantity::Quantity;
-use skiff_object::view::{self, Container, PodSpec};
+use skiff_object::view::{self, Container, Pod, PodSpec, Resources};
 
 /// CPU in millicores, memory and storage in bytes, everything else in whole units.
 ///
 /// A request may have any 64-bit value, so sums need more.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Amounts {
     pub cpu_millis: i128,
     pub memory: i128,
@@ -16,9 +19,48 @@ pub struct Amounts {
     pub others: BTreeMap<String, i128>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resource {
+    Cpu,
+    Memory,
+    Storage,
+    Other(String),
+}
+
+/// What a pod takes of its node.
+pub struct Requests {
+    pub stated: Amounts,
+    /// With defaults for containers without requests.
+    pub assumed: Amounts,
+}
+
+/// The resources that the kubelet reports for a pod or a container. They differ from the spec during a resize.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Reported {
+    name: String,
+    resources: Option<Resources>,
+    allocated_resources: Option<view::Amounts>,
+    container_statuses: Option<Vec<Reported>>,
+    init_container_statuses: Option<Vec<Reported>>,
+    #[serde(skip)]
+    is_infeasible: bool,
+}
+
 /// The default requests for scoring a container that has none.
 const ASSUMED_CPU_MILLIS: i128 = 100;
 const ASSUMED_MEMORY: i128 = 200 * 1024 * 1024;
+
+impl Resource {
+    pub fn named(name: &str) -> Self {
+        match name {
+            "cpu" => Self::Cpu,
+            "memory" => Self::Memory,
+            "ephemeral-storage" => Self::Storage,
+            other => Self::Other(other.to_owned()),
+        }
+    }
+}
 
 impl Amounts {
     pub fn of(amounts: &view::Amounts) -> Self {
@@ -34,6 +76,30 @@ impl Amounts {
             }
         }
         sum
+    }
+
+    /// Saturates.
+    #[inline]
+    pub fn get(&self, resource: &Resource) -> i64 {
+        let amount = match resource {
+            Resource::Cpu => self.cpu_millis,
+            Resource::Memory => self.memory,
+            Resource::Storage => self.storage,
+            Resource::Other(name) => self.other(name),
+        };
+        i64::try_from(amount).unwrap_or(i64::MAX)
+    }
+
+    pub fn other(&self, name: &str) -> i128 {
+        self.others.get(name).copied().unwrap_or(0)
+    }
+
+    /// Whether it has more of any resource.
+    pub fn exceeds(&self, other: &Self) -> bool {
+        self.cpu_millis > other.cpu_millis
+            || self.memory > other.memory
+            || self.storage > other.storage
+            || self.others.iter().any(|(name, amount)| *amount > other.other(name))
     }
 
     pub fn add(&mut self, other: &Self) {
@@ -65,27 +131,85 @@ impl Amounts {
     }
 }
 
-/// A pod's effective requests: the larger of all containers plus sidecars, and the largest init container plus the
-/// sidecars before it.
-pub fn requests(spec: &PodSpec) -> Amounts {
-    total(spec, |container| Amounts::of(&container.resources.requests))
+impl Requests {
+    pub fn of(pod: &ObjectView<Pod>) -> Self {
+        Self::new(&pod.spec, &Reported::of(pod))
+    }
+
+    fn new(spec: &PodSpec, status: &Reported) -> Self {
+        let pod_level = spec.resources.as_ref().map(|it| &it.requests).filter(|requests| !requests.is_empty());
+        let containers = || spec.containers.iter().chain(&spec.init_containers);
+        // With requests for the whole pod, a default applies only if no container states the resource.
+        let lacks = |container: &Container, name: &str| match pod_level {
+            Some(_) => containers().all(|other| !other.resources.requests.contains_key(name)),
+            None => !container.resources.requests.contains_key(name),
+        };
+        let stated = |container: &Container| status.of_container(container, spec);
+        let assumed = |container: &Container| {
+            let mut amounts = stated(container);
+            if amounts.cpu_millis == 0 && lacks(container, "cpu") {
+                amounts.cpu_millis = ASSUMED_CPU_MILLIS;
+            }
+            if amounts.memory == 0 && lacks(container, "memory") {
+                amounts.memory = ASSUMED_MEMORY;
+            }
+            amounts
+        };
+
+        let finish = |mut sum: Amounts| {
+            if let Some(requests) = pod_level {
+                let whole = status.effective(requests, status.is_infeasible);
+                if requests.contains_key("cpu") {
+                    sum.cpu_millis = whole.cpu_millis;
+                }
+                if requests.contains_key("memory") {
+                    sum.memory = whole.memory;
+                }
+                sum.others.extend(whole.others.into_iter().filter(|(name, _)| requests.contains_key(name)));
+            }
+            sum.add(&Amounts::of(&spec.overhead));
+            sum
+        };
+        Self { stated: finish(total(spec, stated)), assumed: finish(total(spec, assumed)) }
+    }
 }
 
-/// Like [`requests`], with defaults for containers without requests.
-pub fn assumed_requests(spec: &PodSpec) -> Amounts {
-    total(spec, |container| {
-        let requests = &container.resources.requests;
-        let mut amounts = Amounts::of(requests);
-        if !requests.contains_key("cpu") {
-            amounts.cpu_millis = ASSUMED_CPU_MILLIS;
+impl Reported {
+    fn of(pod: &ObjectView<Pod>) -> Self {
+        #[derive(Deserialize)]
+        struct WithStatus {
+            status: Reported,
         }
-        if !requests.contains_key("memory") {
-            amounts.memory = ASSUMED_MEMORY;
+
+        if pod.status.container_statuses.is_empty() && pod.status.init_container_statuses.is_empty() {
+            return Self::default();
         }
+        // The shared view leaves these fields out. The API has validated them.
+        let status = serde_json::from_slice(pod.object().bytes()).map(|it: WithStatus| it.status).unwrap_or_default();
+        let is_infeasible = pod.condition("PodResizePending").is_some_and(|it| it.reason == "Infeasible");
+        Self { is_infeasible, ..status }
+    }
+
+    fn of_container(&self, container: &Container, spec: &PodSpec) -> Amounts {
+        let mut statuses = self.container_statuses.iter().chain(&self.init_container_statuses).flatten();
+        let can_resize = || container.is_sidecar() || spec.init_containers.iter().all(|it| it.name != container.name);
+        match statuses.find(|status| status.name == container.name).filter(|_| can_resize()) {
+            Some(status) => status.effective(&container.resources.requests, self.is_infeasible),
+            None => Amounts::of(&container.resources.requests),
+        }
+    }
+
+    /// The most of what is wanted, allocated and in force. A resize that is infeasible will never take room.
+    fn effective(&self, wanted: &view::Amounts, is_infeasible: bool) -> Amounts {
+        let Some(in_force) = &self.resources else { return Amounts::of(wanted) };
+        let mut amounts = Amounts::of(&in_force.requests);
+        let others = self.allocated_resources.iter().chain((!is_infeasible).then_some(wanted));
+        others.filter(|other| **other != in_force.requests).for_each(|other| amounts.at_least(&Amounts::of(other)));
         amounts
-    })
+    }
 }
 
+/// The larger of all containers plus sidecars, and the largest init container plus the sidecars before it.
 fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
     let mut sum = Amounts::default();
     spec.containers.iter().for_each(|container| sum.add(&of(container)));
@@ -100,22 +224,16 @@ fn total(spec: &PodSpec, of: impl Fn(&Container) -> Amounts) -> Amounts {
     }
     sum.add(&sidecars);
     sum.at_least(&peak);
-    if let Some(pod_level) = &spec.resources {
-        let stated = Amounts::of(&pod_level.requests);
-        if pod_level.requests.contains_key("cpu") {
-            sum.cpu_millis = stated.cpu_millis;
-        }
-        if pod_level.requests.contains_key("memory") {
-            sum.memory = stated.memory;
-        }
-    }
-    sum.add(&Amounts::of(&spec.overhead));
     sum
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn requests(spec: &PodSpec) -> Amounts {
+        Requests::new(spec, &Reported::default()).stated
+    }
 
     #[test]
     fn the_sum_of_huge_requests_is_not_negative() {

@@ -1,37 +1,38 @@
 //! Feeds the queue from the API and executes scheduling decisions.
 //!
 //! Node selection is sequential and fast. Bindings wait for the store, so they run concurrently while their pods are
-//! assumed.
+//! assumed. While a cycle waits for an extender, changes wait too: the cluster stays as the cycle saw it, and no event
+//! that could help its pod is missed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
+use super::api::{Context, Done};
 use super::cluster::Cluster;
-use super::cycle::{Decision, Diagnosis, schedule};
-use super::devices::allocation::Reservation;
-use super::devices::write::Writer;
+use super::config::{Config, Profile};
+use super::cycle::{self, Decision, Diagnosis};
+use super::extender::Extenders;
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
-use super::prebind::{Binding, Placed, Progress, WaitingPods};
+use super::prebind::{Placed, Progress, WaitingPods};
 use super::preempt::{self, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
-use skiff_client::volumes::{SELECTED_NODE, Volume};
-use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, ObjectView, quarantine};
+use skiff_client::volumes::Volume;
+use skiff_client::{Cache, Change, Client, EventRecorder, ObjectView, quarantine};
 use skiff_object::kind::{
-    CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, DEVICE_CLASS, DEVICE_TAINT_RULE, NODE, PERSISTENT_VOLUME,
-    PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_CLAIM, RESOURCE_SLICE, STORAGE_CLASS, VOLUME_ATTACHMENT,
+    CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, DEVICE_CLASS, DEVICE_TAINT_RULE, NAMESPACE, NODE, PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_CLAIM, RESOURCE_SLICE, SERVICE, STORAGE_CLASS, VOLUME_ATTACHMENT,
 };
-use skiff_object::tree::json;
-use skiff_object::view::{Node, Pod, Reference};
-use skiff_object::{Key, Kind, PatchKind, Reason, Status, Tree, TreePath};
+use skiff_object::view::Pod;
+use skiff_object::{Key, Kind};
 
 /// Maximum pods scheduled before new changes are processed.
 const BATCH_PODS_MAX: usize = 64;
@@ -39,11 +40,20 @@ const BINDINGS_MAX: usize = 512;
 const COMPONENT: &str = "scheduler";
 
 /// Starts scheduling in a task of `scope`. `client` acts as `system:kube-scheduler`.
-pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, rand: &RandRef) {
+pub fn start(
+    scope: &Scope,
+    config: &Arc<Config>,
+    cache: &Arc<Cache>,
+    client: &Client,
+    recorder: &EventRecorder,
+    rand: &RandRef,
+) {
     let context = Arc::new(Context {
         cache: cache.clone(),
         client: client.clone(),
-        recorder: recorder.reporting_as(super::NAME),
+        config: config.clone(),
+        extenders: Extenders::new(&config.extenders, scope),
+        recorders: config.profiles.iter().map(|profile| recorder.reporting_as(&profile.name)).collect(),
         rand: rand.clone(),
     });
     scope.supervise("scheduler", move || {
@@ -52,27 +62,11 @@ pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &Even
     });
 }
 
-struct Context {
-    cache: Arc<Cache>,
-    client: Client,
-    recorder: EventRecorder,
-    rand: RandRef,
-}
-
-/// The result of an asynchronous operation.
-enum Done {
-    Bound(PodRef),
-    /// The pod has to be tried again, if it still exists.
-    NotBound(PodRef),
-    /// The bindings and reservations of its claims are written and in the cache, unless there is an error.
-    Reserved(Placed, Vec<Binding>, Vec<Reservation>, Result<(), Status>),
-    /// A scheduling failure was reported, and the deallocation of this ResourceClaim has ended.
-    Reported(Option<Key>),
-}
-
 const FOLLOWED: &[&Kind] = &[
     &NODE,
     &POD,
+    &NAMESPACE,
+    &SERVICE,
     &PERSISTENT_VOLUME_CLAIM,
     &PERSISTENT_VOLUME,
     &STORAGE_CLASS,
@@ -83,17 +77,19 @@ const FOLLOWED: &[&Kind] = &[
 ];
 const OF_DEVICES: &[&Kind] = &[&RESOURCE_CLAIM, &RESOURCE_SLICE, &DEVICE_CLASS, &DEVICE_TAINT_RULE];
 
+type InFlight<'c> = FuturesUnordered<BoxFuture<'c, Done>>;
+
 async fn run(context: Arc<Context>) -> Result<(), Infallible> {
     context.cache.synced().await;
     let mut changes = context.cache.subscribe(&[FOLLOWED, OF_DEVICES].concat());
     let mut state = State {
         cluster: Cluster::new(context.cache.snapshot()),
-        queue: Queue::default(),
-        start: 0,
+        queue: Queue::new(context.config.backoff),
+        cursor: 0,
         waiting: WaitingPods::default(),
         to_review: Vec::new(),
     };
-    let mut in_flight: FuturesUnordered<BoxFuture<'_, Done>> = FuturesUnordered::new();
+    let mut in_flight = InFlight::new();
     loop {
         let updates = changes.take();
         if !updates.is_empty() {
@@ -105,19 +101,45 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
                 break;
             }
             let Some(pod) = state.queue.pop(context.cache.elapsed()) else { break };
+            let Some(profile) = context.profile_of(&pod.pod) else { continue };
+            if context.extenders.are_interested_in(&pod) {
+                let (next, finished) = drive(state.try_extended(&context, profile, pod), &mut in_flight).await;
+                in_flight.extend(next);
+                in_flight.extend(finished.into_iter().filter_map(|done| state.finish(&context, done)));
+                break;
+            }
             match quarantine::enter(COMPONENT, pod.pod.object()) {
-                Some(_working) => in_flight.push(state.try_pod(&context, pod)),
+                Some(_working) => in_flight.push(state.try_pod(&context, profile, pod)),
                 None => state.queue.remove(pod.pod.key()),
             }
         }
+
         let may_try = state.queue.has_active() && in_flight.len() < BINDINGS_MAX;
-        let timers = state.queue.next_timer().into_iter().chain(state.waiting.next_timeout().map(|(at, _)| at));
-        let timer = timers.min().map(|at| at.saturating_sub(context.cache.elapsed()));
-        let pause = if may_try { Some(Duration::ZERO) } else { timer };
+        // Timers of the queue are of no use while no binding can start.
+        let requeue = state.queue.next_timer().filter(|_| in_flight.len() < BINDINGS_MAX);
+        let timer = requeue.into_iter().chain(state.waiting.next_timeout().map(|(at, _)| at)).min();
+        let pause = timer.map(|at| at.saturating_sub(context.cache.elapsed()));
         tokio::select! {
-            Some(done) = in_flight.next() => state.finish(&context, done),
+            biased;
+            Some(done) = in_flight.next() => in_flight.extend(state.finish(&context, done)),
+            () = tokio::task::yield_now(), if may_try || !state.to_review.is_empty() => (),
             updates = changes.next() => state.handle_changes(&context, updates).await,
             () = tokio::time::sleep(pause.unwrap_or(Duration::MAX)), if pause.is_some() => (),
+        }
+        while let Some(Some(done)) = in_flight.next().now_or_never() {
+            in_flight.extend(state.finish(&context, done));
+        }
+    }
+}
+
+/// Waits for `work` while the operations in flight go on. Also returns the results of those that have ended.
+async fn drive<T>(work: impl Future<Output = T>, in_flight: &mut InFlight<'_>) -> (T, Vec<Done>) {
+    let mut work = std::pin::pin!(work);
+    let mut finished = Vec::new();
+    loop {
+        tokio::select! {
+            result = &mut work => return (result, finished),
+            Some(done) = in_flight.next() => finished.push(done),
         }
     }
 }
@@ -125,11 +147,19 @@ async fn run(context: Arc<Context>) -> Result<(), Infallible> {
 struct State {
     cluster: Cluster,
     queue: Queue,
-    /// The node index at which the next search starts.
-    start: usize,
+    /// Where the next search for nodes starts.
+    cursor: usize,
     waiting: WaitingPods,
     /// Pods that may be waiting, and whose claims or node have changed.
     to_review: Vec<Key>,
+}
+
+/// The outcome of a cycle.
+struct Attempt {
+    pod: PodRef,
+    started: Duration,
+    decision: Decision,
+    preemption: Option<Result<Preemption, String>>,
 }
 
 impl State {
@@ -142,7 +172,15 @@ impl State {
             tokio::task::consume_budget().await;
             match key.resource() {
                 "nodes" => self.handle_node(&key, &change, now),
-                "pods" => self.handle_pod(&key, &change, now),
+                "pods" => self.handle_pod(context, &key, &change, now),
+                "services" => {
+                    let events = self.cluster.update_service(change.before.as_ref(), change.after.as_ref());
+                    self.requeue(events, now);
+                }
+                "namespaces" => {
+                    let events = self.cluster.update_namespace();
+                    self.requeue(events, now);
+                }
                 resource if OF_DEVICES.iter().any(|kind| kind.is(resource)) => {
                     has_devices = true;
                     self.review_pods_of(&key);
@@ -159,6 +197,10 @@ impl State {
         if has_devices {
             self.queue.on_event(ClusterEvent::Devices, now);
         }
+    }
+
+    fn requeue(&mut self, events: Vec<ClusterEvent>, now: Duration) {
+        events.into_iter().for_each(|event| self.queue.on_event(event, now));
     }
 
     fn handle_storage(&mut self, key: &Key, change: &Change) {
@@ -214,43 +256,36 @@ impl State {
             true => format!("waiting for the pod's claims: {why}"),
             false => format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}"),
         };
-        context.record_event(ObjectEvent::warning(reference(pod), "FailedScheduling", message), "Scheduling");
-        self.finish(context, Done::NotBound(pod.clone()));
-        self.queue.on_event(ClusterEvent::PodGone, context.cache.elapsed());
+        context.warn(pod, &message);
+        self.retry(pod, context.cache.elapsed());
+    }
+
+    /// Frees the place of a pod that was not bound, and requeues it. Returns `false` if it is bound after all.
+    fn retry(&mut self, pod: &PodRef, now: Duration) -> bool {
+        let is_unbound = self.unassume(pod);
+        if is_unbound {
+            self.queue.retry(pod.pod.key(), now);
+            self.queue.on_event(ClusterEvent::PodGone, now);
+        }
+        is_unbound
     }
 
     fn handle_node(&mut self, key: &Key, change: &Change, now: Duration) {
-        self.cluster.update_node(key.name(), change.after.as_ref());
-        let read = |object: &Option<_>| object.as_ref().and_then(ObjectView::<Node>::new);
-        match (read(&change.before), read(&change.after)) {
-            (None, Some(_)) => self.queue.on_event(ClusterEvent::NodeAppeared, now),
-            (Some(before), Some(after)) => {
-                if before.meta().labels != after.meta().labels {
-                    self.queue.on_event(ClusterEvent::NodeLabels, now);
-                }
-                if before.spec.taints != after.spec.taints || before.spec.unschedulable != after.spec.unschedulable {
-                    self.queue.on_event(ClusterEvent::NodeTaints, now);
-                }
-                if before.status.allocatable != after.status.allocatable {
-                    self.queue.on_event(ClusterEvent::NodeAllocatable, now);
-                }
-            }
-            (_, None) => self.to_review.extend(self.waiting.on_node(key.name())),
+        let events = self.cluster.update_node(key.name(), change.after.as_ref());
+        self.requeue(events, now);
+        if change.after.is_none() {
+            self.to_review.extend(self.waiting.on_node(key.name()));
         }
     }
 
-    fn handle_pod(&mut self, key: &Key, change: &Change, now: Duration) {
-        self.cluster.update_pod(change.before.as_ref(), change.after.as_ref());
+    fn handle_pod(&mut self, context: &Context, key: &Key, change: &Change, now: Duration) {
+        let events = self.cluster.update_pod(change.before.as_ref(), change.after.as_ref());
+        self.requeue(events, now);
+
         let read = |object: &Option<_>| object.as_ref().and_then(ObjectView::<Pod>::new);
         let (before, after) = (read(&change.before), read(&change.after));
-        let is_on_node =
-            |pod: &Option<ObjectView<Pod>>| pod.as_ref().is_some_and(|pod| pod.is_scheduled() && !pod.is_terminal());
-        match (is_on_node(&before), is_on_node(&after)) {
-            (false, true) => self.queue.on_event(ClusterEvent::PodPlaced, now),
-            (true, false) => self.queue.on_event(ClusterEvent::PodGone, now),
-            _ => (),
-        }
-        let Some(pod) = after.filter(|pod| !pod.is_scheduled() && pod.is_active() && is_ours(pod)) else {
+        let Some(pod) = after.filter(|pod| !pod.is_scheduled() && pod.is_active() && context.profile_of(pod).is_some())
+        else {
             if let Some(placed) = self.waiting.take(key) {
                 self.unassume(&placed.pod);
                 self.queue.on_event(ClusterEvent::PodGone, now);
@@ -263,66 +298,148 @@ impl State {
         let changed = before.is_some_and(|before| {
             before.meta().generation != pod.meta().generation
                 || before.meta().labels != pod.meta().labels
+                || before.meta().annotations != pod.meta().annotations
                 || before.status.resource_claim_statuses != pod.status.resource_claim_statuses
         });
         // Only pods that wait can be skipped. Those on nodes take room, whatever they have crashed.
         let Some(_working) = quarantine::enter(COMPONENT, pod.object()) else { return self.queue.remove(key) };
         let info = PodInfo::new(pod);
-        if !info.pod.status.nominated_node_name.is_empty() {
-            self.cluster.nominate(info.clone(), &info.pod.status.nominated_node_name);
+        let nominated = &info.pod.status.nominated_node_name;
+        if !nominated.is_empty() && self.cluster.nominate(info.clone(), nominated) {
+            self.queue.on_event(ClusterEvent::PodGone, now);
         }
         self.queue.set(info, changed, now);
     }
 
-    fn try_pod<'c>(&mut self, context: &'c Context, pod: PodRef) -> BoxFuture<'c, Done> {
+    fn try_pod<'c>(&mut self, context: &'c Context, profile: &Profile, pod: PodRef) -> BoxFuture<'c, Done> {
         let started = context.cache.elapsed();
-        let decision = schedule(&self.cluster, &pod, self.start, context.rand.next_u64());
-        let took = context.cache.elapsed() - started;
-        metrics::ALGORITHM_SECONDS.with(&[]).observe(took);
-        match decision {
-            Decision::Place { node, bindings, reservations, next_start } => {
-                self.start = next_start;
-                self.cluster.denominate(pod.uid());
-                self.cluster.assume(pod.clone(), &node);
+        let decision = cycle::schedule(&self.cluster, profile, &pod, &mut self.cursor, context.rand.next_u64());
+        let preemption = self.candidates(profile, &pod, &decision).map(|found| found.and_then(preempt::cheapest));
+        self.execute(context, profile, Attempt { pod, started, decision, preemption })
+    }
 
-                let volumes = bindings.iter().map(|binding| binding.claim().key());
-                let claims = volumes.chain(reservations.iter().map(|it| &it.key)).cloned().collect();
-                let placed = Placed { pod, node, started, claims };
-                if placed.claims.is_empty() && placed.pod.pod.status.extended_resource_claim_status.is_none() {
-                    return self.bind(context, placed);
-                }
-
-                self.cluster.assumed_volumes.assume(&bindings, &placed.node);
-                self.cluster.assumed_claims.assume(&reservations);
-                Box::pin(async move {
-                    let mut result = context.devices().reserve(&placed.pod.pod, &reservations).await;
-                    if result.is_ok() {
-                        result = context.reserve(&bindings, &placed.node).await;
-                    }
-                    Done::Reserved(placed, bindings, reservations, result)
-                })
+    /// As [`State::try_pod`], with calls to extenders between the steps. `None` if the pod is in quarantine.
+    async fn try_extended<'c>(
+        &mut self,
+        context: &'c Context,
+        profile: &Profile,
+        pod: PodRef,
+    ) -> Option<BoxFuture<'c, Done>> {
+        let started = context.cache.elapsed();
+        match self.ask_extenders(context, profile, &pod, started).await {
+            Ok(Some(attempt)) => Some(self.execute(context, profile, attempt)),
+            Ok(None) => {
+                self.queue.remove(pod.pod.key());
+                None
             }
-            Decision::Refused(diagnosis) => {
-                metrics::attempt("unschedulable", took);
-                self.queue.park(pod.pod.key(), diagnosis.plugins(), context.cache.elapsed());
-                let preemption = preempt::find(&self.cluster, &pod, &diagnosis);
-                if let Ok(found) = &preemption {
-                    self.cluster.nominate(pod.clone(), &found.node);
-                }
-                if let Some(claim) = &diagnosis.to_deallocate {
-                    self.cluster.assumed_claims.begin_deallocation(claim.key());
-                }
-                Box::pin(context.refuse(pod, diagnosis, preemption))
+            Err(why) => {
+                let now = context.cache.elapsed();
+                metrics::attempt(&profile.name, "error", now - started);
+                self.queue.retry(pod.pod.key(), now);
+                Some(Box::pin(context.report_error(pod, why)))
             }
         }
     }
 
-    fn finish(&mut self, context: &Context, done: Done) {
+    async fn ask_extenders(
+        &mut self,
+        context: &Context,
+        profile: &Profile,
+        pod: &PodRef,
+        started: Duration,
+    ) -> Result<Option<Attempt>, String> {
+        let enter = || quarantine::enter(COMPONENT, pod.pod.object());
+        let Some(found) = enter().map(|_working| cycle::filter(&self.cluster, profile, pod, &mut self.cursor)) else {
+            return Ok(None);
+        };
+        let nodes = found.nodes.iter().filter_map(|(id, _)| Some((*id, self.cluster.at(*id).node.clone()?))).collect();
+        let feasible = context.extenders.review(pod, nodes).await?;
+
+        let Some((decision, candidates)) = enter().map(|_working| {
+            let decision = cycle::select(&self.cluster, profile, pod, feasible, context.rand.next_u64());
+            let candidates = self.candidates(profile, pod, &decision);
+            (decision, candidates)
+        }) else {
+            return Ok(None);
+        };
+        let preemption = match candidates {
+            Some(Ok(candidates)) => {
+                let residents = |it: &Preemption| Some((it.node.clone(), self.cluster.node(&it.node)?.pods.clone()));
+                let residents = candidates.iter().filter_map(residents).collect();
+                Some(context.extenders.preempt(pod, candidates, residents).await.and_then(preempt::cheapest))
+            }
+            Some(Err(why)) => Some(Err(why)),
+            None => None,
+        };
+        Ok(Some(Attempt { pod: pod.clone(), started, decision, preemption }))
+    }
+
+    /// `None` if the pod has a node, or the profile does not preempt.
+    fn candidates(
+        &self,
+        profile: &Profile,
+        pod: &PodRef,
+        decision: &Decision,
+    ) -> Option<Result<Vec<Preemption>, String>> {
+        match decision {
+            Decision::Refused(why) if profile.preempts => Some(preempt::candidates(&self.cluster, profile, pod, why)),
+            _ => None,
+        }
+    }
+
+    fn execute<'c>(&mut self, context: &'c Context, profile: &Profile, attempt: Attempt) -> BoxFuture<'c, Done> {
+        let Attempt { pod, started, decision, preemption } = attempt;
+        let now = context.cache.elapsed();
+        metrics::ALGORITHM_SECONDS.with(&[]).observe(now - started);
+        let (node, bindings, reservations) = match decision {
+            Decision::Place { node, bindings, reservations } => (node, bindings, reservations),
+            Decision::Refused(diagnosis) => {
+                metrics::attempt(&profile.name, "unschedulable", now - started);
+                self.park(&pod, &diagnosis, preemption.as_ref().and_then(|found| found.as_ref().ok()), now);
+                return Box::pin(context.refuse(pod, diagnosis, preemption));
+            }
+        };
+        if self.cluster.denominate(pod.uid()).is_some_and(|nominated| nominated != node) {
+            self.queue.on_event(ClusterEvent::PodGone, now);
+        }
+        self.cluster.assume(pod.clone(), &node);
+        self.queue.on_event(ClusterEvent::PodPlaced, now);
+
+        let volumes = bindings.iter().map(|binding| binding.claim().key());
+        let claims = volumes.chain(reservations.iter().map(|it| &it.key)).cloned().collect();
+        let placed = Placed { pod, node, started, deadline: started + profile.args.bind_timeout, claims };
+        if placed.claims.is_empty() && placed.pod.pod.status.extended_resource_claim_status.is_none() {
+            return self.bind(context, placed);
+        }
+
+        self.cluster.assumed_volumes.assume(&bindings, &placed.node);
+        self.cluster.assumed_claims.assume(&reservations);
+        Box::pin(async move {
+            let mut result = context.devices().reserve(&placed.pod.pod, &reservations).await;
+            if result.is_ok() {
+                result = context.reserve(&bindings, &placed.node).await;
+            }
+            Done::Reserved(placed, bindings, reservations, result)
+        })
+    }
+
+    fn park(&mut self, pod: &PodRef, diagnosis: &Diagnosis, preemption: Option<&Preemption>, now: Duration) {
+        if preemption.is_some_and(|found| self.cluster.nominate(pod.clone(), &found.node)) {
+            self.queue.on_event(ClusterEvent::PodGone, now);
+        }
+        self.queue.park(pod.pod.key(), diagnosis.plugins(), now);
+        if let Some(claim) = &diagnosis.to_deallocate {
+            self.cluster.assumed_claims.begin_deallocation(claim.key());
+        }
+    }
+
+    /// Returns the report of an error, if there is one.
+    fn finish<'c>(&mut self, context: &'c Context, done: Done) -> Option<BoxFuture<'c, Done>> {
         match done {
-            Done::Bound(pod) => self.queue.remove(pod.pod.key()),
-            Done::NotBound(pod) => {
-                if self.unassume(&pod) {
-                    self.queue.retry(pod.pod.key(), context.cache.elapsed());
+            Done::Bound(pod) => self.queue.remove_pod(&pod),
+            Done::NotBound(pod, error) => {
+                if let (true, Some(why)) = (self.retry(&pod, context.cache.elapsed()), error) {
+                    return Some(Box::pin(context.report_error(pod, why)));
                 }
             }
             Done::Reserved(placed, bindings, reservations, result) => {
@@ -349,6 +466,7 @@ impl State {
                 self.queue.on_event(ClusterEvent::Devices, context.cache.elapsed());
             }
         }
+        None
     }
 
     /// Takes the pod off the node on which it was assumed. Returns `false` if it is bound after all.
@@ -360,145 +478,4 @@ impl State {
         }
         !is_bound
     }
-}
-
-fn is_ours(pod: &Pod) -> bool {
-    matches!(pod.spec.scheduler_name.as_str(), "" | super::NAME)
-}
-
-impl Context {
-    fn devices(&self) -> Writer<'_> {
-        Writer { client: &self.client, cache: &self.cache, rand: &*self.rand }
-    }
-
-    async fn bind(&self, pod: PodRef, node: String, started: Duration, first_attempt: Duration) -> Done {
-        let (namespace, name) = (pod.pod.namespace(), pod.pod.name());
-        let binding = json!({
-            "apiVersion": "v1", "kind": "Binding",
-            "metadata": {"namespace": namespace, "name": name, "uid": pod.uid()},
-            "target": {"kind": "Node", "name": node},
-        });
-        let bound = self.client.post(&POD, pod.pod.key(), "binding", binding).await;
-        let now = self.cache.elapsed();
-        metrics::attempt(if bound.is_ok() { "scheduled" } else { "error" }, now - started);
-        match bound {
-            Ok(_) => {
-                metrics::POD_SECONDS.with(&[]).observe(now - first_attempt);
-                let message = format!("Successfully assigned {namespace}/{name} to {node}");
-                self.record_event(ObjectEvent::normal(reference(&pod), "Scheduled", message), "Binding");
-                Done::Bound(pod)
-            }
-            Err(status) => {
-                if !matches!(status.reason, Reason::NotFound | Reason::Conflict) {
-                    tracing::info!(pod = %pod.pod.key(), node, %status, "cannot bind");
-                }
-                Done::NotBound(pod)
-            }
-        }
-    }
-
-    /// Begins the bindings, and waits until the cache has them. Each write fails if its object has changed.
-    async fn reserve(&self, bindings: &[Binding], node: &str) -> Result<(), Status> {
-        for binding in bindings {
-            let (kind, object) = match binding {
-                Binding::Take(claim, volume) => (&PERSISTENT_VOLUME, volume.given_to(claim)),
-                Binding::Provision(claim) => {
-                    let mut object = claim.object().tree();
-                    object["metadata"]["annotations"][SELECTED_NODE] = node.into();
-                    (&PERSISTENT_VOLUME_CLAIM, object)
-                }
-                Binding::Wait(_) => continue,
-            };
-            let written = self.client.update(kind, object).await?;
-            self.cache.reached(&kind.resource(), written.revision()).await;
-        }
-        Ok(())
-    }
-
-    /// Reports the pod as unschedulable and preempts any victims.
-    async fn refuse(&self, pod: PodRef, diagnosis: Diagnosis, preemption: Result<Preemption, String>) -> Done {
-        let why = preemption.as_ref().err().map(String::as_str);
-        let message = diagnosis.message(why);
-        self.record_event(ObjectEvent::warning(reference(&pod), "FailedScheduling", message.as_str()), "Scheduling");
-        let node = preemption.as_ref().ok().map(|found| found.node.as_str());
-        if let Err(status) = self.set_unschedulable(&pod, &message, node).await {
-            tracing::debug!(pod = %pod.pod.key(), %status, "cannot update the status of an unschedulable pod");
-        }
-        if let Ok(Preemption { node, victims }) = &preemption {
-            for victim in victims.iter().filter(|victim| !victim.pod.is_deleting()) {
-                if let Err(status) = self.preempt_victim(victim, &pod, node).await {
-                    tracing::info!(victim = %victim.pod.key(), %status, "cannot preempt");
-                }
-            }
-        }
-        if let Some(claim) = &diagnosis.to_deallocate
-            && let Err(status) = self.devices().deallocate(&pod.pod, claim).await
-        {
-            tracing::info!(claim = %claim.key(), %status, "cannot deallocate a ResourceClaim");
-        }
-        Done::Reported(diagnosis.to_deallocate.map(|claim| claim.key().clone()))
-    }
-
-    async fn set_unschedulable(&self, pod: &PodRef, message: &str, node: Option<&str>) -> Result<(), Status> {
-        let old = pod.pod.condition("PodScheduled");
-        let mut condition = json!({
-            "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
-            "lastProbeTime": Tree::Null,
-        });
-        if pod.pod.meta().generation > 0 {
-            condition.set("observedGeneration", pod.pod.meta().generation);
-        }
-        if old.is_none_or(|old| old.status != "False") {
-            condition.set("lastTransitionTime", self.cache.now());
-        }
-        let nominated = &pod.pod.status.nominated_node_name;
-        let is_same =
-            old.is_some_and(|old| old.status == "False" && old.reason == "Unschedulable" && old.message == message);
-        if is_same && node.is_none_or(|node| node == nominated) {
-            return Ok(());
-        }
-        let mut body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [condition]}});
-        if let Some(node) = node {
-            body.set("status.nominatedNodeName", node);
-        }
-        self.client.patch(&POD, pod.pod.key(), "status", PatchKind::Strategic, &body).await.map(drop)
-    }
-
-    async fn preempt_victim(&self, victim: &PodRef, pod: &PodRef, node: &str) -> Result<(), Status> {
-        let mut condition = json!({
-            "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",
-            "message": format!("{}: preempting to accommodate a higher priority pod", super::NAME),
-            "lastProbeTime": Tree::Null, "lastTransitionTime": self.cache.now(),
-        });
-        if victim.pod.meta().generation > 0 {
-            condition.set("observedGeneration", victim.pod.meta().generation);
-        }
-        let kinds = victim.pod.status.conditions.iter().map(|known| known.kind.as_str());
-        let order: Vec<Tree> = kinds
-            .filter(|kind| *kind != "DisruptionTarget")
-            .chain(["DisruptionTarget"])
-            .map(|kind| json!({"type": kind}))
-            .collect();
-        let body = json!({
-            "metadata": {"uid": victim.uid()},
-            "status": {"$setElementOrder/conditions": order, "conditions": [condition]},
-        });
-        self.client.patch(&POD, victim.pod.key(), "status", PatchKind::Strategic, &body).await?;
-        self.client.delete(&POD, victim.pod.key(), &DeleteOptions::of_uid(victim.uid())).await?;
-        let message = format!("Preempted by pod {} on node {node}", pod.uid());
-        let note = ObjectEvent {
-            related: Some(reference(pod)),
-            ..ObjectEvent::normal(reference(victim), "Preempted", message)
-        };
-        self.record_event(note, "Preempting");
-        Ok(())
-    }
-
-    fn record_event(&self, note: ObjectEvent, action: &'static str) {
-        self.recorder.record(ObjectEvent { action: Some(action), ..note });
-    }
-}
-
-fn reference(pod: &PodRef) -> Reference {
-    Reference::to(&POD, pod.pod.object())
 }

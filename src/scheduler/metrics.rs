@@ -15,7 +15,7 @@ metrics! { ApiServer:
 }
 
 /// `result` is `scheduled`, `unschedulable` or `error`.
-pub fn attempt(result: &str, took: Duration) {
-    ATTEMPTS.with(&[super::NAME, result]).add(1);
-    ATTEMPT_SECONDS.with(&[super::NAME, result]).observe(took);
+pub fn attempt(profile: &str, result: &str, took: Duration) {
+    ATTEMPTS.with(&[profile, result]).add(1);
+    ATTEMPT_SECONDS.with(&[profile, result]).observe(took);
 }

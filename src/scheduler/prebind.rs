@@ -12,9 +12,6 @@ use skiff_client::volumes::{Claim, Volume, matching};
 use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, ResourceClaim};
 use skiff_object::{Key, View};
 
-/// After this, a pod gives up its place and is scheduled again.
-const BIND_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// How a claim gets its volume.
 pub enum Binding {
     Take(Claim, Volume),
@@ -43,6 +40,8 @@ pub struct Placed {
     pub node: String,
     /// When its scheduling cycle began.
     pub started: Duration,
+    /// When it gives up its place and is scheduled again.
+    pub deadline: Duration,
     /// PersistentVolumeClaims and ResourceClaims.
     pub claims: Vec<Key>,
 }
@@ -57,7 +56,7 @@ pub enum Progress {
 #[derive(Default)]
 pub struct WaitingPods {
     pods: HashMap<Key, Placed>,
-    by_start: BTreeSet<(Duration, Key)>,
+    by_deadline: BTreeSet<(Duration, Key)>,
 }
 
 impl Binding {
@@ -113,7 +112,7 @@ impl Placed {
         }
 
         open.retain(|progress| *progress != Progress::Waiting);
-        let is_late = now >= self.started + BIND_TIMEOUT;
+        let is_late = now >= self.deadline;
         let timeout = is_late.then(|| Progress::Failed("timed out waiting for the claims to be bound".into()));
         open.pop().or(timeout).unwrap_or(Progress::Waiting)
     }
@@ -156,13 +155,13 @@ impl WaitingPods {
     pub fn add(&mut self, placed: Placed) {
         let key = placed.pod.pod.key().clone();
         self.take(&key);
-        self.by_start.insert((placed.started, key.clone()));
+        self.by_deadline.insert((placed.deadline, key.clone()));
         self.pods.insert(key, placed);
     }
 
     pub fn take(&mut self, pod: &Key) -> Option<Placed> {
         let placed = self.pods.remove(pod)?;
-        self.by_start.remove(&(placed.started, pod.clone()));
+        self.by_deadline.remove(&(placed.deadline, pod.clone()));
         Some(placed)
     }
 
@@ -174,8 +173,8 @@ impl WaitingPods {
         self.pods.iter().filter(|(_, placed)| placed.node == node).map(|(key, _)| key.clone()).collect()
     }
 
-    /// The pod that has waited longest, and when it has to give up.
+    /// The pod that has to give up first, and when.
     pub fn next_timeout(&self) -> Option<(Duration, &Key)> {
-        self.by_start.first().map(|(started, pod)| (*started + BIND_TIMEOUT, pod))
+        self.by_deadline.first().map(|(deadline, pod)| (*deadline, pod))
     }
 }

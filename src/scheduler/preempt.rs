@@ -7,119 +7,111 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
+use super::config::Profile;
 use super::cycle::{Diagnosis, fits, histogram};
 use super::framework::{CycleState, FilterFailure};
 use super::info::{NodeInfo, PodRef};
-use skiff_object::view::PodDisruptionBudget;
+use skiff_object::view::{Pod, PodDisruptionBudget};
 use skiff_object::{Key, Timestamp};
 
-/// Maximum number of candidate nodes.
-const CANDIDATES_MAX: usize = 100;
+const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 
+/// The victims on one node.
 pub struct Preemption {
     pub node: String,
     pub victims: Vec<PodRef>,
+    pub broken_budgets: usize,
 }
 
-/// Victims of one node.
-struct Candidate {
-    victims: Vec<PodRef>,
-    broken_budgets: usize,
-}
-
-/// Finds the victims, or fails with upstream's message.
-pub fn find(cluster: &Cluster, pod: &PodRef, diagnosis: &Diagnosis) -> Result<Preemption, String> {
-    match CycleState::new(pod, cluster) {
-        Ok(attempt) => find_in(&attempt, diagnosis),
-        Err(_) => {
-            let total = diagnosis.total;
-            Err(format!("0/{total} nodes are available: {total} Preemption is not helpful for scheduling."))
-        }
-    }
-}
-
-fn find_in(attempt: &CycleState, diagnosis: &Diagnosis) -> Result<Preemption, String> {
-    let pod = &attempt.pod.pod;
-    if pod.spec.preemption_policy.as_deref() == Some("Never") {
+/// Finds the nodes on which preemption makes room, or fails with upstream's message.
+pub fn candidates(
+    cluster: &Cluster,
+    profile: &Profile,
+    pod: &PodRef,
+    diagnosis: &Diagnosis,
+) -> Result<Vec<Preemption>, String> {
+    let total = diagnosis.total;
+    let Ok(attempt) = CycleState::new(pod, cluster, profile) else {
+        return Err(format!("0/{total} nodes are available: {total} {NOT_HELPFUL}."));
+    };
+    if pod.pod.spec.preemption_policy.as_deref() == Some("Never") {
         return Err("not eligible due to preemptionPolicy=Never.".into());
     }
-    if waits_for_victims(attempt, diagnosis) {
+    if waits_for_victims(&attempt, diagnosis) {
         return Err("not eligible due to a terminating pod on the nominated node.".into());
     }
+
+    let resolvable = diagnosis.nodes.iter().filter(|(_, failure)| failure.resolvable && diagnosis.general.is_none());
+    let resolvable: Vec<&NodeInfo> = resolvable.map(|(id, _)| cluster.at(*id)).collect();
+    let wanted = (resolvable.len() * profile.args.candidates_percentage / 100).max(profile.args.candidates_min).max(1);
     let mut reasons: Vec<Cow<'static, str>> = Vec::new();
-    let mut prices: Vec<(String, Candidate)> = Vec::new();
-    let not_helpful = Cow::Borrowed("Preemption is not helpful for scheduling");
-    for (name, failure) in &diagnosis.nodes {
-        if !failure.resolvable {
-            reasons.push(not_helpful.clone());
-            continue;
-        }
-        let Some(info) = attempt.cluster.node(name).filter(|_| prices.len() < CANDIDATES_MAX) else { continue };
-        match price(attempt, info) {
-            Ok(price) => prices.push((name.clone(), price)),
+    let mut found: Vec<Preemption> = Vec::new();
+    let mut spares_budgets = false;
+    for info in &resolvable {
+        match price(&attempt, info) {
+            Ok(candidate) => {
+                spares_budgets |= candidate.broken_budgets == 0;
+                found.push(candidate);
+            }
             Err(failure) => reasons.extend(failure.reasons),
         }
+        if spares_budgets && found.len() >= wanted {
+            break;
+        }
     }
-    let cheapest = prices.into_iter().min_by(|(_, a), (_, b)| a.cost().cmp(&b.cost()));
-    match cheapest {
-        Some((node, price)) => Ok(Preemption { node, victims: price.victims }),
-        None => Err(format!("0/{} nodes are available: {}.", diagnosis.total, histogram(reasons.iter()))),
+    if found.is_empty() {
+        let why = histogram(reasons.iter(), (NOT_HELPFUL, total - resolvable.len()));
+        return Err(format!("0/{total} nodes are available: {why}."));
     }
+    Ok(found)
+}
+
+/// Fails only if extenders have removed all candidates.
+pub fn cheapest(candidates: Vec<Preemption>) -> Result<Preemption, String> {
+    candidates.into_iter().min_by_key(Preemption::cost).ok_or_else(|| "no candidate node for preemption.".into())
 }
 
 /// Whether victims on the pod's nominated node are still terminating.
 fn waits_for_victims(attempt: &CycleState, diagnosis: &Diagnosis) -> bool {
-    let nominated = &attempt.pod.pod.status.nominated_node_name;
-    let hopeless = diagnosis.nodes.iter().any(|(name, failure)| name == nominated && !failure.resolvable);
-    let Some(info) = attempt.cluster.node(nominated).filter(|_| !hopeless) else { return false };
-    let priority = attempt.pod.pod.priority();
-    info.pods.values().any(|other| other.pod.is_deleting() && other.pod.priority() < priority)
+    let Some(info) = attempt.cluster.node(&attempt.pod.pod.status.nominated_node_name) else { return false };
+    let hopeless = diagnosis.nodes.iter().any(|(id, failure)| *id == info.id && !failure.resolvable);
+    !hopeless && info.pods.iter().any(|other| other.pod.is_deleting() && other.priority < attempt.pod.priority)
 }
 
-fn price(attempt: &CycleState, info: &NodeInfo) -> Result<Candidate, FilterFailure> {
-    let priority = attempt.pod.pod.priority();
-    let mut lesser: Vec<PodRef> = info.pods.values().filter(|other| other.pod.priority() < priority).cloned().collect();
-    if lesser.is_empty() {
+fn price(attempt: &CycleState, info: &NodeInfo) -> Result<Preemption, FilterFailure> {
+    let no_victims = || {
         let reasons = vec!["No preemption victims found for incoming pod".into()];
-        return Err(FilterFailure { plugin: "DefaultPreemption", reasons, resolvable: true });
-    }
-    lesser.sort_by_key(|pod| std::cmp::Reverse(importance(pod)));
-    let without = |gone: &[PodRef]| {
-        let mut emptier = info.clone();
-        let mut imagined = CycleState {
-            pod: attempt.pod,
-            cluster: attempt.cluster,
-            spread: attempt.spread.clone(),
-            affinity: attempt.affinity.clone(),
-            volumes: attempt.volumes.clone(),
-            devices: attempt.devices.clone(),
-        };
-        for pod in gone {
-            emptier.remove(pod.uid());
-            imagined.spread.without(pod, info, attempt.pod.pod.namespace());
-            imagined.affinity.without(attempt.pod, pod, info, &attempt.cluster.snap);
-        }
-        fits(&imagined, &emptier)
+        FilterFailure { plugin: "DefaultPreemption", reasons, resolvable: true }
     };
-    without(&lesser)?;
-    let (protected, free) = by_budget(attempt, lesser.clone());
-    let mut gone = lesser;
-    let mut broken_budgets = 0;
-    for (pod, is_protected) in
-        protected.into_iter().map(|pod| (pod, true)).chain(free.into_iter().map(|pod| (pod, false)))
-    {
-        let fewer: Vec<PodRef> = gone.iter().filter(|other| other.uid() != pod.uid()).cloned().collect();
-        match without(&fewer) {
-            Ok(()) => gone = fewer,
-            Err(_) => broken_budgets += usize::from(is_protected),
+    let mut lesser: Vec<PodRef> =
+        info.pods.iter().filter(|other| other.priority < attempt.pod.priority).cloned().collect();
+    if lesser.is_empty() {
+        return Err(no_victims());
+    }
+    let mut emptier = info.clone();
+    lesser.iter().for_each(|pod| emptier.imagine_without(pod));
+    fits(attempt, &emptier)?;
+
+    lesser.sort_by_cached_key(|pod| std::cmp::Reverse(importance(pod)));
+    let (protected, free) = by_budget(attempt, lesser);
+    let mut found = Preemption { node: info.name.clone(), victims: Vec::new(), broken_budgets: 0 };
+    for (at, pod) in protected.iter().chain(&free).enumerate() {
+        emptier.imagine_with(pod);
+        if fits(attempt, &emptier).is_err() {
+            emptier.imagine_without(pod);
+            // A copy, because reading the cluster's own would pin its view.
+            found.victims.push(pod.with_shape(pod.shape.clone()));
+            found.broken_budgets += usize::from(at < protected.len());
         }
     }
-    Ok(Candidate { victims: gone, broken_budgets })
+    // Only an extender has refused this node.
+    if found.victims.is_empty() { Err(no_victims()) } else { Ok(found) }
 }
 
 /// Pods with higher priority, then those that started earlier, are reprieved first.
 fn importance(pod: &PodRef) -> (i32, std::cmp::Reverse<Option<Timestamp>>) {
-    (pod.pod.priority(), std::cmp::Reverse(pod.pod.status.start_time.or(pod.pod.meta().creation_timestamp)))
+    let started = pod.pod.object().view::<Pod>().status.start_time;
+    (pod.priority, std::cmp::Reverse(started.or(pod.pod.meta().creation_timestamp)))
 }
 
 /// Splits pods into those whose eviction would break a disruption budget, and the others.
@@ -143,13 +135,13 @@ fn by_budget(attempt: &CycleState, pods: Vec<PodRef>) -> (Vec<PodRef>, Vec<PodRe
     })
 }
 
-impl Candidate {
+impl Preemption {
     /// Lower is better: fewer budget violations, lower victim priorities, fewer victims, later start times.
     fn cost(&self) -> (usize, i32, i64, usize, std::cmp::Reverse<Option<Timestamp>>) {
-        let priorities = || self.victims.iter().map(|pod| pod.pod.priority());
+        let priorities = || self.victims.iter().map(|pod| pod.priority);
         let highest = priorities().max().unwrap_or(i32::MIN);
         let sum = priorities().map(|priority| i64::from(priority) + i64::from(i32::MAX) + 1).sum();
-        let important = self.victims.iter().filter(|pod| pod.pod.priority() == highest);
+        let important = self.victims.iter().filter(|pod| pod.priority == highest);
         let earliest = important.filter_map(|pod| pod.pod.status.start_time).min();
         (self.broken_budgets, highest, sum, self.victims.len(), std::cmp::Reverse(earliest))
     }

@@ -4,7 +4,7 @@
 //! is requeued soon after a failure. Pure: the caller supplies the time.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::framework::{ClusterEvent, FILTERS};
@@ -13,17 +13,21 @@ use skiff_base::backoff::Backoff;
 use skiff_object::Key;
 use skiff_object::view::ClaimName;
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 /// Unschedulable pods are retried after this time even without an event.
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
 
-#[derive(Default)]
+/// A set of [`ClusterEvent`]s.
+type Events = u32;
+
 pub struct Queue {
+    backoff: Backoff,
     entries: HashMap<Key, Entry>,
     active: BTreeSet<(Reverse<i32>, u64, Key)>,
     backing_off: BTreeSet<(Duration, Key)>,
     /// Unschedulable pods, oldest first.
     unschedulable: BTreeSet<(Duration, Key)>,
+    /// The same pods by what they wait for, so that an event costs nothing for those that it cannot help.
+    by_events: BTreeMap<Events, BTreeSet<Key>>,
     added_count: u64,
 }
 
@@ -41,10 +45,10 @@ struct Entry {
 enum QueueState {
     Active,
     BackingOff(Duration),
-    /// Waits for an event that is relevant to one of these plugins.
+    /// Waits for one of these events.
     Unschedulable {
         since: Duration,
-        refused_by: Vec<&'static str>,
+        events: Events,
     },
     /// Being scheduled or bound.
     Out,
@@ -53,6 +57,18 @@ enum QueueState {
 }
 
 impl Queue {
+    pub fn new(backoff: Backoff) -> Self {
+        Self {
+            backoff,
+            entries: HashMap::new(),
+            active: BTreeSet::new(),
+            backing_off: BTreeSet::new(),
+            unschedulable: BTreeSet::new(),
+            by_events: BTreeMap::new(),
+            added_count: 0,
+        }
+    }
+
     /// Adds or updates an unscheduled pod. `retry` says whether the update may have made it schedulable.
     pub fn set(&mut self, pod: PodRef, retry: bool, now: Duration) {
         let key = pod.pod.key().clone();
@@ -84,6 +100,13 @@ impl Queue {
         self.entries.remove(key);
     }
 
+    /// Keeps a later pod of the same name.
+    pub fn remove_pod(&mut self, pod: &PodRef) {
+        if self.entries.get(pod.pod.key()).is_some_and(|entry| entry.pod.uid() == pod.uid()) {
+            self.remove(pod.pod.key());
+        }
+    }
+
     /// The next pod to schedule. It is in flight until [`Queue::park`], [`Queue::retry`] or [`Queue::remove`].
     pub fn pop(&mut self, now: Duration) -> Option<PodRef> {
         while let Some((until, key)) = self.backing_off.first().cloned() {
@@ -109,7 +132,8 @@ impl Queue {
     /// Marks the pod as unschedulable.
     pub fn park(&mut self, key: &Key, refused_by: Vec<&'static str>, now: Duration) {
         self.hold_back(key, now);
-        self.put(key, QueueState::Unschedulable { since: now, refused_by });
+        let events = refused_by.into_iter().map(helpful_events).reduce(|a, b| a | b).unwrap_or(Events::MAX);
+        self.put(key, QueueState::Unschedulable { since: now, events });
     }
 
     /// Requeues the pod after an error that is unrelated to the cluster's state.
@@ -120,24 +144,14 @@ impl Queue {
 
     fn hold_back(&mut self, key: &Key, now: Duration) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.not_before = now + BACKOFF.delay(entry.attempts);
+            entry.not_before = now + self.backoff.delay(entry.attempts);
         }
     }
 
     /// Requeues the unschedulable pods that the event might help.
     pub fn on_event(&mut self, event: ClusterEvent, now: Duration) {
-        let helps = |name: &str| FILTERS.iter().any(|filter| filter.name == name && filter.helped_by.contains(&event));
-        let woken: Vec<Key> = self
-            .unschedulable
-            .iter()
-            .filter(|(_, key)| match self.entries.get(key).map(|entry| &entry.place) {
-                Some(QueueState::Unschedulable { refused_by, .. }) => {
-                    refused_by.is_empty() || refused_by.iter().any(|name| helps(name))
-                }
-                _ => false,
-            })
-            .map(|(_, key)| key.clone())
-            .collect();
+        let helped = self.by_events.iter().filter(|(events, _)| *events & bit(event) != 0);
+        let woken: Vec<Key> = helped.flat_map(|(_, keys)| keys).cloned().collect();
         woken.iter().for_each(|key| self.activate(key, now));
     }
 
@@ -164,21 +178,37 @@ impl Queue {
 
     fn put(&mut self, key: &Key, place: QueueState) {
         let Some(entry) = self.entries.get_mut(key) else { return };
-        let turn = (Reverse(entry.pod.pod.priority()), entry.turn, key.clone());
+        let turn = (Reverse(entry.pod.priority), entry.turn, key.clone());
         match &entry.place {
             QueueState::Active => drop(self.active.remove(&turn)),
             QueueState::BackingOff(until) => drop(self.backing_off.remove(&(*until, key.clone()))),
-            QueueState::Unschedulable { since, .. } => drop(self.unschedulable.remove(&(*since, key.clone()))),
+            QueueState::Unschedulable { since, events } => {
+                self.unschedulable.remove(&(*since, key.clone()));
+                self.by_events.entry(*events).or_default().remove(key);
+            }
             QueueState::Out | QueueState::Gated => (),
         }
         match &place {
             QueueState::Active => drop(self.active.insert(turn)),
             QueueState::BackingOff(until) => drop(self.backing_off.insert((*until, key.clone()))),
-            QueueState::Unschedulable { since, .. } => drop(self.unschedulable.insert((*since, key.clone()))),
+            QueueState::Unschedulable { since, events } => {
+                self.unschedulable.insert((*since, key.clone()));
+                self.by_events.entry(*events).or_default().insert(key.clone());
+            }
             QueueState::Out | QueueState::Gated => (),
         }
         entry.place = place;
     }
+}
+
+fn bit(event: ClusterEvent) -> Events {
+    1 << event as u32
+}
+
+/// Nobody knows what an extender waits for.
+fn helpful_events(plugin: &str) -> Events {
+    let filter = FILTERS.iter().find(|filter| filter.name == plugin);
+    filter.map_or(Events::MAX, |filter| filter.helped_by.iter().fold(0, |events, event| events | bit(*event)))
 }
 
 #[cfg(test)]
@@ -200,7 +230,7 @@ mod tests {
 
     #[test]
     fn pods_pop_by_priority_and_gated_pods_never() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(crate::Config::default().backoff);
         for line in ["pod a", "pod b spec.priority=9", r#"pod c spec.schedulingGates=[{"name":"g"}]"#] {
             queue.set(pod(line), false, NOW);
         }
@@ -212,7 +242,7 @@ mod tests {
 
     #[test]
     fn relevant_events_requeue_unschedulable_pods_after_their_backoff() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(crate::Config::default().backoff);
         queue.set(pod("pod a"), false, NOW);
         let key = queue.pop(NOW).unwrap().pod.key().clone();
         queue.park(&key, vec!["NodeResourcesFit"], NOW);
@@ -226,7 +256,7 @@ mod tests {
 
     #[test]
     fn unschedulable_pods_are_eventually_retried() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(crate::Config::default().backoff);
         queue.set(pod("pod a"), false, NOW);
         let key = queue.pop(NOW).unwrap().pod.key().clone();
         queue.park(&key, vec!["NodeName"], NOW);

@@ -3,6 +3,7 @@
 use expect_test::{Expect, expect};
 
 use super::cluster::Cluster;
+use super::config::Profile;
 use super::cycle::{Decision, schedule};
 use super::info::PodInfo;
 use super::prebind::Binding;
@@ -16,12 +17,16 @@ fn check(situation: &str, expect: Expect) {
 }
 
 pub fn placements(situation: &str) -> String {
+    placements_with(&Profile::default(), situation)
+}
+
+pub fn placements_with(profile: &Profile, situation: &str) -> String {
     let snap = snapshot(situation);
     let mut cluster = Cluster::of(&snap);
     let mut output = String::new();
     for pod in snap.list::<skiff_object::view::Pod>("").into_iter().filter(|pod| !pod.is_scheduled()) {
         let info = PodInfo::new(pod);
-        match schedule(&cluster, &info, 0, 0) {
+        match schedule(&cluster, profile, &info, &mut 0, 0) {
             Decision::Place { node, bindings, reservations, .. } => {
                 output.push_str(&format!("{} → {node}\n", info.pod.name()));
                 for binding in &bindings {
@@ -38,7 +43,7 @@ pub fn placements(situation: &str) -> String {
                 cluster.assume(info, &node);
             }
             Decision::Refused(diagnosis) => {
-                let found = preempt::find(&cluster, &info, &diagnosis);
+                let found = preempt::candidates(&cluster, profile, &info, &diagnosis).and_then(preempt::cheapest);
                 let message = diagnosis.message(found.as_ref().err().map(String::as_str));
                 output.push_str(&format!("{}: {message}\n", info.pod.name()));
                 if let Some(claim) = &diagnosis.to_deallocate {
@@ -185,6 +190,33 @@ fn soft_spreading_prefers_the_domain_with_fewest_pods() {
             h → n2
         "#]],
     );
+}
+
+#[test]
+fn a_pod_that_names_its_node_is_tried_only_there() {
+    let pinned = r#"spec.affinity={"nodeAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":[{"matchFields":[{"key":"metadata.name","operator":"In","values":["n2"]}]}]}}}"#;
+    check(
+        &format!(
+            "node n1 {ROOM}\n node n2 {ROOM}\n node n3 {ROOM}\n pod a {pinned} {0}\n pod b {pinned} {0}",
+            needs("2")
+        ),
+        expect![[r#"
+            a → n2
+            b: 0/3 nodes are available: 1 Insufficient cpu, 2 node(s) didn't satisfy plugin(s) [NodeAffinity]. no new claims to deallocate, preemption: 0/3 nodes are available: 1 No preemption victims found for incoming pod, 2 Preemption is not helpful for scheduling.
+        "#]],
+    );
+}
+
+#[test]
+fn preemption_removes_only_the_pods_that_affinity_or_spreading_object_to() {
+    let anti = r#"spec.affinity={"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"labelSelector":{"matchLabels":{"app":"x"}},"topologyKey":"host"}]}}"#;
+    let spread = r#"spec.topologySpreadConstraints=[{"maxSkew":1,"topologyKey":"host","whenUnsatisfiable":"DoNotSchedule","labelSelector":{"matchLabels":{"app":"x"}}}]"#;
+    let nodes = format!("node n1 {ROOM} labels=host:n1\n node n2 labels=host:n2\n pod bystander node=n1");
+    for (low, high) in [("labels=app:x", anti), (anti, ""), ("labels=app:x", spread)] {
+        let placed =
+            placements(&format!("{nodes}\n pod low node=n1 {low}\n pod high labels=app:x spec.priority=1 {high}"));
+        assert!(placed.ends_with("  drives low off n1\n"), "{placed}");
+    }
 }
 
 #[test]

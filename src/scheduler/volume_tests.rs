@@ -152,6 +152,7 @@ fn a_placed_pod_waits_only_while_its_claim_may_still_be_bound_on_its_node() {
             pod: PodInfo::new(snap.find("default", "p").unwrap()),
             node: "n1".into(),
             started: Duration::ZERO,
+            deadline: crate::config::Args::default().bind_timeout,
             claims: vec![PERSISTENT_VOLUME_CLAIM.key("default", "x")],
         };
         placed.progress(&Cluster::of(&snap), Duration::from_secs(seconds))

@@ -26,6 +26,7 @@ mod migrate;
 mod node_identity;
 mod objects;
 mod restore;
+mod scheduler;
 mod server;
 mod servers;
 mod upgrade;

@@ -215,10 +215,6 @@ pub static ARGUMENTS: &[(&str, &str, Rule)] = &[
     (PROXY, "proxy-mode=nftables", Implied),
     (PROXY, "proxy-mode=", NFTABLES),
     (SCHEDULER, "bind-address=", METRICS),
-    (
-        SCHEDULER,
-        "config=",
-        Ignored("for other profiles than the default, run kube-scheduler and set --disable-scheduler"),
-    ),
+    (SCHEDULER, "config=", Renamed("scheduler-config")),
     (SCHEDULER, "secure-port=", METRICS),
 ];

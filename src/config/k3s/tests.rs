@@ -57,6 +57,7 @@ fn settings_are_translated_and_the_command_line_wins() {
         ("--etcd-snapshot-retention 2", "snapshot-retention: 3", "--snapshot-retention=2"),
         ("--max-pods=1", "kubelet-arg: [max-pods=2, port=3, node-ip=0.0.0.0]", "--max-pods=1 --kubelet-port=3"),
         ("--kube-scheduler-arg v=5 --kube-proxy-arg v=4 --debug", "", "--log-level=info,skiff=debug"),
+        ("--kube-scheduler-arg config=/etc/s.yaml", "", "--scheduler-config=/etc/s.yaml"),
         ("--kube-proxy-arg v=4 --log-level warn", "", "--log-level warn"),
         ("", "kube-proxy-arg: [proxy-mode=nftables, logging-format=json]", "--log-format=json"),
         ("", "kube-controller-manager-arg: [leader-elect=false, node-eviction-rate=1]", "--node-eviction-rate=1"),

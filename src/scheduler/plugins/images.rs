@@ -15,14 +15,14 @@ pub fn most_present(attempt: &CycleState, nodes: &[&NodeInfo]) -> Option<Vec<i64
     let names: Vec<String> = containers.map(|container| with_tag(&container.image)).collect();
     let total = attempt.cluster.len().max(1) as f64;
     let max = MAX_PER_CONTAINER * names.len().max(1) as i64;
+    let known: Vec<_> = names.iter().filter_map(|name| attempt.cluster.images.get(name)).collect();
+    if known.is_empty() {
+        return None;
+    }
     let rate = |info: &&NodeInfo| {
-        let present = names.iter().filter_map(|name| Some((name, *info.images.get(name)?)));
-        let sum: i64 = present
-            .map(|(name, size)| {
-                let spread = attempt.cluster.image_nodes.get(name).copied().unwrap_or(0) as f64 / total;
-                (size as f64 * spread) as i64
-            })
-            .sum();
+        let present =
+            known.iter().filter_map(|sizes| Some(*sizes.get(&info.id)? as f64 * (sizes.len() as f64 / total)));
+        let sum = present.fold(0i64, |sum, size| sum.saturating_add(size as i64));
         SCORE_MAX * (sum.clamp(MIN, max) - MIN) / (max - MIN)
     };
     Some(nodes.iter().map(rate).collect())

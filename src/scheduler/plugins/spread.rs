@@ -1,115 +1,98 @@
 //! PodTopologySpread: spreads pods over zones and nodes.
 
-use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use crate::cluster::Cluster;
+use crate::config::Profile;
 use crate::framework::{CycleState, Refusal, SCORE_MAX};
 use crate::info::{NodeInfo, PodRef};
-use crate::pod_label_index::Counts;
-use skiff_object::StringMap;
+use crate::selector::PodSelector;
+use crate::topology::{HOSTNAME, NodeSet, Pods, Tally, Topology};
 use skiff_object::view::{
-    LabelSelector, ReplicaSet, ReplicationController, Requirement, Service, SpreadConstraint, StatefulSet,
-    node_matches, untolerated,
+    LabelSelector, ReplicaSet, ReplicationController, Requirement, SpreadConstraint, StatefulSet,
 };
 
-const HOSTNAME: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
+pub const HARD: &str = "DoNotSchedule";
+pub const SOFT: &str = "ScheduleAnyway";
 
 /// A constraint with its resolved selector.
-#[derive(Clone)]
-struct Constraint {
-    max_skew: i64,
-    key: String,
+struct Constraint<'a> {
+    spec: &'a SpreadConstraint,
     selector: Option<LabelSelector>,
-    min_domains: Option<i64>,
-    honor_affinity: bool,
-    honor_taints: bool,
 }
 
-/// Hard constraints, with how many matching pods each domain has.
-#[derive(Clone, Default)]
-pub struct Required(Vec<(Constraint, HashMap<String, i64>)>);
+/// The pod's hard constraints.
+#[derive(Default)]
+pub struct Required(Vec<Limit>);
 
-impl Constraint {
-    fn of(constraint: &SpreadConstraint, labels: &StringMap) -> Self {
-        let mut selector = constraint.label_selector.clone();
-        if let Some(selector) = &mut selector {
-            for key in &constraint.match_label_keys {
-                if let Some(value) = labels.get(key) {
-                    let (key, values) = (key.clone(), vec![value.to_owned()]);
-                    selector.match_expressions.push(Requirement { key, operator: "In".into(), values });
-                }
+struct Limit {
+    tally: Arc<Tally>,
+    /// `maxSkew`, less one if the pod counts itself.
+    skew_max: i64,
+    /// The two lowest counts of any domains. Zero while there are fewer than `minDomains`.
+    lowest: [i64; 2],
+}
+
+impl Constraint<'_> {
+    fn pods(&self, pod: &PodRef) -> Pods {
+        // As in upstream, an empty selector counts no pods.
+        let selector = self.selector.clone().filter(|selector| !selector.is_empty());
+        Pods::Live(PodSelector::within(pod.pod.namespace(), selector))
+    }
+
+    /// `keys` are labels without which a node does not count.
+    fn topology(&self, pod: &PodRef, keys: &[String]) -> Topology {
+        let mut nodes = match self.spec.node_affinity_policy.as_deref() {
+            Some("Ignore") => NodeSet::default(),
+            _ => NodeSet::selected_by(&pod.pod.spec),
+        };
+        if self.spec.node_taints_policy.as_deref() == Some("Honor") {
+            nodes.tolerations = Some(pod.pod.spec.tolerations.clone());
+        }
+        nodes.keys = keys.to_vec();
+        Topology { key: Some(self.spec.topology_key.clone()), nodes }
+    }
+}
+
+/// The pod's own constraints of one kind, or else the profile's for pods of Services and workloads.
+fn constraints<'a>(pod: &'a PodRef, cluster: &Cluster, profile: &'a Profile, when: &str) -> Vec<Constraint<'a>> {
+    let own = &pod.pod.spec.topology_spread_constraints;
+    let is_wanted = |spec: &&SpreadConstraint| spec.when_unsatisfiable == when;
+    if own.is_empty() {
+        let mut defaults = profile.args.default_constraints.iter().filter(is_wanted).peekable();
+        let Some(selector) = defaults.peek().and_then(|_| siblings(pod, cluster)) else { return Vec::new() };
+        return defaults.map(|spec| Constraint { spec, selector: Some(selector.clone()) }).collect();
+    }
+
+    let resolve = |spec: &'a SpreadConstraint| {
+        let mut selector = spec.label_selector.clone();
+        for key in &spec.match_label_keys {
+            if let (Some(selector), Some(value)) = (&mut selector, pod.pod.meta().label(key)) {
+                let values = vec![value.to_owned()];
+                selector.match_expressions.push(Requirement { key: key.clone(), operator: "In".into(), values });
             }
         }
-        Self {
-            max_skew: constraint.max_skew,
-            key: constraint.topology_key.clone(),
-            selector,
-            min_domains: constraint.min_domains,
-            honor_affinity: constraint.node_affinity_policy.as_deref() != Some("Ignore"),
-            honor_taints: constraint.node_taints_policy.as_deref() == Some("Honor"),
-        }
-    }
-
-    fn matches(&self, labels: &StringMap) -> bool {
-        self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
-    }
-
-    /// Whether the node counts for this constraint.
-    fn includes(&self, pod: &PodRef, info: &NodeInfo) -> bool {
-        let (spec, Some(node)) = (&pod.pod.spec, &info.node) else { return false };
-        let selected = || node_matches(&spec.node_selector, spec.affinity.as_deref(), &node.meta().labels, &info.name);
-        let tolerated = || untolerated(&node.spec.taints, &spec.tolerations, &["NoSchedule", "NoExecute"]).is_none();
-        (!self.honor_affinity || selected()) && (!self.honor_taints || tolerated())
-    }
-
-    /// How many matching pods each node has.
-    fn counts<'c>(&self, namespace: &str, cluster: &'c Cluster) -> Cow<'c, Counts> {
-        cluster.by_labels.count(namespace, |labels| self.matches(labels))
-    }
+        Constraint { spec, selector }
+    };
+    own.iter().filter(is_wanted).map(resolve).collect()
 }
 
-fn on(info: &NodeInfo, counts: &Counts) -> i64 {
-    counts.get(&info.name).map_or(0, |count| *count as i64)
-}
-
-fn constraints<'p>(pod: &'p PodRef, when: &'p str) -> impl Iterator<Item = Constraint> + 'p {
-    let all = pod.pod.spec.topology_spread_constraints.iter();
-    all.filter(move |constraint| constraint.when_unsatisfiable == when)
-        .map(|constraint| Constraint::of(constraint, &pod.pod.meta().labels))
+fn keys_of(constraints: &[Constraint]) -> Vec<String> {
+    constraints.iter().map(|constraint| constraint.spec.topology_key.clone()).collect()
 }
 
 impl Required {
-    pub fn of(pod: &PodRef, cluster: &Cluster) -> Self {
-        let constraints: Vec<Constraint> = constraints(pod, "DoNotSchedule").collect();
-        let keys: Vec<String> = constraints.iter().map(|constraint| constraint.key.clone()).collect();
-        let eligible = |info: &&NodeInfo| keys.iter().all(|key| info.label(key).is_some());
-        let counted = constraints.into_iter().map(|constraint| {
-            let counts = constraint.counts(pod.pod.namespace(), cluster);
-            let mut domains: HashMap<String, i64> = HashMap::new();
-            for info in cluster.nodes().filter(eligible).filter(|info| constraint.includes(pod, info)) {
-                let Some(domain) = info.label(&constraint.key) else { continue };
-                match domains.get_mut(domain) {
-                    Some(count) => *count += on(info, &counts),
-                    None => drop(domains.insert(domain.to_owned(), on(info, &counts))),
-                }
-            }
-            (constraint, domains)
-        });
-        Self(counted.collect())
-    }
-
-    /// Removes `gone` from the counts.
-    pub fn without(&mut self, gone: &PodRef, info: &NodeInfo, namespace: &str) {
-        for (constraint, domains) in &mut self.0 {
-            let counts = gone.pod.namespace() == namespace
-                && !gone.pod.is_deleting()
-                && constraint.matches(&gone.pod.meta().labels);
-            if let Some(count) = info.label(&constraint.key).filter(|_| counts).and_then(|d| domains.get_mut(d)) {
-                *count -= 1;
-            }
-        }
+    pub fn of(pod: &PodRef, cluster: &Cluster, profile: &Profile) -> Self {
+        let constraints = constraints(pod, cluster, profile, HARD);
+        let keys = keys_of(&constraints);
+        let limit = |constraint: &Constraint| {
+            let tally = cluster.tally(constraint.pods(pod), constraint.topology(pod, &keys));
+            let counts_itself = constraint.selector.as_ref().is_some_and(|it| it.matches(&pod.pod.meta().labels));
+            let has_enough = tally.eligible_domains() as i64 >= constraint.spec.min_domains.unwrap_or(1);
+            let lowest = if has_enough { tally.lowest() } else { [0, 0] };
+            Limit { tally, skew_max: constraint.spec.max_skew - i64::from(counts_itself), lowest }
+        };
+        Self(constraints.iter().map(limit).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -118,103 +101,74 @@ impl Required {
 }
 
 pub fn keeps_balance(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
-    for (constraint, domains) in &attempt.spread.0 {
-        let Some(domain) = info.label(&constraint.key) else {
+    for Limit { tally, skew_max, lowest: [lowest, second] } in &attempt.spread.0 {
+        let Some(domain) = tally.domain(info) else {
             let reason = "node(s) didn't match pod topology spread constraints (missing required label)";
             return Err(Refusal::unresolvable(reason));
         };
-        let enough_domains = constraint.min_domains.is_none_or(|min| domains.len() as i64 >= min);
-        let fewest = if enough_domains { domains.values().copied().min().unwrap_or(0) } else { 0 };
-        let own = i64::from(constraint.matches(&attempt.pod.pod.meta().labels));
-        let there = domains.get(domain).copied().unwrap_or(0);
-        if there + own - fewest > constraint.max_skew {
+        let before = tally.count(domain);
+        let there = before + tally.imagined(info, &attempt.cluster.snap);
+        // Imagined pods change this domain alone, which may have been the emptiest.
+        let elsewhere = if before == *lowest { *second } else { *lowest };
+        if there - there.min(elsewhere) > *skew_max {
             return Err(Refusal::resolvable("node(s) didn't match pod topology spread constraints"));
         }
     }
     Ok(())
 }
 
-/// Prefers domains with fewer matching pods, by the pod's soft constraints or else the defaults for pods of Services
-/// and workloads.
+/// Prefers domains with fewer matching pods.
 pub fn most_spread(attempt: &CycleState, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
-    let pod = attempt.pod;
-    let own = !pod.pod.spec.topology_spread_constraints.is_empty();
-    let constraints: Vec<Constraint> =
-        if own { constraints(pod, "ScheduleAnyway").collect() } else { default_constraints(attempt)? };
+    let CycleState { pod, cluster, profile, .. } = attempt;
+    let constraints = constraints(pod, cluster, profile, SOFT);
     if constraints.is_empty() {
         return None;
     }
-    let has_all = |info: &NodeInfo| constraints.iter().all(|constraint| info.label(&constraint.key).is_some());
-    let ignored: HashSet<&str> =
-        nodes.iter().filter(|info| own && !has_all(info)).map(|info| info.name.as_str()).collect();
-    let mut totals = vec![0.0; nodes.len()];
-    for constraint in &constraints {
-        let counts = constraint.counts(pod.pod.namespace(), attempt.cluster);
-        let mut domains: HashMap<&str, i64> = HashMap::new();
-        let rated = nodes.iter().filter(|info| !ignored.contains(info.name.as_str()));
-        let by_host = constraint.key == HOSTNAME;
-        if !by_host {
-            domains.extend(rated.clone().map(|info| (info.label(&constraint.key).unwrap_or(""), 0)));
-            for info in attempt.cluster.nodes() {
-                if (own && !has_all(info)) || !constraint.includes(pod, info) {
-                    continue;
-                }
-                if let Some(count) = domains.get_mut(info.label(&constraint.key).unwrap_or("")) {
-                    *count += on(info, &counts);
-                }
+
+    // The built-in defaults must also spread over nodes that have no zone.
+    let needs_all_keys = !pod.pod.spec.topology_spread_constraints.is_empty() || !profile.args.has_system_constraints;
+    let keys = if needs_all_keys { keys_of(&constraints) } else { Vec::new() };
+    let tally_of = |constraint: &Constraint| {
+        let topology = match constraint.spec.topology_key == HOSTNAME {
+            true => Topology::each_node(),
+            false => constraint.topology(pod, &keys),
+        };
+        cluster.tally(constraint.pods(pod), topology)
+    };
+    let tallies: Vec<Arc<Tally>> = constraints.iter().map(tally_of).collect();
+
+    // `None` for the nodes that the constraints do not cover.
+    let is_covered = |info: &NodeInfo| !needs_all_keys || tallies.iter().all(|tally| tally.domain(info).is_some());
+    let mut totals: Vec<Option<f64>> = nodes.iter().map(|info| is_covered(info).then_some(0.0)).collect();
+    for (constraint, tally) in constraints.iter().zip(&tallies) {
+        let covered = nodes.iter().zip(&totals).filter(|(_, total)| total.is_some()).map(|(info, _)| *info);
+        let is_by_host = constraint.spec.topology_key == HOSTNAME;
+        let domains = if is_by_host { covered.count() } else { tally.distinct_domains(covered) };
+        let weight = ((domains + 2) as f64).ln();
+        for (total, info) in totals.iter_mut().zip(nodes) {
+            if let (Some(total), Some(domain)) = (total, tally.domain(info)) {
+                *total += tally.count(domain) as f64 * weight + (constraint.spec.max_skew - 1) as f64;
             }
         }
-        let size = if by_host { rated.count() } else { domains.len() };
-        let weight = ((size + 2) as f64).ln();
-        for (total, info) in totals.iter_mut().zip(nodes) {
-            let Some(domain) = info.label(&constraint.key) else { continue };
-            let count = match by_host {
-                true => on(info, &counts),
-                false => domains.get(domain).copied().unwrap_or(0),
-            };
-            *total += count as f64 * weight + (constraint.max_skew - 1) as f64;
-        }
     }
-    Some(normalize(nodes, &totals, &ignored))
+    Some(normalize(&totals))
 }
 
 /// Fewer pods score higher. Nodes that the constraints do not cover score zero.
-fn normalize(nodes: &[&NodeInfo], totals: &[f64], ignored: &HashSet<&str>) -> Vec<i64> {
-    let totals: Vec<i64> = totals.iter().map(|total| total.round() as i64).collect();
-    let counted = || nodes.iter().zip(&totals).filter(|(info, _)| !ignored.contains(info.name.as_str()));
-    let max = counted().map(|(_, total)| *total).max().unwrap_or(0);
-    let min = counted().map(|(_, total)| *total).min().unwrap_or(0);
-    let rate = |(info, total): (&&NodeInfo, &i64)| match max {
-        _ if ignored.contains(info.name.as_str()) => 0,
-        0 => SCORE_MAX,
-        max => SCORE_MAX * (max + min - total) / max,
-    };
-    nodes.iter().zip(&totals).map(rate).collect()
-}
-
-/// Spreads over nodes and zones if the pod belongs to a Service or workload.
-fn default_constraints(attempt: &CycleState) -> Option<Vec<Constraint>> {
-    let selector = siblings(attempt)?;
-    let soft = |key: &str, max_skew| Constraint {
-        max_skew,
-        key: key.into(),
-        selector: Some(selector.clone()),
-        min_domains: None,
-        honor_affinity: true,
-        honor_taints: false,
-    };
-    Some(vec![soft(HOSTNAME, 3), soft(ZONE, 5)])
+fn normalize(totals: &[Option<f64>]) -> Vec<i64> {
+    let totals: Vec<Option<i64>> = totals.iter().map(|total| total.map(|total| (total + 0.5) as i64)).collect();
+    let max = totals.iter().flatten().copied().max().unwrap_or(0);
+    let min = totals.iter().flatten().copied().min().unwrap_or(0);
+    let rate = |total: i64| if total == min { SCORE_MAX } else { SCORE_MAX * (max + min - total) / max };
+    totals.into_iter().map(|total| total.map_or(0, rate)).collect()
 }
 
 /// The default selector for the pod's siblings.
-fn siblings(attempt: &CycleState) -> Option<LabelSelector> {
-    let (pod, snap) = (&attempt.pod.pod, &attempt.cluster.snap);
+fn siblings(pod: &PodRef, cluster: &Cluster) -> Option<LabelSelector> {
+    let (pod, snap) = (&pod.pod, &cluster.snap);
     let mut selector = LabelSelector::default();
-    for service in snap.list::<Service>(pod.namespace()) {
-        let wanted = service.spec.selector.as_ref().filter(|wanted| !wanted.is_empty());
-        if let Some(wanted) = wanted.filter(|w| w.iter().all(|(k, v)| pod.meta().labels.get(k) == Some(v))) {
-            selector.match_labels.extend(wanted);
-        }
+    for (_, service) in cluster.services.candidates(pod).filter(|(_, service)| service.matches(pod, snap)) {
+        selector.match_labels.extend(service.labels.iter().flat_map(|labels| &labels.match_labels));
     }
     if let Some(owner) = pod.meta().controller() {
         let (namespace, name) = (pod.namespace(), owner.name.as_str());

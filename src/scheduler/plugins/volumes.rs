@@ -82,10 +82,9 @@ impl PodClaims {
         wanted.unbound.sort_by_key(|open| open.claim.requested_bytes());
 
         // The cluster, not the snapshot: it has the pods whose binding is still in flight.
-        if !wanted.exclusive.is_empty() {
-            let rivals = cluster.all_pods().filter(|(_, other)| wanted.conflicts(pod, other));
-            wanted.occupied_on = rivals.map(|(node, _)| node.name.clone()).collect();
-        }
+        let users = wanted.exclusive.iter().flat_map(|claim| cluster.pods.maybe_using(pod.pod.namespace(), claim));
+        let rivals = users.filter(|(other, _)| wanted.conflicts(pod, other));
+        wanted.occupied_on = rivals.map(|(_, node)| cluster.at(*node).name.clone()).collect();
         Ok(wanted)
     }
 
@@ -194,7 +193,7 @@ fn disk_of(snap: &Snapshot, claim: &Claim) -> Option<AttachableId> {
 /// another pod uses one of the pod's `ReadWriteOncePod` claims.
 pub fn is_only_user(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal> {
     for lun in &attempt.pod.iscsi {
-        let mut others = info.pods.values().flat_map(|other| &other.iscsi);
+        let mut others = info.pods.iter().flat_map(|other| &other.iscsi);
         if others.any(|other| other.iqn == lun.iqn && !(other.read_only && lun.read_only)) {
             return Err(Refusal::resolvable("node(s) had no available disk"));
         }
@@ -206,7 +205,7 @@ pub fn is_only_user(attempt: &CycleState, info: &NodeInfo) -> Result<(), Refusal
     }
 
     // This node's pods are read from `info`, where preemption removes victims and nominated pods are added.
-    let is_used_here = info.pods.values().any(|other| claims.conflicts(attempt.pod, other));
+    let is_used_here = info.pods.iter().any(|other| claims.conflicts(attempt.pod, other));
     let is_used_elsewhere = claims.occupied_on.iter().any(|node| *node != info.name);
     if is_used_here || is_used_elsewhere {
         return Err(Refusal::resolvable(
@@ -231,7 +230,7 @@ pub fn is_within_limits(attempt: &CycleState, info: &NodeInfo) -> Result<(), Ref
     }
 
     let mut present = HashSet::new();
-    for pod in info.pods.values() {
+    for pod in &info.pods {
         let claims = pod.claims.iter().filter_map(|name| snap.find::<PersistentVolumeClaim>(pod.pod.namespace(), name));
         present.extend(claims.filter_map(|claim| disk_of(snap, &claim)));
     }
