@@ -138,19 +138,21 @@ impl Requests {
 
     fn new(spec: &PodSpec, status: &Reported) -> Self {
         let pod_level = spec.resources.as_ref().map(|it| &it.requests).filter(|requests| !requests.is_empty());
-        let containers = || spec.containers.iter().chain(&spec.init_containers);
+        let states = |container: &Container, name: &str| {
+            status.of_container(container, spec).any(|requests| requests.contains_key(name))
+        };
         // With requests for the whole pod, a default applies only if no container states the resource.
         let lacks = |container: &Container, name: &str| match pod_level {
-            Some(_) => containers().all(|other| !other.resources.requests.contains_key(name)),
-            None => !container.resources.requests.contains_key(name),
+            Some(_) => !spec.containers.iter().chain(&spec.init_containers).any(|other| states(other, name)),
+            None => !states(container, name),
         };
-        let stated = |container: &Container| status.of_container(container, spec);
+        let stated = |container: &Container| largest(status.of_container(container, spec));
         let assumed = |container: &Container| {
             let mut amounts = stated(container);
-            if amounts.cpu_millis == 0 && lacks(container, "cpu") {
+            if lacks(container, "cpu") {
                 amounts.cpu_millis = ASSUMED_CPU_MILLIS;
             }
-            if amounts.memory == 0 && lacks(container, "memory") {
+            if lacks(container, "memory") {
                 amounts.memory = ASSUMED_MEMORY;
             }
             amounts
@@ -158,7 +160,7 @@ impl Requests {
 
         let finish = |mut sum: Amounts| {
             if let Some(requests) = pod_level {
-                let whole = status.effective(requests, status.is_infeasible);
+                let whole = largest(status.counted(requests, Some(status)));
                 if requests.contains_key("cpu") {
                     sum.cpu_millis = whole.cpu_millis;
                 }
@@ -190,23 +192,32 @@ impl Reported {
         Self { is_infeasible, ..status }
     }
 
-    fn of_container(&self, container: &Container, spec: &PodSpec) -> Amounts {
+    fn of_container<'a>(&'a self, container: &'a Container, spec: &PodSpec) -> impl Iterator<Item = &'a view::Amounts> {
         let mut statuses = self.container_statuses.iter().chain(&self.init_container_statuses).flatten();
         let can_resize = || container.is_sidecar() || spec.init_containers.iter().all(|it| it.name != container.name);
-        match statuses.find(|status| status.name == container.name).filter(|_| can_resize()) {
-            Some(status) => status.effective(&container.resources.requests, self.is_infeasible),
-            None => Amounts::of(&container.resources.requests),
-        }
+        let status = statuses.find(|status| status.name == container.name).filter(|_| can_resize());
+        self.counted(&container.resources.requests, status)
     }
 
-    /// The most of what is wanted, allocated and in force. A resize that is infeasible will never take room.
-    fn effective(&self, wanted: &view::Amounts, is_infeasible: bool) -> Amounts {
-        let Some(in_force) = &self.resources else { return Amounts::of(wanted) };
-        let mut amounts = Amounts::of(&in_force.requests);
-        let others = self.allocated_resources.iter().chain((!is_infeasible).then_some(wanted));
-        others.filter(|other| **other != in_force.requests).for_each(|other| amounts.at_least(&Amounts::of(other)));
-        amounts
+    /// The requests that take room: those in force, allocated and wanted. An infeasible resize will never take any.
+    fn counted<'a>(
+        &self,
+        wanted: &'a view::Amounts,
+        status: Option<&'a Self>,
+    ) -> impl Iterator<Item = &'a view::Amounts> + use<'a> {
+        let in_force = status.and_then(|status| Some(&status.resources.as_ref()?.requests));
+        let allocated = in_force.and(status).and_then(|status| status.allocated_resources.as_ref());
+        let wanted = (in_force.is_none() || !self.is_infeasible).then_some(wanted);
+        // Outside of a resize they are equal, and are parsed once.
+        let others = allocated.into_iter().chain(wanted).filter(move |other| Some(*other) != in_force);
+        in_force.into_iter().chain(others)
     }
+}
+
+fn largest<'a>(all: impl Iterator<Item = &'a view::Amounts>) -> Amounts {
+    let mut largest = Amounts::default();
+    all.for_each(|amounts| largest.at_least(&Amounts::of(amounts)));
+    largest
 }
 
 /// The larger of all containers plus sidecars, and the largest init container plus the sidecars before it.

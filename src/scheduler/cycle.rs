@@ -199,12 +199,9 @@ fn choose<'a>(attempt: &CycleState<'a>, feasible: &[(NodeId, i64)], tie: u64) ->
     let mut totals: Vec<i64> = feasible.iter().map(|(_, points)| *points).collect();
     for (score, weight) in &attempt.profile.scores {
         let Some(rated) = (score.rate)(attempt, &nodes) else { continue };
-        tracing::trace!(
-            pod = %attempt.pod.pod.key(),
-            plugin = score.name,
-            scores = nodes.iter().zip(&rated).map(|(info, it)| format!("{}={}", info.name, weight * it)).collect::<Vec<_>>().join(" "),
-            "scored nodes"
-        );
+        let show = |(info, rated): (&&NodeInfo, &i64)| format!("{}={}", info.name, weight * rated);
+        let scores = || nodes.iter().zip(&rated).map(show).collect::<Vec<_>>().join(" ");
+        tracing::trace!(pod = %attempt.pod.pod.key(), plugin = score.name, scores = scores(), "scored nodes");
         totals.iter_mut().zip(rated).for_each(|(total, rated)| *total = total.saturating_add(weight * rated));
     }
 

@@ -221,10 +221,14 @@ impl<'a> CycleState<'a> {
             true => devices::PodDevices::of(pod, cluster).map_err(by_devices)?,
             false => None,
         };
-        let spread =
-            profile.has_filter(SPREAD).then(|| spread::Required::of(pod, cluster, profile)).unwrap_or_default();
-        let affinity =
-            profile.has_filter(POD_AFFINITY).then(|| affinity::Required::of(pod, cluster)).unwrap_or_default();
+        let spread = match profile.has_filter(SPREAD) {
+            true => spread::Required::of(pod, cluster, profile),
+            false => spread::Required::default(),
+        };
+        let affinity = match profile.has_filter(POD_AFFINITY) {
+            true => affinity::Required::of(pod, cluster),
+            false => affinity::Required::default(),
+        };
 
         let mut state = Self { pod, cluster, profile, spread, affinity, volumes, devices, filters: Vec::new() };
         state.filters = profile.filters.iter().copied().filter(|filter| (filter.applies)(&state)).collect();
