@@ -99,6 +99,7 @@ const PURE: &[&str] = &[
     "src/store/snapshot_state.rs",
     "src/store/timeline.rs",
     "src/store/ring.rs",
+    "src/store/topic.rs",
     "src/store/etcd/layout.rs",
     "src/store/etcd/txn.rs",
     "src/store/etcd/mirror.rs",

@@ -4,6 +4,7 @@
 //! is cached while it is read often (see [`super::views`]).
 
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -11,17 +12,24 @@ use bytes::Bytes;
 use super::key::{Key, Revision};
 use super::meta::Meta;
 use super::node_sync::Synced;
+use super::pick::locate_text;
 use super::tree::Tree;
 use super::views::CachedView;
 
 /// A shared object; every map, queue and watch event holds this one allocation.
 pub type ObjectRef = Arc<Object>;
 
+/// Values of `Object::node_name_at` that cannot be the offset of a field's value.
+const NOT_SEARCHED: u32 = 0;
+const ABSENT: u32 = 1;
+
 pub struct Object {
     key: Key,
     revision: Revision,
     /// The offset of the digits of `revision` in `bytes`, or zero if unknown.
     revision_at: u32,
+    /// The offset of `spec.nodeName` in `bytes`. It fills padding, so it takes no memory.
+    node_name_at: AtomicU32,
     bytes: Bytes,
     meta: OnceLock<Box<Meta>>,
     view: OnceLock<Arc<CachedView>>,
@@ -53,6 +61,7 @@ impl Object {
             key,
             revision,
             revision_at,
+            node_name_at: AtomicU32::new(NOT_SEARCHED),
             bytes,
             meta: OnceLock::new(),
             view: OnceLock::new(),
@@ -100,6 +109,22 @@ impl Object {
     /// The object's metadata. Empty if the bytes have none, which only corruption can cause.
     pub fn meta(&self) -> &Meta {
         self.meta.get_or_init(|| Box::new(Meta::from_json(&self.bytes).unwrap_or_default()))
+    }
+
+    /// `spec.nodeName`, without parsing a view. `None` if it is empty, or has JSON escapes, as no Node's name has.
+    pub fn node_name(&self) -> Option<&str> {
+        let mut at = self.node_name_at.load(Ordering::Relaxed);
+        if at == NOT_SEARCHED {
+            let found = locate_text(&self.bytes, &["spec", "nodeName"]);
+            at = found.and_then(|at| u32::try_from(at).ok()).unwrap_or(ABSENT);
+            self.node_name_at.store(at, Ordering::Relaxed);
+        }
+        if at == ABSENT {
+            return None;
+        }
+
+        let name = self.bytes.get(at as usize..)?.split(|byte| *byte == b'"').next()?;
+        std::str::from_utf8(name).ok().filter(|name| !name.is_empty())
     }
 
     /// The object as `V`, from the cache if it was read recently.

@@ -71,6 +71,58 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 }
 
+/// The offset of the string at `path`, after its quote. `None` if it is missing or has escapes.
+///
+/// The JSON is read only up to that string.
+pub fn locate_text(json: &[u8], path: &[&str]) -> Option<usize> {
+    // A search is ten times as fast as the parser.
+    let text = std::str::from_utf8(json).ok()?;
+    if !text.contains(path.last()?) {
+        return None;
+    }
+
+    let mut found = None;
+    let _aborted = serde_json::Deserializer::from_str(text).deserialize_map(Locate { path, found: &mut found });
+    Some(found?.as_ptr().addr() - text.as_ptr().addr())
+}
+
+/// Stores the string at the remaining path, and then aborts.
+struct Locate<'p, 'de> {
+    path: &'p [&'p str],
+    found: &'p mut Option<&'de str>,
+}
+
+impl<'de> DeserializeSeed<'de> for Locate<'_, 'de> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        if self.path.is_empty() {
+            *self.found = Some(serde::Deserialize::deserialize(deserializer)?);
+            return Ok(());
+        }
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Locate<'_, 'de> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some(key) = map.next_key::<&str>()? {
+            if self.path.first() == Some(&key) {
+                map.next_value_seed(Locate { path: &self.path[1..], found: self.found })?;
+                return Err(serde::de::Error::custom("the rest is not wanted"));
+            }
+            map.next_value::<IgnoredAny>()?;
+        }
+        Ok(())
+    }
+}
+
 /// Parses JSON without the fields at `paths`, which pass through maps and list elements. `None` for invalid JSON.
 pub fn without(json: &[u8], paths: &[&[&str]]) -> Option<Tree> {
     Rest(paths.to_vec()).deserialize(&mut serde_json::Deserializer::from_slice(json)).ok()
@@ -155,6 +207,16 @@ mod tests {
         assert_eq!(pick(json, "kind.spec"), None);
         assert_eq!(pick(json, "spec.n"), Some(Tree::Null));
         assert_eq!(pick(b"{", "spec"), None);
+    }
+
+    #[test]
+    fn a_string_is_located_by_its_whole_path() {
+        let rest = |json: &'static str| locate_text(json.as_bytes(), &["spec", "nodeName"]).map(|at| &json[at..]);
+        let decoys = r#"{"metadata":{"nodeName":"a"},"spec":{"nodeSelector":{"nodeName":"b"},"nodeName":"c"}}"#;
+        assert_eq!(rest(decoys), Some(r#"c"}}"#));
+        assert_eq!(rest(r#"{"spec":{"nodeSelector":{"nodeName":"b"}}}"#), None);
+        assert_eq!(rest(r#"{"spec":{"nodeName":"a\"b"}}"#), None);
+        assert_eq!(rest(r#"{"spec":{"nodeName":1}}"#), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Applies committed log entries: updates the state and the watch history, and produces the responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Action, Command, Outcome, Payload};
@@ -113,13 +113,14 @@ impl Applier {
     /// A renewal that only a former leader knew is lost.
     fn return_to_log(&mut self, ops: &[Op]) {
         self.volatile_bytes = 0;
+        let restores = ops.iter().filter_map(|op| match op {
+            Op::Restore(key, revision, _) => Some((*revision, key)),
+            _ => None,
+        });
+        let restores: BTreeSet<(Revision, &Key)> = restores.collect();
+
         for (key, logged) in std::mem::take(&mut self.volatile) {
-            let is_restored = ops.iter().any(|op| match op {
-                Op::Restore(named, revision, _) => {
-                    *named == key && self.state.get(&key).is_some_and(|object| object.revision() == *revision)
-                }
-                _ => false,
-            });
+            let is_restored = self.state.get(&key).is_some_and(|object| restores.contains(&(object.revision(), &key)));
             if !is_restored {
                 self.state.put(logged);
             }

@@ -153,7 +153,7 @@ impl Write {
 
 impl Payload {
     /// The payload of a stored object.
-    pub(super) fn of_object(object: &Object) -> Self {
+    pub fn of_object(object: &Object) -> Self {
         let (bytes, at) = (object.bytes(), object.revision_at() as usize);
         let digits = bytes[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         Self { bytes: [&bytes[..at], &bytes[at + digits..]].concat().into(), revision_at: object.revision_at() }

@@ -2,8 +2,8 @@
 //!
 //! [`Command`]s are proposed, become durable in the Raft log, and are applied by the pure function [`mvcc::apply`].
 //! With [`Store::external`] an external etcd replaces the log. Reads are served from memory: [`Store::state`] returns
-//! the current state without copying, and [`Store::watch`] delivers every change after a revision. The store does not
-//! interpret objects; it uses only their key, revision and bytes.
+//! the current state without copying, and [`Store::watch`] delivers every change after a revision. Writes use only
+//! an object's key, revision and bytes. Its content matters only to the index of pods by node, and to [`Topic`]s.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test fails if its tasks panic"))]
 
@@ -27,6 +27,7 @@ mod metrics;
 pub mod mvcc;
 pub mod network;
 mod pack;
+mod queue;
 mod quorum;
 mod raft;
 mod range;
@@ -39,6 +40,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod topic;
 mod waiters;
 mod watch;
 mod watch_cache;
@@ -67,6 +69,7 @@ pub use reset::{PendingReset, Reset, ResetError, import};
 pub use ring::RingLimits;
 pub use snapshot::SnapshotError;
 pub use state::{Position, State};
+pub use topic::Topic;
 pub use watch::{Watch, WatchEnd, WatchError};
 
 use self::raft::{Driver, Input, Link, Peers, SnapshotSender};
@@ -353,7 +356,12 @@ impl Store {
     /// All changes of a command have the same revision: resume only from a revision whose events were all read, see
     /// [`Watch::progress`].
     pub fn watch(&self, keys: KeyRange, from: Revision) -> Result<Watch, WatchError> {
-        self.watch_cache.watch(keys, from)
+        self.watch_topic(keys.into(), from)
+    }
+
+    /// As [`Store::watch`], for the changes of a topic.
+    pub fn watch_topic(&self, topic: Topic, from: Revision) -> Result<Watch, WatchError> {
+        self.watch_cache.watch(topic, from)
     }
 
     /// Ends every watch after its pending events, because the server stops.

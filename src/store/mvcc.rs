@@ -76,7 +76,9 @@ pub(super) fn first_failure<'a>(
 fn perform(state: &mut State, revision: Revision, write: Write) -> (ObjectRef, EventRef) {
     let event = match write.action {
         Action::Put(payload) => {
-            let object = Object::spliced(write.key, revision, &payload.bytes, payload.revision_at);
+            // All revisions share one allocation of the key, which indexes hold too.
+            let key = state.get(&write.key).map_or(write.key, |current| current.key().clone());
+            let object = Object::spliced(key, revision, &payload.bytes, payload.revision_at);
             let previous = state.put(object.clone());
             Event::put(object, previous)
         }

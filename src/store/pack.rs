@@ -7,6 +7,7 @@ use super::event::{Event, EventRef};
 use super::ring::Record;
 use super::snapshot_state::{decode_object, encode_object};
 use super::state::Position;
+use super::topic::Tag;
 use super::wire::{Reader, WireError, put_bytes, put_u64};
 use skiff_object::{Key, ObjectRef, Revision};
 
@@ -19,6 +20,8 @@ pub(super) const PACK_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Pack {
     bytes: Box<[u8]>,
+    /// The tags of the events, sorted, each with its last revision.
+    tags: Box<[(Tag, Revision)]>,
     /// Of the last event.
     pub revision: Revision,
     pub position: Position,
@@ -37,7 +40,13 @@ impl Pack {
         let mut out = Vec::with_capacity(PACK_BYTES);
         let mut here = BTreeMap::new();
         records.iter().for_each(|record| encode(&mut out, record, &mut here));
+
+        let mut tags = BTreeMap::new();
+        for Record { event, .. } in records {
+            tags.extend(Tag::all_of(event).map(|tag| (tag, event.revision())));
+        }
         Some(Self {
+            tags: tags.into_iter().collect(),
             bytes: lz4_flex::compress_prepend_size(&out).into(),
             revision: last.event.revision(),
             position: last.position,
@@ -50,7 +59,12 @@ impl Pack {
 
     /// Size in memory.
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + size_of_val(&*self.tags)
+    }
+
+    /// Whether an event after `revision` has `tag`.
+    pub fn has(&self, tag: Tag, revision: Revision) -> bool {
+        self.tags.binary_search_by_key(&tag, |(tag, _)| *tag).is_ok_and(|at| self.tags[at].1 > revision)
     }
 
     pub fn events(&self) -> Result<Vec<EventRef>, WireError> {

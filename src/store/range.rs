@@ -45,12 +45,6 @@ impl KeyRange {
     }
 }
 
-impl std::borrow::Borrow<str> for KeyRange {
-    fn borrow(&self) -> &str {
-        &self.0
-    }
-}
-
 impl fmt::Debug for KeyRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}*", self.0)

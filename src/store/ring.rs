@@ -13,6 +13,7 @@ use super::WatchError;
 use super::event::EventRef;
 use super::pack::{PACK_BYTES, Pack, raw_len};
 use super::state::{Position, State};
+use super::topic::Tag;
 use skiff_object::Revision;
 
 /// Limits of the watch history.
@@ -185,9 +186,10 @@ impl Ring {
         }
     }
 
-    /// The first events after `revision`.
-    pub fn next(&self, revision: Revision) -> Result<Next, WatchError> {
-        let pack = self.packs.get(self.packs_after(revision)?);
+    /// The first events after `revision`. Skips compressed blocks in which none of them has `tag`.
+    pub fn next(&self, revision: Revision, tag: Option<Tag>) -> Result<Next, WatchError> {
+        let mut packs = self.packs.range(self.packs_after(revision)?..);
+        let pack = packs.find(|pack| tag.is_none_or(|tag| pack.has(tag, revision)));
         Ok(pack.map_or_else(|| Next::Fresh(self.fresh_after(revision)), |pack| Next::Packed(pack.clone())))
     }
 

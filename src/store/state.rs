@@ -1,10 +1,12 @@
 //! All current objects at one revision, in a persistent map that is cheap to clone.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use super::KeyRange;
+use super::topic::node_of;
 use skiff_object::{Key, ObjectRef, Revision};
 
 /// A position in the Raft log.
@@ -18,6 +20,8 @@ pub struct Position {
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(super) objects: OrdMap<Key, ObjectRef>,
+    /// The keys of bound pods by node. Derived from `objects`, and not stored.
+    pub(super) pods_by_node: OrdMap<Arc<str>, OrdSet<Key>>,
     pub(super) revision: Revision,
     /// The last log entry that was applied.
     pub(super) position: Position,
@@ -67,6 +71,11 @@ impl State {
         self.from(keys, Bound::Excluded(after.as_str().max(keys.as_str())))
     }
 
+    /// The pods that are bound to `node`, ordered by key.
+    pub fn pods_on<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a ObjectRef> + use<'a> {
+        self.pods_by_node.get(node).into_iter().flatten().filter_map(|key| self.objects.get(key))
+    }
+
     fn from<'a>(&'a self, keys: &'a KeyRange, start: Bound<&'a str>) -> impl Iterator<Item = &'a ObjectRef> + 'a {
         let range = self.objects.range::<(Bound<&str>, Bound<&str>), str>((start, Bound::Unbounded));
         range
@@ -77,14 +86,33 @@ impl State {
 
     pub(super) fn put(&mut self, object: ObjectRef) -> Option<ObjectRef> {
         self.object_bytes += object.bytes().len() as u64;
-        let previous = self.objects.insert(object.key().clone(), object);
+        let previous = self.objects.insert(object.key().clone(), object.clone());
+        self.move_pod(object.key(), previous.as_deref().and_then(node_of), node_of(&object));
         self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes().len() as u64);
         previous
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<ObjectRef> {
         let previous = self.objects.remove(key);
+        self.move_pod(key, previous.as_deref().and_then(node_of), None);
         self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes().len() as u64);
         previous
+    }
+
+    fn move_pod(&mut self, key: &Key, from: Option<&str>, to: Option<&str>) {
+        if from == to {
+            return;
+        }
+        if let Some(node) = from
+            && let Some(pods) = self.pods_by_node.get_mut(node)
+        {
+            pods.remove(key);
+            if pods.is_empty() {
+                self.pods_by_node.remove(node);
+            }
+        }
+        if let Some(node) = to {
+            self.pods_by_node.entry(node.into()).or_default().insert(key.clone());
+        }
     }
 }

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use super::event::EventRef;
-use super::ring::Next;
+use super::queue::Queue;
+use super::ring::{Next, give_back};
 use super::state::State;
+use super::topic::Topic;
 use super::waiters::Seat;
-use super::watch_cache::{Backlog, Queue, WatchCache};
+use super::watch_cache::{Backlog, WatchCache};
 use skiff_object::Revision;
 
 /// Maximum number of events taken from the shared queue at once.
 const TAKE_MAX: usize = 256;
+/// Maximum number of compressed blocks that a watcher of [`Topic::ForAgents`] reads to catch up.
+const AGENT_PACKS_MAX: usize = 4;
 
 /// Why a revision cannot be watched or listed from.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,12 +44,16 @@ pub enum WatchEnd {
     Closed,
 }
 
-/// A reader of the changes in a range. Dropping it ends the watch.
+/// A reader of the changes of a topic. Dropping it ends the watch.
 pub struct Watch {
     watch_cache: Arc<WatchCache>,
     queue: Arc<Queue>,
     /// The position of the next event in the queue; `None` while older events are read from the history.
     place: Option<u64>,
+    /// The position from which the queue holds events for this watcher.
+    held_from: u64,
+    /// Compressed blocks read since the watcher last reached the queue.
+    packs_read: usize,
     /// Events taken from history or queue but not delivered yet.
     taken: VecDeque<EventRef>,
     /// The revision from which the client started.
@@ -58,9 +66,18 @@ pub struct Watch {
 
 impl Watch {
     pub(super) fn new(watch_cache: Arc<WatchCache>, queue: Arc<Queue>, past: Backlog, from: Revision) -> Self {
-        let (taken, of_from) = (VecDeque::new(), usize::MAX);
-        let mut watch =
-            Self { watch_cache, queue, place: None, taken, start: from, from, of_from, seat: Seat::default() };
+        let mut watch = Self {
+            watch_cache,
+            queue,
+            place: None,
+            held_from: past.end,
+            packs_read: 0,
+            taken: VecDeque::new(),
+            start: from,
+            from,
+            of_from: usize::MAX,
+            seat: Seat::default(),
+        };
         if let Next::Fresh(events) = past.next {
             watch.take_fresh(events, past.end);
         }
@@ -99,6 +116,7 @@ impl Watch {
 
     /// Takes the available events. If there are none, `waker` is woken when one arrives.
     fn take(&mut self, waker: Option<&Waker>) -> Result<(), WatchEnd> {
+        give_back(&mut self.taken);
         loop {
             if let Some(place) = self.place {
                 self.place = self.take_queued(place, waker)?;
@@ -125,6 +143,8 @@ impl Watch {
             end += 1;
             self.put(event.clone());
         }
+        events.move_reader(Some(std::mem::replace(&mut self.held_from, end)), Some(end));
+
         match waker {
             _ if end > place => (),
             _ if events.closed => return Err(WatchEnd::Closed),
@@ -139,6 +159,10 @@ impl Watch {
         match past.next {
             Next::Fresh(events) => self.take_fresh(events, past.end),
             Next::Packed(pack) => {
+                self.packs_read += 1;
+                if self.packs_read > AGENT_PACKS_MAX && matches!(self.queue.topic, Topic::ForAgents(_)) {
+                    return Err(WatchEnd::TooSlow);
+                }
                 self.put_new(pack.events().map_err(|_| WatchEnd::TooSlow)?);
                 if pack.revision >= self.from {
                     (self.from, self.of_from) = (pack.revision, usize::MAX);
@@ -152,13 +176,14 @@ impl Watch {
     fn take_fresh(&mut self, events: Vec<EventRef>, end: u64) {
         self.put_new(events);
         self.place = Some(end);
+        self.packs_read = 0;
     }
 
     /// Takes the watched events that were not taken before.
     fn put_new(&mut self, events: Vec<EventRef>) {
         let (from, mut known) = (self.from, self.of_from);
         for event in events.into_iter().filter(|event| event.revision() >= from) {
-            if !self.queue.range.contains(event.key()) {
+            if !self.queue.topic.contains(&event) {
                 continue;
             }
             match event.revision() == from && known > 0 {
@@ -180,6 +205,6 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.queue.lock().waiters.leave(&self.seat);
-        self.watch_cache.leave(&self.queue);
+        self.watch_cache.leave(&self.queue, self.held_from);
     }
 }

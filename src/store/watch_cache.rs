@@ -1,26 +1,19 @@
 //! The watch cache: the current state, the watch history, and all watchers.
-//!
-//! Watchers of the same range share a queue of events; each is only a position in it. An event is added to at most
-//! four queues, those of the ranges that contain its key, so watchers of other ranges cost nothing. A queue holds no
-//! more than the history: slower watchers are closed.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Waker;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use super::aging;
-use super::event::EventRef;
-use super::fan_out::{FanOut, TURN_LEN};
+use super::fan_out::FanOut;
 use super::metrics::Metrics;
-use super::range::{KeyRange, ranges_of};
-use super::ring::{Kept, Next, Record, Ring, RingLimits, give_back, undo};
+use super::queue::{Queue, Queues};
+use super::ring::{Kept, Next, Record, Ring, RingLimits, undo};
 use super::state::{Position, State};
-use super::waiters::Waiters;
+use super::topic::Topic;
 use super::watch::{Watch, WatchError};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
@@ -38,7 +31,7 @@ pub(super) struct WatchCache {
 
 struct Inner {
     ring: Ring,
-    queues: BTreeMap<KeyRange, Arc<Queue>>,
+    queues: Queues,
     closed: bool,
 }
 
@@ -47,26 +40,6 @@ pub(super) struct Backlog {
     pub next: Next,
     /// The queue's end at that moment, where the watcher continues after these events.
     pub end: u64,
-}
-
-/// The events of one range, for all its watchers.
-pub(super) struct Queue {
-    pub(super) range: KeyRange,
-    events: Mutex<Events>,
-}
-
-#[derive(Default)]
-pub(super) struct Events {
-    /// The position of the first event that is still in the queue, counted from its creation.
-    first: u64,
-    events: VecDeque<EventRef>,
-    watchers: usize,
-    pub(super) waiters: Waiters,
-    /// An event was added since the watchers were woken.
-    unheard: bool,
-    pub(super) closed: bool,
-    /// The history was reset: no watcher may continue.
-    pub(super) is_reset: bool,
 }
 
 impl WatchCache {
@@ -83,7 +56,7 @@ impl WatchCache {
         let revision = state.revision();
         Arc::new(Self {
             state: ArcSwap::from_pointee(state),
-            inner: Mutex::new(Inner { ring, queues: BTreeMap::new(), closed: false }),
+            inner: Mutex::new(Inner { ring, queues: Queues::default(), closed: false }),
             published: AtomicU64::new(revision.0),
             advanced: watch::Sender::new(revision),
             fan_out: FanOut::default(),
@@ -98,12 +71,7 @@ impl WatchCache {
             let mut inner = self.lock();
             self.state.store(Arc::new(state));
             for record in records {
-                for range in ranges_of(record.event.key()) {
-                    let Some(queue) = inner.queues.get(range) else { continue };
-                    if queue.push(&record.event) {
-                        touched.push(queue.clone());
-                    }
-                }
+                inner.queues.push(&record.event, &mut touched);
                 inner.ring.push(record);
             }
             let kept = inner.trim(now);
@@ -129,11 +97,11 @@ impl WatchCache {
             inner.ring = inner.ring.reset_to(&state);
             self.state.store(Arc::new(state));
             let ended = std::mem::take(&mut inner.queues);
-            ended.values().for_each(|queue| queue.lock().reset());
+            ended.all().for_each(|queue| queue.lock().reset());
             self.published.store(revision.0, Ordering::Release);
             ended
         };
-        ended.values().for_each(|queue| queue.wake(&self.fan_out));
+        ended.all().for_each(|queue| queue.wake(&self.fan_out));
         self.advanced.send_if_modified(|seen| std::mem::replace(seen, revision) < revision);
     }
 
@@ -185,7 +153,7 @@ impl WatchCache {
         }
     }
 
-    pub fn watch(self: &Arc<Self>, range: KeyRange, from: Revision) -> Result<Watch, WatchError> {
+    pub fn watch(self: &Arc<Self>, topic: impl Into<Topic>, from: Revision) -> Result<Watch, WatchError> {
         let mut inner = self.lock();
         let state = self.state();
         if from > state.revision() {
@@ -194,13 +162,11 @@ impl WatchCache {
         if inner.closed {
             return Err(WatchError::Closed);
         }
-        let next = inner.ring.next(from)?;
-        let queue = inner.queues.entry(range.clone()).or_insert_with(|| Queue::new(range)).clone();
-        let end = {
-            let mut events = queue.lock();
-            events.watchers += 1;
-            events.end()
-        };
+        let topic = topic.into();
+        let next = inner.ring.next(from, topic.tag())?;
+        let (queue, end) = inner.queues.join(topic);
+        drop(inner);
+
         let past = Backlog { next, end };
         Ok(Watch::new(self.clone(), queue, past, from))
     }
@@ -208,18 +174,18 @@ impl WatchCache {
     /// The events after `from` in all ranges, for a watcher that does not read from `queue` yet or fell behind.
     pub fn past(&self, queue: &Queue, from: Revision) -> Result<Backlog, WatchError> {
         let inner = self.lock();
-        let next = inner.ring.next(from)?;
+        let next = inner.ring.next(from, queue.topic.tag())?;
         Ok(Backlog { next, end: queue.lock().end() })
     }
 
-    /// Must be called for each watch that ends.
-    pub fn leave(&self, queue: &Queue) {
-        let mut inner = self.lock();
-        let mut events = queue.lock();
-        events.watchers -= 1;
-        if events.watchers == 0 && !events.is_reset {
-            inner.queues.remove(&queue.range);
-        }
+    /// Must be called for each watch that ends, with the position up to which it has read the queue.
+    pub fn leave(&self, queue: &Queue, place: u64) {
+        self.lock().queues.leave(queue, place);
+    }
+
+    #[cfg(test)]
+    pub fn held_bytes(&self) -> usize {
+        self.lock().queues.held_bytes()
     }
 
     /// Ends every watch after its pending events.
@@ -227,7 +193,7 @@ impl WatchCache {
         let queues: Vec<Arc<Queue>> = {
             let mut inner = self.lock();
             inner.closed = true;
-            inner.queues.values().cloned().collect()
+            inner.queues.all().cloned().collect()
         };
         for queue in queues {
             queue.lock().closed = true;
@@ -244,63 +210,8 @@ impl Inner {
     /// Drops and compresses history as of `now`, also in the queues.
     fn trim(&mut self, now: Duration) -> Kept {
         for record in self.ring.trim(now) {
-            let queues = ranges_of(record.event.key()).into_iter().filter_map(|range| self.queues.get(range));
-            queues.for_each(|queue| queue.forget(&record.event));
+            self.queues.forget(&record.event);
         }
         self.ring.kept()
-    }
-}
-
-impl Queue {
-    fn new(range: KeyRange) -> Arc<Self> {
-        Arc::new(Self { range, events: Mutex::default() })
-    }
-
-    pub fn lock(&self) -> MutexGuard<'_, Events> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds an event; returns whether it is the first since the watchers were woken.
-    fn push(&self, event: &EventRef) -> bool {
-        let mut events = self.lock();
-        events.events.push_back(event.clone());
-        !std::mem::replace(&mut events.unheard, true)
-    }
-
-    fn wake(&self, fan_out: &FanOut) {
-        let (waiting, watchers) = {
-            let mut events = self.lock();
-            events.unheard = false;
-            (events.waiters.take(), events.watchers)
-        };
-        if watchers > TURN_LEN { fan_out.wake(waiting) } else { waiting.for_each(Waker::wake) }
-    }
-
-    /// Drops `event` if it is the oldest one in the queue.
-    fn forget(&self, event: &EventRef) {
-        let mut events = self.lock();
-        if events.events.front().is_some_and(|first| Arc::ptr_eq(first, event)) {
-            events.events.pop_front();
-            events.first += 1;
-            give_back(&mut events.events);
-        }
-    }
-}
-
-impl Events {
-    /// Drops all events and ends all watches.
-    fn reset(&mut self) {
-        self.is_reset = true;
-        self.events.clear();
-    }
-
-    pub fn end(&self) -> u64 {
-        self.first + self.events.len() as u64
-    }
-
-    /// The events from `place` on; `None` if the first one was dropped.
-    pub fn from(&self, place: u64) -> Option<impl Iterator<Item = &EventRef>> {
-        let skip = usize::try_from(place.checked_sub(self.first)?).ok()?;
-        Some(self.events.iter().skip(skip))
     }
 }

@@ -18,6 +18,7 @@ mod model;
 mod mvcc;
 mod sealed;
 mod space;
+mod topics;
 
 use std::time::Duration;
 
