@@ -77,7 +77,8 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
     let mut writer = Writer { view, columns_sent: false };
     let api_clock = api.clone();
     let watching = api.flow.estimates().watching(&context.line);
-    let events = InitializingWatch { events: api.watch_authorized(call)?, seat: context.take_seat() };
+    let events =
+        InitializingWatch { events: api.watch_authorized(call, for_node.as_ref())?, seat: context.take_seat() };
     let frames = events.filter_map(move |event| {
         let _held = (&watching, &counted);
         if writer.view.format.shape == Shape::Table {

@@ -2,7 +2,6 @@
 
 use skiff_object::pod_references::{CONFIG_MAPS, SECRETS, claims, is_mirror, resource_claims, volume_needs_secret};
 use skiff_object::tree::{Tree, TreePath};
-use skiff_object::view::Pod;
 use skiff_object::{GroupResource, Key, ObjectRef};
 use skiff_store::{KeyRange, State};
 
@@ -13,12 +12,10 @@ pub fn is_related(state: &State, node: &str, resource: &str, namespace: &str, na
 
     match resource {
         // The kubelet must be able to see that a pod is gone.
-        "pods" => stored().is_none_or(|pod| is_on(pod, node)),
+        "pods" => stored().is_none_or(|pod| pod.node_name() == Some(node)),
         "secrets" => {
-            let range = KeyRange::resource(&GroupResource::new("", "persistentvolumes"));
-            let mut volumes = state.range(&range).map(|volume| volume.tree());
             any_pod(&|pod| SECRETS.names_in(pod).contains(&name))
-                || volumes.any(|volume| volume_needs_secret(&volume, namespace, name) && is_used(state, node, &volume))
+                || any_volume(state, node, &|volume| volume_needs_secret(volume, namespace, name))
         }
         "configmaps" => any_pod(&|pod| CONFIG_MAPS.names_in(pod).contains(&name)),
         "serviceaccounts" => any_pod(&|pod| pod.text("spec.serviceAccountName") == name),
@@ -35,13 +32,34 @@ pub fn is_related(state: &State, node: &str, resource: &str, namespace: &str, na
 /// Whether `refers` holds for one of the node's pods in `namespace`. Mirror pods do not count: the node itself creates
 /// them.
 fn any_pod(state: &State, node: &str, namespace: &str, refers: &dyn Fn(&Tree) -> bool) -> bool {
-    let range = KeyRange::namespace(&GroupResource::new("", "pods"), namespace);
-    let mut pods = state.range(&range).filter(|pod| is_on(pod, node)).map(|pod| pod.tree());
+    let mut pods = state.pods_on(node).filter(|pod| pod.key().namespace() == namespace).map(|pod| pod.tree());
     pods.any(|pod| !is_mirror(&pod) && refers(&pod))
 }
 
-fn is_on(pod: &ObjectRef, node: &str) -> bool {
-    pod.view::<Pod>().spec.node_name == node
+/// Whether `wanted` holds for a PersistentVolume whose claim a pod on the node uses.
+fn any_volume(state: &State, node: &str, wanted: &dyn Fn(&Tree) -> bool) -> bool {
+    // The volume's `claimRef` decides: whoever writes a claim can name any volume in it.
+    let is_match = |volume: &ObjectRef| {
+        let volume = volume.tree();
+        wanted(&volume) && is_used(state, node, &volume)
+    };
+
+    let mut has_unbound_claim = false;
+    for pod in state.pods_on(node) {
+        for claim in claims(&pod.tree()) {
+            let claim = state.get(&Key::of("persistentvolumeclaims", pod.key().namespace(), &claim));
+            let volume = claim
+                .and_then(|claim| state.get(&Key::of("persistentvolumes", "", claim.tree().text("spec.volumeName"))));
+            if volume.is_some_and(is_match) {
+                return true;
+            }
+            has_unbound_claim |= volume.is_none();
+        }
+    }
+
+    // A volume names its claim before the claim names the volume. Pods seldom have a node that early.
+    let all = KeyRange::resource(&GroupResource::new("", "persistentvolumes"));
+    has_unbound_claim && state.range(&all).any(is_match)
 }
 
 fn uses_claim(pod: &Tree, claim: &str) -> bool {

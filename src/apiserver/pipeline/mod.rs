@@ -3,6 +3,7 @@
 //! authorise → decode → default → track fields → admit → fill in metadata → the kind's own
 //! preparation → validate → validate admission → propose. Reads come from one state of the store.
 
+mod changes;
 mod create;
 mod cursor;
 pub(crate) mod decode;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skiff_object::status::{Cause, Details};
-use skiff_object::{Answer, Key, List, ObjectRef, Reason, Reply, Revision, Status};
+use skiff_object::{Answer, Key, List, Reason, Reply, Revision, Status};
 use skiff_store::{KeyRange, State};
 
 use super::cursor::Cursor;
@@ -90,11 +90,7 @@ fn page(
 ) -> List {
     let range = selection.range(resolved);
     let mut list = List { revision: state.revision(), ..List::default() };
-    let all: Box<dyn Iterator<Item = &ObjectRef>> = match &after {
-        Some(key) => Box::new(state.range_after(&range, key)),
-        None => Box::new(state.range(&range)),
-    };
-    let mut matching = all.filter(|object| selection.matches(object));
+    let mut matching = selection.objects(state, &range, after.as_ref());
     match limit {
         None => list.items = matching.cloned().collect(),
         Some(limit) => {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use skiff_object::kind::POD;
 use skiff_object::pick::pick;
 use skiff_object::selector::{FieldTerm, LabelQuery, field_terms};
 use skiff_object::tree::Tree;
-use skiff_object::{ObjectRef, Status};
+use skiff_object::{Key, ObjectRef, Status};
 use skiff_resources::Resource;
-use skiff_store::KeyRange;
+use skiff_store::{KeyRange, State};
 
 use super::read::range_of;
 use super::resolved_request::ResolvedRequest;
@@ -71,9 +72,38 @@ impl Selection {
         };
         let placed = !namespace.is_empty() || !resolved.resource.is_namespaced();
         match exactly("metadata.name").filter(|_| placed) {
-            Some(name) => KeyRange::key(&skiff_object::Key::new(&resolved.resource.stored_as, namespace, name)),
+            Some(name) => KeyRange::key(&Key::new(&resolved.resource.stored_as, namespace, name)),
             None => range_of(resolved, namespace),
         }
+    }
+
+    /// The node to which all selected objects are bound, if they are pods.
+    pub fn node(&self) -> Option<&str> {
+        self.fields.iter().find(|term| !term.negated && self.is_indexed(term)).map(|term| term.value.as_str())
+    }
+
+    /// The selected objects in `range` after the key `after`, ordered by key.
+    pub fn objects<'a>(
+        &'a self,
+        state: &'a State,
+        range: &'a KeyRange,
+        after: Option<&'a Key>,
+    ) -> impl Iterator<Item = &'a ObjectRef> {
+        let is_wanted = move |pod: &&ObjectRef| range.contains(pod.key()) && after.is_none_or(|key| pod.key() > key);
+        let candidates: Box<dyn Iterator<Item = &ObjectRef>> = match (self.node(), after) {
+            (Some(node), _) => Box::new(state.pods_on(node).filter(is_wanted)),
+            (None, Some(key)) => Box::new(state.range_after(range, key)),
+            (None, None) => Box::new(state.range(range)),
+        };
+        candidates.filter(|object| self.matches(object))
+    }
+
+    /// Whether the term is about the node of a pod. The store's index lacks names that JSON would escape.
+    fn is_indexed(&self, term: &FieldTerm) -> bool {
+        term.field == "spec.nodeName"
+            && POD.is(self.resource.stored_as.as_str())
+            && !term.value.is_empty()
+            && term.value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
     }
 
     fn fields_match(&self, object: &ObjectRef) -> bool {
@@ -82,6 +112,7 @@ impl Selection {
             let equal = match term.field.as_str() {
                 "metadata.name" => object.key().name() == term.value,
                 "metadata.namespace" => object.key().namespace() == term.value,
+                _ if self.is_indexed(term) => object.node_name() == Some(term.value.as_str()),
                 field => field_value(&self.resource, &at, field) == term.value,
             };
             equal != term.negated

@@ -13,13 +13,15 @@ use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{Instant, Sleep};
 
 use super::Api;
+use super::changes::Changes;
 use super::read::parse_revision;
 use super::resolved_request::ResolvedRequest;
 use super::select::Selection;
 use crate::audit;
 use crate::crd::CustomView;
+use crate::node_sync::Whole;
 use skiff_object::{Call, Event, Revision, Status};
-use skiff_store::{EventKind, EventRef, Watch, WatchEnd, WatchError};
+use skiff_store::{EventKind, EventRef, WatchEnd, WatchError};
 
 /// The changes of a watched collection. An `Err` is the last item; a plain end means watch again
 /// from the last seen revision.
@@ -37,7 +39,7 @@ struct Start {
 }
 
 struct WatchStream {
-    watch: Watch,
+    watch: Changes,
     selection: Selection,
     ready: VecDeque<Event>,
     /// When the next bookmark is due, if the client allows bookmarks.
@@ -54,7 +56,7 @@ impl Api {
         let record = self.record(&call);
         let watched = audit::sync_within(record.clone(), || {
             self.authorize(&call)?;
-            self.watch_authorized(call)
+            self.watch_authorized(call, None)
         });
         let Some(record) = record else { return watched };
         match watched {
@@ -72,25 +74,26 @@ impl Api {
         }
     }
 
-    pub(crate) fn watch_authorized(self: &Arc<Self>, call: Call) -> Result<Events, Status> {
+    /// `whole` is set if an agent asks.
+    pub(crate) fn watch_authorized(self: &Arc<Self>, call: Call, whole: Option<&Whole>) -> Result<Events, Status> {
         let resolved = ResolvedRequest::find(&self.registry, call)?;
         let selection = Selection::of(&resolved)?;
         let state = self.state();
         let start = start_of(&resolved, state.revision())?;
-        let range = selection.range(&resolved);
-        let watch = match self.store.watch(range.clone(), start.from) {
+        let changes_after = |from| Changes::after(from, &self.store, &resolved, &selection, whole);
+        let watch = match changes_after(start.from) {
             Ok(watch) => watch,
             Err(WatchError::Compacted { oldest }) => {
                 let message = format!("too old resource version: {} ({oldest})", start.from);
                 return Ok(Box::pin(stream::iter([Err(Status::expired(message))])));
             }
-            Err(WatchError::Future { .. }) => self.store.watch(range.clone(), state.revision()).map_err(closed)?,
+            Err(WatchError::Future { .. }) => changes_after(state.revision()).map_err(closed)?,
             Err(error @ WatchError::Closed) => return Err(closed(error)),
         };
         let mut ready = VecDeque::new();
         if start.initial {
-            let objects = state.range(&range).filter(|object| selection.matches(object));
-            ready.extend(objects.cloned().map(Event::Added));
+            let range = selection.range(&resolved);
+            ready.extend(selection.objects(&state, &range, None).cloned().map(Event::Added));
             if start.announce {
                 ready.push_back(Event::Bookmark { revision: state.revision(), initial_done: true });
             }
@@ -160,6 +163,9 @@ impl WatchStream {
     /// The next event, or `None` at the timeout.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Event, Status>>> {
         if let Some(event) = self.ready.pop_front() {
+            if self.ready.is_empty() {
+                self.ready.shrink_to_fit(); // it had room for the whole collection
+            }
             return Poll::Ready(Some(Ok(event)));
         }
         while let Poll::Ready(event) = self.watch.poll_next(context) {
