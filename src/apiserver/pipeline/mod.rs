@@ -13,6 +13,7 @@ pub mod metadata;
 pub mod parts;
 pub mod patch;
 mod read;
+mod renewal;
 pub mod resolved_request;
 pub(super) mod select;
 #[cfg(test)]

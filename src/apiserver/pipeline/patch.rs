@@ -24,6 +24,11 @@ impl Api {
         if kind == PatchKind::Apply {
             return self.apply(resolved, part, bytes).await;
         }
+        if (kind, part) == (PatchKind::Merge, Part::Main)
+            && let Some(answer) = self.renew_node_lease(&resolved, &bytes).await?
+        {
+            return Ok(answer);
+        }
         self.change(resolved, part, |api, resolved, old| api.patched(resolved, kind, &bytes, &old.tree())).await
     }
 
