@@ -17,6 +17,9 @@ const GATHERED_MAX: usize = 64 * 1024;
 /// little larger than a TLS record.
 const DIRECT_MIN: usize = 32 * 1024;
 
+/// A larger buffer is freed after a flush: 5,000 agents have 10,000 connections, which are mostly idle.
+const KEPT_BYTES_MAX: usize = 2 * 1024;
+
 /// A connection that buffers writes while [`CoalescingWriter::drive`] runs.
 pub struct CoalescingWriter<S>(Arc<Mutex<Shared<S>>>);
 
@@ -92,7 +95,7 @@ impl<S: AsyncWrite + Unpin> Shared<S> {
     /// Flushes the buffer and `io`, and releases a large buffer. An error discards the buffer and fails all later writes.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let sent = ready!(self.poll_send_keeping_buffer(context));
-        if self.gathered.capacity() > GATHERED_MAX / 4 {
+        if self.gathered.capacity() > KEPT_BYTES_MAX {
             self.gathered = Vec::new();
         }
         Poll::Ready(sent)

@@ -1,7 +1,7 @@
 //! Client certificate authentication: the common name is the user name, and the organizations are the groups.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls_pki_types::CertificateDer;
 
@@ -12,8 +12,9 @@ use skiff_security::SecurityError;
 use skiff_security::tls::ChainVerifier;
 use skiff_security::x509;
 
-/// Capacity of the cache that avoids verifying a certificate on every request.
-const REMEMBERED_MAX: usize = 1024;
+/// Capacity of the cache that avoids verifying a certificate on every request: the two certificates of each of 5,000
+/// agents, before and after a renewal. An entry takes about 1 KB.
+const REMEMBERED_MAX: usize = 24_000;
 
 const DAY: f64 = 86_400.0;
 
@@ -43,13 +44,14 @@ impl Certificates {
 
     pub fn user(&self, chain: &[CertificateDer<'static>], now_secs: i64) -> Result<Arc<User>, Refused> {
         let leaf = chain.first().ok_or_else(|| Refused::because("no certificate"))?;
-        let mut remembered = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        if let Some(known) = remembered.get_mut(leaf.as_ref()).filter(|known| now_secs <= known.until_secs) {
+        if let Some(known) = self.lock().get_mut(leaf.as_ref()).filter(|known| now_secs <= known.until_secs) {
             if std::mem::replace(&mut known.sampled_secs, now_secs) != now_secs {
                 LIFETIME.with(&[]).observe_number((known.until_secs - now_secs) as f64);
             }
             return Ok(known.user.clone());
         }
+
+        // Without the lock, so that agents which reconnect do not delay the requests of others.
         self.verifier.accepts(chain, now_secs).map_err(Refused::because)?;
         let facts = x509::certificate_info(leaf).ok_or_else(|| Refused::because("unreadable certificate"))?;
         if facts.common_name.is_empty() {
@@ -62,10 +64,15 @@ impl Certificates {
             vec![format!("X509SHA256={}", facts.fingerprint)],
         );
         let known = VerifiedCertificate { user: Arc::new(user), until_secs: facts.not_after_secs, sampled_secs: 0 };
+        let mut remembered = self.lock();
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();
         }
         remembered.insert(leaf.to_vec(), known.clone());
         Ok(known.user)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, VerifiedCertificate>> {
+        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,6 +9,7 @@ use super::width::{self, ListRequest, StorageStats, Width};
 use crate::authz::ResourceRef;
 use crate::request::RequestLine;
 use skiff_base::clock::ClockRef;
+use skiff_object::node_sync::SYNC;
 use skiff_object::{GroupResource, Target};
 use skiff_store::{KeyRange, Store};
 
@@ -53,6 +54,7 @@ impl WorkEstimator {
         let Some(target) = &line.target else { return Width::ONE };
         match line.verb {
             "watch" if !has_initial_events(line) => Width::ONE,
+            "list" | "watch" if is_of_one_node(line, target) && !listing(line, target).is_old => Width::ONE,
             "list" | "watch" => width::of_list(listing(line, target), self.stored(target), level_max),
             "create" | "update" | "patch" | "delete" => match (target.resource.as_str(), target.subresource.as_str()) {
                 // A token request causes no watch event.
@@ -68,10 +70,9 @@ impl WorkEstimator {
         let target = line.target.as_ref()?;
         let fields = line.param("fieldSelector").unwrap_or_default();
         let at = ResourceRef::from(target).selecting(line.verb, fields, "");
-        // A kubelet watches only the pods of its node.
-        let is_narrow = target.resource == "pods"
-            && fields.split(',').any(|term| term.strip_prefix("spec.nodeName=").is_some_and(|node| !node.is_empty()));
-        if is_narrow {
+        // Most writes of a Node are heartbeats, which wake only its own agent.
+        let skips_heartbeats = target.resource == "nodes" && line.param(SYNC.0) == Some(SYNC.1);
+        if skips_heartbeats || is_of_one_node(line, target) {
             return None;
         }
         let key = self.key(target, at.namespace, at.name);
@@ -127,6 +128,13 @@ impl WorkEstimator {
     fn key(&self, target: &Target, namespace: &str, name: &str) -> u64 {
         self.hasher.hash_one((&target.group, &target.resource, namespace, name))
     }
+}
+
+/// Whether the request selects the pods of one node, which the store has an index for.
+fn is_of_one_node(line: &RequestLine, target: &Target) -> bool {
+    let mut terms = line.param("fieldSelector").unwrap_or_default().split(',');
+    target.resource == "pods"
+        && terms.any(|term| term.strip_prefix("spec.nodeName=").is_some_and(|node| !node.is_empty()))
 }
 
 fn listing(line: &RequestLine, target: &Target) -> ListRequest {

@@ -53,6 +53,17 @@ pub use width::Width;
 
 /// Maximum number of watches and other long-running requests.
 pub const LONG_RUNNING_MAX: usize = 20_000;
+/// The same for nodes, which are counted apart: 30 for each of 5,000. An agent holds about ten.
+pub const NODES_LONG_RUNNING_MAX: usize = 150_000;
+
+/// Who makes a long-running request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requester {
+    Admin,
+    /// A kubelet or service proxy.
+    Node,
+    Other,
+}
 /// The interval of borrowing adjustments, while there are requests.
 const ADJUST_EVERY: Duration = Duration::from_secs(10);
 /// Maximum size of a match cache key. Only users with very many groups exceed it.
@@ -85,6 +96,7 @@ pub struct Flow {
     inflight: [Arc<Gauge>; 3],
     inqueue: [Arc<Gauge>; 2],
     long_running: Arc<AtomicUsize>,
+    nodes_long_running: Arc<AtomicUsize>,
 }
 
 /// The current configuration.
@@ -165,6 +177,7 @@ impl Flow {
             inflight: [gauge("readOnly"), gauge("mutating"), gauge("longRunning")],
             inqueue: ["readOnly", "mutating"].map(|kind| metrics.inqueue.with(&[kind])),
             long_running: Arc::default(),
+            nodes_long_running: Arc::default(),
             clock,
         };
         flow.configure(Config::read([], []));
@@ -211,10 +224,15 @@ impl Flow {
     }
 
     /// Admits a long-running request. Administrators are exempt from the limit, so that they can repair the cluster.
-    pub fn last(&self, seat: Option<Seat>, is_admin: bool) -> Result<Seat, Refused> {
-        let open = self.long_running.fetch_add(1, Ordering::Relaxed);
-        let long = Some(LongRunningGuard(self.long_running.clone()));
-        if open >= LONG_RUNNING_MAX && !is_admin {
+    pub fn last(&self, seat: Option<Seat>, requester: Requester) -> Result<Seat, Refused> {
+        let (count, max) = match requester {
+            Requester::Admin => (&self.long_running, usize::MAX),
+            Requester::Node => (&self.nodes_long_running, NODES_LONG_RUNNING_MAX),
+            Requester::Other => (&self.long_running, LONG_RUNNING_MAX),
+        };
+        let open = count.fetch_add(1, Ordering::Relaxed);
+        let long = Some(LongRunningGuard(count.clone()));
+        if open >= max {
             return Err(Refused { retry_secs: 1 });
         }
         let running = seat.and_then(|seat| seat.running);

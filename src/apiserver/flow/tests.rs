@@ -159,9 +159,12 @@ async fn the_dangling_condition_tracks_the_priority_level() {
 async fn long_running_requests_have_a_separate_limit() {
     let world = world().await;
     let flow = &world.api.flow;
-    let held: Vec<Seat> = (0..LONG_RUNNING_MAX).map(|_| flow.last(None, false).unwrap()).collect();
-    assert!(flow.last(None, false).is_err());
-    assert!(flow.last(None, true).is_ok());
+    let held: Vec<Seat> = (0..LONG_RUNNING_MAX).map(|_| flow.last(None, Requester::Other).unwrap()).collect();
+    assert!(flow.last(None, Requester::Other).is_err());
+    assert!(flow.last(None, Requester::Admin).is_ok());
+    let of_nodes: Vec<Seat> = (0..NODES_LONG_RUNNING_MAX).map(|_| flow.last(None, Requester::Node).unwrap()).collect();
+    assert!(flow.last(None, Requester::Node).is_err());
+    drop(of_nodes);
     drop(held);
-    assert!(flow.last(None, false).is_ok());
+    assert!(flow.last(None, Requester::Other).is_ok());
 }

@@ -7,9 +7,9 @@ use http::header::{HeaderName, RETRY_AFTER};
 use super::metrics::terminated;
 use super::{Next, timeout};
 use crate::answer::{Answer, text};
-use crate::authz::MASTERS;
+use crate::authz::{MASTERS, is_node};
 use crate::context::RequestState;
-use crate::flow::{Class, Digest, Load, Refused, Seat};
+use crate::flow::{Class, Digest, Load, Refused, Requester, Seat};
 use crate::pipeline::Api;
 use crate::route::load_of;
 
@@ -37,9 +37,13 @@ pub async fn layer(api: &Api, progress: &RequestState, next: impl Next) -> Answe
 /// Waits for a seat. Long-running requests need none, except watches during initialization.
 async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Class>>, Result<Seat, Refused>) {
     let (line, user) = (&progress.line, progress.user());
-    let is_admin = user.in_group(MASTERS);
+    let requester = || match &user {
+        user if user.in_group(MASTERS) => Requester::Admin,
+        user if is_node(user) || user.name == "system:kube-proxy" => Requester::Node,
+        _ => Requester::Other,
+    };
     if load == Load::LongRunning && !line.is_watch() {
-        return (None, api.flow.last(None, is_admin));
+        return (None, api.flow.last(None, requester()));
     }
     let digest = Digest { user: &user, verb: line.verb, target: line.target.as_ref(), path: &line.path };
     let class = api.flow.class(&digest);
@@ -47,7 +51,7 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
     let limit = timeout::limit_of(api, line).unwrap_or(api.settings.limits.request);
     let entered = api.flow.enter(&class, &digest, load, width, progress.received, limit).await;
     let seat = match load {
-        Load::LongRunning => entered.and_then(|seat| api.flow.last(Some(seat), is_admin)),
+        Load::LongRunning => entered.and_then(|seat| api.flow.last(Some(seat), requester())),
         _ => entered,
     };
     (Some(class), seat)
