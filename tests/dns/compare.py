@@ -38,7 +38,7 @@ def generate(rng: random.Random, number: int) -> tuple[list[dict[str, Any]], lis
     spec: dict[str, Any] = {"ports": ports, "clusterIP": "None" if kind == "headless" else f"10.43.1.{number}"}
     if kind == "ExternalName":
         spec = {"type": kind, "externalName": f"kubernetes.{ZONE}"}
-    objects = [{"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}]
+    objects: list[dict[str, Any]] = [{"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}]
     prefixes = {"": "own name", "_http._tcp.": "port", "_dns._tcp.": "wrong protocol", "dns.udp.": "plain port"}
     prefixes |= {"nobody.": "unknown host", "a.b.c.": "too long"}
     addresses = [f"10.43.1.{number}"]

@@ -16,7 +16,7 @@ use skiff::kubelet::pods::plan::{self, Ending, Memory};
 use skiff::kubelet::pods::seen::{Exit, Instance, Sandbox, Seen, State};
 use skiff::kubelet::pods::{admit, allocate, status};
 use skiff::kubelet::{config::Paths, spec};
-use skiff::scheduler::{cluster::Cluster, cycle, info::PodInfo, preempt};
+use skiff::scheduler::{cluster::Cluster, config::Profile, cycle, info::PodInfo, preempt};
 use skiff_apiserver::testing::{NOW, World, world};
 use skiff_client::Snapshot;
 use skiff_object::codec::yaml;
@@ -182,12 +182,12 @@ fn run_components(trees: &[Tree]) {
         }
     }
 
-    let cluster = Cluster::of(&snap);
+    let (cluster, profile) = (Cluster::of(&snap), Profile::default());
     for pod in snap.list::<Pod>("") {
         run_kubelet(&spec::Pod::parse(pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
         let info = PodInfo::new(pod);
-        if let cycle::Decision::Refused(diagnosis) = cycle::schedule(&cluster, &info, 0, 0) {
-            let _ = preempt::find(&cluster, &info, &diagnosis);
+        if let cycle::Decision::Refused(diagnosis) = cycle::schedule(&cluster, &profile, &info, &mut 0, 0) {
+            let _ = preempt::candidates(&cluster, &profile, &info, &diagnosis).and_then(preempt::cheapest);
         }
     }
 }
