@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, setns};
 use skiff::base::nft::Table;
 use skiff::network::cni::config::Network;
-use skiff::network::{host, netlink};
+use skiff::network::{dns, host, netlink};
 use skiff::proxy::model::{Endpoint, Endpoints, HostPort, LoadBalancer, Model, Node, Protocol, ServicePort};
 use skiff::proxy::ruleset::{self, Ruleset};
 
@@ -212,7 +212,7 @@ fn host_ports_are_ports_of_the_nodes_own_addresses() {
     let lan = Lan::new();
     let (node, resolver) = (Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(127, 0, 0, 53));
     lan.serve("pod0", Ipv4Addr::UNSPECIFIED, 53);
-    lan.serve("node", DNS, 53);
+    lan.serve("node", DNS, dns::LISTEN_PORT);
     lan.serve("node", resolver, 53);
     let port = |protocol| HostPort {
         pod: "default/resolver".into(),

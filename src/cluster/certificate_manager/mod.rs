@@ -35,6 +35,8 @@ const URGENT: Duration = Duration::from_secs(24 * 3_600);
 const URGENT_RETRY: Duration = Duration::from_secs(300);
 /// Smaller corrections of the clock are ignored.
 const STEP_MIN: Duration = Duration::from_secs(60);
+/// For steps that the kernel does not announce. A server whose certificates are from the future has no quorum.
+const STEP_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A set of certificates that are renewed together. Clones share them.
 pub trait CertificateSet: Clone + Send + 'static {
@@ -120,6 +122,6 @@ async fn stepped(clock: &ClockRef, before: i128) {
         if ahead(clock).abs_diff(before) >= STEP_MIN.as_nanos() {
             return;
         }
-        set.await;
+        let _ = tokio::time::timeout(STEP_POLL_INTERVAL, set).await; // either way, compare again
     }
 }

@@ -57,7 +57,6 @@ fn settings_are_translated_and_the_command_line_wins() {
         ("--etcd-snapshot-retention 2", "snapshot-retention: 3", "--snapshot-retention=2"),
         ("--max-pods=1", "kubelet-arg: [max-pods=2, port=3, node-ip=0.0.0.0]", "--max-pods=1 --kubelet-port=3"),
         ("--kube-scheduler-arg v=5 --kube-proxy-arg v=4 --debug", "", "--log-level=info,skiff=debug"),
-        ("--kube-scheduler-arg config=/etc/s.yaml", "", "--scheduler-config=/etc/s.yaml"),
         ("--kube-proxy-arg v=4 --log-level warn", "", "--log-level warn"),
         ("", "kube-proxy-arg: [proxy-mode=nftables, logging-format=json]", "--log-format=json"),
         ("", "kube-controller-manager-arg: [leader-elect=false, node-eviction-rate=1]", "--node-eviction-rate=1"),
@@ -74,6 +73,15 @@ fn settings_are_translated_and_the_command_line_wins() {
     ] {
         assert_eq!(merged(args, file), (flags.into(), vec![]), "{args} {file}");
     }
+}
+
+#[test]
+fn the_schedulers_configuration_is_taken_from_its_arguments() {
+    let config = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&config, "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n").unwrap();
+    let path = config.path().display();
+    let flags = format!("--scheduler-config={path}");
+    assert_eq!(merged(&format!("--kube-scheduler-arg config={path}"), ""), (flags, vec![]));
 }
 
 #[test]

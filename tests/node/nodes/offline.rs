@@ -94,7 +94,7 @@ fn a_server_without_a_quorum_is_read_only_and_runs_its_pods() {
     assert!(refusal.contains("may be stale") && refusal.contains("no answer from n"), "{refusal}");
     assert!(refusal.contains("n2 (192.0.2.2:6443)") && refusal.contains("n3 (192.0.2.3:6443)"), "{refusal}");
     let as_account = site.curl(&format!("-k --oauth2-bearer {token} https://192.0.2.1:6443/api/v1/pods"));
-    assert!(as_account.contains(r#""code":503"#), "{as_account}");
+    assert!(as_account.contains(r#""code": 503"#), "{as_account}");
 
     site.launch(2);
     site.wait("a write", |site| site.try_kubectl("label pod web a=b").is_ok());
