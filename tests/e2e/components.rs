@@ -126,7 +126,7 @@ data:
       192.0.2.20 nas.lan
     }
     rewrite name api.shop.example kubernetes.default.svc.cluster.local
-    template ANY ANY
+    etcd
   lab.server: |
     lab.example {
       hosts lab.hosts
@@ -145,7 +145,7 @@ data:
     c.wait("a warning about the unsupported plugin", |c| {
         let events =
             c.kubectl("get events --namespace=kube-system --field-selector=involvedObject.name=coredns-custom");
-        events.contains("the plugin template is not supported")
+        events.contains("the plugin etcd is not supported")
     });
     c.kubectl("delete configmap coredns-custom --namespace=kube-system");
     c.wait("the name to be removed", |c| !resolve(c, "nas.lan").contains("192.0.2.20"));

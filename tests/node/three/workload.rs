@@ -55,6 +55,8 @@ async fn send_within(limit: Duration, remote: &RemoteBackend, method: &str, path
         match remote.deliver(ADMIN, request).await {
             Err(failure) if !failure.was_sent => Outcome::Unsent,
             Err(_) => Outcome::Lost,
+            // A server without a quorum answers an administrator's reads. All without its warning must be current.
+            Ok(response) if is_marked_stale(response.headers()) => Outcome::Lost,
             Ok(response) => {
                 let code = response.status().as_u16();
                 match read(response.into_body()).await {
@@ -65,6 +67,10 @@ async fn send_within(limit: Duration, remote: &RemoteBackend, method: &str, path
         }
     };
     tokio::time::timeout(limit, sending).await.unwrap_or(Outcome::Lost)
+}
+
+fn is_marked_stale(headers: &http::HeaderMap) -> bool {
+    headers.get_all("warning").iter().any(|warning| warning.to_str().is_ok_and(|text| text.contains("may be stale")))
 }
 
 pub struct Worker {
