@@ -411,6 +411,20 @@ spec:
         std::fs::read_dir(c.data_dir().join("agent/kubelet/pods")).is_ok_and(|mut pods| pods.next().is_none())
     });
     assert_eq!(std::fs::read_to_string(disk.join("old")).unwrap(), "kept");
+
+    // A pod that has succeeded no longer keeps its successor from getting another group.
+    for group in [3000, 4000] {
+        let pod = format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: step-{group}}}, spec: {{restartPolicy: Never, \
+             securityContext: {{fsGroup: {group}}}, volumes: [{{name: disk, persistentVolumeClaim: {{claimName: disk}}}}], \
+             containers: [{{name: main, image: '{IMAGE}', command: [stat, -c, '%g', /disk], \
+             volumeMounts: [{{name: disk, mountPath: /disk}}]}}]}}}}"
+        );
+        c.apply("create -f -", &format!("---\n{pod}"));
+        c.kubectl(&format!("wait --for=jsonpath={{.status.phase}}=Succeeded pod/step-{group} --timeout=60s"));
+    }
+    assert_eq!(c.kubectl("logs step-4000"), "4000");
+    c.kubectl("delete pod step-3000 step-4000");
     c.kubectl("delete persistentvolumeclaim disk");
     c.kubectl("delete persistentvolume disk");
 }

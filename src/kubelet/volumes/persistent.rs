@@ -76,6 +76,15 @@ async fn local_volume(
     Ok(wanted.mounted_at(ready.path))
 }
 
+/// Unmounts the local directories of a terminated pod, unless it also holds disks or volumes of drivers, which take time.
+pub async fn leave_directories(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
+    blocking(&ctx.paths.pod(uid), |pod| {
+        let entries = pod.join("volumes").join(local::PLUGIN);
+        if entries.exists() && holds::of_pod(pod)?.is_empty() { super::mounts::remove_all(&entries) } else { Ok(()) }
+    })
+    .await
+}
+
 /// Undoes what the pod's records say. One driver that hangs does not keep the volumes of others.
 pub async fn release_all(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     let holds = blocking(&ctx.paths.pod(uid), holds::of_pod).await?;

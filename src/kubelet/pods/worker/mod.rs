@@ -245,6 +245,10 @@ impl Worker {
             self.tell_waits(&update.pod, &steps, &told_waits);
             told_waits.clone_from(&steps.waiting);
             let is_unprepared = steps.is_over && self.unprepare(&update.pod).await;
+            if (steps.is_over || steps.has_finished) && seen.running().next().is_none() && !is_cleaned {
+                // Before the status tells that the pod has ended: a successor gets its `fsGroup` only on an unused volume.
+                let _ = persistent::leave_directories(&self.ctx, update.pod.uid()).await; // `clean` reports a failure
+            }
             self.publish(&update, &seen, &steps, ending.as_ref()).await;
 
             if steps.is_over && !(is_cleaned && is_unprepared) {
