@@ -182,7 +182,8 @@ fn run_components(trees: &[Tree]) {
         }
     }
 
-    let (cluster, profile) = (Cluster::of(&snap), Profile::default());
+    let cluster = Cluster::of(&snap);
+    let profile = Profile::default();
     for pod in snap.list::<Pod>("") {
         run_kubelet(&spec::Pod::parse(pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
         let info = PodInfo::new(pod);

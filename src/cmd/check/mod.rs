@@ -109,7 +109,10 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
 /// What a running node has found, and what can be told without one.
 async fn host(data_dir: &Path, pod_networks: &[IpNet]) -> Vec<Finding> {
     let mut problems = Problems::read(&Paths::of(data_dir).run);
-    problems.retain(|problem| Some(problem) != host::cgroup_problem(Path::new("/")).as_ref());
+    // The findings about the kernel have it already.
+    let cgroups = host::cgroup_problem(Path::new("/"));
+    problems.retain(|problem| Some(problem) != cgroups.as_ref());
+
     if problems.is_empty() {
         problems.extend(firewall::suspicion(pod_networks).await);
     }
