@@ -5,7 +5,8 @@
 //!
 //! The queue of a range drops an event when the history compresses it. The other queues *hold* it until all their
 //! watchers have read it: waking thousands of agents takes longer than a busy cluster needs to compress an event, and
-//! each of them would decompress it again.
+//! each of them would decompress it again. For the same reason, a queue of many agents keeps its last events for those
+//! that join late.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +19,13 @@ use super::range::ranges_of;
 use super::ring::give_back;
 use super::topic::{Topic, nodes_of};
 use super::waiters::Waiters;
+use skiff_object::Revision;
 
 /// While all queues together hold more, they drop events like the queue of a range.
 pub(super) const HELD_BYTES_MAX: usize = 32 << 20;
+
+/// How many events a [crowded](Events::is_crowded) queue keeps after all its watchers have read them.
+pub(super) const KEPT_EVENTS: u64 = 512;
 
 type ByName = BTreeMap<Box<str>, Arc<Queue>>;
 
@@ -43,6 +48,9 @@ pub(super) struct Events {
     /// The position of the first event that is still in the queue, counted from its creation.
     first: u64,
     events: VecDeque<EventRef>,
+    /// The queue has every event of its topic after this revision.
+    complete_after: Revision,
+    is_for_agents: bool,
     watchers: usize,
     holding: Option<Holding>,
     pub waiters: Waiters,
@@ -61,12 +69,27 @@ struct Holding {
 }
 
 impl Queues {
-    /// Adds a watcher at the end of the topic's queue, and returns that position.
-    pub fn join(&mut self, topic: Topic) -> (Arc<Queue>, u64) {
+    /// Adds an agent's watcher before the first event after `from`, if the queue still has that.
+    pub fn resume(&self, topic: &Topic, from: Revision) -> Option<(Arc<Queue>, u64)> {
+        let Topic::ForAgents(resource) = topic else { return None };
+        let queue = self.for_agents.get(resource.as_str())?;
+        let mut events = queue.lock();
+        if from < events.complete_after {
+            return None;
+        }
+
+        let place = events.first + events.events.partition_point(|event| event.revision() <= from) as u64;
+        events.watchers += 1;
+        events.move_reader(None, Some(place));
+        Some((queue.clone(), place))
+    }
+
+    /// Adds a watcher at the end of the topic's queue, and returns that position. `now` is the current revision.
+    pub fn join(&mut self, topic: Topic, now: Revision) -> (Arc<Queue>, u64) {
         let holds = !matches!(topic, Topic::Keys(_));
         let holding = holds.then(|| Holding { readers: BTreeMap::new(), held_bytes: self.held_bytes.clone() });
         let (queues, name) = self.place_of(&topic);
-        let queue = queues.entry(name.into()).or_insert_with(|| Queue::new(topic.clone(), holding)).clone();
+        let queue = queues.entry(name.into()).or_insert_with(|| Queue::new(topic.clone(), holding, now)).clone();
 
         let mut events = queue.lock();
         let end = events.end();
@@ -132,8 +155,10 @@ impl Queues {
 }
 
 impl Queue {
-    fn new(topic: Topic, holding: Option<Holding>) -> Arc<Self> {
-        Arc::new(Self { topic, events: Mutex::new(Events { holding, ..Events::default() }) })
+    fn new(topic: Topic, holding: Option<Holding>, now: Revision) -> Arc<Self> {
+        let is_for_agents = matches!(topic, Topic::ForAgents(_));
+        let events = Events { holding, complete_after: now, is_for_agents, ..Events::default() };
+        Arc::new(Self { topic, events: Mutex::new(events) })
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Events> {
@@ -155,6 +180,11 @@ impl Events {
     pub fn reset(&mut self) {
         self.is_reset = true;
         self.drop_before(self.end());
+    }
+
+    /// Whether so many agents watch that the server cannot decompress the history for each of them.
+    pub fn is_crowded(&self) -> bool {
+        self.is_for_agents && self.watchers > TURN_LEN
     }
 
     pub fn end(&self) -> u64 {
@@ -183,7 +213,8 @@ impl Events {
         }
 
         let slowest = readers.keys().next().copied();
-        self.drop_before(slowest.unwrap_or(self.end()));
+        let kept_from = self.end().saturating_sub(if self.is_crowded() { KEPT_EVENTS } else { 0 });
+        self.drop_before(slowest.map_or(kept_from, |slowest| slowest.min(kept_from)));
     }
 
     /// Adds an event; returns whether it is the first since the watchers were woken.
@@ -206,6 +237,7 @@ impl Events {
             && let Some(event) = self.events.pop_front()
         {
             self.first += 1;
+            self.complete_after = event.revision();
             if let Some(holding) = &self.holding {
                 holding.held_bytes.fetch_sub(event.cost(), Ordering::Relaxed);
             }

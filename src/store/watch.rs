@@ -160,7 +160,8 @@ impl Watch {
             Next::Fresh(events) => self.take_fresh(events, past.end),
             Next::Packed(pack) => {
                 self.packs_read += 1;
-                if self.packs_read > AGENT_PACKS_MAX && matches!(self.queue.topic, Topic::ForAgents(_)) {
+                let is_far_behind = self.packs_read > AGENT_PACKS_MAX || self.queue.lock().is_crowded();
+                if is_far_behind && matches!(self.queue.topic, Topic::ForAgents(_)) {
                     return Err(WatchEnd::TooSlow);
                 }
                 self.put_new(pack.events().map_err(|_| WatchEnd::TooSlow)?);

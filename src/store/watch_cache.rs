@@ -38,7 +38,7 @@ struct Inner {
 /// Events that precede those of a queue.
 pub(super) struct Backlog {
     pub next: Next,
-    /// The queue's end at that moment, where the watcher continues after these events.
+    /// The position in the queue where the watcher continues after these events.
     pub end: u64,
 }
 
@@ -163,8 +163,10 @@ impl WatchCache {
             return Err(WatchError::Closed);
         }
         let topic = topic.into();
-        let next = inner.ring.next(from, topic.tag())?;
-        let (queue, end) = inner.queues.join(topic);
+        let (next, (queue, end)) = match inner.queues.resume(&topic, from) {
+            Some(resumed) => (Next::Fresh(Vec::new()), resumed),
+            None => (inner.ring.next(from, topic.tag())?, inner.queues.join(topic, state.revision())),
+        };
         drop(inner);
 
         let past = Backlog { next, end };

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::event::Event;
-use crate::queue::HELD_BYTES_MAX;
+use crate::fan_out::TURN_LEN;
+use crate::queue::{HELD_BYTES_MAX, KEPT_EVENTS};
 use crate::ring::Record;
 use crate::watch_cache::WatchCache;
 use crate::{KeyRange, Position, RingLimits, State, Topic, Watch, WatchEnd};
@@ -116,6 +117,26 @@ fn events_are_held_until_every_agent_has_read_them_or_left() {
     assert_eq!(revisions(&mut slow), [1, 2, 3]);
     assert!(cluster.cache.held_bytes() > 0);
     drop(gone);
+    assert_eq!(cluster.cache.held_bytes(), 0);
+}
+
+#[test]
+fn among_many_agents_a_late_one_reads_the_queue_or_has_to_list() {
+    let mut cluster = Cluster::new(10_000);
+    let mut crowd: Vec<Watch> = (0..=TURN_LEN).map(|_| cluster.watch(nodes())).collect();
+    let mut register = |cluster: &mut Cluster, count: u64| {
+        (0..count).for_each(|number| cluster.report(&format!("n{count}-{number}"), "True", 0));
+        crowd.iter_mut().for_each(|watch| assert_eq!(revisions(watch).len() as u64, count));
+    };
+
+    register(&mut cluster, 30);
+    assert_eq!(revisions(&mut cluster.cache.watch(nodes(), Revision(27)).unwrap()), [28, 29, 30]);
+
+    register(&mut cluster, KEPT_EVENTS);
+    assert_eq!(revisions(&mut cluster.cache.watch(nodes(), Revision(30)).unwrap()).len() as u64, KEPT_EVENTS);
+    assert_eq!(cluster.cache.watch(nodes(), Revision(29)).unwrap().try_next().unwrap_err(), WatchEnd::TooSlow);
+
+    drop(crowd);
     assert_eq!(cluster.cache.held_bytes(), 0);
 }
 
