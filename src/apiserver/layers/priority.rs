@@ -11,7 +11,10 @@ use crate::authz::{MASTERS, is_node};
 use crate::context::RequestState;
 use crate::flow::{Class, Digest, Load, Refused, Requester, Seat};
 use crate::pipeline::Api;
+use crate::request::RequestLine;
 use crate::route::load_of;
+use skiff_object::Target;
+use skiff_object::node_sync::SYNC;
 
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -45,7 +48,9 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
     if load == Load::LongRunning && !line.is_watch() {
         return (None, api.flow.last(None, requester()));
     }
-    let digest = Digest { user: &user, verb: line.verb, target: line.target.as_ref(), path: &line.path };
+    let peers = as_peers(line);
+    let target = peers.as_ref().or(line.target.as_ref());
+    let digest = Digest { user: &user, verb: line.verb, target, path: &line.path };
     let class = api.flow.class(&digest);
     let width = api.flow.estimates().width(line, class.width_max());
     let limit = timeout::limit_of(api, line).unwrap_or(api.settings.limits.request);
@@ -55,6 +60,14 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
         _ => entered,
     };
     (Some(class), seat)
+}
+
+/// An agent's list or watch of all Nodes is classified as `nodes/peers`. As `nodes`, thousands of them would fill the
+/// queues of the priority level for heartbeats.
+fn as_peers(line: &RequestLine) -> Option<Target> {
+    let target = line.target.as_ref().filter(|target| target.resource == "nodes" && target.group.is_empty())?;
+    let is_of_agent = matches!(line.verb, "list" | "watch") && line.param(SYNC.0) == Some(SYNC.1);
+    is_of_agent.then(|| Target { subresource: "peers".into(), ..target.clone() })
 }
 
 fn too_many(api: &Api, progress: &RequestState, load: Load, refused: &Refused) -> Answer {
