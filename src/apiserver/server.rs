@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -227,7 +228,7 @@ impl Listener {
         let connection =
             Connection { app: self.app.clone(), peer, place, is_of_node, ping_interval, scope: scope.clone() };
         #[expect(clippy::disallowed_methods, reason = "one connection")]
-        scope.spawn("connection", connection.serve(stream));
+        scope.spawn("connection", connection.serve(CoalescingWriter::new(stream)));
     }
 }
 
@@ -241,7 +242,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn serve(self, stream: TlsStream<Metered<TcpStream>>) {
+    async fn serve(self, writer: CoalescingWriter<TlsStream<Metered<TcpStream>>>) {
         // Each in-flight request and unfinished response holds a reference. Long-running streams hold none: they write
         // from the connection's task.
         let under_way = Arc::new(());
@@ -250,10 +251,9 @@ impl Connection {
 
         let streams = Streams::new(self.scope.clone());
         let builder = self.builder(streams.clone());
-        let writer = CoalescingWriter::new(stream);
-        let connection = builder.serve_connection_with_upgrades(TokioIo::new(writer.clone()), service);
-        let served = async {
-            let mut connection = std::pin::pin!(connection);
+        // Each future is pinned here: one that is passed by value doubles in size, for each of 10,000 connections.
+        let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(writer.clone()), service));
+        let served = pin!(async {
             let is_unwanted = async {
                 tokio::select! {
                     () = self.scope.stopping() => (),
@@ -269,11 +269,12 @@ impl Connection {
                 ended = connection => ended,
                 () = self.place.unused_for(CLOSE_MAX) => Ok(()),
             }
-        };
+        });
+        let with_streams = pin!(streams.run(served));
 
         tokio::select! {
             biased;
-            ended = writer.drive(streams.run(served), has_others) => if let Err(error) = ended {
+            ended = writer.drive(with_streams, has_others) => if let Err(error) = ended {
                 tracing::debug!(address = %self.peer.address, %error, "connection ended");
             },
             () = rarely(self.place.closed()) => (),
