@@ -24,11 +24,11 @@ impl Problems {
         Self { current: Default::default(), file: file.into() }
     }
 
-    /// The messages of the process that uses `run_dir`.
-    pub fn read(run_dir: &Path) -> Vec<String> {
+    /// The messages of the process that uses `run_dir`, by reason.
+    pub fn read(run_dir: &Path) -> BTreeMap<String, String> {
         // Without a file, there is no problem or no node.
         let bytes = std::fs::read(run_dir.join(FILE)).unwrap_or_default();
-        serde_json::from_slice::<BTreeMap<String, String>>(&bytes).unwrap_or_default().into_values().collect()
+        serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
     /// Reports a problem, or with `None` its end. Logs each change.

@@ -59,7 +59,8 @@ impl MaskSizeFlags {
             let Some(given) = of_family.or(self.node_cidr_mask_size) else { continue };
 
             // The smallest range has its network, the bridge, one pod and the broadcast address.
-            let (min, max) = (cluster.prefix_len(), cluster.max_prefix_len() - 2);
+            let min = cluster.prefix_len();
+            let max = cluster.max_prefix_len() - 2;
             if !(min..=max).contains(&given) {
                 let suffix = if of_family.is_some() { suffix } else { "" };
                 bail!(

@@ -1,4 +1,6 @@
 //! `hosts` and `resolv.conf`, read as glibc reads them: a line that is not understood is skipped.
+//!
+//! The crate `resolv-conf` does not: it drops a server like `fe80::1%br-lan`, whose interface has a hyphen or a dot.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;

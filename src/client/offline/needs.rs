@@ -37,7 +37,8 @@ pub fn name_of(call: &Call) -> Option<String> {
             Some(match options.field_selector.strip_prefix("metadata.name=") {
                 Some(name) => Key::new(&resource, &target.namespace, name).as_str().to_owned(),
                 None => {
-                    let (labels, fields) = (&options.label_selector, &options.field_selector);
+                    let labels = &options.label_selector;
+                    let fields = &options.field_selector;
                     format!("{}/{}?{}&{labels}&{fields}", resource.as_str(), target.namespace, target.version)
                 }
             })
@@ -66,7 +67,8 @@ impl Needs {
     pub fn of<'a>(pods: impl Iterator<Item = &'a ObjectRef>, saved: impl Fn(&Key) -> Option<&'a ObjectRef>) -> Self {
         let mut needs = Self::default();
         for object in pods {
-            let (pod, namespace) = (object.tree(), object.key().namespace());
+            let pod = object.tree();
+            let namespace = object.key().namespace();
             let keys = &mut needs.keys;
             keys.extend(SECRETS.names_in(&pod).into_iter().map(|name| SECRET.key(namespace, name)));
             keys.extend(CONFIG_MAPS.names_in(&pod).into_iter().map(|name| CONFIG_MAP.key(namespace, name)));

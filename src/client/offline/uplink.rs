@@ -68,7 +68,8 @@ impl Uplink {
             "uplink",
             (link.clone(), servers.clone(), probe, pause_max),
             |(link, servers, probe, pause)| {
-                let (servers, probe) = (&*servers, &*probe);
+                let servers = &*servers;
+                let probe = &*probe;
                 Box::pin(link.run(move || servers.call(probe.clone()).map(|answer| answer.map(drop)), *pause))
             },
         );

@@ -110,9 +110,9 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
 async fn host(data_dir: &Path, pod_networks: &[IpNet]) -> Vec<Finding> {
     let mut problems = Problems::read(&Paths::of(data_dir).run);
     // The findings about the kernel have it already.
-    let cgroups = host::cgroup_problem(Path::new("/"));
-    problems.retain(|problem| Some(problem) != cgroups.as_ref());
+    problems.remove(host::CGROUPS_MISSING);
 
+    let mut problems: Vec<String> = problems.into_values().collect();
     if problems.is_empty() {
         problems.extend(firewall::suspicion(pod_networks).await);
     }

@@ -11,11 +11,12 @@ use skiff_object::{Timestamp, Tree, TreePath};
 /// Present only while it is true.
 const CONDITION: &str = "HostProblem";
 const CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
+pub const CGROUPS_MISSING: &str = "CgroupsMissing";
 /// A busy ingress and 110 pods need about as many.
 const OPEN_FILES_MIN: u64 = 8_192;
 
 pub fn check(problems: &Problems) {
-    problems.set("CgroupsMissing", cgroup_problem(Path::new("/")));
+    problems.set(CGROUPS_MISSING, cgroup_problem(Path::new("/")));
     problems.set("OpenFilesLimited", open_files_problem());
 }
 

@@ -82,7 +82,8 @@ impl Setup {
 
 impl Owner for DnsOwner {
     fn cannot_listen(&self, endpoint: Endpoint, error: &io::Error) {
-        let (address, port) = (endpoint.address, endpoint.address.port());
+        let address = endpoint.address;
+        let port = endpoint.address.port();
         let remedy =
             format!("find the program with `ss -lntup sport = {port}`, and make it listen on its own addresses only");
         self.0.set(REASON, Some(format!("the cluster's DNS cannot listen on {address}: {error}; {remedy}")));

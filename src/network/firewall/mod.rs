@@ -54,7 +54,8 @@ impl Setup {
 
     async fn find_problem(&self) -> Option<String> {
         let firewall = Firewall::of(&nft(&["list", "chains"]).await, has_legacy_tables())?;
-        let (network, dns) = (self.network.clone(), self.dns);
+        let network = self.network.clone();
+        let dns = self.dns;
         match Scope::blocking(move || probe::run(&network, dns)).await {
             Ok(blocked) if blocked.is_empty() => None,
             Ok(blocked) => {

@@ -353,8 +353,10 @@ impl Rules for Ruleset {
         let family = self.node.family();
         let mut transaction = Transaction::new(family.of_tables(), &self.node.table);
 
-        let (old_parts, new_parts) = (old.parts(Some(self)), self.parts(Some(old)));
-        let (mut before, mut after) = (old.merge(&old_parts), self.merge(&new_parts));
+        let old_parts = old.parts(Some(self));
+        let new_parts = self.parts(Some(old));
+        let mut before = old.merge(&old_parts);
+        let mut after = self.merge(&new_parts);
         let ports = before.ports.keys().chain(after.ports.keys()).copied().collect();
         let hairpins = before.hairpins.symmetric_difference(&after.hairpins).copied().collect();
         before.add_shared(&old_parts, &ports, &hairpins);
