@@ -103,7 +103,7 @@ impl Api {
         let is_stored_large = || {
             let namespace = if resource.is_namespaced() { target.namespace.as_str() } else { "" };
             let stored = state.get(&Key::new(&resource.stored_as, namespace, &target.name));
-            stored.is_some_and(|object| object.bytes().len() >= LARGE_BYTES_MIN)
+            stored.is_some_and(|object| object.bytes_len() >= LARGE_BYTES_MIN)
         };
         // A few kilobytes can use up the cost limit of rules and policies. Nodes write too often to pay for the doubt.
         let may_run_cel = || {

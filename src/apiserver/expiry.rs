@@ -76,7 +76,7 @@ fn removal(event: &ObjectRef) -> Write {
 }
 
 fn is_over(event: &ObjectRef, life: Duration, now: Timestamp) -> bool {
-    let times: Times = serde_json::from_slice(event.bytes()).unwrap_or_default();
+    let times: Times = serde_json::from_slice(&event.bytes()).unwrap_or_default();
     let series = times.series.and_then(|series| series.last_observed_time);
     let timestamps = [times.last_timestamp, times.event_time, series, times.metadata.creation_timestamp];
     let written = times.metadata.managed_fields.into_iter().map(|managed| managed.time);

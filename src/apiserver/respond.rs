@@ -95,8 +95,8 @@ impl View {
     pub fn one(&self, object: &ObjectRef) -> Result<Bytes, Status> {
         let plain = self.format.encoding == Encoding::Json && !self.format.pretty;
         match self.format.shape {
-            Shape::Whole if plain && self.is_stored_version() => Ok(object.bytes().clone()),
-            Shape::PartialObject if plain => Ok(partial(object.bytes(), self.format.meta)),
+            Shape::Whole if plain && self.is_stored_version() => Ok(object.bytes()),
+            Shape::PartialObject if plain => Ok(partial(&object.bytes(), self.format.meta)),
             _ => self.one_tree(&object.tree()),
         }
     }
@@ -171,7 +171,7 @@ impl View {
     fn spliced(&self, items: Vec<ObjectRef>, head: String) -> EncodedResponse {
         let exact = self.format.shape == Shape::Whole && self.is_stored_version();
         let skip = if exact { self.item_prefix_len() } else { 0 };
-        let bytes = |object: &ObjectRef| if exact { object.bytes().len() - skip } else { 2_048 };
+        let bytes = |object: &ObjectRef| if exact { object.bytes_len() - skip } else { 2_048 };
         let commas = items.len().saturating_sub(1);
         let len = (head.len() + items.iter().map(bytes).sum::<usize>() + commas + 3) as u64;
         let gzip = self.gzip && len >= GZIP_BYTES_MIN;
@@ -311,7 +311,7 @@ impl Parts for ListParts {
             chunk.put_u8(b',');
         }
         match (self.exact, self.skip) {
-            (true, 0) => chunk.put_slice(object.bytes()),
+            (true, 0) => chunk.put_slice(&object.bytes()),
             (true, skip) => {
                 chunk.put_u8(b'{');
                 chunk.put_slice(&object.bytes()[skip + 1..]);
@@ -320,7 +320,7 @@ impl Parts for ListParts {
                 let tree = self.view.item_tree(&object);
                 chunk.put_slice(&encode::object(&tree, self.view.schema_version(), Format::JSON));
             }
-            (false, _) => chunk.put_slice(&partial(object.bytes(), self.view.format.meta)),
+            (false, _) => chunk.put_slice(&partial(&object.bytes(), self.view.format.meta)),
         }
         true
     }

@@ -58,9 +58,9 @@ fn count(state: &State) -> Vec<(String, u64, u64)> {
         match counts.last_mut().filter(|(last, ..)| last == resource) {
             Some((_, objects, bytes)) => {
                 *objects += 1;
-                *bytes += object.bytes().len() as u64;
+                *bytes += object.bytes_len() as u64;
             }
-            None => counts.push((resource.to_owned(), 1, object.bytes().len() as u64)),
+            None => counts.push((resource.to_owned(), 1, object.bytes_len() as u64)),
         }
     }
     counts

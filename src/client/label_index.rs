@@ -154,7 +154,7 @@ fn required_labels(object: &ObjectRef) -> Option<StringMap> {
     Some(match object.key().resource() {
         // Without the view, which DNS and the ingress need of few Services.
         Service::RESOURCE => {
-            let selector = pick(object.bytes(), "spec.selector")?;
+            let selector = pick(&object.bytes(), "spec.selector")?;
             selector.as_object()?.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect()
         }
         PodDisruptionBudget::RESOURCE => {

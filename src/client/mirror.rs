@@ -11,7 +11,7 @@ use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp, Tree};
 pub struct Mirror(State);
 
 pub fn entry(object: &ObjectRef) -> Entry {
-    Entry { revision: object.revision().0, bytes: object.bytes().clone() }
+    Entry { revision: object.revision().0, bytes: object.bytes() }
 }
 
 /// Only the fields that the child needs. Without a revision, changes of the others are not sent.

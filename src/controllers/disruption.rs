@@ -228,14 +228,14 @@ fn custom_scale(snap: &Snapshot, pod: &ObjectView<Pod>, owner: &OwnerReference) 
     let definition = snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", resource.as_str())).ok_or_else(unknown)?;
 
     // The path has to fit the version in which the cache has the object, if that has one.
-    let versions = pick(definition.bytes(), "spec.versions").unwrap_or_default();
+    let versions = pick(&definition.bytes(), "spec.versions").unwrap_or_default();
     let scalable = versions.as_array().into_iter().flatten().filter(|version| version.has("subresources.scale"));
     let version = scalable.max_by_key(|version| version.text("name") == &*kind.version);
     let path = version.ok_or_else(|| no_scale(resource.as_str()))?.text("subresources.scale.specReplicasPath");
 
     let object = snap.object(&kind.key(pod.namespace(), &owner.name)).filter(|it| it.meta().uid() == owner.uid);
     let object = object.ok_or_else(|| format!("found no controllers for pod {:?}", pod.name()))?;
-    Ok(pick(object.bytes(), path.trim_start_matches('.')).and_then(|replicas| replicas.as_i64()).unwrap_or(0))
+    Ok(pick(&object.bytes(), path.trim_start_matches('.')).and_then(|replicas| replicas.as_i64()).unwrap_or(0))
 }
 
 fn no_scale(resource: &str) -> String {

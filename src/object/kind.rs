@@ -9,6 +9,9 @@ use std::fmt;
 use super::gvk::{Gvk, join_api_version};
 use super::key::{GroupResource, Key};
 
+/// Holds the Lease of each node.
+pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Kind {
     pub group: Cow<'static, str>,

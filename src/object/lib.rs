@@ -5,6 +5,7 @@
 pub mod call;
 pub mod cel;
 pub mod codec;
+mod content;
 pub mod cron;
 pub mod diff;
 pub mod failure;

@@ -4,33 +4,31 @@
 //! is cached while it is read often (see [`super::views`]).
 
 use std::fmt;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::content::Content;
 use super::key::{Key, Revision};
+use super::kind::POD;
 use super::meta::Meta;
 use super::node_sync::Synced;
 use super::pick::locate_text;
 use super::tree::Tree;
+use super::view::Pod;
 use super::views::CachedView;
 
 /// A shared object; every map, queue and watch event holds this one allocation.
 pub type ObjectRef = Arc<Object>;
-
-/// Values of `Object::node_name_at` that cannot be the offset of a field's value.
-const NOT_SEARCHED: u32 = 0;
-const ABSENT: u32 = 1;
 
 pub struct Object {
     key: Key,
     revision: Revision,
     /// The offset of the digits of `revision` in `bytes`, or zero if unknown.
     revision_at: u32,
-    /// The offset of `spec.nodeName` in `bytes`. It fills padding, so it takes no memory.
-    node_name_at: AtomicU32,
-    bytes: Bytes,
+    content: Content,
+    node_name: OnceLock<Box<str>>,
+    is_plain_pod: OnceLock<bool>,
     meta: OnceLock<Box<Meta>>,
     view: OnceLock<Arc<CachedView>>,
     pub(crate) reduced: OnceLock<Arc<Synced>>,
@@ -57,12 +55,17 @@ impl Object {
 
     /// As [`Object::new`], where the digits of `revision` are known to begin at `revision_at`.
     pub fn with_revision_at(key: Key, revision: Revision, bytes: Bytes, revision_at: u32) -> ObjectRef {
+        Self::of(key, revision, Content::Whole(bytes), revision_at)
+    }
+
+    fn of(key: Key, revision: Revision, content: Content, revision_at: u32) -> ObjectRef {
         Arc::new(Self {
             key,
             revision,
             revision_at,
-            node_name_at: AtomicU32::new(NOT_SEARCHED),
-            bytes,
+            content,
+            node_name: OnceLock::new(),
+            is_plain_pod: OnceLock::new(),
             meta: OnceLock::new(),
             view: OnceLock::new(),
             reduced: OnceLock::new(),
@@ -77,14 +80,27 @@ impl Object {
         Self::with_revision_at(key, revision, spliced.into(), revision_at)
     }
 
+    /// The same object in the form that takes least memory, for those that are kept long.
+    ///
+    /// Only pods share bytes. They are most of a large cluster, and a deleted Secret must not live on in another.
+    pub fn compacted(self: ObjectRef) -> ObjectRef {
+        if !POD.is(self.key.resource()) {
+            return self;
+        }
+        // Every controller names its pods with a suffix after a hyphen.
+        let family = self.key.as_str().trim_end_matches(|letter| !matches!(letter, '-' | '/'));
+        Self::of(self.key.clone(), self.revision, Content::shared(family, self.bytes()), self.revision_at)
+    }
+
     /// A copy with another revision. Watchers see a deleted object with the revision of its deletion.
     pub fn at_revision(&self, revision: Revision) -> ObjectRef {
+        let bytes = self.bytes();
         let at = self.revision_at as usize;
         let end = at + self.revision.to_string().len();
-        if at == 0 || end > self.bytes.len() {
-            return Self::new(self.key.clone(), revision, self.bytes.clone());
+        if at == 0 || end > bytes.len() {
+            return Self::new(self.key.clone(), revision, bytes);
         }
-        let without = [&self.bytes[..at], &self.bytes[end..]].concat();
+        let without = [&bytes[..at], &bytes[end..]].concat();
         Self::spliced(self.key.clone(), revision, &without, self.revision_at)
     }
 
@@ -102,29 +118,42 @@ impl Object {
         self.revision_at
     }
 
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+    /// The canonical JSON. That of a [compacted](Object::compacted) pod is decompressed, in about a microsecond.
+    pub fn bytes(&self) -> Bytes {
+        self.content.bytes()
+    }
+
+    /// The length of [`Object::bytes`].
+    pub fn bytes_len(&self) -> usize {
+        self.content.len()
     }
 
     /// The object's metadata. Empty if the bytes have none, which only corruption can cause.
     pub fn meta(&self) -> &Meta {
-        self.meta.get_or_init(|| Box::new(Meta::from_json(&self.bytes).unwrap_or_default()))
+        self.meta.get_or_init(|| Box::new(Meta::from_json(&self.bytes()).unwrap_or_default()))
     }
 
     /// `spec.nodeName`, without parsing a view. `None` if it is empty, or has JSON escapes, as no Node's name has.
     pub fn node_name(&self) -> Option<&str> {
-        let mut at = self.node_name_at.load(Ordering::Relaxed);
-        if at == NOT_SEARCHED {
-            let found = locate_text(&self.bytes, &["spec", "nodeName"]);
-            at = found.and_then(|at| u32::try_from(at).ok()).unwrap_or(ABSENT);
-            self.node_name_at.store(at, Ordering::Relaxed);
-        }
-        if at == ABSENT {
-            return None;
-        }
+        let name = self.node_name.get_or_init(|| {
+            let bytes = self.bytes();
+            let at = locate_text(&bytes, &["spec", "nodeName"]).unwrap_or(bytes.len());
+            let name = bytes[at..].split(|byte| *byte == b'"').next().unwrap_or_default();
+            String::from_utf8_lossy(name).into()
+        });
+        (!name.is_empty()).then_some(name)
+    }
 
-        let name = self.bytes.get(at as usize..)?.split(|byte| *byte == b'"').next()?;
-        std::str::from_utf8(name).ok().filter(|name| !name.is_empty())
+    /// Whether this is a pod that has not ended, is not being deleted, and has neither claims nor host ports.
+    ///
+    /// Most controllers have nothing to do for it. The answer outlives the view, which each of them would parse again.
+    pub fn is_plain_pod(&self) -> bool {
+        *self.is_plain_pod.get_or_init(|| {
+            POD.is(self.key.resource()) && !self.meta().is_deleting() && {
+                let pod = self.view::<Pod>();
+                !pod.is_terminal() && !pod.has_claims() && !pod.has_host_ports()
+            }
+        })
     }
 
     /// The object as `V`, from the cache if it was read recently.
@@ -134,7 +163,7 @@ impl Object {
     pub fn view<V: View>(&self) -> Arc<V> {
         debug_assert_eq!(self.key.resource(), V::RESOURCE, "view of another resource");
         let view = self.view.get_or_init(Arc::default).get(|| {
-            let parsed = V::parse(&self.bytes);
+            let parsed = V::parse(&self.bytes());
             debug_assert!(parsed.is_ok(), "{}: {:?}", self.key, parsed.err());
             Arc::new(parsed.unwrap_or_default())
         });
@@ -143,7 +172,7 @@ impl Object {
 
     /// The object as a tree that can be changed.
     pub fn tree(&self) -> Tree {
-        serde_json::from_slice(&self.bytes).unwrap_or_default()
+        serde_json::from_slice(&self.bytes()).unwrap_or_default()
     }
 }
 

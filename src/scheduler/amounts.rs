@@ -187,7 +187,7 @@ impl Reported {
             return Self::default();
         }
         // The shared view leaves these fields out. The API has validated them.
-        let status = serde_json::from_slice(pod.object().bytes()).map(|it: WithStatus| it.status).unwrap_or_default();
+        let status = serde_json::from_slice(&pod.object().bytes()).map(|it: WithStatus| it.status).unwrap_or_default();
         let is_infeasible = pod.condition("PodResizePending").is_some_and(|it| it.reason == "Infeasible");
         Self { is_infeasible, ..status }
     }

@@ -289,7 +289,7 @@ impl Extender {
 }
 
 fn json_of(object: &ObjectRef) -> String {
-    String::from_utf8_lossy(object.bytes()).into_owned()
+    String::from_utf8_lossy(&object.bytes()).into_owned()
 }
 
 /// Go ignores the case of field names, and extenders rely on that.

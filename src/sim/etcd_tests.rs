@@ -18,7 +18,8 @@ const CUTS: u64 = 60;
 
 fn sum(state: &State) -> u64 {
     let all = KeyRange::all();
-    check::replicas::sum(state.range(&all).map(|object| &object.bytes()[..]))
+    let objects: Vec<_> = state.range(&all).map(|object| object.bytes()).collect();
+    check::replicas::sum(objects.iter().map(|bytes| &bytes[..]))
 }
 
 /// 3.5.0 to 3.5.2: the applied index was saved separately from the data, so a crash in between applied entries twice

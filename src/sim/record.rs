@@ -108,7 +108,8 @@ impl Record {
         let all = KeyRange::all();
         let logged = |key: &str| !renews || !key.starts_with(super::client::VOLATILE);
         let objects = state.range(&all).filter(|object| logged(object.key().as_str()));
-        let parts = objects.flat_map(|object| [object.key().as_str().as_bytes(), &object.bytes()[..]]);
+        let objects: Vec<_> = objects.map(|object| (object.key(), object.bytes())).collect();
+        let parts = objects.iter().flat_map(|(key, bytes)| [key.as_str().as_bytes(), &bytes[..]]);
         let sum = super::check::replicas::sum(parts);
         let (position, revision) = (state.position(), if renews { 0 } else { state.revision().0 });
         self.trace.numbers([5, server as u64, position.index, sum]);
@@ -130,7 +131,8 @@ impl Record {
 
     /// Decodes an object from its bytes, like a client.
     pub fn seen(&self, object: &Object) -> Seen {
-        let text = String::from_utf8_lossy(object.bytes());
+        let bytes = object.bytes();
+        let text = String::from_utf8_lossy(&bytes);
         let number = |name: &str| -> Option<u64> {
             let rest = text.split_once(&format!("\"{name}\":\""))?.1;
             rest.split('"').next()?.parse().ok()

@@ -197,7 +197,7 @@ impl Applier {
         let outcome = self.command(position, command);
         if matches!(outcome, Outcome::Committed { .. }) {
             for object in logged {
-                self.keep_logged(object.key().clone(), object.clone(), object.bytes().len());
+                self.keep_logged(object.key().clone(), object.clone(), object.bytes_len());
             }
         }
         Ok(outcome)

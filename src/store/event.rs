@@ -79,6 +79,6 @@ impl Event {
     /// Approximate memory that only this event keeps alive: the replaced object.
     pub(super) fn cost(&self) -> usize {
         const EVENT_AND_OBJECT: usize = 320;
-        EVENT_AND_OBJECT + self.previous.as_ref().map_or(0, |old| old.bytes().len())
+        EVENT_AND_OBJECT + self.previous.as_ref().map_or(0, |old| old.bytes_len())
     }
 }

@@ -78,7 +78,7 @@ fn perform(state: &mut State, revision: Revision, write: Write) -> (ObjectRef, E
         Action::Put(payload) => {
             // All revisions share one allocation of the key, which indexes hold too.
             let key = state.get(&write.key).map_or(write.key, |current| current.key().clone());
-            let object = Object::spliced(key, revision, &payload.bytes, payload.revision_at);
+            let object = Object::spliced(key, revision, &payload.bytes, payload.revision_at).compacted();
             let previous = state.put(object.clone());
             Event::put(object, previous)
         }

@@ -86,8 +86,8 @@ mod flag {
 
 /// Approximate number of bytes that [`Pack::of`] encodes for `event`.
 pub(super) fn raw_len(event: &Event) -> usize {
-    let object = if event.is_delete() { 0 } else { event.object().bytes().len() };
-    object + event.previous().map_or(0, |before| before.bytes().len())
+    let object = if event.is_delete() { 0 } else { event.object().bytes_len() };
+    object + event.previous().map_or(0, |before| before.bytes_len())
 }
 
 fn encode<'a>(out: &mut Vec<u8>, record: &'a Record, here: &mut BTreeMap<&'a Key, Revision>) {

@@ -100,6 +100,7 @@ impl Loader {
             plain => (decode_object(plain)?, checksum(plain)),
         };
         self.sum = self.sum.wrapping_add(sum.into());
+        let object = object.compacted();
         self.state.put(object.clone());
         Ok(object)
     }
@@ -132,9 +133,9 @@ pub(super) fn encode_record(object: &Object, seal: &dyn Seal) -> Result<(Vec<u8>
         return Ok((record, sum));
     }
     let context = context_of(object.key(), object.revision());
-    let mut plain = Vec::with_capacity(object.bytes().len() + 4);
+    let mut plain = Vec::with_capacity(object.bytes_len() + 4);
     put_u64(&mut plain, object.revision_at().into());
-    plain.extend_from_slice(object.bytes());
+    plain.extend_from_slice(&object.bytes());
     let sealed = seal.seal(object.key().resource(), &plain, &context)?;
     let mut record = vec![SEALED];
     record.extend_from_slice(&context);
@@ -167,11 +168,11 @@ fn decode_key(reader: &mut Reader<'_>) -> Result<Key, WireError> {
 }
 
 pub(super) fn encode_object(object: &Object) -> Vec<u8> {
-    let mut out = Vec::with_capacity(object.key().as_str().len() + object.bytes().len() + 24);
+    let mut out = Vec::with_capacity(object.key().as_str().len() + object.bytes_len() + 24);
     put_bytes(&mut out, object.key().as_str().as_bytes());
     put_u64(&mut out, object.revision().0);
     put_u64(&mut out, object.revision_at().into());
-    put_bytes(&mut out, object.bytes());
+    put_bytes(&mut out, &object.bytes());
     out
 }
 

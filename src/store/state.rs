@@ -85,17 +85,17 @@ impl State {
     }
 
     pub(super) fn put(&mut self, object: ObjectRef) -> Option<ObjectRef> {
-        self.object_bytes += object.bytes().len() as u64;
+        self.object_bytes += object.bytes_len() as u64;
         let previous = self.objects.insert(object.key().clone(), object.clone());
         self.move_pod(object.key(), previous.as_deref().and_then(node_of), node_of(&object));
-        self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes().len() as u64);
+        self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes_len() as u64);
         previous
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<ObjectRef> {
         let previous = self.objects.remove(key);
         self.move_pod(key, previous.as_deref().and_then(node_of), None);
-        self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes().len() as u64);
+        self.object_bytes -= previous.as_ref().map_or(0, |old| old.bytes_len() as u64);
         previous
     }
 

@@ -84,7 +84,7 @@ async fn write_for_ever(dir: &Path) {
     let state = store.state();
     let mut had = BTreeMap::new();
     for object in state.range(&KeyRange::all()) {
-        let tree: serde_json::Value = serde_json::from_slice(object.bytes()).expect("JSON");
+        let tree: serde_json::Value = serde_json::from_slice(&object.bytes()).expect("JSON");
         let value = tree["v"].as_u64().expect("a value");
         say(&format!("has {} {value}", object.key()));
         had.insert(object.key().clone(), value);

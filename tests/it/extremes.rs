@@ -185,7 +185,7 @@ fn run_components(trees: &[Tree]) {
     let cluster = Cluster::of(&snap);
     let profile = Profile::default();
     for pod in snap.list::<Pod>("") {
-        run_kubelet(&spec::Pod::parse(pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
+        run_kubelet(&spec::Pod::parse(&pod.object().bytes()).expect("the kubelet reads every valid pod"), now);
         let info = PodInfo::new(pod);
         if let cycle::Decision::Refused(diagnosis) = cycle::schedule(&cluster, &profile, &info, &mut 0, 0) {
             let _ = preempt::candidates(&cluster, &profile, &info, &diagnosis).and_then(preempt::cheapest);

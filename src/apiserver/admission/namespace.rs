@@ -19,7 +19,7 @@ impl Plugin for NamespaceLifecycle {
             .get("namespaces", "", on.namespace)
             .ok_or_else(|| Status::not_found(&GroupResource::new("", "namespaces"), on.namespace))?;
         let closing = namespace.meta().is_deleting()
-            || pick(namespace.bytes(), "status.phase").is_some_and(|phase| phase == "Terminating");
+            || pick(&namespace.bytes(), "status.phase").is_some_and(|phase| phase == "Terminating");
         if on.operation == Operation::Create && closing {
             return Err(terminating(on, object));
         }

@@ -32,7 +32,7 @@ impl Plugin for ServiceAccount {
                 format!("error looking up service account {}/{name}: serviceaccount {name:?} not found", on.namespace);
             on.forbidden(pod, why)
         })?;
-        let of_account = |field| pick(account.bytes(), field);
+        let of_account = |field| pick(&account.bytes(), field);
         let mounts = pod.flag("spec.automountServiceAccountToken");
         if mounts.or_else(|| of_account("automountServiceAccountToken")?.as_bool()).unwrap_or(true) {
             mount_token(on, pod);

@@ -192,7 +192,7 @@ pub fn finished(record: &Arc<Record>, outcome: &Result<Answer, Status>) {
 
 fn is_large(reply: &Reply) -> bool {
     match reply {
-        Reply::List(list) => list.items.iter().map(|object| object.bytes().len()).sum::<usize>() > ANSWER_BYTES_MAX,
+        Reply::List(list) => list.items.iter().map(|object| object.bytes_len()).sum::<usize>() > ANSWER_BYTES_MAX,
         Reply::Object { .. } | Reply::Tree { .. } | Reply::Success(_) | Reply::Accepted(_) => false,
     }
 }

@@ -158,7 +158,7 @@ fn reuse<P: for<'de> Deserialize<'de> + Default, T: Clone>(
         Some((revision, known)) if *revision == object.revision() => (*revision, known.clone()),
         _ => {
             // The object was validated when it was stored. A corrupt one grants nothing.
-            let parsed = serde_json::from_slice::<P>(object.bytes()).unwrap_or_else(|error| {
+            let parsed = serde_json::from_slice::<P>(&object.bytes()).unwrap_or_else(|error| {
                 tracing::error!(object = %object.key(), %error, "cannot parse an RBAC object; it grants nothing");
                 P::default()
             });

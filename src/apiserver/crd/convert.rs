@@ -24,7 +24,7 @@ impl Api {
         api_version: &str,
     ) -> Result<Vec<Tree>, Status> {
         let definition = self.state().get(&Key::of(DEFINITIONS, "", resource.name.as_str())).cloned();
-        let conversion = definition.and_then(|definition| pick(definition.bytes(), "spec.conversion"));
+        let conversion = definition.and_then(|definition| pick(&definition.bytes(), "spec.conversion"));
         let hook = conversion.as_ref().filter(|c| c.text("strategy") == "Webhook").and_then(|c| c.get("webhook"));
         let foreign: Vec<usize> =
             (0..objects.len()).filter(|at| objects[*at].text("apiVersion") != api_version).collect();

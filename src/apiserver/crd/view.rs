@@ -92,7 +92,7 @@ impl CustomView {
         if self.fields.is_empty() {
             return true;
         }
-        let at = |path: &str| pick(object.bytes(), path);
+        let at = |path: &str| pick(&object.bytes(), path);
         self.fields.iter().all(|term| (field_value(&self.resource, &at, &term.field) == term.value) != term.negated)
     }
 
@@ -163,5 +163,5 @@ fn stored_version(object: &ObjectRef) -> String {
     struct Envelope {
         api_version: String,
     }
-    serde_json::from_slice::<Envelope>(object.bytes()).map(|envelope| envelope.api_version).unwrap_or_default()
+    serde_json::from_slice::<Envelope>(&object.bytes()).map(|envelope| envelope.api_version).unwrap_or_default()
 }

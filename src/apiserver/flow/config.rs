@@ -135,7 +135,7 @@ impl Config {
         let mut config = Self::default();
         config.levels.extend(levels.into_iter().map(|object| Level::read(&object.tree())));
         let mut found: Vec<Schema> =
-            schemas.into_iter().filter_map(|object| serde_json::from_slice(object.bytes()).ok()).collect();
+            schemas.into_iter().filter_map(|object| serde_json::from_slice(&object.bytes()).ok()).collect();
         for object in bootstrap::mandatory() {
             let name = object.text("metadata.name");
             if object.text("kind") != "FlowSchema" {

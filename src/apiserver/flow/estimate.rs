@@ -114,7 +114,7 @@ impl WorkEstimator {
             self.store.state().range(&KeyRange::resource(&GroupResource::new(&target.group, &target.resource)))
         {
             count += 1;
-            bytes += object.bytes().len() as u64;
+            bytes += object.bytes_len() as u64;
         }
         let stored = StorageStats { count, bytes_each: bytes / count.max(1) };
         let mut all = lock();

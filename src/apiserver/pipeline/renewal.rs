@@ -8,11 +8,10 @@ use serde::de::IgnoredAny;
 
 use super::resolved_request::ResolvedRequest;
 use super::{Api, deposed, stored};
-use skiff_object::kind::LEASE;
+use skiff_object::kind::{LEASE, NODE_LEASE_NAMESPACE};
 use skiff_object::{Answer, GroupResource, Key, Object, Reply, Status, Timestamp};
 use skiff_store::{Command, KeyRange, Outcome, Payload, State};
 
-const NAMESPACE: &str = "kube-node-lease";
 /// Any object of these may have something to say about the patch.
 const DYNAMIC_ADMISSION: [&str; 4] = [
     "mutatingadmissionpolicybindings",
@@ -86,7 +85,10 @@ impl Api {
     }
 
     fn renewal_command(&self, resolved: &ResolvedRequest, patch: &[u8]) -> Option<Command> {
-        if resolved.namespace() != NAMESPACE || !LEASE.is(resolved.resource.name.as_str()) || resolved.is_dry_run() {
+        if resolved.namespace() != NODE_LEASE_NAMESPACE
+            || !LEASE.is(resolved.resource.name.as_str())
+            || resolved.is_dry_run()
+        {
             return None;
         }
         let time = patch.strip_prefix(br#"{"spec":{"renewTime":""#)?.strip_suffix(br#""}}"#)?;
@@ -109,13 +111,14 @@ fn is_admitted(resolved: &ResolvedRequest, state: &State) -> bool {
         state.range(&range).next().is_none()
     };
     resolved.call.user.name.strip_prefix("system:node:").is_none_or(|node| node == resolved.name())
-        && state.get(&Key::of("namespaces", "", NAMESPACE)).is_some()
+        && state.get(&Key::of("namespaces", "", NODE_LEASE_NAMESPACE)).is_some()
         && DYNAMIC_ADMISSION.iter().all(is_unused)
 }
 
 /// `old` with a new `renewTime`, if `manager` is its only field manager and already owns that field.
 fn renewed(old: &Object, time: &str, manager: &str, now: Timestamp) -> Option<Payload> {
-    let Lease { metadata, spec } = serde_json::from_slice(old.bytes()).ok()?;
+    let old_bytes = old.bytes();
+    let Lease { metadata, spec } = serde_json::from_slice(&old_bytes).ok()?;
     let [entry] = metadata.managed_fields;
     let is_owner = (entry.manager, entry.operation, entry.api_version) == (manager, "Update", "coordination.k8s.io/v1")
         && entry.subresource.is_none();
@@ -124,12 +127,12 @@ fn renewed(old: &Object, time: &str, manager: &str, now: Timestamp) -> Option<Pa
     }
 
     let now = now.to_string();
-    let mut bytes = old.bytes().to_vec();
+    let mut bytes = old_bytes.to_vec();
     for (before, after) in [(spec.renew_time, time), (entry.time, now.as_str())] {
         if before.len() != after.len() {
             return None;
         }
-        let at = before.as_ptr().addr() - old.bytes().as_ptr().addr();
+        let at = before.as_ptr().addr() - old_bytes.as_ptr().addr();
         bytes[at..at + after.len()].copy_from_slice(after.as_bytes());
     }
     let new = Object::with_revision_at(old.key().clone(), old.revision(), bytes.into(), old.revision_at());
@@ -150,7 +153,7 @@ mod tests {
 
     async fn with_lease() -> World {
         let world = world().await;
-        world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": NAMESPACE}})).await;
+        world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": NODE_LEASE_NAMESPACE}})).await;
         let spec = json!({"holderIdentity": "n1", "renewTime": "2027-01-15T08:00:00.000000Z"});
         world.ok(&format!("POST {LEASES}"), json!({"metadata": {"name": "n1"}, "spec": spec})).await;
         world
@@ -161,7 +164,7 @@ mod tests {
             group: "coordination.k8s.io".into(),
             version: "v1".into(),
             resource: "leases".into(),
-            namespace: NAMESPACE.into(),
+            namespace: NODE_LEASE_NAMESPACE.into(),
             name: "n1".into(),
             ..Target::default()
         };
@@ -188,7 +191,7 @@ mod tests {
             let patch: Tree = serde_json::from_str(RENEWAL).unwrap();
             let (code, lease) = world.send_with(&format!("PATCH {LEASES}/n1"), patch, &[("content-type", kind)]).await;
             assert_eq!((code, lease.text("spec.renewTime")), (200, "2027-01-15T08:00:10.000001Z"));
-            stored.push(world.api.state().get(&LEASE.key(NAMESPACE, "n1")).unwrap().bytes().clone());
+            stored.push(world.api.state().get(&LEASE.key(NODE_LEASE_NAMESPACE, "n1")).unwrap().bytes());
         }
         assert_eq!(stored[0], stored[1]);
     }

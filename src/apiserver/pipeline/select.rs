@@ -107,7 +107,7 @@ impl Selection {
     }
 
     fn fields_match(&self, object: &ObjectRef) -> bool {
-        let at = |path: &str| pick(object.bytes(), path);
+        let at = |path: &str| pick(&object.bytes(), path);
         self.fields.iter().all(|term| {
             let equal = match term.field.as_str() {
                 "metadata.name" => object.key().name() == term.value,

@@ -121,7 +121,7 @@ fn describe(api: &Api, resolved: &ResolvedRequest, object: &ObjectRef, source: &
     if !namespace.is_empty() {
         metadata.set("namespace", namespace);
     }
-    if let Some(labels) = pick(object.bytes(), "metadata.labels") {
+    if let Some(labels) = pick(&object.bytes(), "metadata.labels") {
         metadata.set("labels", labels);
     }
     tree.set("kind", &*resolved.resource.kind);

@@ -70,7 +70,7 @@ impl Record {
     pub fn of<'a>(name: &str, collection: &Collection, keys: impl IntoIterator<Item = &'a Key>) -> Self {
         let mut record = Self { revision: Some(collection.revision.0), ..Self::removal(name) };
         for key in keys {
-            let json = |object: &ObjectRef| Some((object.revision().0, serde_json::from_slice(object.bytes()).ok()?));
+            let json = |object: &ObjectRef| Some((object.revision().0, serde_json::from_slice(&object.bytes()).ok()?));
             match collection.objects.get(key).and_then(json) {
                 Some((revision, json)) => record.put.push((key.as_str().to_owned(), revision, json)),
                 None => record.removed.push(key.as_str().to_owned()),

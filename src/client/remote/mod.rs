@@ -271,7 +271,7 @@ async fn read_steadily(body: Incoming) -> Result<Bytes, Status> {
 
 fn gunzip(compressed: &[u8]) -> Result<Bytes, Status> {
     let mut bytes = Vec::new();
-    let read = flate2::read::GzDecoder::new(compressed).take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes);
+    let read = flate2::read::MultiGzDecoder::new(compressed).take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes);
     read.map(|_| bytes.into()).map_err(|error| Status::internal(format!("invalid response: {error}")))
 }
 

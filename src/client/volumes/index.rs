@@ -89,7 +89,7 @@ pub fn relations(object: &ObjectRef) -> Vec<Relation> {
             vec![Relation::NamesVolume(object.view::<PersistentVolumeClaim>().spec.volume_name.clone())]
         }
         // Agents cache all nodes and parse few of them.
-        Node::RESOURCE if str::from_utf8(object.bytes()).is_ok_and(|json| json.contains("\"volumesAttached\"")) => {
+        Node::RESOURCE if str::from_utf8(&object.bytes()).is_ok_and(|json| json.contains("\"volumesAttached\"")) => {
             let node = object.view::<Node>();
             let attached = node.status.volumes_attached.iter();
             attached.filter_map(|volume| AttachableId::parse(&volume.name)).map(Relation::Attachable).collect()

@@ -73,7 +73,7 @@ pub async fn run(command: SnapshotCommand) -> Result<()> {
                 .context("expected a key such as secrets/default/token, as `skiff snapshot ls` prints it")?;
             let state = Source::of(&flags.from)?.read(&flags.file).await?.state;
             let Some(object) = state.get(&key) else { bail!("{} does not contain {key}", flags.file.display()) };
-            println!("{}", String::from_utf8_lossy(object.bytes()));
+            println!("{}", String::from_utf8_lossy(&object.bytes()));
             Ok(())
         }
         SnapshotCommand::Restore(flags) => {

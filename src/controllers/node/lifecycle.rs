@@ -62,7 +62,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
     let key = LEASE.key(LEASES, node.name());
     let lease = snap.renewed_at(&key);
-    let lease_secs = || snap.object(&key).and_then(|lease| pick(lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
+    let lease_secs = || snap.object(&key).and_then(|lease| pick(&lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
     let grace = lease_secs().map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX);
     let beats = node.status.conditions.iter().filter_map(|condition| condition.last_heartbeat_time);
     match lease.into_iter().chain(beats).max() {

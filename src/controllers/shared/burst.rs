@@ -17,7 +17,7 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The number of pods of `owner` that fit into one plan.
 pub fn per_plan<V: View>(owner: &ObjectView<V>) -> usize {
     // The owner contains the template.
-    (PODS_BYTES_MAX / owner.object().bytes().len().max(1)).clamp(1, PODS_MAX)
+    (PODS_BYTES_MAX / owner.object().bytes_len().max(1)).clamp(1, PODS_MAX)
 }
 
 /// How many of its `missing` pods `owner` may create now. If none, an event says why.
@@ -27,7 +27,7 @@ pub fn allowed<V: View>(owner: &ObjectView<V>, pods: &[ObjectView<Pod>], missing
     }
 
     let waiting = || pods.iter().filter(|pod| waits_for_node(pod));
-    if waiting().map(|pod| pod.object().bytes().len()).sum::<usize>() >= WAITING_BYTES_MAX {
+    if waiting().map(|pod| pod.object().bytes_len()).sum::<usize>() >= WAITING_BYTES_MAX {
         let message = format!("{} pods wait for a node; more are created when they have one", waiting().count());
         plan.event(owner, EventType::Warning, "TooManyPendingPods", message);
         return 0;

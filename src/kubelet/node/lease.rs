@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use super::Node;
 use skiff_client::offline::log_failure;
-use skiff_object::kind::{LEASE, NODE};
+use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE};
 use skiff_object::tree::json;
 use skiff_object::{Reason, Status, Tree, TreePath};
 
-const NAMESPACE: &str = "kube-node-lease";
 /// The node is unreachable after so many missing heartbeats.
 const HEARTBEATS_PER_LEASE: u64 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -29,15 +28,15 @@ impl Node {
 
     /// Sends only the time.
     async fn renew(&self) -> Result<(), Status> {
-        let key = LEASE.key(NAMESPACE, &self.config.node_name);
+        let key = LEASE.key(NODE_LEASE_NAMESPACE, &self.config.node_name);
         self.client.patch_quietly(&LEASE, &key, "", &json!({"spec": {"renewTime": self.now().micros()}})).await
     }
 
     /// Creates or updates the lease. Returns whether it has its owner: the Node may not exist yet.
     async fn write_lease(&self) -> Result<bool, Status> {
         let name = &self.config.node_name;
-        let existing = self.client.find(&LEASE, NAMESPACE, name).await?;
-        let new = || json!({"metadata": {"name": name, "namespace": NAMESPACE}});
+        let existing = self.client.find(&LEASE, NODE_LEASE_NAMESPACE, name).await?;
+        let new = || json!({"metadata": {"name": name, "namespace": NODE_LEASE_NAMESPACE}});
         let mut lease: Tree = existing.as_ref().map_or_else(new, |lease| lease.tree());
         lease.set("spec.holderIdentity", name.as_str());
         lease

@@ -110,9 +110,9 @@ async fn read(
     text_only: bool,
 ) -> Result<Option<Entries>, Status> {
     let Some(object) = client.find(kind, namespace, name).await? else { return Ok(None) };
-    let mut entries = decode(object.bytes(), kind == &SECRET);
+    let mut entries = decode(&object.bytes(), kind == &SECRET);
     if text_only {
-        drop_binary(&mut entries, object.bytes());
+        drop_binary(&mut entries, &object.bytes());
     }
     Ok(Some(entries))
 }
@@ -130,7 +130,7 @@ pub async fn pull_secrets(
                 namespace: namespace.into(),
                 name: (*name).into(),
                 uid: object.meta().uid().into(),
-                entries: decode(object.bytes(), true),
+                entries: decode(&object.bytes(), true),
             }),
             None => missing.push((*name).to_owned()),
         }

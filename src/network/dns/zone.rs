@@ -206,7 +206,7 @@ impl Zone {
     fn reverse(&self, snap: &Snapshot, name: &str, ip: IpAddr, qtype: Lookup) -> Answer {
         // Most objects need not be parsed.
         let quoted = format!("\"{ip}\"");
-        let mentions = |object: &&ObjectRef| std::str::from_utf8(object.bytes()).is_ok_and(|it| it.contains(&quoted));
+        let mentions = |object: &&ObjectRef| std::str::from_utf8(&object.bytes()).is_ok_and(|it| it.contains(&quoted));
 
         let mut names = Vec::new();
         for service in snap.range("services/").filter(mentions).filter_map(ObjectView::<Service>::new) {
@@ -281,7 +281,8 @@ fn endpoint_targets(slice: &ObjectView<EndpointSlice>) -> Vec<Target> {
         })
     });
     let ports = slice.ports.iter().filter_map(|port| {
-        let (name, protocol) = (port.name.clone().unwrap_or_default(), port.protocol.clone().unwrap_or_default());
+        let name = port.name.clone().unwrap_or_default();
+        let protocol = port.protocol.clone().unwrap_or_default();
         Some(Port { name, protocol, number: port.port? })
     });
     targets(hosts, ports)

@@ -8,7 +8,7 @@ mod reduce;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -40,11 +40,20 @@ pub struct Synced {
     pub fingerprint: u64,
     /// The encoded watch event that has led to this state, shared by all nodes.
     pub event: OnceLock<Bytes>,
+    /// The part of a large list that last ended with this object, shared by all nodes.
+    pub block: Mutex<Option<Box<Block>>>,
+}
+
+/// Consecutive items of a list, compressed.
+pub struct Block {
+    pub items: Vec<Weak<Synced>>,
+    pub gzip: Bytes,
 }
 
 impl Synced {
     pub fn whole(object: &ObjectRef) -> Arc<Self> {
-        Arc::new(Self { object: object.clone(), fingerprint: fingerprint(object), event: OnceLock::new() })
+        let fingerprint = fingerprint(object);
+        Arc::new(Self { object: object.clone(), fingerprint, event: OnceLock::new(), block: Mutex::default() })
     }
 
     /// Computed once for each revision.
@@ -71,12 +80,13 @@ pub fn differs_for_others(one: &Object, other: &Object) -> bool {
 }
 
 /// The bytes before and after the digits of the resource version.
-fn around_revision(object: &Object) -> (&[u8], &[u8]) {
+fn around_revision(object: &Object) -> (Bytes, Bytes) {
     const FIELD: &str = r#""resourceVersion":""#;
-    let bytes = object.bytes().trim_ascii_end();
+    let mut bytes = object.bytes();
+    bytes.truncate(bytes.trim_ascii_end().len());
     let wanted = format!("{FIELD}{}\"", object.revision());
-    match std::str::from_utf8(bytes).ok().and_then(|text| text.find(&wanted)) {
-        Some(at) => (&bytes[..at + FIELD.len()], &bytes[at + wanted.len() - 1..]),
-        None => (bytes, &[]),
+    match std::str::from_utf8(&bytes).ok().and_then(|text| text.find(&wanted)) {
+        Some(at) => (bytes.slice(..at + FIELD.len()), bytes.slice(at + wanted.len() - 1..)),
+        None => (bytes, Bytes::new()),
     }
 }

@@ -25,7 +25,7 @@ fn slice(revision: u64, unready: usize) -> ObjectRef {
 fn a_small_change_has_a_small_delta() {
     let new = slice(1_000, 50);
     let delta = Delta::between(&slice(99, 7), &new);
-    assert!(serde_json::to_vec(&delta).unwrap().len() < new.bytes().len() / 20);
+    assert!(serde_json::to_vec(&delta).unwrap().len() < new.bytes_len() / 20);
 
     // The node may have missed writes that changed only other fields.
     assert_eq!(delta.apply(&slice(5, 7)).unwrap().bytes(), new.bytes());

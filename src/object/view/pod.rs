@@ -159,6 +159,19 @@ impl Pod {
         self.spec.priority.unwrap_or(0)
     }
 
+    /// Of volumes or devices.
+    pub(crate) fn has_claims(&self) -> bool {
+        let is_claim = |volume: &PodVolume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
+        self.spec.volumes.iter().any(is_claim)
+            || !self.spec.resource_claims.is_empty()
+            || self.status.extended_resource_claim_status.is_some()
+    }
+
+    pub(crate) fn has_host_ports(&self) -> bool {
+        let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
+        containers.flat_map(|container| &container.ports).any(|port| port.host_port != 0)
+    }
+
     /// One for each entry of `spec.resourceClaims`.
     pub fn resource_claims(&self) -> impl Iterator<Item = ClaimName<'_>> {
         self.spec.resource_claims.iter().map(|claim| claim.resolve(&self.status.resource_claim_statuses))

@@ -33,7 +33,7 @@ const DETAILS: &[&[&str]] = &[
 
 /// A definition without its schemas.
 pub fn outline(definition: &Object) -> Tree {
-    pick::without(definition.bytes(), DETAILS).unwrap_or_default()
+    pick::without(&definition.bytes(), DETAILS).unwrap_or_default()
 }
 
 /// The resource that a definition's accepted names and served versions describe; `None` if it
@@ -49,7 +49,7 @@ pub fn resource_of(definition: &Object, outline: &Tree) -> Option<Resource> {
     let mut served: Vec<&Tree> = all.iter().filter(|version| version.flag("served") == Some(true)).collect();
     served.sort_by_key(|version| std::cmp::Reverse(version_rank(version.text("name"))));
     let storage = all.iter().find(|version| version.flag("storage") == Some(true))?.text("name");
-    let rules = CustomRules::of(definition, bytes);
+    let rules = CustomRules::of(definition, &bytes);
     let version = |version: &&Tree| {
         let schema = rules.version(&join_api_version(&group, version.text("name")))?.schema.clone();
         Some(version_of(version, &served, schema, names.text("kind"), &group))

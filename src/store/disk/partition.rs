@@ -49,7 +49,7 @@ pub(super) fn partition(state: &State, block_bytes: usize) -> Vec<Group<'_>> {
     for object in state.objects.values() {
         objects.push(object);
         fingerprint.add(object);
-        bytes += object.bytes().len();
+        bytes += object.bytes_len();
         if is_last_of_block(object, block_bytes) || bytes >= BLOCK_SIZES_MAX * block_bytes {
             let fingerprint = std::mem::take(&mut fingerprint).finish();
             groups.push(Group { objects: std::mem::take(&mut objects), fingerprint });
@@ -65,7 +65,7 @@ pub(super) fn partition(state: &State, block_bytes: usize) -> Vec<Group<'_>> {
 /// True for one object in `block_bytes` divided by its size.
 fn is_last_of_block(object: &ObjectRef, block_bytes: usize) -> bool {
     let draw = u64::from(checksum(object.key().as_str().as_bytes()));
-    draw * block_bytes as u64 <= (object.bytes().len() as u64) << 32
+    draw * block_bytes as u64 <= (object.bytes_len() as u64) << 32
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
         let groups = partition(&state, BLOCK_BYTES);
         let keys: Vec<&Key> = groups.iter().flat_map(|group| group.objects.iter().map(|object| object.key())).collect();
         assert_eq!(keys, state.objects.keys().collect::<Vec<_>>());
-        let sizes = groups.iter().map(|group| group.objects.iter().map(|object| object.bytes().len()).sum::<usize>());
+        let sizes = groups.iter().map(|group| group.objects.iter().map(|object| object.bytes_len()).sum::<usize>());
         assert!(sizes.filter(|bytes| *bytes < 100_000).all(|bytes| bytes <= BLOCK_SIZES_MAX * BLOCK_BYTES + 200));
         assert!(partition(&State::default(), BLOCK_BYTES).is_empty());
     }

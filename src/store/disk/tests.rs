@@ -66,7 +66,7 @@ fn key(name: usize) -> Key {
 
 fn is_same(one: &SnapshotState, other: &SnapshotState) -> bool {
     let objects = |of: &SnapshotState| -> Vec<_> {
-        of.state.objects.values().map(|it| (it.key().clone(), it.revision(), it.bytes().clone())).collect()
+        of.state.objects.values().map(|it| (it.key().clone(), it.revision(), it.bytes())).collect()
     };
     let numbers = |of: &SnapshotState| (of.state.revision, of.state.position, of.state.reserved);
     numbers(one) == numbers(other) && objects(one) == objects(other)

@@ -117,7 +117,7 @@ pub(super) fn decode(key: Key, kv: &KeyValue) -> Result<ObjectRef, WireError> {
     if at as usize > json.len() {
         return Err(WireError::Value { what: WHAT, value: at.into() });
     }
-    Ok(Object::spliced(key, modified(kv), json, at))
+    Ok(Object::spliced(key, modified(kv), json, at).compacted())
 }
 
 /// The revision of the last write.

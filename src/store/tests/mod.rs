@@ -59,7 +59,7 @@ fn parse_write(text: &str) -> Write {
 
 /// Formats an object as `KEY@REVISION=VALUE`, after checking that its JSON has the same revision.
 fn show(object: &Object) -> String {
-    let tree: serde_json::Value = serde_json::from_slice(object.bytes()).expect("JSON");
+    let tree: serde_json::Value = serde_json::from_slice(&object.bytes()).expect("JSON");
     assert_eq!(tree["metadata"]["resourceVersion"], object.revision().to_string());
     format!("{object:?}={}", tree["v"].as_str().expect("a value"))
 }

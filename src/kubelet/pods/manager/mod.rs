@@ -222,7 +222,7 @@ impl Pods {
         if view.spec.node_name != self.ctx.config.node_name {
             return None;
         }
-        match Pod::parse(object.bytes()) {
+        match Pod::parse(&object.bytes()) {
             Ok(pod) => Some(pod),
             Err(error) => {
                 tracing::error!(pod = %object.key(), %error, "cannot parse a pod: please report this bug");

@@ -1,20 +1,17 @@
 //! Serves the lists and watches of [agents](skiff_object::node_sync), which are authorized like any other.
 
+mod list;
+
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use self::list::{Encoded, Known};
 use super::answer::{Answer, write};
 use super::body;
 use super::context::RequestContext;
 use super::respond::EncodedResponse;
 use skiff_object::kind::{CONFIG_MAP, NODE, POD, SECRET};
-use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, Unchanged, digest};
+use skiff_object::node_sync::{DIGEST, Delta, SINCE, SYNC, Synced, differs_for_others};
 use skiff_object::{Event, List, ObjectRef, Revision, Status};
-
-/// Larger lists are those of a cluster in a data centre, where compressing them for every node would cost more than
-/// sending them.
-const COMPRESSED_BYTES: std::ops::Range<usize> = 512..256 << 10;
 
 /// Which objects a node gets with all their fields.
 pub enum Whole {
@@ -41,7 +38,8 @@ impl Whole {
     fn includes(&self, object: &ObjectRef) -> bool {
         match self {
             Self::All => true,
-            Self::Named(name) => object.key().name() == name,
+            // Asked for each Node of each agent's list, so the key is not split.
+            Self::Named(name) => object.key().as_str().strip_prefix("nodes//") == Some(name),
             Self::Nothing => false,
         }
     }
@@ -50,43 +48,25 @@ impl Whole {
         if self.includes(object) { Synced::whole(object) } else { Synced::reduced(object).clone() }
     }
 
-    fn fingerprint(&self, object: &ObjectRef) -> u64 {
-        if self.includes(object) { Synced::whole(object).fingerprint } else { Synced::reduced(object).fingerprint }
-    }
-
     /// Leaves out what the node says that it has.
     pub fn list(&self, context: &RequestContext, list: &List) -> Answer {
         let number = |name| context.line.param(name).and_then(|text| text.parse::<u64>().ok());
-        let since = number(SINCE).map(Revision);
-        let is_current =
-            number(DIGEST).is_some_and(|known| known == digest(list.items.iter().map(|it| self.fingerprint(it))));
-        let is_known = |object: &&ObjectRef| is_current || since.is_some_and(|since| object.revision() <= since);
-        let unchanged = since.map(|_| match is_current {
-            true => Unchanged::All,
-            false => Unchanged::Only(list.items.iter().filter(is_known).map(|it| self.fingerprint(it)).collect()),
-        });
-
-        let metadata = serde_json::json!({"resourceVersion": list.revision.to_string(), "unchanged": unchanged});
-        let mut bytes = format!(r#"{{"metadata":{metadata},"items":["#).into_bytes();
-        for (index, object) in list.items.iter().filter(|object| !is_known(object)).enumerate() {
-            bytes.extend_from_slice(if index == 0 { b"" } else { b"," });
-            bytes.extend_from_slice(self.synced(object).object.bytes());
-        }
-        bytes.extend_from_slice(b"]}");
-
-        let (len, bytes) = (bytes.len(), Bytes::from(bytes));
-        let gzip = context.accepts_gzip() && COMPRESSED_BYTES.contains(&len);
-        let body = if gzip { body::spliced(body::Whole(Some(bytes)), len as u64, true) } else { body::full(bytes) };
+        let known = Known { since: number(SINCE).map(Revision), digest: number(DIGEST) };
+        let (json, gzip) = match list::encode(list, self, known, context.accepts_gzip()) {
+            Encoded::Plain(json) => (json, false),
+            Encoded::Gzip(json) => (json, true),
+        };
+        let body = body::full(json);
         write(EncodedResponse { code: 200, content_type: "application/json".into(), gzip, body })
     }
 
     /// The line for an event; `None` if the node would see no change.
     pub fn event(&self, event: Result<Event, Status>) -> Option<Vec<u8>> {
         Some(match event {
-            Ok(Event::Added(object)) => line("ADDED", self.synced(&object).object.bytes()),
-            Ok(Event::Deleted(object)) => line("DELETED", self.synced(&object).object.bytes()),
+            Ok(Event::Added(object)) => line("ADDED", &self.synced(&object).object.bytes()),
+            Ok(Event::Deleted(object)) => line("DELETED", &self.synced(&object).object.bytes()),
             Ok(Event::Modified { object, previous }) => {
-                if !self.includes(&object) && self.fingerprint(&object) == self.fingerprint(&previous) {
+                if !self.includes(&object) && !differs_for_others(&previous, &object) {
                     return None;
                 }
                 let new = self.synced(&object);
@@ -100,8 +80,8 @@ impl Whole {
 
 fn modified(old: &ObjectRef, new: &ObjectRef) -> Vec<u8> {
     match serde_json::to_vec(&Delta::between(old, new)) {
-        Ok(delta) if delta.len() < new.bytes().len() => line("PATCHED", &delta),
-        _ => line("MODIFIED", new.bytes()),
+        Ok(delta) if delta.len() < new.bytes_len() => line("PATCHED", &delta),
+        _ => line("MODIFIED", &new.bytes()),
     }
 }
 
