@@ -29,7 +29,7 @@ impl Api {
         {
             return Ok(answer);
         }
-        self.change(resolved, part, |api, resolved, old| api.patched(resolved, kind, &bytes, &old.tree())).await
+        self.change(resolved, part, |api, resolved, old| api.patched(resolved, kind, &bytes, old)).await
     }
 
     /// Applies a patch to the stored tree.
@@ -90,7 +90,7 @@ impl Api {
         if exists {
             return self
                 .change(resolved, part, |api, resolved, old| {
-                    let tree = api.applied(resolved, part, &config, Some(&old.tree()))?;
+                    let tree = api.applied(resolved, part, &config, Some(old))?;
                     check_repeated(resolved, &bytes)?;
                     settle(resolved, tree)
                 })

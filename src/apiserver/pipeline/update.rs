@@ -8,7 +8,7 @@ use crate::alloc::Reservations;
 use crate::crd::CustomView;
 use skiff_object::patch::keep_times;
 use skiff_object::tree::{Tree, TreePath};
-use skiff_object::{Answer, Call, FieldErrors, Key, ObjectRef, Reply, Status, Verb};
+use skiff_object::{Answer, Call, FieldErrors, Key, ObjectRef, Reply, Revision, Status, Verb};
 use skiff_resources::meta;
 use skiff_resources::path::{collect_errors, with_lazy_paths};
 use skiff_store::{Command, Outcome, Payload, State};
@@ -46,8 +46,8 @@ impl Api {
         }
         self.change(resolved, part, |_, resolved, old| {
             let uid = tree.text("metadata.uid");
-            if !uid.is_empty() && uid != old.meta().uid() {
-                return Err(uid_mismatch(resolved, &key, uid, old.meta().uid()));
+            if !uid.is_empty() && uid != old.text("metadata.uid") {
+                return Err(uid_mismatch(resolved, &key, uid, old.text("metadata.uid")));
             }
             Ok(tree.clone())
         })
@@ -70,7 +70,7 @@ impl Api {
         self.create_tree(resolved, tree).await
     }
 
-    /// Updates an existing object to the result of `make`.
+    /// Updates an existing object to the result of `make`, which gets its current state.
     pub(crate) async fn change<F>(
         &self,
         mut resolved: ResolvedRequest,
@@ -78,7 +78,7 @@ impl Api {
         mut make: F,
     ) -> Result<Answer, Status>
     where
-        F: FnMut(&Self, &mut ResolvedRequest, &ObjectRef) -> Result<Tree, Status>,
+        F: FnMut(&Self, &mut ResolvedRequest, &Tree) -> Result<Tree, Status>,
     {
         let key = resolved.key();
         let warned = resolved.warnings.len();
@@ -87,12 +87,13 @@ impl Api {
             let state = self.state();
             let old = state.get(&key).cloned().ok_or_else(|| resolved.not_found())?;
             let old = CustomView::of(&resolved).object(self, old).await?;
-            let made = make(self, &mut resolved, &old).and_then(|new| {
+            let old_tree = old.tree();
+            let made = make(self, &mut resolved, &old_tree).and_then(|new| {
                 let version = metadata::parse_version(new.text("metadata.resourceVersion"))?;
                 Ok((new, version))
             });
             let (new, named_version) = made.map_err(|status| status.with_warnings(&resolved.warnings))?;
-            let prepared = self.prepare_update(&mut resolved, part, &state, new, &old).await;
+            let prepared = self.prepare_update(&mut resolved, part, &state, new, old_tree, old.revision()).await;
             let (change, reservations) = prepared.map_err(|status| status.with_warnings(&resolved.warnings))?;
             let done = self.commit_change(&mut resolved, &key, &old, change).await?;
             drop(reservations);
@@ -114,9 +115,9 @@ impl Api {
         part: Part,
         state: &State,
         mut new: Tree,
-        old_object: &ObjectRef,
+        old: Tree,
+        old_revision: Revision,
     ) -> Result<(Change, Reservations), Status> {
-        let old = old_object.tree();
         let rules = resolved.resource.rules.clone();
         self.track_change(resolved, part, &old, &mut new);
         let attributes = Attributes::of(self, resolved, state, Operation::Update, Some(&old));
@@ -125,14 +126,14 @@ impl Api {
         metadata::dedup_owners(&mut new, true, &mut warnings);
 
         match metadata::parse_version(new.text("metadata.resourceVersion"))? {
-            Some(version) if version != old_object.revision().0 => {
+            Some(version) if version != old_revision.0 => {
                 return Err(Status::conflict(&resolved.resource.name, resolved.name(), CONFLICT));
             }
             None if !rules.unconditional_update() => return Err(version_required(resolved)),
             _ => (),
         }
         metadata::match_namespace(&mut new, resolved.namespace())?;
-        new.set("metadata.resourceVersion", old_object.revision().to_string());
+        new.set("metadata.resourceVersion", old_revision.to_string());
         metadata::copy(&mut new, &old, "generation");
         let reservations = self.allocator.reserve(&attributes, &mut new)?;
         parts::keep_others(resolved, part, &mut new, &old, self.now());

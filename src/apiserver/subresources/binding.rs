@@ -33,14 +33,14 @@ pub async fn bind(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, St
     let node = binding.text("target.name").to_owned();
     let node_labels = api.state().get(&skiff_object::Key::of("nodes", "", &node)).cloned();
     api.change(resolved, Part::Special("binding"), |_, resolved, old| {
-        let mut pod = old.tree();
+        let mut pod = old.clone();
+        let own_uid = old.text("metadata.uid");
         let uid = binding.text("metadata.uid");
-        if !uid.is_empty() && uid != old.meta().uid() {
-            let why =
-                format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", old.meta().uid());
+        if !uid.is_empty() && uid != own_uid {
+            let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own_uid}");
             return Err(conflict(&resolved.resource, &name, &why));
         }
-        if old.meta().is_deleting() {
+        if old.has("metadata.deletionTimestamp") {
             return Err(conflict(
                 &resolved.resource,
                 &name,

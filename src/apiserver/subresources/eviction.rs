@@ -110,7 +110,7 @@ async fn spend(
     status.tracks_fields = false;
     let (now, name) = (api.now(), pod.key().name().to_owned());
     api.change(status, Part::Status, |_, _, old| {
-        let mut tree = old.tree();
+        let mut tree = old.clone();
         check(&tree)?;
         let left = tree.int("status.disruptionsAllowed").unwrap_or(0) - 1;
         tree.set("status.disruptionsAllowed", left);
@@ -200,7 +200,7 @@ async fn mark(api: &Api, resolved: &ResolvedRequest) -> Result<(), Status> {
     let mut status = ResolvedRequest::find(&api.registry, call)?;
     status.tracks_fields = false;
     api.change(status, Part::Status, |_, _, old| {
-        let mut pod = old.tree();
+        let mut pod = old.clone();
         let mut conditions = pod.items("status.conditions").to_vec();
         conditions.retain(|condition| condition.text("type") != "DisruptionTarget");
         conditions.push(json!({

@@ -8,7 +8,7 @@ use crate::pipeline::resolved_request::{ResolvedRequest, no_such_method};
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath, from_tree, json};
 use skiff_object::view::LabelSelector;
-use skiff_object::{Answer, Gvk, ObjectRef, Reply, Status, Verb};
+use skiff_object::{Answer, Gvk, Reply, Status, Verb};
 use skiff_resources::{Resource, ScalePaths};
 
 const KIND: Gvk = Gvk::fixed("autoscaling", "v1", "Scale");
@@ -39,8 +39,8 @@ where
 {
     let resource = resolved.resource.clone();
     let answer = api
-        .change(resolved, Part::Main, |_, resolved, old: &ObjectRef| {
-            let mut object = old.tree();
+        .change(resolved, Part::Main, |_, resolved, old| {
+            let mut object = old.clone();
             let mut scale = make(resolved, scale_of(&object, &resolved.resource, &paths))?;
             let (name, namespace) = (resolved.name().to_owned(), resolved.namespace().to_owned());
             metadata::match_namespace(&mut scale, &namespace)?;
