@@ -49,7 +49,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
 
 async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     super::data_dir::prepare(&config.data_dir, "server")?;
-    let listener = server::bind(SocketAddr::new(config.bind_address, config.port)).await?;
+    let listener = server::bind(SocketAddr::new(config.bind_address, config.port))?;
     super::full_disk::manage_reserve(root, &config.data_dir);
     let server_dir = config.data_dir.join("server");
     let cluster::Prepared { config, joins, members } = cluster::prepare(config).await?;

@@ -6,7 +6,7 @@
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::ownership::{controller_ref, controlling_pod};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
-use skiff_object::kind::{PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::tree::json;
 use skiff_object::view::{PersistentVolumeClaim, Pod, PodVolume, Raw};
 use skiff_object::{Key, Tree, TreePath};
@@ -15,7 +15,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "ephemeral-volume-controller",
     component: "ephemeral_volume",
     kind: None,
-    woken_by: &[Wake::By(&POD, if_it_brings_volumes), Wake::By(&PERSISTENT_VOLUME_CLAIM, pod_of_lost_claim)],
+    woken_by: &[Wake::BySpecialPod(if_it_brings_volumes), Wake::By(&PERSISTENT_VOLUME_CLAIM, pod_of_lost_claim)],
     reconcile,
 };
 
@@ -73,6 +73,7 @@ mod tests {
     use super::*;
     use crate::testing::check_key;
     use expect_test::{Expect, expect};
+    use skiff_object::kind::POD;
 
     #[track_caller]
     fn check(situation: &str, expect: Expect) {

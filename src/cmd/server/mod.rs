@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::backend::InProcessBackend;
 use super::full_disk;
@@ -132,7 +132,7 @@ struct Server {
 
 async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<Stages> {
     super::data_dir::prepare(&config.data_dir, "server")?;
-    let listener = bind(SocketAddr::new(config.bind_address, config.port)).await?;
+    let listener = bind(SocketAddr::new(config.bind_address, config.port))?;
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
     full_disk::manage_reserve(root, &config.data_dir);
 
@@ -175,8 +175,17 @@ pub(super) fn authn(config: &ServerConfig, pki: &Pki, store: &Store, clock: Cloc
 }
 
 /// Binds the port before anything is written, so that a port in use has no effect on the data directory.
-pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
+pub(super) fn bind(address: SocketAddr) -> Result<TcpListener> {
+    // After a restart all agents connect at once, and those that find the backlog full wait for ever longer.
+    const BACKLOG: u32 = 16_384;
+
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen().with_context(|| {
         format!("cannot listen on {address} (--bind-address, --https-listen-port): check that the port is not in use")
     })
 }

@@ -13,7 +13,7 @@ use crate::runtime::plan::reference;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::ownership::{claim, would_adopt};
 use skiff_client::{Change, ObjectEvent, ObjectView, Snapshot};
-use skiff_object::kind::{DEPLOYMENT, POD, REPLICA_SET};
+use skiff_object::kind::{DEPLOYMENT, REPLICA_SET};
 use skiff_object::view::{Deployment, Pod, ReplicaSet};
 use skiff_object::{Key, Kind, TreePath};
 
@@ -28,7 +28,7 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&REPLICA_SET, |snap, change| {
             would_adopt::<Deployment>(snap, change, |deployment| deployment.spec.selector.clone())
         }),
-        Wake::By(&POD, owner_of_ended_pod),
+        Wake::BySpecialPod(owner_of_ended_pod),
     ],
     reconcile,
 };

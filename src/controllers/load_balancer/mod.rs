@@ -15,7 +15,7 @@ use self::pools::{PoolAllocator, PoolRange};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition};
 use skiff_client::{Change, EventType, Indexer, ObjectView, Snapshot};
-use skiff_object::kind::{ENDPOINT_SLICE, NODE, POD, SERVICE};
+use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::servicelb::{self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OTHER_CONTROLLER};
 use skiff_object::view::{Node, Pod, Service};
@@ -29,7 +29,7 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&SERVICE, on_service),
         Wake::By(&NODE, on_node),
         Wake::By(&ENDPOINT_SLICE, on_slice),
-        Wake::By(&POD, on_pod),
+        Wake::BySpecialPod(on_pod),
     ],
     reconcile,
 };

@@ -32,9 +32,15 @@ fn no_execute(node: &Node) -> Vec<Taint> {
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
-    let Some(pod) = snap.get::<Pod>(key).filter(|pod| pod.is_scheduled() && pod.is_active()) else { return };
-    let Some(node) = snap.find::<Node>("", &pod.spec.node_name) else { return };
-    if let Some(when) = leaves_at(&pod, &no_execute(&node), snap.now()) {
+    let Some(pod) = snap.get::<Pod>(key) else { return };
+    let Some(node) = pod.object().node_name().and_then(|name| snap.find::<Node>("", name)) else { return };
+
+    // The node first, so that the pods of healthy nodes are not parsed.
+    let taints = no_execute(&node);
+    if !taints.is_empty()
+        && pod.is_active()
+        && let Some(when) = leaves_at(&pod, &taints, snap.now())
+    {
         evict_at(snap, &pod, when, Cause::NodeTaint, plan);
     }
 }

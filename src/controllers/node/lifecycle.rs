@@ -10,7 +10,7 @@ use super::zones::{self, Eviction};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{self, Conditions, condition};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
-use skiff_object::kind::{LEASE, NODE, POD};
+use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE, POD};
 use skiff_object::pick::pick;
 use skiff_object::tree::json;
 use skiff_object::view::{Condition, Node};
@@ -30,7 +30,8 @@ const GRACE: Duration = Duration::from_secs(40);
 const GRACE_MAX: Duration = Duration::from_secs(20 * 60);
 /// Grace period for a node that never posted its status.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
-const LEASES: &str = "kube-node-lease";
+/// After a restart or a change of the leader, all agents connect anew. In a large cluster that outlasts [`GRACE`].
+const RECONNECT_PER_NODE: Duration = Duration::from_millis(25);
 /// Conditions that the kubelet reports.
 const REPORTED: &[&str] = &["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 /// Stable labels and their deprecated copies, which older clients still read.
@@ -40,13 +41,14 @@ const REPEATED_LABELS: &[(&str, &str)] =
 /// Renewals trigger no reconcile; they are checked when the node's timer fires.
 fn node_of_new_lease(_: &Snapshot, change: &Change) -> Vec<Key> {
     let appeared = change.before.is_none() != change.after.is_none();
-    let lease = change.latest().filter(|lease| appeared && lease.key().namespace() == LEASES);
+    let lease = change.latest().filter(|lease| appeared && lease.key().namespace() == NODE_LEASE_NAMESPACE);
     lease.map(|lease| NODE.key("", lease.key().name())).into_iter().collect()
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(node) = snap.get::<Node>(key) else { return };
     let (deadline, known) = deadline(snap, &node);
+    let deadline = reconnected_by(snap, plan.settings().started_at).map_or(deadline, |by| by.max(deadline));
     if snap.now() < deadline {
         plan.again_after(deadline.since(snap.now()) + Duration::from_millis(100));
     } else {
@@ -60,7 +62,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 
 /// When the node's grace period ends, and whether it ever sent a heartbeat.
 fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
-    let key = LEASE.key(LEASES, node.name());
+    let key = LEASE.key(NODE_LEASE_NAMESPACE, node.name());
     let lease = snap.renewed_at(&key);
     let lease_secs = || snap.object(&key).and_then(|lease| pick(&lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
     let grace = lease_secs().map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX);
@@ -73,6 +75,12 @@ fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
         }
         None => (node.meta().creation_timestamp.unwrap_or(snap.now()) + STARTUP_GRACE, false),
     }
+}
+
+/// `None` if the clock was set back since the start.
+fn reconnected_by(snap: &Snapshot, started_at: Option<Timestamp>) -> Option<Timestamp> {
+    let started_at = started_at.filter(|at| *at <= snap.now())?;
+    Some(started_at + RECONNECT_PER_NODE * zones::ready_nodes(snap) as u32)
 }
 
 fn mark_unknown(snap: &Snapshot, node: &ObjectView<Node>, known: bool, plan: &mut Plan) {
@@ -149,7 +157,8 @@ fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::check;
+    use crate::runtime::Settings;
+    use crate::testing::{NOW, check, snapshot};
     use expect_test::expect;
 
     const OTHER: &str = r#"node n2 status.conditions=[{"type":"Ready","status":"True"}]"#;
@@ -171,6 +180,22 @@ mod tests {
                 event node/n1 Normal NodeNotReady: Node n1 status is now: NodeNotReady
             "#]],
         );
+    }
+
+    #[test]
+    fn after_a_start_a_large_cluster_gets_time_to_reconnect() {
+        let is_marked = |nodes: usize, started_ago_secs: i64| {
+            let others: String = (0..nodes).map(|number| format!("node other-{number} ready\n")).collect();
+            let silent = "node n1 age=500 ready\n lease kube-node-lease/n1 spec.renewTime=2020-01-01T00:00:00.000000Z";
+            let started_at = Some(Timestamp::from_secs(NOW - started_ago_secs));
+            let mut plan = Plan::new(Settings { started_at, ..Settings::default() }.into(), None);
+            reconcile(&snapshot(&format!("{others}{silent}")), &NODE.key("", "n1"), &mut plan);
+            plan.to_string().contains("Ready=Unknown")
+        };
+        assert!(is_marked(3, 5));
+        assert!(!is_marked(400, 5));
+        assert!(is_marked(400, 11));
+        assert!(is_marked(400, -3_600), "the clock was set back");
     }
 
     #[test]

@@ -37,13 +37,13 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     if pod.is_deleting() && pod.meta().deletion_grace_period_seconds() == Some(0) {
         return; // only finalizers remain
     }
-    if !pod.is_scheduled() {
+    let Some(node_name) = pod.object().node_name() else {
         if pod.is_deleting() {
             delete_now(&pod, plan);
         }
         return;
-    }
-    if let Some(node) = snap.find::<Node>("", &pod.spec.node_name) {
+    };
+    if let Some(node) = snap.find::<Node>("", node_name) {
         if pod.is_deleting() && is_off(&node) {
             if !pod.is_terminal() {
                 let body = json!({"metadata": {"uid": pod.uid()}, "status": {"phase": "Failed"}});
@@ -54,7 +54,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         return;
     }
     // The cache may see the pod before its node: confirm with the API server that the node does not exist.
-    plan.steps.push(Step::EndIfAny(vec![(NODE.clone(), NODE.key("", &pod.spec.node_name), String::new())]));
+    plan.steps.push(Step::EndIfAny(vec![(NODE.clone(), NODE.key("", node_name), String::new())]));
     if !pod.is_terminal() {
         fail(snap, &pod, plan);
     }

@@ -18,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "pod-garbage-collector",
     component: "pod-garbage-collector",
     kind: None,
-    woken_by: &[Wake::By(&POD, if_terminated)],
+    woken_by: &[Wake::BySpecialPod(if_terminated)],
     reconcile,
 };
 

@@ -77,6 +77,10 @@ pub fn eviction(snap: &Snapshot, node: &ObjectView<Node>, rates: &EvictionRates)
     }
 }
 
+pub fn ready_nodes(snap: &Snapshot) -> usize {
+    snap.index(&HEALTH).count(READY)
+}
+
 /// The nodes whose eviction a change of another node can start or stop. In each zone only the first can be next.
 pub fn affected_nodes(snap: &Snapshot, change: &Change) -> Vec<Key> {
     if change.before.as_ref().map(health) == change.after.as_ref().map(health) {

@@ -16,7 +16,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "device-taint-eviction-controller",
     kind: None,
     woken_by: &[
-        Wake::By(&POD, if_it_has_devices),
+        Wake::BySpecialPod(if_it_has_devices),
         Wake::By(&RESOURCE_CLAIM, pods_of_claim),
         Wake::By(&RESOURCE_SLICE, pods_in_pool),
         Wake::By(&DEVICE_TAINT_RULE, pods_with_devices),

@@ -18,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "resource_claim",
     kind: None,
     woken_by: &[
-        Wake::By(&POD, if_it_has_claims),
+        Wake::BySpecialPod(if_it_has_claims),
         Wake::By(&RESOURCE_CLAIM, pods_of_claim),
         Wake::By(&RESOURCE_CLAIM, owner_of_claim),
         Wake::By(&RESOURCE_CLAIM_TEMPLATE, pods_of_new_template),

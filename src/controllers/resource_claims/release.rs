@@ -16,7 +16,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "resource-claim-controller",
     component: "resource_claim",
     kind: Some(&RESOURCE_CLAIM),
-    woken_by: &[Wake::By(&POD, claims_of_ended_pod)],
+    woken_by: &[Wake::BySpecialPod(claims_of_ended_pod)],
     reconcile,
 };
 

@@ -19,6 +19,7 @@ use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription, quarantine};
+use skiff_object::kind::POD;
 use skiff_object::{Key, Kind, Reason, User};
 
 /// Maximum concurrent reconciles per controller.
@@ -46,7 +47,7 @@ pub fn start(
 ) {
     crate::INDEXERS.iter().for_each(|indexer| cache.add_indexer(indexer));
 
-    let settings = Arc::new(settings);
+    let settings = Arc::new(Settings { started_at: Some(cache.now()), ..settings });
     for controller in controllers {
         let driver = Arc::new(Driver {
             controller,
@@ -103,6 +104,10 @@ fn due_at(now: Duration, delay: Duration) -> Duration {
         return exact;
     }
     Duration::new(exact.as_secs(), exact.subsec_nanos().next_multiple_of(TIMER_STEP.subsec_nanos()))
+}
+
+fn is_new_plain_pod(change: &Change) -> bool {
+    change.before.is_none() && change.after.as_ref().is_some_and(|pod| pod.is_plain_pod())
 }
 
 impl Driver {
@@ -164,6 +169,7 @@ impl Driver {
         }
         let others = self.controller.woken_by.iter().filter_map(|wake| match wake {
             Wake::OwnerOf(kind) | Wake::By(kind, _) => Some(*kind),
+            Wake::BySpecialPod(_) => Some(&POD),
             Wake::Any(_) => None,
         });
         self.cache.subscribe(&self.controller.kind.into_iter().chain(others).collect::<Vec<_>>())
@@ -187,8 +193,11 @@ impl Driver {
                 Wake::By(kind, find) if kind.is(resource) => {
                     find(snap, change).into_iter().for_each(|key| queue.add(key));
                 }
+                Wake::BySpecialPod(find) if POD.is(resource) && !is_new_plain_pod(change) => {
+                    find(snap, change).into_iter().for_each(|key| queue.add(key));
+                }
                 Wake::Any(find) => find(snap, change).into_iter().for_each(|key| queue.add(key)),
-                Wake::OwnerOf(_) | Wake::By(..) => (),
+                Wake::OwnerOf(_) | Wake::By(..) | Wake::BySpecialPod(_) => (),
             }
         }
     }
@@ -279,11 +288,32 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skiff_object::{Object, Revision};
 
     #[test]
     fn only_slow_keys_are_paced_and_by_at_most_a_second() {
         let periods = [1, 5, 400].map(|took| period_min(Duration::from_millis(took)).as_millis());
         assert_eq!(periods, [0, 50, 1_000]);
+    }
+
+    #[test]
+    fn only_a_new_plain_pod_is_passed_over() {
+        let pod = |json: &'static str| Object::new(POD.key("default", "web"), Revision(1), json.into());
+        let plain = r#"{"spec":{"volumes":[{"configMap":{}}],"containers":[{"ports":[{"containerPort":80}]}]}}"#;
+        assert!(is_new_plain_pod(&Change { before: None, after: Some(pod(plain)) }));
+        assert!(!is_new_plain_pod(&Change { before: Some(pod(plain)), after: Some(pod(plain)) }));
+
+        for special in [
+            r#"{"metadata":{"deletionTimestamp":"2027-01-15T08:00:00Z"}}"#,
+            r#"{"spec":{"volumes":[{"ephemeral":{}}]}}"#,
+            r#"{"spec":{"volumes":[{"persistentVolumeClaim":{}}]}}"#,
+            r#"{"spec":{"resourceClaims":[{"name":"gpu"}]}}"#,
+            r#"{"spec":{"initContainers":[{"ports":[{"hostPort":80}]}]}}"#,
+            r#"{"status":{"extendedResourceClaimStatus":{}}}"#,
+            r#"{"status":{"phase":"Failed"}}"#,
+        ] {
+            assert!(!is_new_plain_pod(&Change { before: None, after: Some(pod(special)) }), "{special}");
+        }
     }
 
     #[test]

@@ -40,6 +40,9 @@ pub enum Wake {
     OwnerOf(&'static Kind),
     /// A change of an object of this kind wakes the keys that the function finds.
     By(&'static Kind, fn(&Snapshot, &Change) -> Vec<Key>),
+    /// Like [`Wake::By`] for pods, except when a [plain](skiff_object::Object::is_plain_pod) one appears, as all do at
+    /// the start.
+    BySpecialPod(fn(&Snapshot, &Change) -> Vec<Key>),
     /// Like [`Wake::By`], for changes to any kind.
     Any(fn(&Snapshot, &Change) -> Vec<Key>),
 }
@@ -60,6 +63,8 @@ pub struct Settings {
     pub eviction_rates: super::node::zones::EvictionRates,
     /// `None` keeps all terminated pods.
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
+    /// Set by [`start`].
+    pub started_at: Option<Timestamp>,
 }
 
 /// Signs certificate requests and tokens.

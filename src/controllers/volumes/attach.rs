@@ -13,7 +13,7 @@ use crate::runtime::{Controller, Plan, Wake};
 use skiff_client::volumes::attachment::AttachableId;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
-use skiff_object::kind::{CSI_DRIVER, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT};
+use skiff_object::kind::{CSI_DRIVER, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, VOLUME_ATTACHMENT};
 use skiff_object::tree::json;
 use skiff_object::view::{CsiDriver, Node, PersistentVolume, PersistentVolumeClaim, Pod, VolumeAttachment};
 use skiff_object::{Key, Revision, TreePath};
@@ -23,7 +23,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "attachdetach-controller",
     kind: None,
     woken_by: &[
-        Wake::By(&POD, disks_of_pod),
+        Wake::BySpecialPod(disks_of_pod),
         Wake::By(&PERSISTENT_VOLUME_CLAIM, disk_of_claim),
         Wake::By(&PERSISTENT_VOLUME, disk_of_volume),
         Wake::By(&VOLUME_ATTACHMENT, disk_of_attachment),

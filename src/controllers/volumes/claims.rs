@@ -9,7 +9,7 @@ use crate::runtime::{Controller, Plan, Wake};
 use skiff_client::volumes::matching::{self, mismatch};
 use skiff_client::volumes::{BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, Volume};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
-use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS};
+use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
 use skiff_object::tree::json;
 use skiff_object::view::{PersistentVolume, StorageClass};
 use skiff_object::{Key, TreePath};
@@ -21,7 +21,7 @@ pub static CONTROLLER: Controller = Controller {
     woken_by: &[
         Wake::By(&PERSISTENT_VOLUME, claims_of_volume),
         Wake::By(&STORAGE_CLASS, open_claims_of_class),
-        Wake::By(&POD, deleted_claims_of_pod),
+        Wake::BySpecialPod(deleted_claims_of_pod),
     ],
     reconcile,
 };
