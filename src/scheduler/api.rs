@@ -11,7 +11,7 @@ use super::extender::Extenders;
 use super::info::PodRef;
 use super::metrics;
 use super::prebind::{Binding, Placed};
-use super::preempt::Preemption;
+use super::preempt::{NoPreemption, Preemption};
 use skiff_base::rand::RandRef;
 use skiff_client::volumes::SELECTED_NODE;
 use skiff_client::{Cache, Client, DeleteOptions, EventRecorder, ObjectEvent};
@@ -52,9 +52,8 @@ impl Context {
     }
 
     pub async fn bind(&self, pod: PodRef, node: String, started: Duration, first_attempt: Duration) -> Done {
-        let (namespace, name) = (pod.pod.namespace(), pod.pod.name());
         let bound = match self.extenders.binder(&pod) {
-            Some(extender) => extender.bind(&pod, &node).await.map_err(Some),
+            Some(extender) => extender.bind(&pod, &node).await.map_err(|error| Some(error.to_string())),
             None => self.post_binding(&pod, &node).await,
         };
         let now = self.cache.elapsed();
@@ -62,7 +61,7 @@ impl Context {
         match bound {
             Ok(()) => {
                 metrics::POD_SECONDS.with(&[]).observe(now - first_attempt);
-                let message = format!("Successfully assigned {namespace}/{name} to {node}");
+                let message = format!("Successfully assigned {}/{} to {node}", pod.pod.namespace(), pod.pod.name());
                 self.record_event(&pod, ObjectEvent::normal(reference(&pod), "Scheduled", message), "Binding");
                 Done::Bound(pod)
             }
@@ -126,11 +125,12 @@ impl Context {
         &self,
         pod: PodRef,
         diagnosis: Diagnosis,
-        preemption: Option<Result<Preemption, String>>,
+        preemption: Option<Result<Preemption, NoPreemption>>,
     ) -> Done {
-        let why = preemption.as_ref().and_then(|found| found.as_ref().err()).map(String::as_str);
+        let why = preemption.as_ref().and_then(|found| found.as_ref().err()).map(NoPreemption::to_string);
         let found = preemption.as_ref().and_then(|found| found.as_ref().ok());
-        self.report(&pod, "Unschedulable", &diagnosis.message(why), found.map(|found| found.node.as_str())).await;
+        let message = diagnosis.message(why.as_deref());
+        self.report(&pod, "Unschedulable", &message, found.map(|found| found.node.as_str())).await;
         if let Some(Preemption { node, victims, .. }) = found {
             for victim in victims.iter().filter(|victim| !victim.pod.is_deleting()) {
                 if let Err(status) = self.preempt_victim(victim, &pod, node).await {

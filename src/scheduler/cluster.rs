@@ -216,7 +216,8 @@ impl Cluster {
             let labels = service.spec.selector.clone().filter(|labels| !labels.is_empty())?;
             Some((service.key().clone(), PodSelector::within(service.namespace(), Some(LabelSelector::of(labels)))))
         };
-        let (before, after) = (read(before), read(after));
+        let before = read(before);
+        let after = read(after);
         if before == after {
             return Vec::new();
         }

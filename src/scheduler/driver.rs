@@ -16,12 +16,12 @@ use super::api::{Context, Done};
 use super::cluster::Cluster;
 use super::config::{Config, Profile};
 use super::cycle::{self, Decision, Diagnosis};
-use super::extender::Extenders;
+use super::extender::{ExtenderError, Extenders};
 use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
 use super::prebind::{Placed, Progress, WaitingPods};
-use super::preempt::{self, Preemption};
+use super::preempt::{self, NoPreemption, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
@@ -159,7 +159,7 @@ struct Attempt {
     pod: PodRef,
     started: Duration,
     decision: Decision,
-    preemption: Option<Result<Preemption, String>>,
+    preemption: Option<Result<Preemption, NoPreemption>>,
 }
 
 impl State {
@@ -336,7 +336,7 @@ impl State {
                 let now = context.cache.elapsed();
                 metrics::attempt(&profile.name, "error", now - started);
                 self.queue.retry(pod.pod.key(), now);
-                Some(Box::pin(context.report_error(pod, why)))
+                Some(Box::pin(context.report_error(pod, why.to_string())))
             }
         }
     }
@@ -347,7 +347,7 @@ impl State {
         profile: &Profile,
         pod: &PodRef,
         started: Duration,
-    ) -> Result<Option<Attempt>, String> {
+    ) -> Result<Option<Attempt>, ExtenderError> {
         let enter = || quarantine::enter(COMPONENT, pod.pod.object());
         let Some(found) = enter().map(|_working| cycle::filter(&self.cluster, profile, pod, &mut self.cursor)) else {
             return Ok(None);
@@ -366,7 +366,8 @@ impl State {
             Some(Ok(candidates)) => {
                 let residents = |it: &Preemption| Some((it.node.clone(), self.cluster.node(&it.node)?.pods.clone()));
                 let residents = candidates.iter().filter_map(residents).collect();
-                Some(context.extenders.preempt(pod, candidates, residents).await.and_then(preempt::cheapest))
+                let reviewed = context.extenders.preempt(pod, candidates, residents).await;
+                Some(reviewed.map_err(NoPreemption::from).and_then(preempt::cheapest))
             }
             Some(Err(why)) => Some(Err(why)),
             None => None,
@@ -380,7 +381,7 @@ impl State {
         profile: &Profile,
         pod: &PodRef,
         decision: &Decision,
-    ) -> Option<Result<Vec<Preemption>, String>> {
+    ) -> Option<Result<Vec<Preemption>, NoPreemption>> {
         match decision {
             Decision::Refused(why) if profile.preempts => Some(preempt::candidates(&self.cluster, profile, pod, why)),
             _ => None,
@@ -438,7 +439,8 @@ impl State {
         match done {
             Done::Bound(pod) => self.queue.remove_pod(&pod),
             Done::NotBound(pod, error) => {
-                if let (true, Some(why)) = (self.retry(&pod, context.cache.elapsed()), error) {
+                let is_unbound = self.retry(&pod, context.cache.elapsed());
+                if is_unbound && let Some(why) = error {
                     return Some(Box::pin(context.report_error(pod, why)));
                 }
             }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -38,7 +39,28 @@ const PRIORITY_MAX: i64 = 10;
 type Nodes = Vec<(NodeId, ObjectView<Node>)>;
 /// The pods on each node, by its name.
 pub type Residents = HashMap<String, Vec<PodRef>>;
-type Failure = Box<dyn Error + Send + Sync>;
+type RequestError = Box<dyn Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+#[error("extender {url}: {}", text::abbreviate(&failure.to_string(), MESSAGE_BYTES_MAX))]
+pub struct ExtenderError {
+    url: String,
+    failure: Failure,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{verb}: {}", ErrorChain(&**error))]
+    Request { verb: String, error: RequestError },
+    #[error("{verb}: no response within {timeout:?}")]
+    Timeout { verb: String, timeout: Duration },
+    #[error("{verb}: {message}")]
+    Reported { verb: String, message: String },
+    #[error("it returned the node {0:?}, which was not offered")]
+    UnknownNode(String),
+    #[error("its victim {uid:?} is on no candidate node {node:?}")]
+    UnknownVictim { uid: String, node: String },
+}
 
 pub struct Extenders(Vec<Extender>);
 
@@ -67,7 +89,7 @@ impl Extenders {
     }
 
     /// Filters and scores the nodes that have passed the plugins.
-    pub async fn review(&self, pod: &PodRef, mut nodes: Nodes) -> Result<Feasible, String> {
+    pub async fn review(&self, pod: &PodRef, mut nodes: Nodes) -> Result<Feasible, ExtenderError> {
         let mut refused = HashMap::new();
         for extender in self.with(pod, |config| &config.filter_verb) {
             if nodes.is_empty() {
@@ -84,7 +106,7 @@ impl Extenders {
         let calls: Vec<_> =
             scorers.iter().map(|it| it.call(&it.config.prioritize_verb, it.arguments(pod, &nodes))).collect();
         for (extender, response) in scorers.iter().zip(join_all(calls).await) {
-            let Ok(response) = response.inspect_err(|why| tracing::info!(why, "scoring without an extender")) else {
+            let Ok(response) = response.inspect_err(|why| tracing::info!(%why, "scoring without an extender")) else {
                 continue;
             };
             let weight = extender.config.weight * (SCORE_MAX / PRIORITY_MAX);
@@ -103,7 +125,7 @@ impl Extenders {
         pod: &PodRef,
         mut candidates: Vec<Preemption>,
         residents: Residents,
-    ) -> Result<Vec<Preemption>, String> {
+    ) -> Result<Vec<Preemption>, ExtenderError> {
         for extender in self.with(pod, |config| &config.preempt_verb) {
             if candidates.is_empty() {
                 break;
@@ -121,7 +143,7 @@ impl Extenders {
 }
 
 impl Extender {
-    pub async fn bind(&self, pod: &PodRef, node: &str) -> Result<(), String> {
+    pub async fn bind(&self, pod: &PodRef, node: &str) -> Result<(), ExtenderError> {
         let binding =
             json!({"PodName": pod.pod.name(), "PodNamespace": pod.pod.namespace(), "PodUID": pod.uid(), "Node": node});
         self.call(&self.config.bind_verb, binding.to_string()).await.map(drop)
@@ -135,10 +157,10 @@ impl Extender {
     }
 
     /// `None` for the failure of an ignorable extender.
-    fn tolerate<T>(&self, result: Result<T, String>) -> Result<Option<T>, String> {
+    fn tolerate<T>(&self, result: Result<T, ExtenderError>) -> Result<Option<T>, ExtenderError> {
         match result {
             Err(why) if self.config.is_ignorable => {
-                tracing::info!(why, "skipping an ignorable extender");
+                tracing::info!(%why, "skipping an ignorable extender");
                 Ok(None)
             }
             result => result.map(Some),
@@ -156,7 +178,7 @@ impl Extender {
     }
 
     /// Returns the nodes that the extender does not keep.
-    async fn filter(&self, pod: &PodRef, nodes: &Nodes) -> Result<Vec<(NodeId, FilterFailure)>, String> {
+    async fn filter(&self, pod: &PodRef, nodes: &Nodes) -> Result<Vec<(NodeId, FilterFailure)>, ExtenderError> {
         let response = self.call(&self.config.filter_verb, self.arguments(pod, nodes)).await?;
         let kept: Vec<&str> = match field(&response, "nodeNames").as_array() {
             Some(names) if self.config.is_node_cache_capable => names.iter().map(string).collect(),
@@ -168,7 +190,7 @@ impl Extender {
 
         let mut removed: HashMap<&str, NodeId> = nodes.iter().map(|(id, node)| (node.name(), *id)).collect();
         if let Some(unknown) = kept.iter().find(|name| !removed.contains_key(**name)) {
-            return Err(self.failure(&format!("it returned the node {unknown:?}, which was not offered")));
+            return Err(self.error(Failure::UnknownNode(unknown.to_string())));
         }
         for name in kept {
             removed.remove(name);
@@ -189,7 +211,7 @@ impl Extender {
         pod: &PodRef,
         candidates: &[Preemption],
         residents: &Residents,
-    ) -> Result<Vec<Preemption>, String> {
+    ) -> Result<Vec<Preemption>, ExtenderError> {
         let by_uid = self.config.is_node_cache_capable;
         let victim = |it: &PodRef| if by_uid { json!({"UID": it.uid()}).to_string() } else { json_of(it.pod.object()) };
         let entry = |it: &Preemption| {
@@ -207,7 +229,7 @@ impl Extender {
                 let uid = string(field(victim, "uid"));
                 let found = residents.get(node).and_then(|pods| pods.iter().find(|pod| pod.uid() == uid));
                 let found = found.map(|pod| pod.with_shape(pod.shape.clone()));
-                found.ok_or_else(|| self.failure(&format!("its victim {uid:?} is on no candidate node {node:?}")))
+                found.ok_or_else(|| self.error(Failure::UnknownVictim { uid: uid.into(), node: node.clone() }))
             };
             let victims = items(field(entry, "pods")).iter().map(find).collect::<Result<Vec<_>, _>>()?;
             let broken_budgets = field(entry, "numPDBViolations").as_u64().unwrap_or(0) as usize;
@@ -219,23 +241,24 @@ impl Extender {
     }
 
     /// Also fails if the response has an `Error`.
-    async fn call(&self, verb: &str, body: String) -> Result<Value, String> {
-        let response = match tokio::time::timeout(self.config.timeout, self.post(verb, body.into())).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(self.failure(&format!("{verb}: {}", ErrorChain(&*error)))),
-            Err(_) => return Err(self.failure(&format!("{verb}: no response within {:?}", self.config.timeout))),
+    async fn call(&self, verb: &str, body: String) -> Result<Value, ExtenderError> {
+        let timeout = self.config.timeout;
+        let failure = match tokio::time::timeout(timeout, self.post(verb, body.into())).await {
+            Ok(Ok(response)) => match string(field(&response, "error")) {
+                "" => return Ok(response),
+                message => Failure::Reported { verb: verb.into(), message: message.into() },
+            },
+            Ok(Err(error)) => Failure::Request { verb: verb.into(), error },
+            Err(_) => Failure::Timeout { verb: verb.into(), timeout },
         };
-        match string(field(&response, "error")) {
-            "" => Ok(response),
-            why => Err(self.failure(&format!("{verb}: {why}"))),
-        }
+        Err(self.error(failure))
     }
 
-    fn failure(&self, why: &str) -> String {
-        format!("extender {}: {}", self.config.url, text::abbreviate(why, MESSAGE_BYTES_MAX))
+    fn error(&self, failure: Failure) -> ExtenderError {
+        ExtenderError { url: self.config.url.to_string(), failure }
     }
 
-    async fn post(&self, verb: &str, body: Bytes) -> Result<Value, Failure> {
+    async fn post(&self, verb: &str, body: Bytes) -> Result<Value, RequestError> {
         let url = &self.config.url;
         let (sender, response) = loop {
             let request = Request::post(format!("{}/{verb}", url.path().trim_end_matches('/')))
@@ -273,7 +296,7 @@ impl Extender {
         Ok(serde_json::from_slice(&bytes.to_bytes())?)
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Failure> {
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
         let ExtenderConfig { url, tls, .. } = &self.config;
         let host = url.host().unwrap_or("").trim_matches(['[', ']']);
         let stream = resolver::connect(host, url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 })).await?;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::cluster::Cluster;
 use super::config::Profile;
 use super::cycle::{Diagnosis, fits, histogram};
+use super::extender::ExtenderError;
 use super::framework::{CycleState, FilterFailure};
 use super::info::{NodeInfo, PodRef};
 use skiff_object::view::{Pod, PodDisruptionBudget};
@@ -23,22 +24,37 @@ pub struct Preemption {
     pub broken_budgets: usize,
 }
 
-/// Finds the nodes on which preemption makes room, or fails with upstream's message.
+/// Why no pod is preempted, in upstream's words.
+#[derive(Debug, thiserror::Error)]
+pub enum NoPreemption {
+    #[error("not eligible due to preemptionPolicy=Never.")]
+    Policy,
+    #[error("not eligible due to a terminating pod on the nominated node.")]
+    VictimsTerminating,
+    #[error("0/{total} nodes are available: {histogram}.")]
+    NoRoom { total: usize, histogram: String },
+    #[error("no candidate node for preemption.")]
+    NoCandidateLeft,
+    #[error(transparent)]
+    Extender(#[from] ExtenderError),
+}
+
+/// Finds the nodes on which preemption makes room.
 pub fn candidates(
     cluster: &Cluster,
     profile: &Profile,
     pod: &PodRef,
     diagnosis: &Diagnosis,
-) -> Result<Vec<Preemption>, String> {
+) -> Result<Vec<Preemption>, NoPreemption> {
     let total = diagnosis.total;
     let Ok(attempt) = CycleState::new(pod, cluster, profile) else {
-        return Err(format!("0/{total} nodes are available: {total} {NOT_HELPFUL}."));
+        return Err(NoPreemption::NoRoom { total, histogram: format!("{total} {NOT_HELPFUL}") });
     };
     if pod.pod.spec.preemption_policy.as_deref() == Some("Never") {
-        return Err("not eligible due to preemptionPolicy=Never.".into());
+        return Err(NoPreemption::Policy);
     }
     if waits_for_victims(&attempt, diagnosis) {
-        return Err("not eligible due to a terminating pod on the nominated node.".into());
+        return Err(NoPreemption::VictimsTerminating);
     }
 
     let resolvable = diagnosis.nodes.iter().filter(|(_, failure)| failure.resolvable && diagnosis.general.is_none());
@@ -60,15 +76,15 @@ pub fn candidates(
         }
     }
     if found.is_empty() {
-        let why = histogram(reasons.iter(), (NOT_HELPFUL, total - resolvable.len()));
-        return Err(format!("0/{total} nodes are available: {why}."));
+        let histogram = histogram(reasons.iter(), (NOT_HELPFUL, total - resolvable.len()));
+        return Err(NoPreemption::NoRoom { total, histogram });
     }
     Ok(found)
 }
 
 /// Fails only if extenders have removed all candidates.
-pub fn cheapest(candidates: Vec<Preemption>) -> Result<Preemption, String> {
-    candidates.into_iter().min_by_key(Preemption::cost).ok_or_else(|| "no candidate node for preemption.".into())
+pub fn cheapest(candidates: Vec<Preemption>) -> Result<Preemption, NoPreemption> {
+    candidates.into_iter().min_by_key(Preemption::cost).ok_or(NoPreemption::NoCandidateLeft)
 }
 
 /// Whether victims on the pod's nominated node are still terminating.

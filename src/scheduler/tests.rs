@@ -44,7 +44,7 @@ pub fn placements_with(profile: &Profile, situation: &str) -> String {
             }
             Decision::Refused(diagnosis) => {
                 let found = preempt::candidates(&cluster, profile, &info, &diagnosis).and_then(preempt::cheapest);
-                let message = diagnosis.message(found.as_ref().err().map(String::as_str));
+                let message = diagnosis.message(found.as_ref().err().map(ToString::to_string).as_deref());
                 output.push_str(&format!("{}: {message}\n", info.pod.name()));
                 if let Some(claim) = &diagnosis.to_deallocate {
                     output.push_str(&format!("  deallocates {}\n", claim.name()));

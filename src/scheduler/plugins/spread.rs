@@ -165,7 +165,8 @@ fn normalize(totals: &[Option<f64>]) -> Vec<i64> {
 
 /// The default selector for the pod's siblings.
 fn siblings(pod: &PodRef, cluster: &Cluster) -> Option<LabelSelector> {
-    let (pod, snap) = (&pod.pod, &cluster.snap);
+    let pod = &pod.pod;
+    let snap = &cluster.snap;
     let mut selector = LabelSelector::default();
     for (_, service) in cluster.services.candidates(pod).filter(|(_, service)| service.matches(pod, snap)) {
         selector.match_labels.extend(service.labels.iter().flat_map(|labels| &labels.match_labels));
