@@ -11,7 +11,7 @@ use super::extender::Extenders;
 use super::info::PodRef;
 use super::metrics;
 use super::prebind::{Binding, Placed};
-use super::preempt::{NoPreemption, Preemption};
+use super::preempt::{NoPreemption, Nomination, Preemption};
 use skiff_base::rand::RandRef;
 use skiff_client::volumes::SELECTED_NODE;
 use skiff_client::{Cache, Client, DeleteOptions, EventRecorder, ObjectEvent};
@@ -87,7 +87,7 @@ impl Context {
 
     /// Reports an attempt that failed for another reason than the state of the cluster.
     pub async fn report_error(&self, pod: PodRef, message: String) -> Done {
-        self.report(&pod, "SchedulerError", &message, None).await;
+        self.report(&pod, "SchedulerError", &message, Nomination::Keep).await;
         Done::Reported(None)
     }
 
@@ -95,9 +95,9 @@ impl Context {
         self.record_event(pod, ObjectEvent::warning(reference(pod), "FailedScheduling", message), "Scheduling");
     }
 
-    async fn report(&self, pod: &PodRef, reason: &str, message: &str, node: Option<&str>) {
+    async fn report(&self, pod: &PodRef, reason: &str, message: &str, nomination: Nomination<'_>) {
         self.warn(pod, message);
-        if let Err(status) = self.set_condition(pod, reason, message, node).await {
+        if let Err(status) = self.set_condition(pod, reason, message, nomination).await {
             tracing::debug!(pod = %pod.pod.key(), %status, "cannot update the status of an unschedulable pod");
         }
     }
@@ -130,7 +130,7 @@ impl Context {
         let why = preemption.as_ref().and_then(|found| found.as_ref().err()).map(NoPreemption::to_string);
         let found = preemption.as_ref().and_then(|found| found.as_ref().ok());
         let message = diagnosis.message(why.as_deref());
-        self.report(&pod, "Unschedulable", &message, found.map(|found| found.node.as_str())).await;
+        self.report(&pod, "Unschedulable", &message, Nomination::after(preemption.as_ref())).await;
         if let Some(Preemption { node, victims, .. }) = found {
             for victim in victims.iter().filter(|victim| !victim.pod.is_deleting()) {
                 if let Err(status) = self.preempt_victim(victim, &pod, node).await {
@@ -146,7 +146,13 @@ impl Context {
         Done::Reported(diagnosis.to_deallocate.map(|claim| claim.key().clone()))
     }
 
-    async fn set_condition(&self, pod: &PodRef, reason: &str, message: &str, node: Option<&str>) -> Result<(), Status> {
+    async fn set_condition(
+        &self,
+        pod: &PodRef,
+        reason: &str,
+        message: &str,
+        nomination: Nomination<'_>,
+    ) -> Result<(), Status> {
         // An extender may have bound the pod and failed afterwards.
         if self.cache.snapshot().get::<Pod>(pod.pod.key()).is_some_and(|seen| seen.is_scheduled()) {
             return Ok(());
@@ -162,6 +168,11 @@ impl Context {
         if old.is_none_or(|old| old.status != "False") {
             condition.set("lastTransitionTime", self.cache.now());
         }
+        let node = match nomination {
+            Nomination::Keep => None,
+            Nomination::Set(node) => Some(node),
+            Nomination::Clear => Some(""),
+        };
         let nominated = &pod.pod.status.nominated_node_name;
         let is_same = old.is_some_and(|old| old.status == "False" && old.reason == reason && old.message == message);
         if is_same && node.is_none_or(|node| node == nominated) {

@@ -21,7 +21,7 @@ use super::framework::ClusterEvent;
 use super::info::{PodInfo, PodRef};
 use super::metrics;
 use super::prebind::{Placed, Progress, WaitingPods};
-use super::preempt::{self, NoPreemption, Preemption};
+use super::preempt::{self, NoPreemption, Nomination, Preemption};
 use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
@@ -295,6 +295,7 @@ impl State {
         if self.cluster.is_placed(pod.uid()) {
             return; // its binding is in flight
         }
+        let was_nominated = before.as_ref().is_some_and(|before| !before.status.nominated_node_name.is_empty());
         let changed = before.is_some_and(|before| {
             before.meta().generation != pod.meta().generation
                 || before.meta().labels != pod.meta().labels
@@ -304,8 +305,11 @@ impl State {
         // Only pods that wait can be skipped. Those on nodes take room, whatever they have crashed.
         let Some(_working) = quarantine::enter(COMPONENT, pod.object()) else { return self.queue.remove(key) };
         let info = PodInfo::new(pod);
-        let nominated = &info.pod.status.nominated_node_name;
-        if !nominated.is_empty() && self.cluster.nominate(info.clone(), nominated) {
+        let frees_room = match info.pod.status.nominated_node_name.as_str() {
+            "" => was_nominated && self.cluster.denominate(info.uid()).is_some(),
+            node => self.cluster.nominate(info.clone(), node),
+        };
+        if frees_room {
             self.queue.on_event(ClusterEvent::PodGone, now);
         }
         self.queue.set(info, changed, now);
@@ -396,7 +400,7 @@ impl State {
             Decision::Place { node, bindings, reservations } => (node, bindings, reservations),
             Decision::Refused(diagnosis) => {
                 metrics::attempt(&profile.name, "unschedulable", now - started);
-                self.park(&pod, &diagnosis, preemption.as_ref().and_then(|found| found.as_ref().ok()), now);
+                self.park(&pod, &diagnosis, Nomination::after(preemption.as_ref()), now);
                 return Box::pin(context.refuse(pod, diagnosis, preemption));
             }
         };
@@ -424,8 +428,13 @@ impl State {
         })
     }
 
-    fn park(&mut self, pod: &PodRef, diagnosis: &Diagnosis, preemption: Option<&Preemption>, now: Duration) {
-        if preemption.is_some_and(|found| self.cluster.nominate(pod.clone(), &found.node)) {
+    fn park(&mut self, pod: &PodRef, diagnosis: &Diagnosis, nomination: Nomination<'_>, now: Duration) {
+        let frees_room = match nomination {
+            Nomination::Keep => false,
+            Nomination::Set(node) => self.cluster.nominate(pod.clone(), node),
+            Nomination::Clear => self.cluster.denominate(pod.uid()).is_some(),
+        };
+        if frees_room {
             self.queue.on_event(ClusterEvent::PodGone, now);
         }
         self.queue.park(pod.pod.key(), diagnosis.plugins(), now);

@@ -39,6 +39,26 @@ pub enum NoPreemption {
     Extender(#[from] ExtenderError),
 }
 
+/// What a failed attempt does to the pod's nominated node, on which it keeps room from pods of up to its priority.
+#[derive(Clone, Copy)]
+pub enum Nomination<'a> {
+    Keep,
+    Set(&'a str),
+    /// The room is gone. Pods that kept their nominations would block each other for ever.
+    Clear,
+}
+
+impl<'a> Nomination<'a> {
+    /// `preemption` is `None` if the profile has none.
+    pub fn after(preemption: Option<&'a Result<Preemption, NoPreemption>>) -> Self {
+        match preemption {
+            Some(Ok(found)) => Self::Set(&found.node),
+            Some(Err(NoPreemption::NoRoom { .. })) => Self::Clear,
+            Some(Err(_)) | None => Self::Keep,
+        }
+    }
+}
+
 /// Finds the nodes on which preemption makes room.
 pub fn candidates(
     cluster: &Cluster,

@@ -1,10 +1,10 @@
-//! A server with a KubeSchedulerConfiguration: a second profile, and an HTTPS extender with all four verbs.
+//! The scheduler of a real server: a second profile, an HTTPS extender with all four verbs, and nominations.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, from_value, json};
 
 use crate::loopback::{Loopback, serve};
@@ -110,4 +110,42 @@ async fn an_extender_filters_scores_binds_and_chooses_victims() {
         .unwrap();
     let error = server.fails();
     assert!(error.contains("scheduler.yaml") && error.contains("line 3: profile: unknown field"), "{error}");
+}
+
+#[tokio::test]
+async fn pods_whose_nominated_room_was_taken_do_not_block_each_other() {
+    let server = Server::start_with(&["--disable-controller-manager"]).await;
+    let client = server.admin().await;
+    let post = PostParams::default();
+    let nodes: Api<Node> = Api::all(client.clone());
+    let node = json!({"metadata": {"name": "n1"}, "status": {"allocatable": {"pods": "2"}}});
+    nodes.create(&post, &from_value(node).unwrap()).await.unwrap();
+    nodes.patch("n1", &PatchParams::default(), &Patch::Merge(json!({"spec": {"taints": null}}))).await.unwrap();
+    let accounts: Api<ServiceAccount> = Api::default_namespaced(client.clone());
+    accounts.create(&post, &from_value(json!({"metadata": {"name": "default"}})).unwrap()).await.unwrap();
+
+    let pods: Api<Pod> = Api::default_namespaced(client);
+    let create = async |name: &str, mut spec: Value| {
+        spec["containers"] = json!([{"name": "c", "image": "i"}]);
+        pods.create(&post, &from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()).await.unwrap();
+    };
+    let read = async |name: &str| serde_json::to_value(pods.get(name).await.unwrap()).unwrap();
+    for name in ["victim-1", "victim-2"] {
+        create(name, json!({"nodeName": "n1"})).await;
+    }
+    for name in ["first", "second"] {
+        create(name, json!({"priorityClassName": "system-cluster-critical"})).await;
+        until("the nomination", async || read(name).await["status"]["nominatedNodeName"] == "n1").await;
+    }
+
+    create("intruder", json!({"nodeName": "n1", "priorityClassName": "system-node-critical"})).await;
+    for name in ["victim-1", "victim-2"] {
+        pods.delete(name, &DeleteParams::default().grace_period(0)).await.unwrap();
+    }
+    until("one pod to be bound, and the other to lose its nomination", async || {
+        let both = [read("first").await, read("second").await];
+        both.iter().filter(|pod| pod["spec"]["nodeName"] == "n1").count() == 1
+            && both.iter().all(|pod| pod["status"]["nominatedNodeName"].is_null())
+    })
+    .await;
 }
