@@ -15,8 +15,9 @@ The other phases share one cluster of hollow nodes for each size, largest first,
   latency   pod starts, and a list of all pods
   rolling   a rolling update of the Deployments that have a Service, ten at most
   policies  a NetworkPolicy for each of those Deployments; hollow nodes do not watch its pods
-  restart   the server is killed, and all nodes reconnect at once
+  overload  one user keeps 4,000 lists of pods in flight
   failure   a tenth of the nodes fall silent
+  restart   the server is killed, and all nodes reconnect at once
 
 Meanwhile an administrator writes and reads an object ten times a second. KBENCH and HOLLOW name the load generators; by
 default they are built.
@@ -46,7 +47,7 @@ from agents import remove_cgroups
 from compare import ROOT, find_kbench
 from planes import ADDRESS, PORT, Agent, Failure, Hollow, Plane, Process, Skiff, Upstream, run, until
 
-CLUSTER_PHASES = ["services", "agent", "idle", "latency", "rolling", "policies", "restart", "failure"]
+CLUSTER_PHASES = ["services", "agent", "idle", "latency", "rolling", "policies", "overload", "failure", "restart"]
 PHASES = ["rates", "servers", "leases", *CLUSTER_PHASES]
 PODS_PER_NODE = 30
 # As in upstream's scalability tests, a namespace has 3,000 pods.
@@ -55,8 +56,11 @@ DEPLOYMENTS_PER_SERVICE = 50
 ROLLED_MAX = 10
 COMPARED_NODES_MAX = 1000
 POD_STARTS = 50
-# Longer than the node monitor's grace period.
+FLOOD_CONNECTIONS = 20
+FLOOD_SECS = 20
+# Longer than the node monitor's grace period, which after a restart grows with the cluster.
 GRACE_SECS = 60
+GRACE_SECS_PER_NODE = 0.025
 PROBED = "/api/v1/namespaces/default/configmaps/probe"
 
 SomePlane = TypeVar("SomePlane", bound=Plane)
@@ -138,7 +142,7 @@ def measure_rates(bench: Bench, name: str, nodes: int) -> None:
 
         fakes = Process(kbench_command(plane, f"fake-nodes --count {nodes} --heartbeat"), plane.folder / "fakes.log", pipes=True)
         stack.callback(fakes.kill)
-        fakes.read_line(bench.limit(90))
+        fakes.read_line(bench.limit())
         plane.settle(bench.limit(10))
         bench.report(column, "pods scheduled per second", bench.kbench(plane, f"schedule --pods {pods}")["bound_per_s"])
 
@@ -218,6 +222,7 @@ class Cluster:
         self.real: Agent | None = None
         self.restarted_at: float | None = None
         self.failed_from = nodes
+        self.empty_mib = plane.memory_mib()
         self.wrongly_marked: set[int] = set()
 
     def measure(self) -> None:
@@ -336,6 +341,7 @@ class Cluster:
         if stored:
             self.report("objects, MiB", float(stored[1]) / 2**20)
             self.report("RSS against the objects' bytes", memory * 2**20 / float(stored[1]))
+            self.report("the same without that of the empty cluster", (memory - self.empty_mib) * 2**20 / float(stored[1]))
 
         def is_running(name: str) -> bool:
             return bool(api.call("GET", f"{pods}/{name}")["status"]["phase"] == "Running")
@@ -377,6 +383,24 @@ class Cluster:
         if self.real:
             self.report("with NetworkPolicies: agent's RSS, MiB", self.real.memory_mib())
 
+    def overload(self) -> None:
+        role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view"}
+        binding = {"metadata": {"name": "flood"}, "roleRef": role, "subjects": [{"kind": "User", "name": "flood"}]}
+        self.plane.api().call("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding)
+
+        memory = [self.plane.memory_mib()]
+        before = self.hollow.ask(f"flood {FLOOD_CONNECTIONS}")
+        try:
+            with self.observed("overload"):
+                for _ in range(FLOOD_SECS):
+                    time.sleep(1)
+                    memory.append(self.plane.memory_mib())
+        finally:
+            after = self.hollow.ask("flood 0")
+        self.report("overload: responses with 429", after["throttled"] - before["throttled"])
+        self.report("overload: additional RSS, MiB", max(memory) - memory[0])
+        self.plane.settle(self.bench.limit(30))
+
     def restart(self) -> None:
         self.report("peak RSS before the restart, MiB", self.plane.memory_mib("VmHWM"))
         began, before = time.monotonic(), self.hollow.ask()
@@ -412,7 +436,8 @@ class Cluster:
     def totals(self) -> None:
         # Nodes that came back too late are marked only when the grace period after the restart is over.
         self.unreachable()
-        while self.restarted_at and time.monotonic() < self.restarted_at + GRACE_SECS:
+        grace_secs = max(GRACE_SECS, GRACE_SECS_PER_NODE * self.nodes)
+        while self.restarted_at and time.monotonic() < self.restarted_at + grace_secs:
             time.sleep(2)
             self.unreachable()
 

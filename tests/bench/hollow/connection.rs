@@ -19,6 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::{Config, Fleet};
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The flow-control windows of an agent.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
@@ -80,7 +81,7 @@ impl Connection {
         let server = fleet.config.server;
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::from((source, 0)))?;
-        let stream = socket.connect(server).await?;
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(server)).await??;
         stream.set_nodelay(true)?;
 
         let stream = tls.connect(server.ip().into(), stream).await?;
@@ -94,11 +95,14 @@ impl Connection {
     pub async fn send(&self, method: Method, path: &str, body: &str) -> Result<Response> {
         let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         loop {
+            // Upstream's clients do not ask for compression inside a cluster.
+            let encoding = if path.contains("skiffSync") { "gzip" } else { "identity" };
             let request = Request::builder()
                 .method(method.clone())
                 .uri(format!("https://{}{path}", self.fleet.config.server))
                 .header("user-agent", "kubelet")
                 .header("content-type", content_type)
+                .header("accept-encoding", encoding)
                 .body(())?;
             let (response, mut upload) = self.requests.clone().ready().await?.send_request(request, body.is_empty())?;
             if !body.is_empty() {

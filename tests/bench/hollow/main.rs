@@ -4,11 +4,13 @@
 //! agent's watches, and reports that its pods run or have ended. It keeps no objects.
 //!
 //! The argument is a [`Config`] in JSON. Each line of stdin is a command, answered with the [`Counters`] in JSON:
-//! `watch` starts the watches, `fail N` silences the last N nodes, and any other line only reads.
+//! `watch` starts the watches, `fail N` silences the last N nodes, `flood N` overloads the server through N
+//! connections until the next `flood`, and any other line only reads.
 
 #![allow(clippy::disallowed_methods, reason = "a load generator is not supervised")]
 
 mod connection;
+mod flood;
 mod node;
 mod watch;
 
@@ -131,12 +133,17 @@ fn main() -> Result<()> {
         nodes.push(runtime.spawn(node.run(own, proxy.clone())));
     }
 
+    let flooder = authority.client(flood::USER, None)?;
+    let mut flood = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
         if line == "watch" {
             fleet.may_watch.send_replace(true);
         } else if let Some(count) = line.strip_prefix("fail ") {
             nodes.drain(nodes.len().saturating_sub(count.parse()?)..).for_each(|node| node.abort());
+        } else if let Some(count) = line.strip_prefix("flood ") {
+            let connections = (0..count.parse()?).map(|_| runtime.spawn(flood::run(fleet.clone(), flooder.clone())));
+            std::mem::replace(&mut flood, connections.collect()).into_iter().for_each(|connection| connection.abort());
         }
         println!("{}", serde_json::to_string(&fleet.counters)?);
     }

@@ -166,7 +166,10 @@ impl Node {
     pub async fn start_pod(self: Arc<Self>, connection: Connection, path: String) {
         let [high, low] = self.number.to_be_bytes();
         let host = self.pods_started.fetch_add(1, Ordering::Relaxed) % 250 + 2;
-        let (ip, host_ip, now) = (Ipv4Addr::new(10, 128 | high, low, host), self.address(), now(0));
+        let ip = Ipv4Addr::new(10, 128 | high, low, host);
+        let host_ip = self.address();
+        let now = now(0);
+
         let conditions = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"]
             .map(|kind| format!(r#"{{"type":"{kind}","status":"True","lastTransitionTime":"{now}"}}"#))
             .join(",");

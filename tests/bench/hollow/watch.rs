@@ -1,8 +1,9 @@
 //! A node's watches. Only events of its pods are parsed; of the others it keeps the last revision.
 
 use std::collections::HashSet;
+use std::io::Read;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
 use http::{Method, StatusCode};
@@ -27,13 +28,16 @@ const OF_AGENT: &[&str] = &[
 ];
 const OF_AGENT_PROXY: &[&str] = &["/apis/networking.k8s.io/v1/networkpolicies?", "/api/v1/namespaces?"];
 const ERROR: &[u8] = br#"{"type":"ERROR""#;
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+const HEAD_BYTES: u64 = 100;
 
 pub struct Watch {
     /// Ready for another parameter.
     path: String,
     is_of_pods: bool,
-    /// Outlives connections. Zero if a list has to come first.
+    /// These outlive connections.
     revision: AtomicU64,
+    can_resume: AtomicBool,
 }
 
 /// A pod, a delta of one, or a list of them.
@@ -94,7 +98,8 @@ impl Watch {
 
         let protocol = if watches == Watches::Agent { "skiffSync=1" } else { "allowWatchBookmarks=true" };
         let watch = |path: &str, is_of_pods| {
-            Arc::new(Self { path: format!("{path}{protocol}&"), is_of_pods, revision: AtomicU64::new(0) })
+            let path = format!("{path}{protocol}&");
+            Arc::new(Self { path, is_of_pods, revision: AtomicU64::new(0), can_resume: AtomicBool::new(false) })
         };
         let pods = (login == Login::Kubelet).then(|| watch(&own_pods, true));
         pods.into_iter().chain(others.iter().map(|path| watch(path, false))).collect()
@@ -113,9 +118,10 @@ impl Watch {
 
     async fn list_and_watch(&self, kubelet: &mut Kubelet) -> Result<()> {
         let fleet = kubelet.node.fleet.clone();
-        if self.revision.load(Ordering::Relaxed) == 0 {
+        if !self.can_resume.load(Ordering::Relaxed) {
             fleet.counters.lists.add(1);
             self.list(kubelet).await?;
+            self.can_resume.store(true, Ordering::Relaxed);
         }
 
         let from = self.revision.load(Ordering::Relaxed);
@@ -128,29 +134,29 @@ impl Watch {
             StatusCode::GONE => false,
             status => bail!("GET {path}: {status}"),
         };
-        if !can_resume {
-            self.revision.store(0, Ordering::Relaxed);
-        }
+        self.can_resume.store(can_resume, Ordering::Relaxed);
         Ok(())
     }
 
     async fn list(&self, kubelet: &mut Kubelet) -> Result<()> {
-        // Like an agent whose copy is current, except that it has no digest of it: the server sends all fingerprints.
+        // Without a digest, the server takes the copy for outdated: the most that a real agent's list can cost.
         let wanted = match kubelet.node.fleet.config.watches {
             _ if self.is_of_pods => "resourceVersion=0".to_owned(),
-            Watches::Agent => format!("skiffSince={}", u64::MAX),
+            Watches::Agent => format!("skiffSince={}", self.revision.load(Ordering::Relaxed)),
             Watches::Pods | Watches::Upstream => "limit=1".to_owned(),
         };
         let path = format!("{}{wanted}", self.path);
         let bytes = kubelet.connection.call(Method::GET, &path, "").await?.context(path)?;
 
         let revision = if self.is_of_pods {
-            let list: Object = serde_json::from_slice(&bytes)?;
+            let json = plain(bytes, u64::MAX)?;
+            let list: Object = serde_json::from_slice(&json)?;
             list.items.iter().for_each(|pod| kubelet.found(pod));
             list.metadata.resource_version.parse()?
         } else {
             // The list's metadata precedes its items.
-            (0..bytes.len()).find_map(|at| revision_at(&bytes[at..])).context("a list without a revision")?
+            let head = plain(bytes, HEAD_BYTES)?;
+            (0..head.len()).find_map(|at| revision_at(&head[at..])).context("a list without a revision")?
         };
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
@@ -227,6 +233,16 @@ impl Kubelet {
             self.writes.spawn(self.node.clone().end_pod(self.connection.clone(), path));
         }
     }
+}
+
+/// Decompresses at most `len_max` bytes of a body that may be gzip.
+fn plain(body: Vec<u8>, len_max: u64) -> Result<Vec<u8>> {
+    if !body.starts_with(GZIP_MAGIC) {
+        return Ok(body);
+    }
+    let mut json = Vec::new();
+    flate2::read::MultiGzDecoder::new(&body[..]).take(len_max).read_to_end(&mut json)?;
+    Ok(json)
 }
 
 fn pod_path(namespace: &str, name: &str) -> String {
