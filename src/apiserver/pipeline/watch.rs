@@ -41,6 +41,8 @@ struct Start {
 struct WatchStream {
     watch: Changes,
     selection: Selection,
+    /// The client has seen everything up to this revision. A server that lags may not have reached it yet.
+    from: Revision,
     ready: VecDeque<Event>,
     /// When the next bookmark is due, if the client allows bookmarks.
     bookmark: Option<Instant>,
@@ -111,7 +113,8 @@ impl Api {
         let deadline = now + Duration::from_secs(secs);
         let bookmark = options.allow_watch_bookmarks.then_some(now + BOOKMARK_EVERY);
         let timer = Box::pin(tokio::time::sleep_until(bookmark.unwrap_or(deadline).min(deadline)));
-        let events = WatchStream { watch, selection, ready, bookmark, deadline, timer, is_over: false };
+        let events =
+            WatchStream { watch, selection, from: start.from, ready, bookmark, deadline, timer, is_over: false };
         if !resolved.resource.is_custom {
             return Ok(Box::pin(events));
         }
@@ -170,6 +173,7 @@ impl WatchStream {
         }
         while let Poll::Ready(event) = self.watch.poll_next(context) {
             match event {
+                Ok(event) if event.revision() <= self.from => (),
                 Ok(event) => {
                     if let Some(event) = selected(&self.selection, &event) {
                         return Poll::Ready(Some(Ok(event)));
@@ -191,6 +195,7 @@ impl WatchStream {
             self.timer.as_mut().reset(next.min(self.deadline));
             if self.bookmark.as_mut().is_some_and(|due| std::mem::replace(due, next) <= now)
                 && let Some(revision) = self.watch.progress()
+                && revision >= self.from
             {
                 return Poll::Ready(Some(Ok(Event::Bookmark { revision, initial_done: false })));
             }
@@ -264,5 +269,29 @@ mod tests {
         let expected = [("added a", 0), (&*bookmark, 60), (&*bookmark, 120), ("end", 150)];
         assert_eq!(with, expected.map(|(kind, secs)| (kind.to_owned(), secs)));
         assert_eq!(without, [("added a".to_owned(), 0), ("end".into(), 150)]);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_lags_repeats_nothing_that_the_client_has_seen() {
+        let world = world().await;
+        let from = |ahead: u64| Options {
+            resource_version: (world.api.state().revision().0 + ahead).to_string(),
+            timeout_seconds: Some(90),
+            allow_watch_bookmarks: true,
+            ..Options::default()
+        };
+        let passed = watch(&world, from(2));
+        let not_reached = watch(&world, from(1_000));
+
+        for name in ["a", "b", "c"] {
+            world.ok("POST /api/v1/namespaces/default/configmaps", json!({"metadata": {"name": name}})).await;
+        }
+        let bookmark = format!("bookmark {} false", world.api.state().revision());
+
+        tokio::time::pause();
+        let (passed, not_reached) = tokio::join!(timed_events(passed), timed_events(not_reached));
+        let kinds = |events: Vec<(String, u64)>| events.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>();
+        assert_eq!(kinds(passed), ["added c", &bookmark, "end"]);
+        assert_eq!(kinds(not_reached), ["end"]);
     }
 }
