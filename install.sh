@@ -5,7 +5,8 @@
 #   ./install.sh server --tls-san x    with arguments
 #   SKIFF_URL=https://first:6443 SKIFF_TOKEN=... ./install.sh     install an agent that joins a server
 #   curl -sfL URL/install.sh | sh -    download and install a release; arguments follow `sh -s -`
-#   ./install.sh rollback              return to the binary and settings before the last upgrade
+#   skiff-install.sh                   on an installed machine: upgrade from the address that it was installed from
+#   skiff-install.sh rollback          return to the binary and settings before the last upgrade
 #   ./install.sh build                 build the static binary and print its path
 #
 # Run it again to upgrade in place. Without arguments it keeps the installed role, arguments and variables; with arguments
@@ -502,7 +503,7 @@ download_release() {
         download "$release/sha256sum.txt.sig" "$staging/sha256sum.txt.sig"
         have openssl || install_packages 'openssl openssl openssl openssl openssl'
         verify_signature "$staging/sha256sum.txt"
-        # Only Plans need it, and a mirror may lack it.
+        # Only later upgrades need it, and a mirror may lack it.
         (download_installer) 2>/dev/null || rm -f "$staging/install.sh"
     fi
     find_checksum "$staging/sha256sum.txt" "skiff-$arch"
@@ -620,6 +621,7 @@ each_file() {
     "$1" "$2/skiff" "$bin_dir/skiff"
     "$1" "$2/killall" "$bin_dir/skiff-killall.sh"
     "$1" "$2/uninstall" "$bin_dir/skiff-uninstall.sh"
+    "$1" "$2/install" "$bin_dir/skiff-install.sh"
     "$1" "$2/environment" "$etc_dir/$name.env"
     "$1" "$2/runner" "$etc_dir/$name.run"
     "$1" "$2/upgrade" "$etc_dir/$name.upgrade"
@@ -764,22 +766,20 @@ SCRIPT
     mv -f "$runner.new" "$runner"
 }
 
-# Lets Plans upgrade this machine, if it has a source of signed releases: keeps the address, the key and an installer.
+# Keeps the verified installer of the release, or else this script. A piped script cannot read itself.
+keep_installer() {
+    [ -f "$staging/install.sh" ] || is_piped || [ ! -f "$0" ] || cp "$0" "$staging/install.sh"
+    keep_file install.sh
+}
+
+# Lets Plans upgrade this machine, if it has a source of signed releases: keeps the address and the key.
 write_upgrade_command() {
     command=$etc_dir/$name.upgrade url=${SKIFF_INSTALL_URL:-$release_url}
-    # An upgrade from a file does not change where Plans download from.
-    if [ -n "$kept_service" ] && [ -z "${SKIFF_INSTALL_URL:-}" ] && [ -f "$command" ] && ! is_true "${SKIFF_INSTALL_SKIP_PLANS:-}"; then
-        keep_file install.sh
-        return
-    fi
+    if keeps_source_of "$command" && ! is_true "${SKIFF_INSTALL_SKIP_PLANS:-}"; then return; fi
     rm -f "$command"
     if is_true "${SKIFF_INSTALL_SKIP_PLANS:-}" || [ -z "$url" ] || [ -z "${SKIFF_INSTALL_PUBLIC_KEY:-}$release_key" ]; then return; fi
-    if [ ! -f "$staging/install.sh" ]; then
-        if is_piped || [ ! -f "$0" ]; then say "warning: Plans cannot upgrade this machine: found no verified install.sh to keep"; return; fi
-        cp "$0" "$staging/install.sh"
-    fi
+    [ -f "$lib_dir/install.sh" ] || { say "warning: Plans cannot upgrade this machine: found no verified install.sh to keep"; return; }
     if [ -n "${SKIFF_INSTALL_PUBLIC_KEY:-}" ]; then cat "$SKIFF_INSTALL_PUBLIC_KEY"; else release_key_pem; fi >"$staging/release.pem"
-    keep_file install.sh
     keep_file release.pem
     mkdir -p "$etc_dir"
     (umask 077; cat >"$command.new") <<SCRIPT
@@ -794,6 +794,9 @@ SCRIPT
     mv -f "$command.new" "$command"
 }
 
+# Whether the script $1 stays as it is: an upgrade from a file does not change where releases are downloaded from.
+keeps_source_of() { [ -n "$kept_service" ] && [ -z "${SKIFF_INSTALL_URL:-}" ] && [ -f "$1" ]; }
+
 # Moves the staged file $1, if there is one, to its place.
 keep_file() {
     [ -f "$staging/$1" ] || return 0
@@ -803,7 +806,9 @@ keep_file() {
 }
 
 install_scripts() {
-    for script in killall uninstall; do
+    scripts='killall uninstall'
+    [ ! -f "$lib_dir/install.sh" ] || keeps_source_of "$bin_dir/skiff-install.sh" || scripts="$scripts install"
+    for script in $scripts; do
         write_$script >"$bin_dir/.skiff-$script.new"
         chmod 0755 "$bin_dir/.skiff-$script.new"
         mv -f "$bin_dir/.skiff-$script.new" "$bin_dir/skiff-$script.sh"
@@ -813,6 +818,24 @@ install_scripts() {
 # Prints the services to stop: both default names, or the one set with SKIFF_INSTALL_NAME.
 service_names() {
     case $name in skiff | skiff-agent) echo "skiff skiff-agent" ;; *) echo "$name" ;; esac
+}
+
+write_install() {
+    key_file=
+    [ ! -f "$etc_dir/$name.upgrade" ] || key_file=$lib_dir/release.pem
+    cat <<SCRIPT
+#!/bin/sh
+# Upgrades skiff on this machine; with the argument 'rollback', returns to the previous version.
+# The top of the script in the last line lists the arguments and variables.
+url=$(quote "${SKIFF_INSTALL_URL:-$release_url}")
+key_file=$(quote "$key_file")
+systemd_dir=$(quote "$systemd_dir")
+export SKIFF_INSTALL_BIN_DIR=$(quote "$bin_dir")
+export SKIFF_INSTALL_URL="\${SKIFF_INSTALL_URL:-\$url}"
+export SKIFF_INSTALL_PUBLIC_KEY="\${SKIFF_INSTALL_PUBLIC_KEY:-\$key_file}"
+export SKIFF_INSTALL_SYSTEMD_DIR="\${SKIFF_INSTALL_SYSTEMD_DIR:-\$systemd_dir}"
+exec sh $(quote "$lib_dir/install.sh") "\$@"
+SCRIPT
 }
 
 write_killall() {
@@ -965,7 +988,7 @@ for link in $links; do
     case $(readlink "$bin_dir/$link") in skiff | .skiff/*) rm -f "$bin_dir/$link" ;; esac
 done
 rm -rf "$bin_dir/.skiff" "$cache_dir"
-rm -f "$bin_dir/skiff" "$bin_dir/skiff-killall.sh" "$bin_dir/skiff-uninstall.sh"
+rm -f "$bin_dir/skiff" "$bin_dir/skiff-install.sh" "$bin_dir/skiff-killall.sh" "$bin_dir/skiff-uninstall.sh"
 echo "[skiff] removed"
 SCRIPT
 }
@@ -1131,12 +1154,42 @@ log_hint() {
     esac
 }
 
+# Prints the URL under which other machines reach this server.
+server_url() {
+    endpoint=$("$bin_dir/skiff" kubectl --kubeconfig "$kubeconfig" --request-timeout 5s -n default get endpointslice kubernetes \
+        -o 'jsonpath={.endpoints[0].addresses[0]} {.ports[0].port}' 2>/dev/null) || endpoint=
+    case $endpoint in
+    *:*' '?*) echo "https://[${endpoint% *}]:${endpoint#* }" ;;
+    ?*' '?*) echo "https://${endpoint% *}:${endpoint#* }" ;;
+    *) echo https://SERVER:6443 ;;
+    esac
+}
+
+# Prints the command that installs an agent of the server $1. It has no token: this output ends up in logs.
+join_command() {
+    url=${SKIFF_INSTALL_URL:-$release_url} variables="SKIFF_URL=$1 SKIFF_TOKEN=TOKEN"
+    # A mirror's address may contain a password.
+    case $url in *@*) url=URL ;; esac
+    if [ -z "$url" ]; then echo "$variables ./install.sh"
+    elif [ "$url" = "$release_url" ]; then echo "curl -sfL $url/install.sh | $variables sh -"
+    else echo "curl -sfL ${url%/}/install.sh | SKIFF_INSTALL_URL=$url $variables sh -"; fi
+}
+
 next_steps() {
-    [ "$role" = server ] || { say "agent started; check it with 'kubectl get nodes' on a server"; return; }
-    [ "$has_node" = true ] || say "started without a node"
-    say "ready. Next:"
-    say "  export KUBECONFIG=$kubeconfig"
-    say "  kubectl get nodes"
+    if [ "$role" = server ]; then
+        server=$(server_url) data_flag=
+        [ "$data_dir" = /var/lib/skiff ] || data_flag=" --data-dir $(quote_word "$data_dir")"
+        [ "$has_node" = true ] || say "started without a node"
+        say "ready. Next:"
+        say "  export KUBECONFIG=$kubeconfig"
+        say "  kubectl get nodes"
+        say "to add a machine, run there, with the token that 'skiff token$data_flag' prints here:"
+        say "  $(join_command "$server")"
+        say "the dashboard is $server/ui/; 'skiff ui' signs you in"
+    else
+        say "agent started; check it with 'kubectl get nodes' on a server"
+    fi
+    [ ! -f "$bin_dir/skiff-install.sh" ] || say "to upgrade: $bin_dir/skiff-install.sh"
     say "to uninstall: $bin_dir/skiff-uninstall.sh"
 }
 
@@ -1156,6 +1209,7 @@ install() {
     install_images
     is_changing=true
     install_binary
+    keep_installer
     write_upgrade_command
     write_environment
     install_scripts

@@ -89,7 +89,7 @@ pub fn failed_plan(m: &Machine) {
 }
 
 pub fn downgrade(m: &Machine) {
-    keeps_the_container(m, "stable", || drop(m.run("sh /usr/local/bin/.skiff/install.sh rollback")));
+    keeps_the_container(m, "stable", || drop(m.run("skiff-install.sh rollback")));
 }
 
 fn apply(m: &Machine, channel: &str) {

@@ -20,6 +20,34 @@ fn a_piped_installer_downloads_the_channel_or_the_version() {
 }
 
 #[test]
+fn a_piped_installation_leaves_commands_to_join_upgrade_and_roll_back() {
+    let m = Machine::start();
+    let printed = m.run("release v1; curl -sfL $url/install.sh | bare -s - --tls-san x");
+    let join = "curl -sfL http://127.0.0.1:8000/install.sh | SKIFF_URL=https://SERVER:6443 SKIFF_TOKEN=TOKEN sh -";
+    assert!(printed.contains(join) && printed.contains("bin/skiff-install.sh"), "{printed}");
+
+    let installer = "unset SKIFF_INSTALL_NAME SKIFF_INSTALL_BIN_DIR SKIFF_DATA_DIR; bare bin/skiff-install.sh";
+    m.run(&format!("release v2; {installer}"));
+    assert_eq!(m.read("running"), "v2 server --tls-san x");
+    for version in ["v1", "v2"] {
+        m.run(&format!("{installer} rollback"));
+        assert_eq!(m.read("running"), format!("{version} server --tls-san x"));
+    }
+}
+
+#[test]
+fn upgrades_stay_with_the_mirror_and_its_key() {
+    let m = Machine::start();
+    m.run("release v1 --url http://127.0.0.1:1; openssl pkey -in key -pubout -out public.pem");
+    m.run("SKIFF_INSTALL_URL=$url SKIFF_INSTALL_PUBLIC_KEY=public.pem bare $SOURCES/install.sh; rm public.pem");
+    m.run("program v2; install v2; release v3 --url http://127.0.0.1:1; bare bin/skiff-install.sh");
+    assert_eq!(m.read("running"), "v3 server");
+
+    m.run("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key; release v4");
+    m.fails("bare bin/skiff-install.sh", "wrong signature");
+}
+
+#[test]
 fn a_failed_installation_names_the_cause_and_changes_nothing() {
     let m = Machine::start();
     m.run("release v1; cp -a site intact");
