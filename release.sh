@@ -6,7 +6,8 @@
 #   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: all three)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
 #   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
-#   --runtime ARCH=DIR    make an offline bundle with containerd, runc and nft from the root file system in DIR
+#   --runtime ARCH=DIR    make an offline bundle with containerd, runc and nft from the root file system in DIR, and a
+#                         container image if it also has BusyBox
 #   --images ARCH=DIR     add the image archives in DIR to the bundle
 #   --url URL             address at which the directory will be published; written into install.sh
 #   --key FILE            private key (ECDSA or RSA, PEM) that signs the release; its public key is written into install.sh
@@ -135,6 +136,12 @@ SCRIPT
     gzip -n >"$work/release/skiff-bundle-$1.tar.gz"
 }
 
+container_image() {
+  (locate "$1" busybox) &>/dev/null || { say "no BusyBox in the --runtime for $1: no container image"; return; }
+  python3 "$here/.ci/image.py" --arch "$1" --tag "${version//+/-}" --root "${runtimes[$1]}" \
+    --licenses "$work/release/skiff-$1.licenses.txt" "$work/release/skiff-$1" "$work/release/skiff-image-$1.tar"
+}
+
 stamp_and_sign() {
   local public=''
   [ -z "$key" ] || public=$(openssl pkey -in "$key" -pubout -outform DER | base64 -w 0)
@@ -160,7 +167,9 @@ for arch in "${!binaries[@]}"; do
   check_binary "$arch"
   [ ! -e "$out/$version" ] || fail "$out/$version exists; increase the version in Cargo.toml"
   python3 "$here/.ci/sbom.py" "${rust_target[$arch]}" "$version" "$work/release/skiff-$arch"
-  if [ -n "${runtimes[$arch]:-}" ]; then bundle "$arch"; else say "no --runtime for $arch: no offline bundle"; fi
+  [ -n "${runtimes[$arch]:-}" ] || { say "no --runtime for $arch: no offline bundle and no container image"; continue; }
+  bundle "$arch"
+  container_image "$arch"
 done
 stamp_and_sign
 mv "$work/release" "$out/$version"

@@ -38,7 +38,7 @@ jobs:
           options=()
           for pair in x86_64:amd64 aarch64:arm64 armv7:armhf; do
             arch=${pair%:*}
-            mmdebstrap --variant=extract --arch="${pair#*:}" --include=base-files,containerd,runc,nftables bookworm "target/root-$arch"
+            mmdebstrap --variant=extract --arch="${pair#*:}" --include=base-files,containerd,runc,nftables,busybox-static,ca-certificates bookworm "target/root-$arch"
             options+=(--runtime "$arch=target/root-$arch" --binary "$arch=$(echo target/unsigned/v*/"skiff-$arch")")
             for profile in target/unsigned/v*/"skiff-$arch.profdata"; do [ ! -f "$profile" ] || options+=(--profile "$arch=$profile"); done
           done

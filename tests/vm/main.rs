@@ -6,6 +6,7 @@
 //! on machines that are up, and leaves them running.
 
 mod cluster;
+mod container;
 mod containment;
 mod edge;
 #[path = "../e2e/image.rs"]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::{cluster, containment, edge, image, node, offline, recovery, release, storage};
+use super::{cluster, container, containment, edge, image, node, offline, recovery, release, storage};
 
 pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
@@ -57,6 +57,7 @@ pub const STEPS: &[(&str, Step)] = &[
     ("edge_outage", edge::outage),
     ("edge_poor_link", edge::poor_link),
     ("edge_uninstall", edge::uninstall),
+    ("container_image", container::run),
     ("node_serial_device", node::serial_device),
     ("node_poweroff", node::poweroff),
 ];

@@ -136,6 +136,26 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
 }
 
 #[test]
+fn the_container_image_is_reproducible_and_has_the_libraries_of_its_programs() {
+    let m = Machine::start();
+    m.run(
+        r#"mkdir -p root/bin root/lib root/usr/share/ca-certificates/mozilla
+        echo authority >root/usr/share/ca-certificates/mozilla/a.crt
+        for name in containerd containerd-shim-runc-v2 runc; do echo '#!/bin/sh' >root/bin/$name; done
+        cp $(command -v nft busybox) root/bin; cp $(ldd root/bin/nft | grep -o '/[^ ]*') root/lib
+        for out in site again; do release v1+a --runtime $arch=root --out $out; done
+        cmp site/v1+a/sha256sum.txt again/v1+a/sha256sum.txt; grep skiff-image-$arch.tar site/v1+a/sha256sum.txt
+        mkdir image unpacked; tar -xf site/v1+a/skiff-image-$arch.tar -C image"#,
+    );
+
+    let manifest: serde_json::Value = serde_json::from_str(&m.read("image/manifest.json")).unwrap();
+    assert_eq!(manifest[0]["RepoTags"][0], "skiff:v1-a");
+    m.run(&format!("tar -xf image/{} -C unpacked", manifest[0]["Layers"][0].as_str().unwrap()));
+    assert_eq!(m.run("chroot unpacked /bin/entrypoint --version"), "skiff v1+a");
+    m.run("chroot unpacked /bin/nft --version; grep authority unpacked/etc/ssl/certs/ca-certificates.crt");
+}
+
+#[test]
 fn only_a_first_installation_takes_over_the_settings_of_k3s() {
     let m = Machine::start();
     m.run("program v1; install v1; mkdir -p /etc/rancher/k3s");
