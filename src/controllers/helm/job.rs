@@ -15,6 +15,11 @@ const JOB_NAME_MAX: usize = 63;
 const BACKOFF_LIMIT: i64 = 1000;
 /// The image writes only its progress to the termination log. If that is empty, the kubelet reports Helm's output.
 const COMMAND: [&str; 4] = ["sh", "-c", r#"entry "$@"; status=$?; true >/dev/termination-log; exit $status"#, "helm"];
+/// With `failurePolicy: retry`, the image exits with 0 even if the upgrade fails again. So the release is asked.
+const RETRY_SCRIPT: &str = concat!(
+    r#"entry "$@" && helm status --namespace "$TARGET_NAMESPACE" "$NAME" --output json | jq -r .info.status | "#,
+    "grep -qx deployed; status=$?; true >/dev/termination-log; exit $status"
+);
 
 /// Variable, field and default. A field of the HelmChartConfig overrides that of the chart.
 const VARIABLES: &[(&str, &str, &str)] = &[
@@ -47,11 +52,10 @@ pub(super) fn objects(snap: &Snapshot, chart: &Chart<'_>, settings: &JobSettings
     let mut volumes: Volumes = scratch.map(|path| (path, json!({"emptyDir": {"medium": "Memory"}}))).into();
     let mut hasher = Sha256::new();
     if !chart.is_deleting() {
-        let (files, name) = (values::files(snap, chart)?, format!("chart-values-{}", chart.name()));
+        let (files, name) = (values::files(snap, chart)?, values::secret_name(chart));
         hasher.update(files.tracked.join("\n"));
         volumes.extend(files.data.contains_key(DOCKER_CONFIG).then(|| docker_config(&name)));
-        let secret =
-            json!({"metadata": metadata(chart, &name), "type": "helmcharts.helm.cattle.io/values", "data": files.data});
+        let secret = json!({"metadata": metadata(chart, &name), "type": values::SECRET_TYPE, "data": files.data});
         inputs.push((&SECRET, secret));
         volumes.push(("/config".into(), json!({"secret": {"secretName": name}})));
         if let Some(content) = content(chart)? {
@@ -139,7 +143,7 @@ fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
         "name": "helm",
         "image": text(chart, "spec.jobImage").unwrap_or(&settings.image),
         "imagePullPolicy": "IfNotPresent",
-        "command": COMMAND,
+        "command": command(chart),
         "args": arguments(chart).iter().map(|it| literal(it)).collect::<Vec<_>>(),
         "env": environment(chart, settings),
         "volumeMounts": mounts,
@@ -164,6 +168,15 @@ fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
 
 fn target_namespace<'a>(chart: &'a Chart<'_>) -> &'a str {
     text(chart, "spec.targetNamespace").unwrap_or(chart.namespace())
+}
+
+fn command(chart: &Chart<'_>) -> [&'static str; 4] {
+    let policy = chart.config.at("spec.failurePolicy").or(chart.tree.at("spec.failurePolicy"));
+    let mut command = COMMAND;
+    if policy.and_then(Tree::as_str) == Some("retry") && !chart.is_deleting() {
+        command[2] = RETRY_SCRIPT;
+    }
+    command
 }
 
 fn arguments(chart: &Chart<'_>) -> Vec<String> {

@@ -129,6 +129,11 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
     match jobs.first() {
         None => {
             let message = format!("Running Job {}", wanted.job.text("metadata.name"));
+            if let Some(secret) = values::outdated_secret(snap, chart) {
+                let options = DeleteOptions::of_uid(secret.meta().uid());
+                let key = secret.key().clone();
+                plan.steps.push(Step::Delete { kind: SECRET.clone(), key, options, step_events: None });
+            }
             wanted.inputs.into_iter().for_each(|(kind, object)| plan.apply(kind, object, MANAGER));
             grant(chart, plan);
             plan.create(&JOB, wanted.job);

@@ -69,3 +69,28 @@ fn charts_of_other_controllers_are_left_alone() {
         assert_eq!(plan.steps.len(), steps);
     }
 }
+
+#[test]
+fn only_a_retry_asks_for_the_status_of_the_release() {
+    let config = || object(&CHART_CONFIG, "web", json!({"spec": {"failurePolicy": "retry"}}));
+    for (policy, others, asks) in [("retry", vec![], true), ("abort", vec![config()], true), ("abort", vec![], false)] {
+        let made = objects(&json!({"chart": "c", "failurePolicy": policy}), others).unwrap();
+        let script = &made.job.items("spec.template.spec.containers")[0].items("command")[2];
+        assert_eq!(script.as_str().unwrap().contains("helm status"), asks, "{policy}");
+    }
+}
+
+#[test]
+fn the_values_secret_of_an_older_k3s_is_replaced() {
+    for (kind, file, is_replaced) in [
+        ("Opaque", "values-01_HelmChart.yaml", true),
+        ("Opaque", "password", false),
+        (values::SECRET_TYPE, "values-0000.yaml", false),
+    ] {
+        let chart = object(&CHART, "web", json!({"metadata": {"finalizers": [FINALIZER]}, "spec": {"chart": "c"}}));
+        let secret = object(&SECRET, "chart-values-web", json!({"type": kind, "data": {file: ""}}));
+        let mut plan = Plan::default();
+        reconcile(&Snapshot::of([chart.clone(), secret.clone()], Timestamp::UNIX_EPOCH), chart.key(), &mut plan);
+        assert_eq!(matches!(&plan.steps[0], Step::Delete { key, .. } if key == secret.key()), is_replaced, "{file}");
+    }
+}

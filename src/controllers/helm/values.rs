@@ -7,7 +7,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use super::{Chart, DOCKER_CONFIG, registry};
 use skiff_client::Snapshot;
 use skiff_object::codec::yaml;
-use skiff_object::{Tree, TreePath};
+use skiff_object::kind::SECRET;
+use skiff_object::{ObjectRef, Tree, TreePath};
+
+pub(super) const SECRET_TYPE: &str = "helmcharts.helm.cattle.io/values";
 
 /// The files in `/config`, in base64.
 #[derive(Default)]
@@ -58,6 +61,27 @@ pub(super) fn files(snap: &Snapshot, chart: &Chart<'_>) -> Result<Files, String>
         files.data.insert(DOCKER_CONFIG.into(), login);
     }
     Ok(files)
+}
+
+pub(super) fn secret_name(chart: &Chart<'_>) -> String {
+    format!("chart-values-{}", chart.name())
+}
+
+/// The chart's values Secret, if an older k3s generated it. It cannot be updated: its type is immutable, and Helm would
+/// read its old files too. A user's Secret of the same name is not returned.
+pub(super) fn outdated_secret<'s>(snap: &'s Snapshot, chart: &Chart<'_>) -> Option<&'s ObjectRef> {
+    let name = secret_name(chart);
+    let secret = snap.object(&SECRET.key(chart.namespace(), &name))?;
+    let tree = secret.tree();
+
+    let is_generated =
+        |file: &str| (file.starts_with("values-") && file.contains("_HelmChart")) || file == "ca-file.pem";
+    let has_only_generated = tree.map("data").into_iter().flatten().all(|(file, _)| is_generated(file));
+    let is_of_chart = tree.items("metadata.ownerReferences").iter().any(|it| it.text("kind") == "HelmChart");
+    let mut sources = [&chart.tree, &chart.config].into_iter().flat_map(|it| it.items("spec.valuesSecrets"));
+    let is_source = sources.any(|source| source.text("name") == name);
+
+    (tree.text("type") != SECRET_TYPE && (has_only_generated || is_of_chart) && !is_source).then_some(secret)
 }
 
 /// The arguments for one entry of `spec.set`. Only numbers, booleans and null are typed; the rest stays text.
