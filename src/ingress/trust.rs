@@ -7,16 +7,14 @@ use std::io;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::server::NoServerSessionStorage;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use skiff_security::dynamic_certificate::DynamicCertificate;
-use skiff_security::tls;
+use skiff_security::tls::{self, ChainVerifier, Roots};
 
 pub type Fingerprint = [u8; 16];
 
@@ -46,7 +44,7 @@ pub enum Authorities {
 pub struct Bundle {
     id: Fingerprint,
     pem: String,
-    roots: OnceLock<Arc<RootCertStore>>,
+    roots: OnceLock<Arc<Roots>>,
 }
 
 /// The certificates that a listener requests from clients.
@@ -62,8 +60,8 @@ impl Bundle {
         Arc::new(Self { id: fingerprint([&pem]), pem, roots: OnceLock::new() })
     }
 
-    fn roots(&self) -> Arc<RootCertStore> {
-        self.roots.get_or_init(|| roots(&self.pem)).clone()
+    fn roots(&self) -> Arc<Roots> {
+        self.roots.get_or_init(|| Arc::new(Roots::readable(&self.pem))).clone()
     }
 }
 
@@ -96,8 +94,8 @@ impl BackendTls {
             Authorities::Listed(bundle) => Some(bundle.roots()),
         };
         if let Some(roots) = roots {
-            let (alt_names, algorithms) = (self.alt_names.clone(), tls::provider().signature_verification_algorithms);
-            config.dangerous().set_certificate_verifier(Arc::new(BackendVerifier { roots, alt_names, algorithms }));
+            let verifier = BackendVerifier { roots, alt_names: self.alt_names.clone() };
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
         }
         if let Some(client) = &self.client {
             config.client_auth_cert_resolver = client.clone();
@@ -117,11 +115,11 @@ impl ClientValidation {
             let config = tls::server_config(certificate, &Vec::from_iter(&authorities));
             return config.map(Arc::unwrap_or_clone).map_err(io::Error::other);
         }
-        let verifier = WebPkiClientVerifier::builder_with_provider(self.bundle.roots(), tls::provider()).build();
+        let verifier = ChainVerifier::of(self.bundle.roots()).map_err(io::Error::other)?;
         let mut config = ServerConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
-            .with_client_cert_verifier(verifier.map_err(io::Error::other)?)
+            .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(certificate);
         // A resumed session would skip the verification.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -139,27 +137,19 @@ pub fn fingerprint(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerp
     std::array::from_fn(|index| digest[index])
 }
 
-/// The valid certificates in `pem`.
-pub fn roots(pem: &str) -> Arc<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(tls::certificates(pem).unwrap_or_default());
-    Arc::new(roots)
-}
-
 /// Reads the system's CA certificates while the process still may. They are parsed when a backend needs them.
 pub fn read_system_roots() {
     LazyLock::force(&SYSTEM_ROOTS);
 }
 
-fn system_roots() -> io::Result<Arc<RootCertStore>> {
+fn system_roots() -> io::Result<Arc<Roots>> {
     SYSTEM_ROOTS.as_ref().map(|bundle| bundle.roots()).map_err(|error| io::Error::other(error.clone()))
 }
 
 #[derive(Debug)]
 struct BackendVerifier {
-    roots: Arc<RootCertStore>,
+    roots: Arc<Roots>,
     alt_names: Vec<String>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for BackendVerifier {
@@ -171,14 +161,13 @@ impl ServerCertVerifier for BackendVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)?;
+        self.roots.verify_server(leaf, between, now)?;
         let has_name = |name: &String| match ServerName::try_from(name.as_str()) {
-            Ok(host) => verify_server_name(&parsed, &host).is_ok(),
+            Ok(host) => tls::verify_name(leaf, &host).is_ok(),
             Err(_) => has_literal_name(leaf, name),
         };
         if self.alt_names.is_empty() {
-            verify_server_name(&parsed, name)?;
+            tls::verify_name(leaf, name)?;
         } else if !self.alt_names.iter().any(has_name) {
             return Err(CertificateError::NotValidForName.into());
         }
@@ -191,7 +180,7 @@ impl ServerCertVerifier for BackendVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        tls::verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -200,11 +189,11 @@ impl ServerCertVerifier for BackendVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        tls::verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        tls::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -57,7 +57,7 @@ fn key_pair(key: &PrivateKeyDer<'_>) -> Result<KeyPair, KeyError> {
 }
 
 /// ring reads PKCS #8 only, which is an envelope around the other two formats.
-fn pkcs8(key: &PrivateKeyDer<'_>) -> Option<Vec<u8>> {
+pub(crate) fn pkcs8(key: &PrivateKeyDer<'_>) -> Option<Vec<u8>> {
     let bytes = key.secret_der();
     let algorithm = match key {
         PrivateKeyDer::Pkcs1(_) => [element(OBJECT_ID, RSA), element(NULL, &[])],

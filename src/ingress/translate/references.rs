@@ -11,7 +11,7 @@ use super::super::path::PathMatch;
 use super::super::rule::{Protocol, Source, Upstream};
 use super::super::spelling::LooseMatch;
 use super::super::table::Route;
-use super::super::trust::{self, Bundle};
+use super::super::trust::Bundle;
 use super::limits::Limit;
 use super::{Problem, SERVICE_NAME_LABEL, Translator};
 use skiff_base::error::ErrorChain;
@@ -235,7 +235,7 @@ fn read_authority(kind: &Kind, object: &ObjectRef) -> Option<Arc<str>> {
         Some(plain) if *kind == CONFIG_MAP => plain.as_str().map(|pem| pem.replace('\u{feff}', "")),
         encoded => encoded.or(entry("binaryData")).and_then(decode),
     };
-    pem.filter(|pem| !trust::roots(pem).is_empty()).map(Arc::from)
+    pem.filter(|pem| !tls::Roots::readable(pem).is_empty()).map(Arc::from)
 }
 
 fn read_certificate(secret: &ObjectRef) -> Result<Certificate, String> {

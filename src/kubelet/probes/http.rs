@@ -181,7 +181,7 @@ fn tls_error(error: &std::io::Error) -> String {
 }
 
 fn unverified() -> Result<rustls::ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = skiff_security::tls::client_provider();
     let builder = rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;

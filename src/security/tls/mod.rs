@@ -1,20 +1,33 @@
-//! TLS configurations, with ring as the only cryptography provider.
+//! TLS configurations. They accept the certificates and keys that Go accepts: see [`chain`] and [`curves`].
 //!
 //! The server requests a client certificate, but accepts any: the certificate is verified for each request, so that an
 //! invalid one is answered with 401 instead of a failed handshake. Clients must prove possession of the key.
 
+mod chain;
+mod curves;
+mod signature;
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
-use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::{Resumption, WantsClientCert};
+use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, InconsistentKeys, RootCertStore,
+    ServerConfig, SignatureScheme,
+};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
+use self::chain::Purpose;
+pub use self::chain::{Roots, verify_name};
+use self::curves::ALGORITHMS;
+pub use self::signature::{verify_tls12_signature, verify_tls13_signature};
 use super::dynamic_certificate::DynamicCertificate;
 use super::{Identity, SecurityError};
 
@@ -36,7 +49,18 @@ pub fn system_roots() -> Result<String, SecurityError> {
 }
 
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(CryptoProvider {
+        signature_verification_algorithms: *ALGORITHMS,
+        key_provider: &curves::Keys,
+        ..rustls::crypto::ring::default_provider()
+    })
+}
+
+/// Also offers the key exchange on P-521. Servers do without: it is slow, and clients have others.
+pub fn client_provider() -> Arc<CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups.push(&curves::P521Group);
+    Arc::new(provider)
 }
 
 /// Configuration of a server that requests client certificates of `authorities`, without verifying them.
@@ -44,8 +68,7 @@ pub fn server_config(
     serving: Arc<DynamicCertificate>,
     authorities: &[&CertificateDer<'static>],
 ) -> Result<Arc<ServerConfig>, SecurityError> {
-    let verifier =
-        UnverifiedClient { hints: hints(authorities), algorithms: provider().signature_verification_algorithms };
+    let verifier = UnverifiedClient { hints: hints(authorities) };
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -56,9 +79,7 @@ pub fn server_config(
 
 /// Configuration of a client that trusts `authority_pem` and authenticates with the current certificate of `current`.
 pub fn client_config_as(authority_pem: &str, current: Arc<DynamicCertificate>) -> Result<ClientConfig, SecurityError> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots(authority_pem)?);
+    let builder = client_builder(ServerTrust::Roots(Roots::from_pem(authority_pem)?))?;
     let mut config = builder.with_client_cert_resolver(current);
     // A resumed session would keep the certificate of its first connection.
     config.resumption = Resumption::disabled();
@@ -67,40 +88,45 @@ pub fn client_config_as(authority_pem: &str, current: Arc<DynamicCertificate>) -
 
 /// Configuration of a client that trusts `authority_pem` and authenticates with `identity`, if there is one.
 pub fn client_config(authority_pem: &str, identity: Option<&Identity>) -> Result<ClientConfig, SecurityError> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots(authority_pem)?);
-    Ok(match identity {
-        Some(identity) => builder.with_client_auth_cert(certificates(&identity.certificate)?, key(&identity.key)?)?,
-        None => builder.with_no_client_auth(),
-    })
+    with_identity(client_builder(ServerTrust::Roots(Roots::from_pem(authority_pem)?))?, identity)
 }
 
 /// Configuration of a client that accepts any server certificate. For proxied requests to pods and services, and for
 /// joining with a token that contains no CA hash.
 pub fn unverified_client_config(identity: Option<&Identity>) -> Result<ClientConfig, SecurityError> {
-    let verifier = UnverifiedServer { algorithms: provider().signature_verification_algorithms };
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    with_identity(client_builder(ServerTrust::Any)?, identity)
+}
+
+fn client_builder(trust: ServerTrust) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, SecurityError> {
+    let builder = ClientConfig::builder_with_provider(client_provider()).with_safe_default_protocol_versions()?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(trust)))
+}
+
+fn with_identity(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    identity: Option<&Identity>,
+) -> Result<ClientConfig, SecurityError> {
     Ok(match identity {
-        Some(identity) => builder.with_client_auth_cert(certificates(&identity.certificate)?, key(&identity.key)?)?,
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified(identity)?))),
         None => builder.with_no_client_auth(),
     })
 }
 
-/// Verifies client certificates of one authority.
-pub struct ChainVerifier(Arc<dyn ClientCertVerifier>);
+/// Verifies client certificates of one authority. In a handshake, it requires one.
+#[derive(Debug)]
+pub struct ChainVerifier {
+    strict: Arc<dyn ClientCertVerifier>,
+    roots: Arc<Roots>,
+}
 
 impl ChainVerifier {
     pub fn new(anchors: &[CertificateDer<'static>]) -> Result<Self, SecurityError> {
-        let mut roots = RootCertStore::empty();
-        for anchor in anchors {
-            roots.add(anchor.clone())?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
-        Ok(Self(verifier.map_err(|error| SecurityError::damaged("the client authority", error))?))
+        Self::of(Arc::new(Roots::new(anchors.iter().cloned())))
+    }
+
+    pub fn of(roots: Arc<Roots>) -> Result<Self, SecurityError> {
+        let strict = WebPkiClientVerifier::builder_with_provider(roots.anchors.clone(), provider()).build();
+        Ok(Self { strict: strict.map_err(|error| SecurityError::damaged("the client authority", error))?, roots })
     }
 
     /// Verifies that the authority signed the first certificate of `chain` for clients, and that it is valid at
@@ -108,7 +134,47 @@ impl ChainVerifier {
     pub fn accepts(&self, chain: &[CertificateDer<'_>], now_secs: i64) -> Result<(), rustls::Error> {
         let Some((leaf, between)) = chain.split_first() else { return Err(rustls::Error::NoCertificatesPresented) };
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now_secs.max(0) as u64));
-        self.0.verify_client_cert(leaf, between, now).map(|_| ())
+        self.verify_client_cert(leaf, between, now).map(|_| ())
+    }
+}
+
+impl ClientCertVerifier for ChainVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.strict.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        if let Err(refusal) = self.strict.verify_client_cert(leaf, between, now) {
+            self.roots.reconsider(refusal, leaf, between, Purpose::Client, now)?;
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
     }
 }
 
@@ -116,7 +182,6 @@ impl ChainVerifier {
 #[derive(Debug)]
 struct UnverifiedClient {
     hints: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for UnverifiedClient {
@@ -143,7 +208,7 @@ impl ClientCertVerifier for UnverifiedClient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -152,29 +217,34 @@ impl ClientCertVerifier for UnverifiedClient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }
 
-/// Accepts every certificate whose key the server has.
+/// Which certificates a client accepts. The server always has to prove that it has the key.
 #[derive(Debug)]
-struct UnverifiedServer {
-    algorithms: WebPkiSupportedAlgorithms,
+enum ServerTrust {
+    Any,
+    Roots(Roots),
 }
 
-impl ServerCertVerifier for UnverifiedServer {
+impl ServerCertVerifier for ServerTrust {
     fn verify_server_cert(
         &self,
-        _leaf: &CertificateDer<'_>,
-        _between: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
+        leaf: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _ocsp: &[u8],
-        _now: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        if let Self::Roots(roots) = self {
+            roots.verify_server(leaf, between, now)?;
+            verify_name(leaf, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -184,7 +254,7 @@ impl ServerCertVerifier for UnverifiedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -193,20 +263,12 @@ impl ServerCertVerifier for UnverifiedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
-}
-
-fn roots(authority_pem: &str) -> Result<RootCertStore, SecurityError> {
-    let mut roots = RootCertStore::empty();
-    for authority in certificates(authority_pem)? {
-        roots.add(authority)?;
-    }
-    Ok(roots)
 }
 
 fn hints(authorities: &[&CertificateDer<'static>]) -> Vec<DistinguishedName> {
@@ -218,9 +280,15 @@ fn hints(authorities: &[&CertificateDer<'static>]) -> Vec<DistinguishedName> {
 
 /// The certificate and key for rustls. Fails if they do not match.
 pub(super) fn certified(identity: &Identity) -> Result<CertifiedKey, SecurityError> {
-    let key = provider().key_provider.load_private_key(key(&identity.key)?)?;
+    let supported = "expected RSA with 2048, 3072 or 4096 bits, ECDSA with P-256, P-384 or P-521, or Ed25519";
+    let key = provider().key_provider.load_private_key(key(&identity.key)?);
+    let key = key.map_err(|_| SecurityError::damaged("a private key", supported))?;
     let certified = CertifiedKey::new(certificates(&identity.certificate)?, key);
-    certified.keys_match()?;
+
+    let public_key = signature::public_key(certified.end_entity_cert()?).map_err(rustls::Error::from)?;
+    if certified.key.public_key().as_deref() != Some(&*public_key) {
+        return Err(rustls::Error::from(InconsistentKeys::KeyMismatch).into());
+    }
     Ok(certified)
 }
 
@@ -231,33 +299,8 @@ pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, SecurityE
 }
 
 fn key(pem: &str) -> Result<PrivateKeyDer<'static>, SecurityError> {
-    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| SecurityError::damaged("a private key", error))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ca::{Authority, Subject};
-
-    const NOW: i64 = 1_800_000_000;
-
-    #[test]
-    fn only_valid_client_certificates_of_the_ca_are_accepted() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = |name: &str| {
-            let at = |end: &str| folder.path().join(format!("{name}.{end}"));
-            Authority::open(&at("crt"), &at("key"), name, NOW).unwrap()
-        };
-        let (ours, theirs) = (open("ours"), open("theirs"));
-        let verifier = ChainVerifier::new(ours.anchors()).unwrap();
-        let accepts = |authority: &Authority, subject: &Subject, now| {
-            let identity = authority.issue(subject, NOW).unwrap();
-            verifier.accepts(&certificates(&identity.certificate).unwrap(), now).is_ok()
-        };
-        let client = Subject::client("bob", "ops");
-        assert!(accepts(&ours, &client, NOW));
-        assert!(!accepts(&theirs, &client, NOW));
-        assert!(!accepts(&ours, &client, NOW + 400 * 24 * 3600));
-        assert!(!accepts(&ours, &Subject::server("web", vec!["web".into()]), NOW));
-    }
+    let labelled = PrivateKeyDer::from_pem_slice(pem.as_bytes());
+    let labelled = labelled.map_err(|error| SecurityError::damaged("a private key", error))?;
+    // Go tells the format by the content, so a wrong label goes unnoticed elsewhere.
+    Ok(PrivateKeyDer::try_from(labelled.secret_der().to_vec()).unwrap_or(labelled))
 }
