@@ -274,7 +274,8 @@ fn source_ranges_restrict_the_load_balancers_address_alone() {
     let address = IpAddr::from([203, 0, 113, 7]);
     let answers = |sources: &[&str]| {
         let sources = sources.iter().map(|range| range.parse().unwrap()).collect();
-        let service = ServicePort { load_balancer: LoadBalancer { ips: vec![address], sources }, ..web() };
+        let service =
+            ServicePort { load_balancer: LoadBalancer { ips: vec![address], sources, is_on_node: false }, ..web() };
         lan.apply(Model { services: vec![service], ..Model::default() });
         let is_answered = |place, ip: IpAddr, port| !lan.connect(place, ip, port).is_empty();
         assert!(is_answered("outside", [192, 0, 2, 1].into(), 30080), "node ports are open to everybody");
@@ -370,4 +371,43 @@ fn a_host_port_preserves_the_client_address() {
     lan.apply(Model { host_ports: vec![port], ..Model::default() });
     let client = lan.at("outside", || TcpStream::connect("192.0.2.1:80").unwrap());
     assert_eq!(listener.accept().unwrap().1, client.local_addr().unwrap());
+}
+
+/// The machine outside plays an endpoint on another node.
+#[test]
+fn a_load_balancer_answers_on_all_addresses_of_the_node() {
+    let lan = Lan::new();
+    lan.serve("pod0", Ipv4Addr::UNSPECIFIED, 8080);
+    lan.serve("outside", Ipv4Addr::UNSPECIFIED, 8080);
+    let [outside, second, pooled] = [2, 3, 4].map(|host| IpAddr::from([192, 0, 2, host]));
+    for address in [second, pooled] {
+        ip(&["-n", &lan.space("node"), "address", "add", &format!("{address}/24"), "dev", "eth0"]);
+    }
+    let apply = |endpoint: IpAddr, sources: &[&str]| {
+        let sources = sources.iter().map(|range| range.parse().unwrap()).collect();
+        let load_balancer = LoadBalancer { ips: vec![node().ip], sources, is_on_node: true };
+        let endpoints = Endpoints { cluster: vec![Endpoint { ip: endpoint, port: 8080 }], ..Endpoints::default() };
+        let tcp = ServicePort { load_balancer, endpoints, ..web() };
+        let services = vec![ServicePort { protocol: Protocol::Udp, ..tcp.clone() }, tcp];
+        let pool_addresses = [("default/other".to_owned(), vec![pooled])].into();
+        lan.apply(Model { services, pool_addresses, ..Model::default() });
+    };
+
+    for (endpoint, name) in [(outside, "outside"), (PODS[0].into(), "pod0")] {
+        apply(endpoint, &[]);
+        assert_eq!(lan.connect("node", Ipv4Addr::LOCALHOST, 80), name);
+        assert_eq!(lan.send("node", Ipv4Addr::LOCALHOST, 80), name);
+    }
+    assert_eq!(lan.connect("outside", second, 80), "pod0");
+    assert_eq!(lan.connect("outside", pooled, 80), "");
+
+    // A neighbour that routes 127.0.0.1 to the node.
+    ip(&["-n", &lan.space("outside"), "address", "del", "127.0.0.1/8", "dev", "lo"]);
+    lan.at("outside", || std::fs::write("/proc/sys/net/ipv4/conf/eth0/route_localnet", "1").unwrap());
+    lan.serve("node", Ipv4Addr::LOCALHOST, 81);
+    assert_eq!([80, 81].map(|port| lan.connect("outside", Ipv4Addr::LOCALHOST, port)), ["", ""]);
+
+    apply(PODS[0].into(), &["192.0.2.1/32"]);
+    assert_eq!(lan.connect("outside", second, 80), "");
+    assert_eq!(lan.connect("node", Ipv4Addr::LOCALHOST, 80), "pod0");
 }

@@ -23,6 +23,8 @@ const OTHER_PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// Endpoints of a headless service, which only DNS needs. The label's value does not matter.
 const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The older form of `loadBalancerSourceRanges`, which is up to each load balancer.
+const SOURCE_RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const AFFINITY_SECS_DEFAULT: u32 = 10_800;
 
 /// What the Node object says about this node.
@@ -84,6 +86,14 @@ impl Builder {
         let name = format!("{}/{}", key.namespace(), key.name());
         self.model.health.retain(|_, health| health.service != name);
         let service = snap.get::<Service>(key);
+        match service.as_ref().filter(|service| servicelb::state(service) == Some(servicelb::ADDRESS_POOL)) {
+            Some(service) => {
+                let ips = addresses(service.status.load_balancer.ingress.iter().map(|it| &it.ip), node.family());
+                self.model.pool_addresses.insert(name.clone(), ips)
+            }
+            None => self.model.pool_addresses.remove(&name),
+        };
+
         let ports = service.map(|service| self.add_service(snap, node, location, &service)).unwrap_or_default();
         self.model.services.splice(self.model.ports_of(&name), ports);
         name
@@ -176,12 +186,19 @@ fn load_balancer(service: &ObjectView<Service>, node_ip: IpAddr, own_ips: &[IpAd
     let ingress = service.status.load_balancer.ingress.iter();
     let direct = ingress.filter(|ingress| ingress.ip_mode.as_deref().is_none_or(|mode| mode == "VIP"));
     let mut ips = addresses(direct.map(|ingress| &ingress.ip), family);
-    if own_ips.iter().any(|ip| ips.contains(ip)) && servicelb::state(service) == Some(servicelb::NODE_ADDRESSES) {
+    let state = servicelb::state(service);
+    let is_on_node = state == Some(servicelb::NODE_ADDRESSES) && own_ips.iter().any(|ip| ips.contains(ip));
+    if is_on_node {
         // Behind NAT, packets for the node's external address arrive at its internal one.
         ips.retain(|ip| !own_ips.contains(ip));
         ips.extend(own_ips);
     }
-    let ranges = service.spec.load_balancer_source_ranges.iter().filter_map(|range| range.trim().parse().ok());
+
+    let listed = &service.spec.load_balancer_source_ranges;
+    let is_built_in = matches!(state, Some(servicelb::NODE_ADDRESSES | servicelb::ADDRESS_POOL));
+    let annotated = service.meta().annotation(SOURCE_RANGES_ANNOTATION).filter(|_| is_built_in && listed.is_empty());
+    let ranges = listed.iter().map(String::as_str).chain(annotated.into_iter().flat_map(|all| all.split(',')));
+    let ranges = ranges.filter_map(|range| range.trim().parse().ok());
     let mut sources: Vec<IpNet> = ranges.filter(|range| Family::of_network(range) == family).collect();
     if sources.iter().any(|range| range.prefix_len() == 0) {
         sources.clear();
@@ -190,7 +207,7 @@ fn load_balancer(service: &ObjectView<Service>, node_ip: IpAddr, own_ips: &[IpAd
         // If the load balancer's IP is assigned to the node, the node's own requests have it as their source.
         sources.extend(ips.iter().map(|ip| IpNet::from(*ip)));
     }
-    LoadBalancer { ips, sources: IpNet::aggregate(&sources) }
+    LoadBalancer { ips, sources: IpNet::aggregate(&sources), is_on_node }
 }
 
 /// A candidate endpoint.

@@ -277,3 +277,23 @@ fn an_update_reads_only_the_changed_services_and_equals_a_new_model() {
         assert_eq!(builder.model, model(&snap, &node()));
     }
 }
+
+#[test]
+fn the_built_in_load_balancer_is_on_the_node_or_in_a_pool_and_reads_annotated_ranges() {
+    for (reason, ip, is_on_node, pooled) in [
+        ("NodeAddresses", "203.0.113.1", true, 0),
+        ("NodeAddresses", "203.0.113.2", false, 0),
+        ("AddressPool", "192.0.2.9", false, 1),
+    ] {
+        let mark = json!({"type": servicelb::CONDITION, "status": "True", "reason": reason, "message": ip});
+        let body = json!({
+            "metadata": {"annotations": {SOURCE_RANGES_ANNOTATION: "10.0.0.0/8, 172.16.0.0/12"}},
+            "spec": {"clusterIP": "10.43.0.7", "ports": [{"port": 80}]},
+            "status": {"loadBalancer": {"ingress": [{"ip": ip}]}, "conditions": [mark]},
+        });
+        let snap = Snapshot::of([object("services", "web", body), node_object()], Timestamp::UNIX_EPOCH);
+        let model = model(&snap, &node());
+        let balancer = &model.services[0].load_balancer;
+        assert_eq!((balancer.is_on_node, balancer.sources.len(), model.pool_addresses.len()), (is_on_node, 2, pooled));
+    }
+}

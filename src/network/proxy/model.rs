@@ -67,6 +67,8 @@ pub struct Model {
     pub host_ports: Vec<HostPort>,
     /// Node ports are open on the node's addresses in these disjoint networks; on all if empty.
     pub node_port_networks: Vec<IpNet>,
+    /// The addresses from pools, by Service. A node that holds one does not serve other load balancers there.
+    pub pool_addresses: BTreeMap<String, Vec<IpAddr>>,
     /// The Service and its local endpoint count, by health check node port.
     pub health: BTreeMap<u16, Health>,
 }
@@ -146,6 +148,8 @@ pub struct LoadBalancer {
     pub ips: Vec<IpAddr>,
     /// Clients that may use these addresses (`loadBalancerSourceRanges`); all if empty.
     pub sources: Vec<IpNet>,
+    /// Whether the port is also open on all other addresses of this node, and on 127.0.0.1.
+    pub is_on_node: bool,
 }
 
 /// Endpoints that can take connections.

@@ -56,7 +56,7 @@ pub fn served(model: &Model) -> UdpEndpoints {
         for ips in [&port.cluster_ips, &port.external_ips, &port.load_balancer.ips] {
             put(ips, endpoints);
         }
-        if let Some(node_port) = port.node_port {
+        for node_port in port.node_port.into_iter().chain(port.load_balancer.is_on_node.then_some(port.port)) {
             served.node_ports.entry(node_port).or_default().extend(endpoints);
         }
     }

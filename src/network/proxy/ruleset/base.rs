@@ -8,7 +8,7 @@ use nftables::stmt::{Reject, RejectType, Statement};
 use nftables::types::{NfChainType, NfHook, RejectCode};
 
 use super::expr::{look_up, masquerade_marked, translate_to_one_of};
-use super::{CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, PortMap, REFUSE, SERVICES};
+use super::{CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, POOL_ADDRESSES, PortMap, REFUSE, SERVICES, localhost};
 use crate::dns;
 use crate::proxy::model::Node;
 use skiff_base::nft::expr::{
@@ -23,7 +23,7 @@ const PUBLISHED: &str = "published";
 const UNSERVED: &str = "unserved";
 
 const RAW: i32 = -300;
-const DNAT: i32 = -100;
+pub(super) const DNAT: i32 = -100;
 const FILTER: i32 = 0;
 const SNAT: i32 = 100;
 
@@ -36,6 +36,7 @@ pub fn write<'a>(node: &'a Node, to: &mut Transaction<'a>) {
     services.extend(node.cluster_dns.filter(|dns| !node.service_cidr.contains(dns)).map(address));
     to.add_networks(SERVICE_ADDRESSES, super::address_types(family), services);
     to.add_networks(NODE_PORT_ADDRESSES, super::address_types(family), Vec::new());
+    to.add_set(POOL_ADDRESSES, super::address_types(family));
     to.add_set(HAIRPINS, super::pair_types(family));
     for map in PortMap::ALL {
         to.add_verdict_map(map.name(), map.key_types(family));
@@ -49,6 +50,7 @@ pub fn write<'a>(node: &'a Node, to: &mut Transaction<'a>) {
     write_services(family, to);
     write_unserved(node, to);
     write_hooks(node, to);
+    localhost::write(node, to);
 }
 
 fn loopback(family: Family) -> Expression<'static> {
@@ -85,6 +87,7 @@ fn write_services(family: Family, to: &mut Transaction) {
         to.add_rule(PUBLISHED, vec![is(destination(family), loopback(family)), Statement::Return(None)]);
         to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
         to.add_rule(PUBLISHED, vec![has_node_ports(family), look_up(family, PortMap::NodePorts)]);
+        to.add_rule(PUBLISHED, load_balancers(family));
         return;
     }
     // The host's own resolver may listen at 127.0.0.53.
@@ -94,6 +97,11 @@ fn write_services(family: Family, to: &mut Transaction) {
     let localhost = address(Ipv4Addr::LOCALHOST.into());
     let is_not_localhost = is_not(destination(family), localhost);
     to.add_rule(PUBLISHED, vec![is_not_localhost, has_node_ports(family), look_up(family, PortMap::NodePorts)]);
+    to.add_rule(PUBLISHED, load_balancers(family));
+}
+
+fn load_balancers(family: Family) -> Vec<Statement<'static>> {
+    vec![is_not(destination(family), named(POOL_ADDRESSES)), look_up(family, PortMap::LoadBalancerPorts)]
 }
 
 fn has_node_ports(family: Family) -> Statement<'static> {
@@ -133,6 +141,10 @@ fn write_hooks<'a>(node: &'a Node, to: &mut Transaction<'a>) {
     }
     for (chain, hook) in [("prerouting", NfHook::Prerouting), ("output", NfHook::Output)] {
         to.add_base_chain(chain, NfChainType::NAT, hook, DNAT);
+        if hook == NfHook::Prerouting {
+            // Only a neighbour's packet arrives here for a loopback address. Untranslated, the kernel drops it.
+            to.add_rule(chain, vec![is(destination(family), loopback(family)), Statement::Return(None)]);
+        }
         to.add_rule(chain, vec![jump(SERVICES)]);
     }
     to.add_base_chain("postrouting", NfChainType::NAT, NfHook::Postrouting, SNAT);

@@ -60,11 +60,15 @@ pub fn mark_for_masquerade() -> Statement<'static> {
     set_mark(BinaryOperation::OR(vec![meta(MetaKey::Mark), Expression::Number(MASQUERADE_MARK)]))
 }
 
+pub fn is_marked() -> Statement<'static> {
+    let marked = BinaryOperation::AND(meta(MetaKey::Mark), Expression::Number(MASQUERADE_MARK));
+    is_not(Expression::BinaryOperation(Box::new(marked)), Expression::Number(0))
+}
+
 /// Masquerades marked packets and clears the mark.
 pub fn masquerade_marked() -> Vec<Statement<'static>> {
-    let marked = BinaryOperation::AND(meta(MetaKey::Mark), Expression::Number(MASQUERADE_MARK));
     vec![
-        is_not(Expression::BinaryOperation(Box::new(marked)), Expression::Number(0)),
+        is_marked(),
         set_mark(BinaryOperation::AND(meta(MetaKey::Mark), Expression::Number(!MASQUERADE_MARK))),
         Statement::Masquerade(None),
     ]

@@ -5,6 +5,7 @@
 
 mod base;
 mod expr;
+mod localhost;
 mod rule;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ const CLUSTER: &str = "cluster";
 const HAIRPINS: &str = "hairpins";
 /// The set of addresses on which node ports are open, if they are the node's.
 const NODE_PORT_ADDRESSES: &str = "node-port-addresses";
+/// The set of addresses from pools. The node may hold them, but their ports are not its own.
+const POOL_ADDRESSES: &str = "pool-addresses";
 /// The chain that refuses connections.
 const REFUSE: &str = "refuse";
 /// The chain that drops traffic without local endpoints.
@@ -43,6 +46,7 @@ pub struct Ruleset {
     services: BTreeMap<Arc<str>, Arc<ServiceRules>>,
     host_ports: ServiceRules,
     node_port_networks: BTreeSet<IpNet>,
+    pool_addresses: BTreeSet<IpAddr>,
 }
 
 /// The rules of one Service, or of all host ports.
@@ -63,6 +67,7 @@ struct MergedRules<'a> {
     ports: BTreeMap<(PortMap, Port), &'a str>,
     hairpins: BTreeSet<IpAddr>,
     node_port_networks: BTreeSet<IpNet>,
+    pool_addresses: BTreeSet<IpAddr>,
     affinity: BTreeMap<&'a str, u32>,
 }
 
@@ -81,6 +86,8 @@ pub enum PortMap {
     NodePorts,
     HostPorts,
     HostIpPorts,
+    /// Ports of load balancers that use the addresses of this node.
+    LoadBalancerPorts,
     /// Load balancer IPs with source ranges.
     RestrictedIps,
     UnservedIps,
@@ -88,11 +95,12 @@ pub enum PortMap {
 }
 
 impl PortMap {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::ServiceIps,
         Self::NodePorts,
         Self::HostPorts,
         Self::HostIpPorts,
+        Self::LoadBalancerPorts,
         Self::RestrictedIps,
         Self::UnservedIps,
         Self::UnservedNodePorts,
@@ -104,6 +112,7 @@ impl PortMap {
             Self::NodePorts => "node-ports",
             Self::HostPorts => "host-ports",
             Self::HostIpPorts => "host-ip-ports",
+            Self::LoadBalancerPorts => "load-balancer-ports",
             Self::RestrictedIps => "restricted-ips",
             Self::UnservedIps => "unserved-ips",
             Self::UnservedNodePorts => "unserved-node-ports",
@@ -111,7 +120,7 @@ impl PortMap {
     }
 
     fn has_addresses(self) -> bool {
-        !matches!(self, Self::NodePorts | Self::HostPorts | Self::UnservedNodePorts)
+        !matches!(self, Self::NodePorts | Self::HostPorts | Self::LoadBalancerPorts | Self::UnservedNodePorts)
     }
 
     fn key_types(self, family: Family) -> &'static [SetType] {
@@ -149,6 +158,7 @@ pub fn ruleset(node: &Arc<Node>, model: &Model) -> Ruleset {
         services,
         host_ports: ServiceRules::default(),
         node_port_networks: BTreeSet::new(),
+        pool_addresses: BTreeSet::new(),
     };
     ruleset.update(model, &[]);
     ruleset
@@ -170,6 +180,7 @@ impl Ruleset {
 
         self.host_ports = ServiceRules::default();
         model.host_ports.iter().for_each(|port| self.host_ports.add_host_port(port));
+        self.pool_addresses = model.pool_addresses.values().flatten().copied().collect();
         self.node_port_networks = match model.node_port_networks.as_slice() {
             [] => [IpNet::new_assert(self.node.service_cidr.addr(), 0).trunc()].into(),
             networks => networks.iter().copied().collect(),
@@ -189,7 +200,11 @@ impl Ruleset {
 
     /// Merges the `parts` that are not shared.
     fn merge<'a>(&self, parts: &[(&'a ServiceRules, bool)]) -> MergedRules<'a> {
-        let mut merged = MergedRules { node_port_networks: self.node_port_networks.clone(), ..MergedRules::default() };
+        let mut merged = MergedRules {
+            node_port_networks: self.node_port_networks.clone(),
+            pool_addresses: self.pool_addresses.clone(),
+            ..MergedRules::default()
+        };
         for (rules, _) in parts.iter().filter(|(_, is_shared)| !is_shared) {
             merged.chains.extend(rules.chains.iter().map(|(name, rules)| (name.as_str(), rules.as_slice())));
             merged.ports.extend(rules.ports.iter().map(|(port, chain)| (*port, chain.as_str())));
@@ -255,6 +270,17 @@ impl ServiceRules {
         }
         if let Some(port) = service.node_port {
             self.map(node_port_map, Port { ip: None, protocol: *protocol, port }, chain);
+        }
+        if is_served && load_balancer.is_on_node {
+            let mut rules = vec![Rule::Jump(localhost::CHAIN)];
+            if !load_balancer.sources.is_empty() {
+                rules.push(Rule::DropUnlessFrom(load_balancer.sources.clone()));
+            }
+            rules.push(Rule::Goto(external.clone()));
+
+            let chain = format!("node/{name}");
+            self.map(PortMap::LoadBalancerPorts, Port { ip: None, protocol: *protocol, port: *port }, &chain);
+            self.chains.insert(chain, rules);
         }
         if is_served && is_public {
             self.chains.insert(external, external_rules(service, cluster, local));
@@ -389,6 +415,9 @@ fn write_difference<'a>(family: Family, old: &MergedRules<'a>, new: &MergedRules
     let [before, after] = [old, new].map(|ruleset| &ruleset.node_port_networks);
     to.delete_elements(NODE_PORT_ADDRESSES, before.difference(after).copied().map(network).collect());
     to.add_elements(NODE_PORT_ADDRESSES, after.difference(before).copied().map(network).collect());
+    let [before, after] = [old, new].map(|ruleset| &ruleset.pool_addresses);
+    to.delete_elements(POOL_ADDRESSES, before.difference(after).copied().map(address).collect());
+    to.add_elements(POOL_ADDRESSES, after.difference(before).copied().map(address).collect());
     for map in PortMap::ALL {
         let only_in = |one: &MergedRules<'a>, other: &MergedRules<'a>| -> Vec<(Port, &'a str)> {
             let ports = one.ports.iter().filter(|(port, chain)| port.0 == map && other.ports.get(port) != Some(chain));

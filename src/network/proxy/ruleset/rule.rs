@@ -9,7 +9,7 @@ use nftables::stmt::Statement;
 use super::expr;
 use crate::proxy::model::{Endpoint, Protocol};
 use skiff_base::nft::Family;
-use skiff_base::nft::expr::{goto, is, is_local, is_not, meta, named, network, set, source, text};
+use skiff_base::nft::expr::{goto, is, is_local, is_not, jump, meta, named, network, set, source, text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
@@ -30,6 +30,7 @@ pub enum Rule {
         set: String,
     },
     Goto(String),
+    Jump(&'static str),
     GotoFromPods(String),
     GotoFromNode(String),
     DropUnlessFrom(Vec<IpNet>),
@@ -51,6 +52,7 @@ impl Rule {
             }
             Self::GotoIfIn { set, chain } => vec![is(source(), named(set)), goto(chain)],
             Self::Goto(chain) => vec![goto(chain)],
+            Self::Jump(chain) => vec![jump(chain)],
             Self::GotoFromPods(chain) => vec![is(source(), named(super::CLUSTER)), goto(chain)],
             Self::GotoFromNode(chain) => vec![is_local(FibFlag::Saddr), goto(chain)],
             Self::GotoOneOf(chains) => vec![expr::goto_one_of(chains)],

@@ -54,11 +54,13 @@ fn the_table_of_a_node_without_services() {
         add set cluster elem=10.42.0.0/16 flags=interval type=ipv4_addr
         add set service-addresses elem=10.43.0.0/16 flags=interval type=ipv4_addr
         add set node-port-addresses flags=interval type=ipv4_addr
+        add set pool-addresses type=ipv4_addr
         add set hairpins type=ipv4_addr,ipv4_addr
         add map service-ips map=verdict type=ipv4_addr,inet_proto,inet_service
         add map node-ports map=verdict type=inet_proto,inet_service
         add map host-ports map=verdict type=inet_proto,inet_service
         add map host-ip-ports map=verdict type=ipv4_addr,inet_proto,inet_service
+        add map load-balancer-ports map=verdict type=inet_proto,inet_service
         add map restricted-ips map=verdict type=ipv4_addr,inet_proto,inet_service
         add map unserved-ips map=verdict type=ipv4_addr,inet_proto,inet_service
         add map unserved-node-ports map=verdict type=inet_proto,inet_service
@@ -77,6 +79,7 @@ fn the_table_of_a_node_without_services() {
         add rule published ip daddr 127.0.0.2-127.255.255.255 return
         add rule published meta l4proto . th dport vmap @host-ports
         add rule published ip daddr != 127.0.0.1 ip daddr @node-port-addresses meta l4proto . th dport vmap @node-ports
+        add rule published ip daddr != @pool-addresses meta l4proto . th dport vmap @load-balancer-ports
         add rule unserved ip daddr . meta l4proto . th dport vmap @unserved-ips
         add rule unserved ip daddr != 127.0.0.0/8 ip daddr != @service-addresses fib daddr type local ip daddr @node-port-addresses meta l4proto . th dport vmap @unserved-node-ports
         add rule unserved ip daddr 10.43.0.0/16 fib daddr type != local goto refuse
@@ -87,6 +90,7 @@ fn the_table_of_a_node_without_services() {
         add chain restrict-output hook=output policy=accept prio=-110 type=filter
         add rule restrict-output ct state new ip daddr . meta l4proto . th dport vmap @restricted-ips
         add chain prerouting hook=prerouting policy=accept prio=-100 type=nat
+        add rule prerouting ip daddr 127.0.0.0/8 return
         add rule prerouting jump services
         add chain output hook=output policy=accept prio=-100 type=nat
         add rule output jump services
@@ -101,6 +105,14 @@ fn the_table_of_a_node_without_services() {
         add rule output-unserved ct state new jump unserved
         add chain input-unserved hook=input policy=accept prio=-1 type=filter
         add rule input-unserved ct state new jump unserved
+        add chain from-localhost
+        add rule from-localhost ip saddr 127.0.0.1 ip saddr set 192.0.2.1
+        add chain localhost-output hook=output policy=accept prio=-105 type=filter
+        add rule localhost-output ip saddr 127.0.0.1 ct direction original ct status snat ip saddr set 192.0.2.1
+        add chain localhost-prerouting hook=prerouting policy=accept prio=-95 type=filter
+        add rule localhost-prerouting ip daddr 127.0.0.1 meta iifname != lo meta iifname != br0 ct direction reply ct status snat meta mark set meta mark | 16384 ip daddr set 192.0.2.1
+        add chain localhost-input hook=input policy=accept prio=-100 type=filter
+        add rule localhost-input meta mark & 16384 != 0 ip daddr 192.0.2.1 ct direction reply ct status snat ip daddr set 127.0.0.1
         add element node-port-addresses { 0.0.0.0/0 }
     "#]].assert_eq(&written(&ruleset(&Arc::new(node()), &Model::default()).replacement()));
 }
@@ -229,6 +241,7 @@ fn a_load_balancer_drops_what_comes_from_elsewhere() {
     let balancer = LoadBalancer {
         ips: vec!["203.0.113.7".parse().unwrap()],
         sources: ["192.0.2.0/24", "198.51.100.7/32"].map(|range| range.parse().unwrap()).to_vec(),
+        is_on_node: false,
     };
     let open =
         ServicePort { load_balancer: LoadBalancer { sources: Vec::new(), ..balancer.clone() }, ..web(&["10.42.0.2"]) };
