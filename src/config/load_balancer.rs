@@ -26,10 +26,16 @@ impl ServerConfig {
     /// Configuration of the load balancer controller; `None` if it is disabled.
     pub fn servicelb(&self) -> Option<Config> {
         let flags = &self.load_balancer;
+        let is_own = |host: &str| match host.parse::<IpAddr>() {
+            Ok(ip) => ip.is_loopback() || self.node.ips.contains(&ip),
+            Err(_) => host.eq_ignore_ascii_case("localhost"),
+        };
+        let endpoints = self.datastore.iter().flat_map(|datastore| &datastore.endpoints);
         (self.components.has(&SERVICELB) && !self.node.cloud.is_external).then(|| Config {
             pools: flags.servicelb_pool.clone(),
             control_plane_vips: flags.control_plane_vip.clone(),
             api_port: self.port,
+            datastore_ports: endpoints.filter(|it| is_own(&it.host)).map(|it| it.port).collect(),
         })
     }
 }

@@ -5,6 +5,7 @@
 
 mod nodes;
 pub mod pools;
+mod request;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +46,8 @@ pub struct Config {
     pub pools: Vec<PoolRange>,
     pub control_plane_vips: Vec<IpAddr>,
     pub api_port: u16,
+    /// Ports at which servers reach an etcd on their own machine.
+    pub datastore_ports: Vec<u16>,
 }
 
 /// Why a Service has no address.
@@ -105,10 +108,9 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
     let Some(config) = plan.settings().load_balancer.clone().filter(|_| !services.is_empty()) else {
         return services.iter().for_each(|service| release(service, plan));
     };
-    let mut nodes = NodeAllocator::new(snap, config.api_port);
-    let used = services.iter().flat_map(|service| servicelb::addresses(service)).collect();
+    let mut nodes = NodeAllocator::new(snap, &config);
     let reserved = nodes.addresses().chain(config.control_plane_vips.iter().copied()).collect();
-    let mut pools = PoolAllocator { ranges: &config.pools, used, reserved };
+    let mut pools = PoolAllocator::new(&config.pools, &services, reserved);
     let foreign =
         services.iter().find(|it| is_eligible(it) && is_foreign(it) && !it.status.load_balancer.ingress.is_empty());
     for service in &services {
@@ -151,6 +153,10 @@ fn publish(
     }
     conditions.set_in_place(mark);
     write(service, Some(assigned.as_deref().unwrap_or_default()), &conditions, plan);
+    let of_nodes = assigned.as_deref().ok().filter(|_| source == NODE_ADDRESSES);
+    if let Some(message) = of_nodes.and_then(|ips| request::ignored(service, ips)) {
+        plan.event(service, EventType::Warning, "RequestIgnored", message);
+    }
     match assigned {
         Ok(_) => plan.event(service, EventType::Normal, "EnsuredLoadBalancer", "Ensured load balancer"),
         Err(pending) => plan.event(service, EventType::Warning, pending.reason, pending.message),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use super::{Pending, family};
+use super::{Config, Pending, family};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::view::{Node, Pod, Service, servicelb};
 
@@ -17,8 +17,10 @@ const POOL_LABEL: &str = "svccontroller.k3s.cattle.io/lbpool";
 /// Nodes per Service. Every node has a rule for each address and port.
 const NODES_MAX: usize = 250;
 /// Redirecting these would cut a node off.
-const RESERVED_PORTS: [(&str, u16, &str); 4] = [
+const RESERVED_PORTS: [(&str, u16, &str); 6] = [
     ("TCP", 22, "SSH"),
+    ("TCP", 10253, "the DNS server"),
+    ("UDP", 10253, "the DNS server"),
     ("TCP", 10256, "the service proxy"),
     ("UDP", 8472, "the pod network"),
     ("UDP", 51820, "the pod network"),
@@ -64,14 +66,14 @@ type PortUsers = HashMap<(String, u16), String>;
 /// Hands out the ports of nodes in the order of the requests.
 pub struct NodeAllocator<'a> {
     snap: &'a Snapshot,
-    api_port: u16,
+    config: &'a Config,
     /// The ports are read when a Service first needs them.
     nodes: Vec<(Candidate, Option<PortUsers>)>,
 }
 
 impl<'a> NodeAllocator<'a> {
-    pub fn new(snap: &'a Snapshot, api_port: u16) -> Self {
-        Self { snap, api_port, nodes: snap.list::<Node>("").iter().map(|node| (Candidate::of(node), None)).collect() }
+    pub fn new(snap: &'a Snapshot, config: &'a Config) -> Self {
+        Self { snap, config, nodes: snap.list::<Node>("").iter().map(|node| (Candidate::of(node), None)).collect() }
     }
 
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
@@ -120,7 +122,7 @@ impl<'a> NodeAllocator<'a> {
             format!("No node matches the labels {ENABLE_LABEL}, {POOL_LABEL} and {}", servicelb::EXCLUDE_LABEL);
         let (mut claimed, mut pending) = (Vec::new(), Pending { reason: "NoNodeSelected", message });
         for (node, users) in self.nodes.iter_mut().filter(|(node, _)| is_selected(node)).take(NODES_MAX) {
-            let users = users.get_or_insert_with(|| used_ports(self.snap, node, self.api_port));
+            let users = users.get_or_insert_with(|| used_ports(self.snap, node, self.config));
             if let Some(((protocol, port), other)) = ports.iter().find_map(|port| users.get_key_value(port)) {
                 let message = format!(
                     "Port {port}/{protocol} of node {} is used by {other}. Choose another port, or give Services \
@@ -143,9 +145,10 @@ pub fn host_ports(pod: &Pod) -> impl Iterator<Item = (String, u16)> {
     ports.filter(|port| port.host_port != 0).map(|port| (port.protocol.clone(), port.host_port))
 }
 
-fn used_ports(snap: &Snapshot, node: &Candidate, api_port: u16) -> PortUsers {
-    let configured = [("TCP", api_port, "the API server"), ("TCP", node.kubelet_port, "the kubelet")];
-    let reserved = RESERVED_PORTS.into_iter().chain(configured);
+fn used_ports(snap: &Snapshot, node: &Candidate, config: &Config) -> PortUsers {
+    let configured = [("TCP", config.api_port, "the API server"), ("TCP", node.kubelet_port, "the kubelet")];
+    let datastore = config.datastore_ports.iter().map(|port| ("TCP", *port, "the datastore"));
+    let reserved = RESERVED_PORTS.into_iter().chain(configured).chain(datastore);
     let mut users: PortUsers = reserved.map(|(protocol, port, user)| ((protocol.into(), port), user.into())).collect();
     for pod in snap.pods_on_node(&node.name).iter().filter(|pod| !pod.is_terminal()) {
         users.extend(host_ports(pod).map(|port| (port, format!("pod {}/{}", pod.namespace(), pod.name()))));

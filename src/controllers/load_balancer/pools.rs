@@ -1,15 +1,18 @@
-//! Address pools: each Service gets an address of its own for each IP family. Its status is the only record of that.
+//! Address pools: each Service gets an address for each IP family. Its status is the only record of that.
+//!
+//! Services share an address only if all of them allow it, by the rules of MetalLB.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv6AddrRange};
 
+use super::request::{self, SHARING_ANNOTATION};
 use super::{Pending, family};
 use skiff_client::ObjectView;
 use skiff_object::view::Service;
-use skiff_object::view::servicelb::{self, DEFAULT_POOL, IPS_ANNOTATION, NODES_POOL, POOL_ANNOTATION};
+use skiff_object::view::servicelb::{self, ADDRESS_POOL, DEFAULT_POOL, NODES_POOL};
 
 /// `[NAME=]FIRST-LAST`, `[NAME=]CIDR` or `[NAME=]IP`. Ranges of the same name are one pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,30 +70,45 @@ impl PoolRange {
     }
 }
 
+type Users<'a> = BTreeMap<IpAddr, Vec<&'a ObjectView<Service>>>;
+
+/// Hands out addresses in the order of the requests.
 pub(super) struct PoolAllocator<'a> {
-    pub ranges: &'a [PoolRange],
-    /// Addresses of Services. One that is given up is free only when the snapshot shows that.
-    pub used: BTreeSet<IpAddr>,
+    ranges: &'a [PoolRange],
+    /// Addresses in the statuses. One that is given up is free only when the snapshot shows that.
+    held: Users<'a>,
+    /// Addresses that this allocator has handed out.
+    granted: Users<'a>,
+    /// Addresses that some Service asks for. Others get them last.
+    requested: BTreeSet<IpAddr>,
     /// Addresses of nodes and of the control plane.
-    pub reserved: BTreeSet<IpAddr>,
+    reserved: BTreeSet<IpAddr>,
 }
 
-impl PoolAllocator<'_> {
+impl<'a> PoolAllocator<'a> {
+    pub fn new(ranges: &'a [PoolRange], services: &'a [ObjectView<Service>], reserved: BTreeSet<IpAddr>) -> Self {
+        let mut held = Users::new();
+        for service in services {
+            servicelb::addresses(service).into_iter().for_each(|ip| held.entry(ip).or_default().push(service));
+        }
+        let requested = services.iter().flat_map(request::addresses).filter_map(|ip| ip.parse().ok()).collect();
+        Self { ranges, held, granted: Users::new(), requested, reserved }
+    }
+
     /// The addresses of `service`; `None` if it uses no pool.
-    pub fn assign(&mut self, service: &ObjectView<Service>) -> Option<Result<Vec<IpAddr>, Pending>> {
-        let named = service.meta().annotation(POOL_ANNOTATION).map(|name| name.trim().to_ascii_lowercase());
-        let requested = service.meta().annotation(IPS_ANNOTATION).unwrap_or(&service.spec.load_balancer_ip);
-        let requested: Vec<&str> = requested.split(',').map(str::trim).filter(|ip| !ip.is_empty()).collect();
+    pub fn assign(&mut self, service: &'a ObjectView<Service>) -> Option<Result<Vec<IpAddr>, Pending>> {
+        let named = request::pool(service, !self.ranges.is_empty());
+        let requested = request::addresses(service);
         let first = requested.first().and_then(|ip| ip.parse().ok());
         let implied = self.ranges.iter().find(|range| first.is_some_and(|ip| range.contains(ip)));
         let implied = implied.or_else(|| self.ranges.iter().find(|range| range.pool == DEFAULT_POOL));
         let pool = named.or_else(|| Some(implied?.pool.clone())).filter(|pool| pool != NODES_POOL)?;
         let assigned = self.choose(service, &pool, &requested);
-        self.used.extend(assigned.iter().flatten());
+        assigned.iter().flatten().for_each(|ip| self.granted.entry(*ip).or_default().push(service));
         Some(assigned.map_err(|message| Pending { reason: "AllocationFailed", message }))
     }
 
-    fn choose(&self, service: &Service, pool: &str, requested: &[&str]) -> Result<Vec<IpAddr>, String> {
+    fn choose(&self, service: &ObjectView<Service>, pool: &str, requested: &[&str]) -> Result<Vec<IpAddr>, String> {
         let families = &service.spec.ip_families;
         let is_usable = |range: &&PoolRange| range.pool == pool && families.iter().any(|it| it == family(range.first));
         let ranges: Vec<&PoolRange> = self.ranges.iter().filter(is_usable).collect();
@@ -99,20 +117,24 @@ impl PoolAllocator<'_> {
         }
         let current = servicelb::addresses(service);
         let is_in_pool = |ip: &IpAddr| ranges.iter().any(|range| range.contains(*ip));
-        let is_free = |ip: &IpAddr| !self.reserved.contains(ip) && (current.contains(ip) || !self.used.contains(ip));
+        let obstacle = |ip: &IpAddr| self.obstacle(service, *ip, current.contains(ip));
         let check = |text: &&str| match text.parse().ok().filter(is_in_pool) {
-            Some(ip) if is_free(&ip) => Ok(ip),
-            Some(ip) => {
-                Err(format!("The requested address {ip} is used by another Service, a node or the control plane"))
-            }
+            Some(ip) => obstacle(&ip).map_or(Ok(ip), |why| Err(format!("The requested address {ip} is used by {why}"))),
             None => Err(format!("The requested address {text:?} is not in pool {pool:?}, or of another IP family")),
         };
         let mut preferred = requested.iter().map(check).collect::<Result<Vec<IpAddr>, String>>()?;
         preferred.extend(current.iter().copied().filter(is_in_pool));
+        if request::sharing(service).is_some() {
+            // Of the addresses in use, only those of Services with the same key have no obstacle.
+            preferred.extend(self.held.keys().chain(self.granted.keys()).copied().filter(is_in_pool));
+        }
+
         let of_family = |wanted: &String| {
             let preferred = preferred.iter().copied().filter(|ip| family(*ip) == wanted);
             let ranges = ranges.iter().filter(|range| family(range.first) == wanted);
-            preferred.chain(ranges.filter_map(|range| range.addresses()).flatten()).find(is_free)
+            let all = ranges.filter_map(|range| range.addresses()).flatten();
+            let unrequested = all.clone().filter(|ip| !self.requested.contains(ip));
+            preferred.chain(unrequested).chain(all).find(|ip| obstacle(ip).is_none())
         };
         let ips: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
         if ips.is_empty() {
@@ -120,4 +142,40 @@ impl PoolAllocator<'_> {
         }
         Ok(ips)
     }
+
+    /// Who keeps `service` from using `ip`, and why.
+    fn obstacle(&self, service: &ObjectView<Service>, ip: IpAddr, is_holder: bool) -> Option<String> {
+        if self.reserved.contains(&ip) {
+            return Some("a node or the control plane".into());
+        }
+
+        // If holders no longer fit together, the first one keeps the address.
+        let holders = self.held.get(&ip).filter(|_| !is_holder).into_iter().flatten();
+        let is_foreign = |other: &ObjectView<Service>| servicelb::state(other) != Some(ADDRESS_POOL);
+        let held = holders.map(|other| (*other, is_foreign(other)));
+        let granted = self.granted.get(&ip).into_iter().flatten().map(|other| (*other, false));
+        held.chain(granted).find_map(|(other, is_foreign)| {
+            let why = if is_foreign { "which has it from elsewhere".into() } else { conflict(service, other)? };
+            Some(format!("Service {}/{}, {why}", other.namespace(), other.name()))
+        })
+    }
+}
+
+/// Why `service` cannot share an address with `other`.
+fn conflict(service: &ObjectView<Service>, other: &ObjectView<Service>) -> Option<String> {
+    let sharing = request::sharing(service);
+    if sharing.is_none() || sharing != request::sharing(other) {
+        return Some(format!("and sharing needs the same annotation {SHARING_ANNOTATION} on both"));
+    }
+
+    let (own, theirs) = (&service.spec, &other.spec);
+    let taken = own.ports.iter().find(|a| theirs.ports.iter().any(|b| a.port == b.port && a.protocol == b.protocol));
+    if let Some(port) = taken {
+        return Some(format!("which has port {}/{} too", port.port, port.protocol));
+    }
+
+    // One node receives the traffic of both, and with the policy Local it needs their endpoints.
+    let is_local = [own, theirs].iter().any(|spec| spec.external_traffic_policy == "Local");
+    let has_same_pods = own.selector.as_ref().is_some_and(|it| !it.is_empty()) && own.selector == theirs.selector;
+    (is_local && !has_same_pods).then(|| "and with externalTrafficPolicy Local, both need the same selector".into())
 }

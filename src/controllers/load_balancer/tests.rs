@@ -33,6 +33,7 @@ fn check(pools: Option<&str>, objects: &[String], expected: &[&str]) {
         pools: pools.split_whitespace().map(|range| range.parse().unwrap()).collect(),
         control_plane_vips: vec!["192.0.2.100".parse().unwrap()],
         api_port: 6443,
+        datastore_ports: vec![2379],
     });
     let mut plan = Plan::new(Arc::new(Settings { load_balancer, ..Settings::default() }), None);
     reconcile(&snapshot(&objects.join("\n")), &SERVICE.key("", ""), &mut plan);
@@ -73,7 +74,7 @@ fn labels_select_nodes() {
 #[test]
 fn ports_in_use_are_not_taken() {
     let pod = r#"pod p node=n1 spec.containers=[{"ports":[{"protocol":"TCP","hostPort":443}]}]"#;
-    for port in [22, 80, 443, 6443] {
+    for port in [22, 80, 443, 2379, 6443, 10253] {
         let holder = service("web", 80, &assigned(NODE_ADDRESSES, "192.0.2.1"));
         check(Some(""), &[node(1, ""), pod.into(), holder, service("old", port, "age=900")], &["old PortInUse"]);
     }
@@ -98,6 +99,10 @@ fn services_choose_pools_and_addresses() {
         ("annotations=skiff.io/address-pool:nodes", "a NodeAddresses 192.0.2.1"),
         ("annotations=skiff.io/address-pool:typo", "a AllocationFailed"),
         ("annotations=skiff.io/load-balancer-ips:192.0.2.20", "a AddressPool 192.0.2.20"),
+        ("annotations=metallb.io/address-pool:dmz", "a AddressPool 203.0.113.5"),
+        ("annotations=metallb.universe.tf/loadBalancerIPs:192.0.2.20", "a AddressPool 192.0.2.20"),
+        ("annotations=kube-vip.io/loadbalancerIPs:192.0.2.20", "a AddressPool 192.0.2.20"),
+        ("annotations=kube-vip.io/loadbalancerIPs:0.0.0.0", "a AddressPool 192.0.2.17"),
         ("spec.loadBalancerIP=203.0.113.5", "a AddressPool 203.0.113.5"),
         ("spec.loadBalancerIP=192.0.2.254", "a AllocationFailed"),
     ] {
@@ -128,4 +133,47 @@ fn another_controller_keeps_its_services_and_gets_new_ones() {
 fn disabling_removes_only_own_addresses() {
     let own = service("a", 80, &assigned(NODE_ADDRESSES, "192.0.2.1"));
     check(None, &[node(1, ""), own, service("b", 81, &ingress("203.0.113.2"))], &["a"]);
+}
+
+#[test]
+fn services_share_an_address_if_both_allow_it_and_fit_together() {
+    let key = "annotations=metallb.universe.tf/allow-shared-ip:k";
+    let kube_vip = "annotations=kube-vip.io/loadbalancerIPs:192.0.2.20";
+    let local = format!("{key} spec.externalTrafficPolicy=Local");
+    let same_pods = format!(r#"{local} spec.selector={{"app":"a"}}"#);
+    for (first, second, port, is_shared) in [
+        (key, "annotations=skiff.io/allow-shared-ip:k", 81, true),
+        (kube_vip, kube_vip, 81, true),
+        (&same_pods, &same_pods, 81, true),
+        (key, key, 80, false),
+        (key, "annotations=metallb.io/allow-shared-ip:other", 81, false),
+        (key, "", 81, false),
+        ("", kube_vip, 81, false),
+        (key, &local, 81, false),
+    ] {
+        let holder = service("a", 80, &format!("{first} {}", assigned(ADDRESS_POOL, "192.0.2.20")));
+        let other = service("b", port, &format!("{second} spec.loadBalancerIP=192.0.2.20"));
+        let expected = if is_shared { "b AddressPool 192.0.2.20" } else { "b AllocationFailed" };
+        check(Some("192.0.2.16/28"), &[node(1, ""), holder, other], &[expected]);
+    }
+}
+
+#[test]
+fn a_key_finds_its_address_and_a_later_conflict_ends_the_sharing() {
+    let key = "annotations=metallb.io/allow-shared-ip:k";
+    let holder = |name| service(name, 80, &format!("{key} {}", assigned(ADDRESS_POOL, "192.0.2.20")));
+    check(Some("192.0.2.16/28"), &[holder("a"), service("b", 81, key)], &["b AddressPool 192.0.2.20"]);
+    check(Some("192.0.2.16/28"), &[holder("a"), holder("b")], &["b AddressPool 192.0.2.17"]);
+}
+
+#[test]
+fn requested_addresses_are_given_to_others_last() {
+    let objects = [service("a", 80, ""), service("b", 80, "spec.loadBalancerIP=192.0.2.17")];
+    check(Some("192.0.2.16/28"), &objects, &["a AddressPool 192.0.2.18", "b AddressPool 192.0.2.17"]);
+}
+
+#[test]
+fn without_pools_the_annotations_of_metallb_leave_node_addresses() {
+    let web = service("a", 80, "annotations=metallb.io/address-pool:lan");
+    check(Some(""), &[node(1, ""), web], &["a NodeAddresses 192.0.2.1"]);
 }
