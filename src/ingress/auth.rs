@@ -6,17 +6,7 @@ use std::sync::Arc;
 use http::{HeaderName, HeaderValue, Method};
 
 use super::rule::Upstream;
-
-/// The variables that a [`Template`] can have, as nginx names them.
-const VARIABLES: [(&str, Variable); 7] = [
-    ("scheme", Variable::Scheme),
-    ("host", Variable::Host),
-    ("http_host", Variable::Authority),
-    ("best_http_host", Variable::Authority),
-    ("request_method", Variable::Method),
-    ("request_uri", Variable::Target),
-    ("escaped_request_uri", Variable::EscapedTarget),
-];
+use super::template::Template;
 
 pub enum Auth {
     Basic(BasicAuth),
@@ -44,36 +34,4 @@ pub struct ExternalAuth {
     pub return_parameter: Arc<str>,
     /// Copied from the service's response to the request.
     pub response_headers: Arc<[HeaderName]>,
-}
-
-/// Text with variables: its start, then each variable with the text after it.
-pub struct Template(String, Vec<(Variable, String)>);
-
-#[derive(Clone, Copy)]
-pub enum Variable {
-    Scheme,
-    Host,
-    /// Host and port.
-    Authority,
-    Method,
-    /// Path and query.
-    Target,
-    EscapedTarget,
-}
-
-impl Template {
-    /// `None` if a variable is unknown.
-    pub fn parse(text: &str) -> Option<Self> {
-        let variable = |piece: &str| {
-            let end = piece.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(piece.len());
-            let (_, variable) = VARIABLES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&piece[..end]))?;
-            Some((*variable, piece[end..].to_owned()))
-        };
-        let mut pieces = text.split('$');
-        Some(Self(pieces.next()?.to_owned(), pieces.map(variable).collect::<Option<_>>()?))
-    }
-
-    pub fn expand(&self, value: impl Fn(Variable) -> String) -> String {
-        self.1.iter().fold(self.0.clone(), |text, (variable, after)| text + &value(*variable) + after)
-    }
 }

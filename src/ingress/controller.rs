@@ -17,7 +17,7 @@ use super::translate::unless_quarantined;
 use super::translate::{
     Inputs, Memo, Network, References, Translation, addresses, has_gateway_api, route_kinds, translate,
 };
-use super::{CLASS, COMPONENT, CONTROLLER, status};
+use super::{CLASS, COMPONENT, CONTROLLER, status, traefik_objects};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, ObjectEvent, Snapshot};
@@ -81,7 +81,7 @@ async fn run(
         &ROLE_BINDING,
         &CUSTOM_RESOURCE_DEFINITION,
     ];
-    let mut changes = cache.subscribe(&[&route_kinds()[..], &others].concat());
+    let mut changes = cache.subscribe(&[&route_kinds()[..], &others, &traefik_objects::kinds()].concat());
     let (mut state, mut failures) = (State::default(), 0);
     loop {
         let _ = tokio::time::timeout(SYNC_TIMEOUT, cache.until(|snap| has_gateway_api(snap).then_some(()))).await;
@@ -151,6 +151,8 @@ impl State {
         writes.extend(gateway_class(snap));
         writes.extend(address_services(snap, services));
         writes.extend(self.statuses(snap, statuses));
+
+        warnings.extend(traefik_objects::warnings(snap));
         let recorded = std::mem::take(&mut self.warnings);
         warnings.retain(|event| {
             let id = hash((&event.regarding.uid, &event.message));

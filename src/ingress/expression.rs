@@ -38,6 +38,7 @@ pub enum CompileError {
 }
 
 /// The steps that matching may still take for one request, counted for the worst case.
+#[derive(Clone, Copy)]
 pub struct Budget(Option<u64>);
 
 impl Expression {

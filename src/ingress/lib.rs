@@ -21,13 +21,16 @@ mod reservation;
 mod rule;
 mod server;
 mod settings;
+mod snippet;
 mod spelling;
 mod status;
 mod table;
+mod template;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod traefik_objects;
 mod translate;
 mod trust;
 

@@ -17,6 +17,8 @@ pub struct Search<'r, 't> {
     path: &'r str,
     head: &'r Parts,
     pub budget: Budget,
+    /// Whether some route has not matched.
+    has_passed: bool,
     /// Computed for the first route with guards that does not match.
     readings: Option<Readings<'r>>,
     /// The rules of routes that were passed, and have guards for another spelling of the path.
@@ -25,7 +27,7 @@ pub struct Search<'r, 't> {
 
 impl<'r, 't> Search<'r, 't> {
     pub fn new(host: &'r str, path: &'r str, head: &'r Parts, budget: Budget) -> Self {
-        Self { host, path, head, budget, readings: None, missed: Vec::new() }
+        Self { host, path, head, budget, has_passed: false, readings: None, missed: Vec::new() }
     }
 
     /// The first route that matches and may serve the request. Worthless if the budget is exceeded afterwards.
@@ -42,6 +44,7 @@ impl<'r, 't> Search<'r, 't> {
                 self.spend_for_rule(route);
                 return Some(route);
             }
+            self.has_passed = true;
             if self.matches_loosely(route)
                 && may_serve(route)
                 && self.missed.len() <= MISSED_MAX
@@ -51,6 +54,11 @@ impl<'r, 't> Search<'r, 't> {
             }
         }
         None
+    }
+
+    /// Whether the request would have got `chosen` with any other path.
+    pub fn is_independent_of_path(&self, chosen: &Route) -> bool {
+        !self.has_passed && matches!(&chosen.path, PathMatch::Prefix(prefix) if prefix.is_empty())
     }
 
     /// The rules whose guards the request has to pass besides those of `chosen`. `None` if there are too many.
@@ -86,8 +94,12 @@ impl<'r, 't> Search<'r, 't> {
 
     /// A rewrite runs the expression again, on the path as the client sent it.
     fn spend_for_rule(&mut self, route: &Route) {
+        let needs_groups = |filter: &Filter| match filter {
+            Filter::RedirectTo(_, url) => url.has_groups(),
+            other => matches!(other, Filter::Rewrite(PathRewrite::Template(_))),
+        };
         if let PathMatch::Regex(expression) = &route.path
-            && route.rule.filters.iter().any(|filter| matches!(filter, Filter::Rewrite(PathRewrite::Template(_))))
+            && route.rule.filters.iter().any(needs_groups)
         {
             self.budget.spend(2 * expression.cost(self.head.uri.path()));
         }

@@ -12,7 +12,9 @@ use ipnet::IpNet;
 use super::auth::Auth;
 use super::closed::Restriction;
 use super::path::PathRewrite;
+use super::snippet::Snippets;
 use super::table::TextMatch;
+use super::template::Template;
 use super::trust::BackendTls;
 use skiff_base::metrics::Histogram;
 use skiff_client::ObjectEvent;
@@ -50,6 +52,9 @@ pub struct Policy {
     pub affinity_cookie: Option<Arc<str>>,
     /// Lets requests choose between the first backend and the second, which is a canary.
     pub canary: Option<Arc<Canary>>,
+    pub snippets: Snippets,
+    /// Whether the rule of an Ingress is left out for connections with TLS.
+    pub is_plain_only: bool,
 }
 
 pub struct Canary {
@@ -105,8 +110,8 @@ pub enum Filter {
     RequireTls(u16),
     /// Redirects `/` to this path.
     AppRoot(HeaderValue),
-    /// Redirects to a URL in which `$request_uri` stands for the path and query.
-    RedirectTo(StatusCode, Arc<str>),
+    /// Redirects to a URL or a path, which can have the groups of the matched expression.
+    RedirectTo(StatusCode, Arc<Template>),
     Redirect(Box<Redirect>),
     Rewrite(PathRewrite),
     RequestHeader(HeaderEdit),
@@ -192,6 +197,12 @@ impl Rule {
         std::ptr::eq(self, other) || (is_same_ingress && is_closed(self) == is_closed(other))
     }
 
+    /// Whether more than the backend depends on how the path of a request is read.
+    pub fn reads_path(&self) -> bool {
+        let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
+        !self.policy.snippets.is_empty() || filters.any(|filter| matches!(filter, Filter::Rewrite(_) | Filter::Auth(_)))
+    }
+
     /// Chooses a backend by weight. `None` if none has a weight.
     pub fn backend(&self) -> Option<&Backend> {
         let total = self.backends.iter().fold(0, |sum, backend| backend.weight.saturating_add(sum));
@@ -214,6 +225,8 @@ impl Default for Policy {
             body_bytes_max: u64::MAX,
             affinity_cookie: None,
             canary: None,
+            snippets: Snippets::default(),
+            is_plain_only: false,
         }
     }
 }

@@ -18,6 +18,10 @@ const CONNECTIONS_PER_SOURCE: usize = 5_000;
 pub struct Settings {
     pub http_port: u16,
     pub https_port: u16,
+    /// For all Ingresses that do not have `ssl-redirect: false`.
+    pub redirects_to_tls: bool,
+    /// Namespace and name of the Secret for hosts without a certificate.
+    pub default_certificate: Option<(String, String)>,
     pub has_access_log: bool,
     pub allows_external_names: bool,
     /// Peers whose connections start with a PROXY protocol header.
@@ -35,6 +39,8 @@ impl Settings {
         Self {
             http_port: annotations.take("http-port", port).unwrap_or(80),
             https_port: annotations.take("https-port", port).unwrap_or(443),
+            redirects_to_tls: annotations.take("https-redirect", boolean).unwrap_or(false),
+            default_certificate: annotations.take("default-certificate", namespaced_name),
             has_access_log: annotations.take("access-log", boolean).unwrap_or(false),
             allows_external_names: annotations.take("external-names", boolean).unwrap_or(true),
             proxy_protocol: annotations.take_list("proxy-protocol", networks).unwrap_or_default(),
@@ -128,6 +134,11 @@ pub fn number<T: FromStr>(text: &str) -> Parsed<T> {
 pub fn networks(text: &str) -> Parsed<Vec<IpNet>> {
     let network = |item: &str| item.parse().or_else(|_| item.parse::<IpAddr>().map(IpNet::from));
     list(text).map(network).collect::<Result<_, _>>().map_err(|_| "IP addresses or CIDRs, separated by commas")
+}
+
+fn namespaced_name(text: &str) -> Parsed<(String, String)> {
+    let parts = text.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
+    parts.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).ok_or("NAMESPACE/NAME")
 }
 
 pub fn list(text: &str) -> impl Iterator<Item = &str> {

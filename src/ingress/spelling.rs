@@ -21,6 +21,8 @@ pub enum LooseMatch {
     Prefix(Arc<str>),
     /// Not only whole segments.
     Start(Arc<str>),
+    /// As `Start`, but a dot is only a dot. In lower case.
+    Text(Arc<str>),
     /// Ignores case.
     Regex(Arc<Expression>),
 }
@@ -41,6 +43,10 @@ impl LooseMatch {
         Self::Prefix(loosen(path).trim_end_matches('/').into())
     }
 
+    pub fn text(text: &str) -> Self {
+        Self::Text(path::decode(text).to_lowercase().into())
+    }
+
     /// For the literal start of an expression. Keeps what is the same in every reading.
     pub fn start(start: &str) -> Self {
         let end = start.find(['%', ';', '\\', '?', '#', ' ']).into_iter().chain(start.find("//")).min();
@@ -56,6 +62,7 @@ impl LooseMatch {
             Self::Exact(exact) => path.trim_end_matches('/') == &**exact,
             Self::Prefix(prefix) => has_prefix(path, prefix),
             Self::Start(start) => has_start(path, start),
+            Self::Text(text) => path.starts_with(&**text),
             Self::Regex(regex) => {
                 regex.matches(path, budget) || path.strip_suffix('/').is_some_and(|path| regex.matches(path, budget))
             }

@@ -26,6 +26,8 @@ pub struct Table {
     /// Routes of Ingresses, which are the same for HTTP and HTTPS.
     pub ingress_routes: HostMap<Vec<Route>>,
     pub ingress_tls: HostMap<(Source, Tls)>,
+    /// For the hosts that have no other, in place of the self-signed one.
+    pub default_certificate: Option<Arc<DynamicCertificate>>,
     /// Checked for each request, because an Ingress with a wildcard or without a host matches them too.
     pub reservations: HostMap<Vec<Reservation>>,
 }
@@ -129,7 +131,10 @@ impl Table {
         let host = search.host;
         let ingresses = port.serves_ingresses.then_some(&self.ingress_routes);
         let certificate = session.map_or(Certificate::Other, |session| self.certificate(port, session));
-        let may_serve = |route: &Route| self.reserved_by(host, &route.rule.source, certificate).is_none();
+        let may_serve = |route: &Route| {
+            (session.is_none() || !route.rule.policy.is_plain_only)
+                && self.reserved_by(host, &route.rule.source, certificate).is_none()
+        };
         if let Some(route) = ingresses.and_then(|routes| search.first(routes.named(host).flatten(), may_serve)) {
             return self.check_server_name(route, session, certificate);
         }
@@ -155,6 +160,11 @@ impl Table {
             return None;
         }
         self.reservations.matching(host).flatten().find(|it| it.excludes(ingress, certificate)).map(|it| &it.owner)
+    }
+
+    /// Whether a Gateway has `host`, even if it lets Ingresses use it.
+    pub fn is_reserved(&self, host: &str) -> bool {
+        self.reservations.matching(host).next().is_some()
     }
 
     /// Whether no Ingress decides what happens to TLS connections for `host`.
@@ -204,7 +214,7 @@ impl Table {
                 Some(Tls::Mutual(certificate.clone(), validation.clone()))
             }
             Some(listener) => Some(Tls::Http(listener.certificate.clone())),
-            None => ingresses.map(|_| Tls::Http(None)),
+            None => ingresses.map(|_| Tls::Http(self.default_certificate.clone())),
         }
     }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_COOKIE, WWW_AUTHENTICATE};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Request, StatusCode};
+use http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use http_body_util::{Either, Full};
 use tokio::time::Instant;
 
-use super::super::auth::{Auth, BasicAuth, ExternalAuth, Variable};
+use super::super::auth::{Auth, BasicAuth, ExternalAuth};
 use super::super::rule::{HeaderEdit, Policy};
+use super::super::template::Values;
 use super::super::trust::{Fingerprint, fingerprint};
 use super::super::{htpasswd, path};
 use super::body::{RequestBody, Timeouts};
@@ -34,11 +35,9 @@ const HASH_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A pending authentication, with the URL as it was before rewrites.
 pub struct Check {
     auth: Arc<Auth>,
-    client: IpAddr,
-    scheme: &'static str,
-    host: String,
+    origin: Origin,
     authority: String,
-    target: String,
+    uri: Uri,
 }
 
 /// Verifies passwords in turns, and remembers correct ones.
@@ -59,7 +58,13 @@ pub async fn run(head: &mut Parts, record: &RequestRecord, effects: &mut Effects
         match &*check.auth {
             Auth::Basic(basic) => {
                 authorization = authorization.or_else(|| head.headers.remove(AUTHORIZATION));
-                if !record.connection.server.passwords.accept(basic, authorization.as_ref(), check.client).await? {
+                if !record
+                    .connection
+                    .server
+                    .passwords
+                    .accept(basic, authorization.as_ref(), check.origin.client)
+                    .await?
+                {
                     effects.response_edits.push(HeaderEdit::Set(WWW_AUTHENTICATE, basic.challenge.clone()));
                     return Err(StatusCode::UNAUTHORIZED);
                 }
@@ -72,14 +77,8 @@ pub async fn run(head: &mut Parts, record: &RequestRecord, effects: &mut Effects
 
 impl Check {
     pub fn new(auth: Arc<Auth>, origin: &Origin, head: &Parts) -> Self {
-        Self {
-            auth,
-            client: origin.client,
-            scheme: if origin.is_tls { "https" } else { "http" },
-            host: origin.host.clone(),
-            authority: head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or(&origin.host).into(),
-            target: head.uri.path_and_query().map_or("/", |target| target.as_str()).into(),
-        }
+        let authority = origin.values(head, &head.uri).authority.to_owned();
+        Self { auth, origin: origin.clone(), authority, uri: head.uri.clone() }
     }
 
     async fn ask(
@@ -129,44 +128,41 @@ impl Check {
         headers::remove_hop_by_hop(&mut copied);
         headers::remove_if(&mut copied, |name| name == CONTENT_LENGTH || name == EXPECT);
         copied.insert(HOST, auth.authority.clone());
+        let values = self.values(head);
         for (name, value) in [
-            ("x-original-url", self.url().as_str()),
-            ("x-original-uri", &self.target),
+            ("x-original-url", original_url(&values).as_str()),
+            ("x-original-uri", values.target),
             ("x-original-method", head.method.as_str()),
-            ("x-auth-request-redirect", &self.target),
+            ("x-auth-request-redirect", values.target),
         ] {
             copied.insert(name, value.try_into()?);
         }
-        let builder = Request::builder().method(&auth.method).uri(auth.target.expand(|it| self.value(it, head)));
+        let builder = Request::builder().method(&auth.method).uri(auth.target.expand(&values));
         let mut request = builder.body(Either::Left(Full::default()))?;
         *request.headers_mut() = copied;
         Ok(request)
     }
 
     fn sign_in_url(&self, auth: &ExternalAuth, head: &Parts) -> Option<HeaderValue> {
-        let mut url = auth.sign_in.as_ref()?.expand(|variable| self.value(variable, head));
+        let values = self.values(head);
+        let mut url = auth.sign_in.as_ref()?.expand(&values);
         let query = url.split_once('?').map(|(_, query)| query);
         if query.and_then(|query| path::query_value(query, &auth.return_parameter)).is_none() {
             let separator = if query.is_some() { "&" } else { "?" };
-            url.extend([separator, &*auth.return_parameter, "=", &escape(&self.url())]);
+            url.extend([separator, &*auth.return_parameter, "=", &escape(&original_url(&values))]);
         }
         url.try_into().ok()
     }
 
-    fn url(&self) -> String {
-        format!("{}://{}{}", self.scheme, self.authority, self.target)
+    fn values<'a>(&'a self, head: &'a Parts) -> Values<'a> {
+        let path = self.uri.path();
+        let query = self.uri.query().unwrap_or_default();
+        Values { authority: &self.authority, path, query, ..self.origin.values(head, &self.uri) }
     }
+}
 
-    fn value(&self, variable: Variable, head: &Parts) -> String {
-        match variable {
-            Variable::Scheme => self.scheme.into(),
-            Variable::Host => self.host.clone(),
-            Variable::Authority => self.authority.clone(),
-            Variable::Method => head.method.to_string(),
-            Variable::Target => self.target.clone(),
-            Variable::EscapedTarget => escape(&self.target),
-        }
-    }
+fn original_url(values: &Values<'_>) -> String {
+    format!("{}://{}{}", values.scheme(), values.authority, values.target)
 }
 
 impl Default for Passwords {

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use super::super::rule::Rule;
 use super::super::settings::contains;
 use super::super::table::{PortProtocol, Session, Tls};
+use super::escaping::Escaping;
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
 use skiff_base::listener::{Class, Place, Source, rarely};
@@ -142,7 +143,11 @@ async fn http(connection: Arc<Connection>, scope: &Scope, stream: Stream) {
     builder.http1().max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
     builder.http2().max_concurrent_streams(HTTP2_STREAMS_MAX).max_header_list_size(HEAD_BYTES_MAX as u32);
     builder.http2().max_send_buf_size(HTTP2_SEND_BYTES_MAX);
-    let service = service_fn(|request| request::handle(connection.clone(), request));
+    let (stream, body_length) = Escaping::new(stream);
+    let service = service_fn(|request| {
+        body_length.announce(&request);
+        request::handle(connection.clone(), request)
+    });
     let served = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(served);
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::header::{COOKIE, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri};
@@ -10,6 +11,8 @@ use http::{HeaderMap, StatusCode, Uri};
 use super::super::path::{PathMatch, PathRewrite};
 use super::super::rule::{Filter, HeaderEdit, Redirect, Upstream};
 use super::super::settings::contains;
+use super::super::snippet::Edits;
+use super::super::template::Values;
 use super::auth::Check;
 use super::headers::Origin;
 use super::{cors, headers};
@@ -24,6 +27,11 @@ pub struct Effects {
     /// Run after all filters, unless one of them answers the request.
     pub checks: Vec<Check>,
     pub mirrors: Vec<Arc<Upstream>>,
+    pub of_snippets: Edits,
+    /// Of an answer of a snippet.
+    pub body: Bytes,
+    /// The target that the client has asked for, if a snippet has sent the request to another route.
+    pub sent: Option<Uri>,
 }
 
 /// The status with which a filter refuses a client, whatever it asks for.
@@ -38,7 +46,7 @@ pub fn refusal(filter: &Filter, client: IpAddr) -> Option<StatusCode> {
     }
 }
 
-pub fn edit(headers: &mut HeaderMap, edit: HeaderEdit) {
+fn edit(headers: &mut HeaderMap, edit: HeaderEdit) {
     match edit {
         HeaderEdit::Set(name, value) => _ = headers.insert(name, value),
         HeaderEdit::Add(name, value) => _ = headers.append(name, value),
@@ -65,13 +73,16 @@ impl Effects {
                 Filter::PreferTls(_) if origin.is_tls || head.uri.path().starts_with(ACME_PATH) => (),
                 Filter::PreferTls(port) | Filter::RequireTls(port) if !origin.is_tls => {
                     let to = Redirect { is_tls: Some(true), port: Some(*port), ..Redirect::default() };
-                    return Err(self.redirect(StatusCode::PERMANENT_REDIRECT, url(&to, origin, &target(None)?)));
+                    let url = url(&to, origin, self.values(origin, head).target);
+                    return Err(self.redirect(StatusCode::PERMANENT_REDIRECT, url));
                 }
                 Filter::Redirect(to) => {
                     return Err(self.redirect(to.status, url(to, origin, &target(to.path.as_ref())?)));
                 }
                 Filter::RedirectTo(status, url) => {
-                    return Err(self.redirect(*status, url.replace("$request_uri", &target(None)?)));
+                    let groups = if url.has_groups() { matched.groups(head.uri.path()) } else { Vec::new() };
+                    let url = url.location(&Values { groups: &groups, ..self.values(origin, head) });
+                    return Err(self.redirect(*status, url));
                 }
                 Filter::AppRoot(root) if head.uri.path() == "/" && root != "/" => {
                     self.response_edits.push(HeaderEdit::Set(LOCATION, root.clone()));
@@ -99,7 +110,28 @@ impl Effects {
         Ok(())
     }
 
-    fn redirect(&mut self, status: StatusCode, url: String) -> StatusCode {
+    /// Has to follow the checks, which must not take a header of a snippet for the client's credentials.
+    pub fn edit_request(&mut self, headers: &mut HeaderMap) {
+        for change in self.of_snippets.request.drain(..) {
+            // Backends trust such a header, and many treat `_` and `-` alike.
+            let (HeaderEdit::Set(name, _) | HeaderEdit::Add(name, _) | HeaderEdit::Remove(name)) = &change;
+            let spelling = name.as_str().replace('_', "-");
+            headers::remove_if(headers, |other| other.as_str().replace('_', "-") == spelling);
+            edit(headers, change);
+        }
+    }
+
+    pub fn edit_response(self, status: StatusCode, headers: &mut HeaderMap) {
+        let Edits { response, success, .. } = self.of_snippets;
+        let success = success.into_iter().filter(|_| status.as_u16() < 400);
+        self.response_edits.into_iter().chain(response).chain(success).for_each(|change| edit(headers, change));
+    }
+
+    fn values<'a>(&'a self, origin: &'a Origin, head: &'a Parts) -> Values<'a> {
+        origin.values(head, self.sent.as_ref().unwrap_or(&head.uri))
+    }
+
+    pub fn redirect(&mut self, status: StatusCode, url: String) -> StatusCode {
         let Ok(url) = url.try_into() else { return StatusCode::INTERNAL_SERVER_ERROR };
         self.response_edits.push(HeaderEdit::Set(LOCATION, url));
         status

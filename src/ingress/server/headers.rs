@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use http::header::{CONNECTION, COOKIE, FORWARDED, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version};
 use ipnet::IpNet;
 
 use super::super::settings::{contains, list};
+use super::super::template::Values;
 use super::connection::Connection;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -19,12 +20,31 @@ const PROXY: HeaderName = HeaderName::from_static("proxy");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Who sent a request to where, as seen by the first trusted proxy.
+#[derive(Clone)]
 pub struct Origin {
     pub client: IpAddr,
     pub is_tls: bool,
     /// In lower case, without the port.
     pub host: String,
     pub port: u16,
+}
+
+impl Origin {
+    /// The variables of a prepared request. `sent` is its target before any rewrite.
+    pub fn values<'a>(&'a self, head: &'a Parts, sent: &'a Uri) -> Values<'a> {
+        Values {
+            head,
+            client: self.client,
+            is_tls: self.is_tls,
+            host: &self.host,
+            port: self.port,
+            authority: head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or(&self.host),
+            target: sent.path_and_query().map_or("/", |target| target.as_str()),
+            path: head.uri.path(),
+            query: head.uri.query().unwrap_or_default(),
+            groups: &[],
+        }
+    }
 }
 
 /// Prepares the headers of a request for a backend. Fails with the reason if the request is ambiguous.

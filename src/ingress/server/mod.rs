@@ -7,6 +7,7 @@ mod body;
 mod canary;
 mod connection;
 mod cors;
+mod escaping;
 mod filters;
 mod forward;
 mod headers;

@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use super::super::rule::{Policy, Upstream};
 use super::body::{Download, RequestBody, ResponseBody, Timeouts};
 use super::connection::Connection;
-use super::filters::{self, Effects};
+use super::filters::Effects;
 use super::forward::{self, ForwardError};
 use super::report::RequestRecord;
 use super::routing::{self, Outcome};
@@ -59,6 +59,7 @@ pub async fn handle(
     }
     let result = match routed {
         Ok((rule, upstream)) => {
+            effects.edit_request(&mut head.headers);
             let request = &mut Request::from_parts(head, Either::Left(Full::default()));
             let proxied = proxy(&record.connection, &rule.policy, &upstream, &effects.mirrors, request, body).await;
             proxied.inspect_err(|error| record.failed(&upstream, error)).map_err(|error| error.classify().0)
@@ -68,9 +69,9 @@ pub async fn handle(
     record.status = Some(result.as_ref().map_or_else(|status| *status, Response::status));
     let mut response = match result {
         Ok(response) => response.map(Either::Right),
-        Err(status) => own_response(status, is_grpc).map(Either::Left),
+        Err(status) => own_response(status, std::mem::take(&mut effects.body), is_grpc).map(Either::Left),
     };
-    effects.response_edits.into_iter().for_each(|edit| filters::edit(response.headers_mut(), edit));
+    effects.edit_response(response.status(), response.headers_mut());
 
     // Closing a connection that the client takes for open could fail its next request.
     let is_last = record.connection.server.is_draining.load(Ordering::Relaxed) && version < Version::HTTP_2;
@@ -84,7 +85,7 @@ pub async fn handle(
 fn refuse(mut record: RequestRecord, is_grpc: bool) -> Response<ResponseBody> {
     record.connection.server.reporter.too_many(record.connection.peer);
     record.status = Some(StatusCode::SERVICE_UNAVAILABLE);
-    let response = own_response(StatusCode::SERVICE_UNAVAILABLE, is_grpc);
+    let response = own_response(StatusCode::SERVICE_UNAVAILABLE, Bytes::new(), is_grpc);
     response.map(|_| ResponseBody { content: Either::Left(Full::default()), record })
 }
 
@@ -152,7 +153,7 @@ fn mirror(server: &Server, upstream: Arc<Upstream>, request: &Request<RequestBod
 }
 
 /// A response of the proxy itself. The cause is in events, not in the response.
-fn own_response(status: StatusCode, is_grpc: bool) -> Response<Full<Bytes>> {
+fn own_response(status: StatusCode, body: Bytes, is_grpc: bool) -> Response<Full<Bytes>> {
     let mut response = Response::default();
     let is_error = status.as_u16() >= 400;
     if is_grpc && is_error {
@@ -168,9 +169,10 @@ fn own_response(status: StatusCode, is_grpc: bool) -> Response<Full<Bytes>> {
         return response;
     }
     *response.status_mut() = status;
-    if is_error {
+    let body = if is_error { format!("{status}\n").into() } else { body };
+    if !body.is_empty() {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        *response.body_mut() = format!("{status}\n").into();
+        *response.body_mut() = body.into();
     }
     response
 }

@@ -8,22 +8,27 @@ use std::time::Duration;
 
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode, Uri};
 
 use super::canary;
+use super::connection::Connection;
 use super::filters::Effects;
 use super::headers::{self, Origin};
 use super::report::RequestRecord;
 use crate::expression::Budget;
 use crate::matching::Search;
 use crate::path;
-use crate::rule::{HeaderEdit, Rule, Upstream};
-use crate::table::Table;
+use crate::rule::{Backend, HeaderEdit, Rule, Upstream};
+use crate::snippet::{self, Pass, Verdict};
+use crate::table::{Route, Table};
+use crate::template::Values;
 use skiff_base::listener::Source;
 use skiff_base::service::compute;
 
 /// How long a costly request waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often snippets may send one request to another route, as in nginx.
+const REROUTES_MAX: usize = 10;
 
 /// Where to send a request, or the status if the proxy answers itself.
 pub type Routed = Result<(Arc<Rule>, Arc<Upstream>), StatusCode>;
@@ -32,6 +37,21 @@ pub enum Outcome {
     Routed(Routed),
     /// The headers are prepared, and nothing else has happened. Continue with [`route_apart`].
     Costly(Origin),
+}
+
+/// What a request has matched.
+struct Choice<'t> {
+    route: &'t Route,
+    canary: Option<&'t Backend>,
+    /// See [`Search::into_missed`].
+    missed: Option<Vec<&'t Rule>>,
+    of_snippets: Option<Box<snippet::Outcome>>,
+}
+
+enum Miss {
+    Status(StatusCode),
+    /// Some backends would find a `..` in the path, and others would not.
+    AmbiguousPath,
 }
 
 pub fn route(head: &mut Parts, record: &mut RequestRecord, effects: &mut Effects) -> Outcome {
@@ -47,6 +67,7 @@ pub fn route(head: &mut Parts, record: &mut RequestRecord, effects: &mut Effects
         Ok(origin) => origin,
         Err(why) => return Outcome::Routed(Err(reject(record, effects, why))),
     };
+    resolve_dots(&mut head.uri);
     match route_within(Budget::SHARED_THREAD, &table, &origin, head, record, effects) {
         Some(routed) => Outcome::Routed(routed),
         None => Outcome::Costly(origin),
@@ -82,37 +103,128 @@ pub async fn route_apart(
     result
 }
 
+/// The backend gets the result too, so it cannot resolve them in another way.
+fn resolve_dots(uri: &mut Uri) {
+    let Some(mut target) = path::without_dots(uri.path()) else { return };
+    target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
+    if let Ok(resolved) = target.try_into() {
+        *uri = resolved;
+    }
+}
+
 /// `None`, without any effect, if the budget is too small.
 fn route_within(
-    budget: Budget,
+    mut budget: Budget,
     table: &Table,
     origin: &Origin,
     head: &mut Parts,
     record: &mut RequestRecord,
     effects: &mut Effects,
 ) -> Option<Routed> {
-    let Some(path) = path::normalize(head.uri.path()) else {
-        return Some(Err(reject(record, effects, "the path has a . or .. segment")));
-    };
+    let mut sent = None;
+    let mut chosen = choose(table, origin, head, None, &record.connection, &mut budget);
+    let mut reroutes = 0;
+    while let Ok(Choice { route, of_snippets: Some(outcome), .. }) = &chosen
+        && let Verdict::Reroute(target) = &outcome.verdict
+        && reroutes < REROUTES_MAX
+    {
+        reroutes += 1;
+        let rule = route.rule.clone();
+        chosen = rewritten(target).map_err(Miss::Status).and_then(|uri| {
+            let previous = std::mem::replace(&mut head.uri, uri);
+            let next =
+                choose(table, origin, head, Some(sent.get_or_insert(previous)), &record.connection, &mut budget)?;
+            // The snippet of another namespace may guard its host, and would not run.
+            let is_own = next.route.rule.source.namespace() == rule.source.namespace();
+            if is_own { Ok(next) } else { Err(Miss::Status(StatusCode::NOT_FOUND)) }
+        });
+    }
 
-    let mut search = Search::new(&origin.host, &path, head, budget);
-    let found = table.route(record.connection.local, record.connection.session.as_ref(), &mut search);
-    let selected = found.ok().and_then(|route| canary::select(&route.rule, &head.headers, &mut search.budget));
-    if search.budget.is_exceeded() {
+    if budget.is_exceeded() {
+        if let Some(sent) = sent {
+            head.uri = sent;
+        }
         return None;
     }
-    let missed = found.ok().and_then(|route| search.into_missed(&route.rule));
-
-    Some(found.and_then(|route| {
-        record.rule = Some(route.rule.clone());
-        for guard in missed.ok_or(StatusCode::BAD_REQUEST)?.into_iter().flat_map(Rule::guards) {
-            effects.apply(std::slice::from_ref(guard), &route.path, origin, head)?;
+    effects.sent = sent;
+    Some(match chosen {
+        Ok(choice) => {
+            record.rule = Some(choice.route.rule.clone());
+            apply(choice, origin, head, effects)
         }
-        effects.apply(&route.rule.filters, &route.path, origin, head)?;
-        let backend = selected.or_else(|| route.rule.backend()).ok_or(StatusCode::INTERNAL_SERVER_ERROR)?;
-        effects.apply(&backend.filters, &route.path, origin, head)?;
-        Ok((route.rule.clone(), backend.upstream.clone()?))
-    }))
+        Err(Miss::Status(status)) => Err(status),
+        Err(Miss::AmbiguousPath) => Err(reject(record, effects, "backends may read a part of the path as ..")),
+    })
+}
+
+/// `sent` is the client's target, if a snippet has replaced it. Worthless if the budget is exceeded afterwards.
+fn choose<'t>(
+    table: &'t Table,
+    origin: &Origin,
+    head: &Parts,
+    sent: Option<&Uri>,
+    connection: &Connection,
+    budget: &mut Budget,
+) -> Result<Choice<'t>, Miss> {
+    let normal = path::normalize(head.uri.path());
+    let path = normal.as_deref().unwrap_or(head.uri.path());
+    let mut search = Search::new(&origin.host, path, head, *budget);
+    let found = table.route(connection.local, connection.session.as_ref(), &mut search);
+    *budget = search.budget;
+
+    // Where every path goes to the same backend, it does not matter what that makes of it.
+    if normal.is_none() && !found.is_ok_and(|route| search.is_independent_of_path(route) && !route.rule.reads_path()) {
+        return Err(Miss::AmbiguousPath);
+    }
+    let route = found.map_err(Miss::Status)?;
+
+    let snippets = &route.rule.policy.snippets;
+    let of_snippets = (!snippets.is_empty()).then(|| {
+        let pass = if sent.is_some() { Pass::Later } else { Pass::First };
+        let values = Values { path, ..origin.values(head, sent.unwrap_or(&head.uri)) };
+        Box::new(snippets.run(pass, &route.path, values, budget))
+    });
+    let canary = canary::select(&route.rule, &head.headers, budget);
+    Ok(Choice { route, canary, missed: search.into_missed(&route.rule), of_snippets })
+}
+
+fn apply(choice: Choice<'_>, origin: &Origin, head: &mut Parts, effects: &mut Effects) -> Routed {
+    let Choice { route, canary, missed, of_snippets } = choice;
+    let rule = &route.rule;
+    let verdict = of_snippets.map_or(Verdict::Forward, |outcome| {
+        effects.of_snippets = outcome.edits;
+        outcome.verdict
+    });
+
+    // A client that may not reach the backend gets no answer of a snippet either.
+    let is_answered = !matches!(verdict, Verdict::Forward | Verdict::ForwardAs(_));
+    let guarding = missed.ok_or(StatusCode::BAD_REQUEST)?.into_iter().chain(is_answered.then_some(&**rule));
+    for guard in guarding.flat_map(Rule::guards) {
+        effects.apply(std::slice::from_ref(guard), &route.path, origin, head)?;
+    }
+    let target = match verdict {
+        Verdict::Forward => None,
+        Verdict::ForwardAs(target) => Some(rewritten(&target)?),
+        Verdict::Reroute(_) => return Err(StatusCode::LOOP_DETECTED),
+        Verdict::Redirect(status, url) => return Err(effects.redirect(status, url)),
+        Verdict::Respond(status, body) => {
+            effects.body = body;
+            return Err(status);
+        }
+    };
+
+    effects.apply(&rule.filters, &route.path, origin, head)?;
+    let backend = canary.or_else(|| rule.backend()).ok_or(StatusCode::INTERNAL_SERVER_ERROR)?;
+    effects.apply(&backend.filters, &route.path, origin, head)?;
+    if let Some(target) = target {
+        head.uri = target;
+    }
+    Ok((rule.clone(), backend.upstream.clone()?))
+}
+
+/// Fails if a client has put a `..` into the groups of a rewrite.
+fn rewritten(target: &str) -> Result<Uri, StatusCode> {
+    target.parse::<Uri>().ok().filter(|uri| path::normalize(uri.path()).is_some()).ok_or(StatusCode::BAD_REQUEST)
 }
 
 fn reject(record: &RequestRecord, effects: &mut Effects, why: &str) -> StatusCode {

@@ -92,7 +92,7 @@ async fn authentication_that_cannot_be_applied_admits_nobody() {
         ("auth-type=basic auth-secret=misnamed", "503", "the key auth is missing"),
         ("auth-type=basic auth-secret=other/file", "503", "must be in the namespace"),
         ("auth-url=http://$host/check", "503", "must be fixed"),
-        ("auth-url=http://a.default.svc/$cookie_x", "503", "no variables except"),
+        ("auth-url=http://a.default.svc/$cookie_x", "503", "with known variables"),
         ("auth-url=http://missing.default.svc", "503", "Service default/missing does not exist"),
         ("auth-url=http://down.default.svc", "500", "BackendUnreachable"),
         ("auth-tls-secret=ca", "503", "UnsupportedAnnotation"),

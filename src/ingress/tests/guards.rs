@@ -92,7 +92,7 @@ async fn all_guards_apply_to_other_spellings() {
 }
 
 /// An Ingress from `host/path service`, with annotations as `key: value, ...`.
-fn annotated(name: &str, line: &str, annotations: &str) -> String {
+pub fn annotated(name: &str, line: &str, annotations: &str) -> String {
     ingress(name, line, "").replace("annotations: {}", &format!("annotations: {{{annotations}}}"))
 }
 
@@ -140,7 +140,7 @@ fn router(name: &str, line: &str, annotations: &[&str]) -> String {
     annotated(name, line, &annotations.join(", "))
 }
 
-async fn get_with_tls(proxy: &Proxy, line: &str) -> String {
+pub async fn get_with_tls(proxy: &Proxy, line: &str) -> String {
     let connector = tokio_rustls::TlsConnector::from(Arc::new(tls::unverified_client_config(None).unwrap()));
     let stream = connector.connect("web".try_into().unwrap(), connect(proxy.https).await).await.unwrap();
     exchange(stream, &request(line)).await

@@ -45,6 +45,52 @@ async fn ingresses_that_may_belong_to_another_controller_are_left_alone() {
 }
 
 #[tokio::test]
+async fn an_ingress_that_nobody_serves_gets_an_event() {
+    let mut proxy = Proxy::new().await;
+    let mut reported = |more: &str| {
+        let named = ["nginx", "traefik"].map(|it| ingress(it, &format!("{it}/ a"), &format!("ingressClassName: {it}")));
+        let legacy = "- {kind: Ingress, name: legacy, metadata: {annotations: {kubernetes.io/ingress.class: gce}}, \
+                      status: {loadBalancer: {ingress: [{ip: 192.0.2.9}]}}}\n";
+        let old = "- {kind: Ingress, name: old, metadata: {creationTimestamp: '2020-01-01T00:00:00Z'}}\n";
+        proxy.apply(&[more, old, legacy, &named.concat()].concat());
+        let warnings = proxy.translation.warnings.iter().filter(|it| it.reason == "NotServed");
+        warnings.map(|it| it.regarding.name.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    let nginx = |is_default: bool| {
+        format!(
+            "- {{kind: IngressClass, name: nginx, spec: {{controller: k8s.io/ingress-nginx}}, \
+             metadata: {{annotations: {{ingressclass.kubernetes.io/is-default-class: '{is_default}'}}}}}}\n"
+        )
+    };
+    assert_eq!(reported(""), "old nginx");
+    assert_eq!(reported(&nginx(false)), "old traefik");
+    assert_eq!(reported(&nginx(true)), "traefik");
+}
+
+#[tokio::test]
+async fn urls_that_nginx_and_traefik_take_reach_the_backend() {
+    let mut proxy = Proxy::new().await;
+    proxy.apply(&ingresses(&["one/ a", "two/ a", "two/café b", "moved/ a rewrite-target=/x"]));
+    let cases = [
+        ("two/x/.%2E/caf%C3%A9/./y?/../z", "<b> GET /caf%C3%A9/y?/../z "),
+        ("two/<a>`?q={\"a\":\"<b>\"}", "<a> GET /%3Ca%3E%60?q={%22a%22:%22%3Cb%3E%22} "),
+        ("one/files/a%2F..%2Fb", "<a> GET /files/a%2F..%2Fb "),
+        ("two/files/a%2F..%2Fb", "400 Bad"),
+        ("moved/files/a%2F..%2Fb", "400 Bad"),
+    ];
+    proxy.check(&cases).await;
+
+    // On one connection, and never in a body.
+    let mut stream = connect(proxy.http).await;
+    for _ in 0..3 {
+        let head = request("POST one/?\"|Content-Length: 9").replace("close", "keep-alive");
+        stream.write_all(format!("{head}GET /?\" x").as_bytes()).await.unwrap();
+        let response = backend::read_until(&mut stream, "peer=").await;
+        assert!(response.contains("POST /?%22 ") && response.contains("body=GET /?\" x\n"), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn a_port_is_wanted_only_while_it_is_needed() {
     let mut proxy = Proxy::new().await;
     proxy.apply(&ingresses(&["web/ a"]));
@@ -76,7 +122,8 @@ async fn annotations_take_effect_or_are_reported() {
         ("web/app/x/y?z", "<a> GET /x/y?z "),
         ("web/app", "\nhost=inner\n"),
         ("web//%61dmin|X-Forwarded-For: 192.0.2.1", "403 Forbidden"),
-        ("web/x/../admin", "400 Bad"),
+        ("web/x/../admin", "403 Forbidden"),
+        ("web/x/..%2fadmin", "400 Bad"),
         ("moved/x?y", "Location: https://new/x?y\r"),
         ("root/", "Location: /ui\r"),
         ("OPTIONS cors/|Origin: https://a.ok|Access-Control-Request-Method: PUT", "204 No"),

@@ -11,6 +11,8 @@ mod isolation;
 mod limits;
 mod protocols;
 mod reservations;
+mod snippets;
+mod traefik;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,16 +9,23 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use super::super::path::PathRewrite;
 use super::super::rule::{Cors, Filter, HeaderEdit, Policy, Protocol};
 use super::super::settings::{Annotations, Parsed, Unused, boolean, list, networks, number};
+use super::super::template::{self, Template};
 use super::auth::AuthOptions;
+use super::ingress_class::Dialect;
 use super::traefik::{self, EntryPoints, PathMatcher};
 use super::{Problem, guards};
 use skiff_object::StringMap;
 
 pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+pub const CONFIGURATION_SNIPPET: &str = "configuration-snippet";
+pub const SERVER_SNIPPET: &str = "server-snippet";
+pub const AFFINITY_COOKIE: &str = "INGRESSCOOKIE";
 const TRIES_MAX: usize = 10;
+const LOCATION: &str = "a URL or a path with known variables, such as $host and $request_uri";
 
 /// What the annotations of one Ingress ask for.
 pub struct Options {
+    pub dialect: Dialect,
     pub filters: Vec<Filter>,
     pub auth: AuthOptions,
     /// The filter for basic authentication, once its Secret has been read.
@@ -29,22 +36,27 @@ pub struct Options {
     pub path_matcher: PathMatcher,
     pub uses_regex: bool,
     pub is_passthrough: bool,
-    /// Redirect to HTTPS for hosts in `spec.tls`.
-    pub redirects_to_tls: bool,
+    /// Redirect to HTTPS for hosts in `spec.tls`. If unset, the dialect and the settings decide.
+    pub redirects_to_tls: Option<bool>,
     /// Redirect to HTTPS for all hosts.
     pub forces_tls: bool,
+    pub redirects_www: bool,
+    pub configuration_snippet: Option<Arc<str>>,
+    pub server_snippet: Option<Arc<str>>,
 }
 
 impl Options {
-    /// Whether some clients are kept out.
+    /// Whether some clients may be kept out.
     pub fn has_guards(&self) -> bool {
         self.auth.is_required()
             || self.entry_points == EntryPoints::WebSecure
             || self.filters.iter().any(Filter::is_guard)
+            || self.configuration_snippet.is_some()
+            || self.server_snippet.is_some()
     }
 }
 
-pub fn read(all: &StringMap) -> (Options, Vec<Problem>) {
+pub fn read(all: &StringMap, dialect: Dialect) -> (Options, Vec<Problem>) {
     let mut nginx = Annotations::new(all, PREFIX);
     let mut traefik = Annotations::new(all, traefik::PREFIX);
     let (entry_points, unknown_entry_point) = traefik::entry_points(&mut traefik, all);
@@ -52,21 +64,25 @@ pub fn read(all: &StringMap) -> (Options, Vec<Problem>) {
     // Also for an invalid target: the closed paths have to be the ones that were meant.
     let rewrites = all.get(&format!("{PREFIX}rewrite-target")).is_some_and(|target| !target.trim().is_empty());
     let mut options = Options {
+        dialect,
         filters,
         auth: AuthOptions::read(&mut nginx),
         password: None,
         entry_points,
         path_matcher: traefik.take("router.pathmatcher", traefik::path_matcher).unwrap_or(PathMatcher::Prefix),
-        policy: policy(&mut nginx),
+        policy: policy(&mut nginx, dialect),
         protocol: nginx.take("backend-protocol", protocol),
         uses_regex: nginx.take("use-regex", boolean).unwrap_or(false) || rewrites,
         is_passthrough: nginx.take("ssl-passthrough", boolean).unwrap_or(false),
-        redirects_to_tls: nginx.take("ssl-redirect", boolean).unwrap_or(true),
+        redirects_to_tls: nginx.take("ssl-redirect", boolean),
         forces_tls: nginx.take("force-ssl-redirect", boolean).unwrap_or(false),
+        redirects_www: nginx.take("from-to-www-redirect", boolean).unwrap_or(false),
+        configuration_snippet: nginx.take(CONFIGURATION_SNIPPET, |text| Ok(text.into())),
+        server_snippet: nginx.take(SERVER_SNIPPET, |text| Ok(text.into())),
     };
     nginx.take("canary", boolean);
 
-    let mut problems: Vec<Problem> = guards::of_other_controllers(all).collect();
+    let (mut problems, foreign) = guards::of_other_controllers(all);
     let mut is_closed = !problems.is_empty() || entry_points == EntryPoints::Unknown;
     problems.extend(unknown_entry_point);
     for Unused { name, value, reason, message } in nginx.unused().chain(traefik.unused()) {
@@ -78,6 +94,7 @@ pub fn read(all: &StringMap) -> (Options, Vec<Problem>) {
             problems.push(Problem(reason, message));
         }
     }
+    problems.extend(foreign);
     if is_closed {
         options.filters = vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
     }
@@ -97,18 +114,19 @@ fn filters(from: &mut Annotations<'_>) -> Vec<Filter> {
         from.take("temporal-redirect", url).map(|url| Filter::RedirectTo(temporal, url)),
         from.take("permanent-redirect", url).map(|url| Filter::RedirectTo(permanent, url)),
         cors(from).map(|cors| Filter::Cors(Arc::new(cors))),
-        from.take("rewrite-target", target).map(|target| Filter::Rewrite(PathRewrite::Template(target))),
+        from.take("rewrite-target", rewrite),
         from.take("upstream-vhost", header).map(set(HOST)),
         from.take("x-forwarded-prefix", header).map(set(HeaderName::from_static("x-forwarded-prefix"))),
     ];
     filters.into_iter().flatten().collect()
 }
 
-fn policy(from: &mut Annotations<'_>) -> Policy {
-    let default = Policy::default();
-    let cookie = from.take("session-cookie-name", |text| {
-        text.parse::<HeaderName>().map(|_| Arc::from(text)).map_err(|_| "a cookie name")
-    });
+fn policy(from: &mut Annotations<'_>, dialect: Dialect) -> Policy {
+    let mut default = Policy::default();
+    if dialect == Dialect::Traefik {
+        default.idle_timeout = traefik::IDLE_TIMEOUT;
+    }
+    let cookie = from.take("session-cookie-name", cookie_name);
     let affinity = from.take("affinity", |text| text.eq_ignore_ascii_case("cookie").then_some(()).ok_or("cookie"));
     let read_timeout = from.take("proxy-read-timeout", seconds).unwrap_or(default.idle_timeout);
     Policy {
@@ -120,8 +138,8 @@ fn policy(from: &mut Annotations<'_>) -> Policy {
             tries => tries.min(TRIES_MAX),
         },
         body_bytes_max: from.take("proxy-body-size", size).filter(|size| *size > 0).unwrap_or(default.body_bytes_max),
-        affinity_cookie: affinity.map(|()| cookie.unwrap_or_else(|| "INGRESSCOOKIE".into())),
-        canary: None,
+        affinity_cookie: affinity.map(|()| cookie.unwrap_or_else(|| AFFINITY_COOKIE.into())),
+        ..default
     }
 }
 
@@ -172,14 +190,22 @@ fn header(text: &str) -> Parsed<HeaderValue> {
     text.parse().map_err(|_| "a single line of text")
 }
 
-fn url(text: &str) -> Parsed<Arc<str>> {
-    let is_valid = text.contains("://") && header(text).is_ok() && !text.replace("$request_uri", "").contains('$');
-    is_valid.then(|| text.into()).ok_or("a URL with no variable except $request_uri")
+pub fn cookie_name(text: &str) -> Parsed<Arc<str>> {
+    text.parse::<HeaderName>().map(|_| Arc::from(text)).map_err(|_| "a cookie name")
 }
 
-fn target(text: &str) -> Parsed<Arc<str>> {
+fn url(text: &str) -> Parsed<Arc<Template>> {
+    let is_valid = (text.contains("://") || text.starts_with(['/', '$'])) && header(text).is_ok();
+    Template::parse(text).filter(|_| is_valid).map(Arc::new).ok_or(LOCATION)
+}
+
+fn rewrite(text: &str) -> Parsed<Filter> {
+    if template::is_url(text) {
+        let url = Template::parse_replacement(text).filter(|_| header(text).is_ok()).ok_or(LOCATION)?;
+        return Ok(Filter::RedirectTo(StatusCode::FOUND, Arc::new(url)));
+    }
     let is_valid = text.starts_with(['/', '$']) && format!("/{text}").parse::<http::Uri>().is_ok();
-    is_valid.then(|| text.into()).ok_or("a path")
+    is_valid.then(|| Filter::Rewrite(PathRewrite::Template(text.into()))).ok_or("a path or a URL")
 }
 
 fn redirect_status(text: &str) -> Parsed<StatusCode> {

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use http::{HeaderName, Method, StatusCode, Uri};
 
-use super::super::auth::{Auth, BasicAuth, ExternalAuth, Template};
+use super::super::auth::{Auth, BasicAuth, ExternalAuth};
 use super::super::htpasswd;
 use super::super::rule::{Filter, Protocol, Source};
 use super::super::settings::{Annotations, Parsed, list, string};
+use super::super::template::Template;
 use super::super::trust::Authorities;
 use super::references::decode;
 use super::{Problem, Translator};
 use skiff_object::kind::SECRET;
 use skiff_object::{ObjectRef, TreePath};
 
-const URL: &str = "an http or https URL with no variables except $scheme, $host, $http_host, $request_method, \
-                   $request_uri and $escaped_request_uri";
+const URL: &str = "an http or https URL with known variables, such as $host and $request_uri";
 /// The longest name in DNS, with its final dot.
 const HOST_BYTES_MAX: usize = 254;
 
@@ -72,7 +72,7 @@ impl AuthOptions {
             realm: from.take("auth-realm", string).unwrap_or_default(),
             url: from.take("auth-url", auth_url),
             method: from.take("auth-method", method).unwrap_or(Method::GET),
-            sign_in: from.take("auth-signin", |text| Template::parse(text).map(Arc::new).ok_or(URL)),
+            sign_in: from.take("auth-signin", template),
             return_parameter: from.take("auth-signin-redirect-param", string).map_or_else(|| "rd".into(), Arc::from),
             response_headers: from.take("auth-response-headers", names).unwrap_or_default(),
         }
@@ -180,8 +180,12 @@ fn auth_url(text: &str) -> Parsed<AuthUrl> {
 
     let host = url.host().filter(|host| host.len() <= HOST_BYTES_MAX).ok_or(URL)?.to_owned();
     let target = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-    let target = Arc::new(Template::parse(&target).ok_or(URL)?);
+    let target = template(&target)?;
     Ok(AuthUrl { protocol, host, port: url.port_u16(), target })
+}
+
+fn template(text: &str) -> Parsed<Arc<Template>> {
+    Template::parse(text).filter(|template| !template.has_groups()).map(Arc::new).ok_or(URL)
 }
 
 fn secret_type(text: &str) -> Parsed<SecretType> {

@@ -8,7 +8,7 @@ use super::annotations::PREFIX;
 pub const CONSEQUENCE: &str = "it may restrict access, so all requests get status 503";
 
 /// Parts of names that restrict whatever their value: an empty one is more likely a broken template than a decision.
-const ALWAYS: &[&str] = &["auth-", "-source-range", "-snippet", "router.middlewares", "router.tls.options"];
+const ALWAYS: &[&str] = &["auth-", "-source-range", "-snippet", ".middlewares", "router.tls.options"];
 /// Parts of names that restrict unless they are switched off.
 const UNLESS_OFF: &[&str] = &[
     "auth",
@@ -56,25 +56,33 @@ pub fn may_restrict(name: &str, value: &str) -> bool {
     has(ALWAYS) || (!is_off(value) && (has(UNLESS_OFF) || NAMES.contains(&name.as_str())))
 }
 
-/// The guards among the annotations of other controllers. Their other annotations are none of skiff's business.
-pub fn of_other_controllers(all: &StringMap) -> impl Iterator<Item = Problem> {
-    all.iter().filter_map(|(key, value)| {
-        let name = OTHER_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix))?;
+/// The warnings for the annotations of other controllers: for those that are guards, and for the rest.
+pub fn of_other_controllers(all: &StringMap) -> (Vec<Problem>, Vec<Problem>) {
+    let mut guards = Vec::new();
+    let mut rest = Vec::new();
+    for (key, value) in all {
+        let Some(name) = OTHER_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix)) else { continue };
         // Charts repeat an annotation for several controllers. Then the one for ingress-nginx decides.
-        let is_repeated = all.contains_key(&format!("{PREFIX}{name}"));
-        let is_guard = !NAMES.contains(&name) && !is_off(value) && may_restrict(name, value);
-        (is_guard && !is_repeated)
-            .then(|| Problem("UnsupportedAnnotation", format!("{key} is not supported; {CONSEQUENCE}")))
-    })
+        if all.contains_key(&format!("{PREFIX}{name}")) {
+            continue;
+        }
+
+        if !NAMES.contains(&name) && !is_off(value) && may_restrict(name, value) {
+            guards.push(Problem("UnsupportedAnnotation", format!("{key} is not supported; {CONSEQUENCE}")));
+        } else {
+            rest.push(Problem("UnsupportedAnnotation", format!("{key} is not supported")));
+        }
+    }
+    (guards, rest)
 }
 
-/// The key of an annotation that restricts all paths of the Ingress's hosts.
-pub fn for_whole_host(all: &StringMap) -> Option<&str> {
+/// The keys of the annotations that may restrict all paths of the Ingress's hosts.
+pub fn for_whole_host(all: &StringMap) -> impl Iterator<Item = &str> {
     let is_for_host = |key: &str| {
         let key = key.to_ascii_lowercase();
         key.contains("ingress.kubernetes.io/") && FOR_WHOLE_HOST.iter().any(|name| key.ends_with(name))
     };
-    all.iter().find(|(key, value)| is_for_host(key) && !is_off(value)).map(|(key, _)| key)
+    all.iter().filter(move |(key, value)| is_for_host(key) && !is_off(value)).map(|(key, _)| key)
 }
 
 fn is_off(value: &str) -> bool {

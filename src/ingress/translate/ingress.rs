@@ -1,4 +1,4 @@
-//! Translates Ingresses, and decides which of them skiff serves.
+//! Translates Ingresses.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use super::super::expression::{Anchor, Budget, literal_start};
 use super::super::path::PathMatch;
 use super::super::reservation::Certificate;
 use super::super::rule::{Backend, Filter, Policy, Rule, Source};
+use super::super::snippet::Snippets;
 use super::super::spelling::LooseMatch;
+use super::super::status;
 use super::super::table::{Condition, Frontend, PortProtocol, Route, TextMatch, Tls};
-use super::super::{CLASS, CONTROLLER, status};
-use super::annotations::{self, Options};
+use super::annotations::{self, Options, SERVER_SNIPPET};
 use super::canary::{CanaryPath, is_canary};
+use super::ingress_class::{self, Dialect};
 use super::limits::Limit;
 use super::traefik::{EntryPoints, PathMatcher};
 use super::{Problem, Translator, guards};
-use skiff_client::ObjectView;
-use skiff_object::ObjectRef;
 use skiff_object::kind::INGRESS;
 use skiff_object::view::{Ingress, IngressBackend, IngressClass, IngressPath, IngressSpec, IngressTls};
 
-/// In a new cluster, Ingresses can be created this long before the packaged class.
-const CLASS_DELAY_SECS: i64 = 60;
+/// Of expressions, and of the patterns of Traefik 2.
+const PATTERN_MARKS: [char; 4] = ['*', '(', '[', '{'];
 
 /// The first Ingress that asked for something, by a description of it.
 type Claims = HashMap<String, (Source, EntryPoints)>;
@@ -67,25 +67,6 @@ impl Share {
     }
 }
 
-/// Whether skiff serves an Ingress.
-///
-/// One without a class, or with that of k3s, is served only if no other controller can be meant: there is no class of
-/// another controller, and the Ingress does not date from before skiff had an ingress controller.
-fn is_served(ingress: &ObjectRef, classes: &[ObjectView<IngressClass>]) -> bool {
-    let (view, meta) = (ingress.view::<Ingress>(), ingress.meta());
-    let name = view.spec.ingress_class_name.as_deref().or(meta.annotation("kubernetes.io/ingress.class"));
-    let is_own = |class: &ObjectView<IngressClass>| class.spec.controller == CONTROLLER;
-    if let Some(class) = classes.iter().find(|class| Some(class.name()) == name) {
-        return is_own(class);
-    }
-    let is_default = |class: &ObjectView<IngressClass>| {
-        is_own(class) && class.meta().annotation("ingressclass.kubernetes.io/is-default-class") == Some("true")
-    };
-    let since = classes.iter().find(|class| class.name() == CLASS).and_then(|class| class.meta().creation_timestamp);
-    let is_new = since.zip(meta.creation_timestamp).is_some_and(|(since, at)| since.secs_since(at) <= CLASS_DELAY_SECS);
-    matches!(name, None | Some("traefik")) && (classes.iter().any(is_default) || (is_new && classes.iter().all(is_own)))
-}
-
 /// Equal for paths that compete with each other.
 pub fn describe(host: &str, path: &IngressPath) -> String {
     let host = if host.is_empty() { "*" } else { host };
@@ -103,15 +84,22 @@ pub fn table_entries(spec: &IngressSpec) -> usize {
     paths.chain(tls_hosts).sum::<usize>() + defaults
 }
 
+/// Whether Traefik's way to match a prefix, in which `/api` is the start of `/api-docs`, is allowed and differs.
+fn is_open_ended(path: &IngressPath) -> bool {
+    let ends_within_segment = !path.path.is_empty() && !path.path.ends_with('/');
+    path.path_type == "ImplementationSpecific" && ends_within_segment && !path.path.contains(PATTERN_MARKS)
+}
+
 /// The start of all that the author may have meant to protect with a prefix, if that is more than whole segments.
-fn meant_start(path: &IngressPath) -> Option<String> {
+fn meant_start(path: &IngressPath, dialect: Dialect) -> Option<String> {
     // ingress-nginx reads it as an expression if another Ingress of the host has one, and Traefik 2 has `{patterns}`.
-    if path.path.contains(['*', '(', '[', '{']) {
+    if path.path.contains(PATTERN_MARKS) {
         return Some(literal_start(&path.path, Anchor::Start));
     }
     // Both take `/admin` for the start of `/admin.php`. Other characters would not be taken literally by `Start`.
     let is_word = |it: char| it.is_ascii_alphanumeric() || "/-_".contains(it);
-    let is_open_ended = path.path_type == "ImplementationSpecific" && !path.path.ends_with('/');
+    let is_textual = path.path_type == "ImplementationSpecific" || dialect == Dialect::Traefik;
+    let is_open_ended = is_textual && !path.path.ends_with('/');
     (is_open_ended && path.path.chars().all(is_word)).then(|| path.path.clone())
 }
 
@@ -125,7 +113,13 @@ impl Translator<'_> {
     pub(super) fn served_ingresses(&mut self) -> Served {
         let classes = self.inputs.routes.list::<IngressClass>("");
         let mut served = Served::default();
-        for source in self.oldest_first(&[&INGRESS]).into_iter().filter(|source| is_served(&source.object, &classes)) {
+        for source in self.oldest_first(&[&INGRESS]) {
+            let Some(dialect) = ingress_class::dialect(&source.object, &classes) else {
+                // Nodes record no warnings.
+                let problem = self.inputs.addresses.and_then(|_| ingress_class::why_unserved(&source.object, &classes));
+                problem.into_iter().for_each(|problem| self.warn(&source, problem));
+                continue;
+            };
             if is_canary(&source) {
                 served.canaries.push(source);
                 continue;
@@ -135,13 +129,20 @@ impl Translator<'_> {
                 self.close_skipped(&source);
                 continue;
             };
-            let (options, problems) = annotations::read(&source.object.meta().annotations);
+            let (options, problems) = annotations::read(&source.object.meta().annotations, dialect);
             problems.into_iter().for_each(|problem| self.warn(&source, problem));
-            self.read_host_guards(&source);
+            self.read_host_guards(&source, &options);
 
             self.listen(&source, false);
             let has_tls = !source.object.view::<Ingress>().spec.tls.is_empty();
-            if has_tls || options.is_passthrough || options.entry_points == EntryPoints::WebSecure {
+            let has_websecure = match options.entry_points {
+                EntryPoints::WebSecure => true,
+                EntryPoints::Both => {
+                    dialect == Dialect::Traefik || self.out.table.settings.default_certificate.is_some()
+                }
+                EntryPoints::Web | EntryPoints::Unknown => false,
+            };
+            if has_tls || has_websecure || options.is_passthrough || self.redirects_all_hosts(&options) {
                 self.listen(&source, true);
             }
             served.others.push((source, options));
@@ -149,11 +150,16 @@ impl Translator<'_> {
         served
     }
 
-    pub(super) fn ingresses(&mut self, served: Served) {
+    pub(super) fn ingresses(&mut self, mut served: Served) {
         let mut claims = Claims::new();
         for source in &served.canaries {
             if let Some(_working) = self.enter(source) {
                 self.read_canary(source);
+            }
+        }
+        for (source, options) in &mut served.others {
+            if let Some(_working) = self.enter(source) {
+                self.read_snippets(source, options);
             }
         }
         for (source, options) in served.others {
@@ -163,12 +169,20 @@ impl Translator<'_> {
             }
             self.status(&source, status::of_ingress);
         }
+        self.complete_hosts();
         self.report_unused_canaries();
     }
 
+    fn read_host_guards(&mut self, source: &Source, options: &Options) {
+        let is_applied =
+            |key: &&str| options.server_snippet.is_some() && key.to_ascii_lowercase().ends_with(SERVER_SNIPPET);
+        if let Some(key) = guards::for_whole_host(&source.object.meta().annotations).find(|key| !is_applied(key)) {
+            self.close_whole_hosts(source, key);
+        }
+    }
+
     /// Notes the hosts that an annotation restricts as a whole. Other namespaces are not affected by it.
-    fn read_host_guards(&mut self, source: &Source) {
-        let Some(key) = guards::for_whole_host(&source.object.meta().annotations) else { return };
+    pub(super) fn close_whole_hosts(&mut self, source: &Source, key: &str) {
         let cause: Arc<str> = format!("{key} of {source}").into();
         for rule in &source.object.view::<Ingress>().spec.rules {
             self.closed_hosts
@@ -186,7 +200,7 @@ impl Translator<'_> {
 
         options.password = self.password_filter(source, &options.auth);
         for tls in spec.tls.iter().filter(|_| !options.is_passthrough) {
-            self.ingress_tls(source, tls, claims);
+            self.ingress_tls(source, &options, tls, claims);
         }
 
         let tls_names = spec.tls.iter().flat_map(|tls| &tls.hosts).map(String::as_str).collect();
@@ -201,13 +215,20 @@ impl Translator<'_> {
                 self.may_use_host(source, host, Certificate::OfGateway);
             }
 
+            if options.redirects_www {
+                self.hosts.redirected_to.entry(host.to_owned()).or_insert_with(|| source.clone());
+            }
+            if options.dialect == Dialect::Traefik && !host.is_empty() {
+                self.hosts.uncertified.push((host.to_owned(), source.clone()));
+            }
+
             let shown = if host.is_empty() { "*" } else { host };
             let filters = self.ingress_filters(source, &options, host, has_tls || options.is_passthrough);
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let description = describe(host, path);
                 let Some(share) = self.claim_path(source, &description, options.entry_points, claims) else { continue };
                 let canary = self.take_canary(source, &description);
-                let rule = self.ingress_rule(source, &options, filters.clone(), &path.backend, canary);
+                let rule = self.ingress_rule(source, &options, host, filters.clone(), &path.backend, canary);
                 if options.is_passthrough && self.claim(source, format!("TLS for {shown}"), claims) {
                     self.out
                         .table
@@ -220,7 +241,7 @@ impl Translator<'_> {
                 self.add_ingress_route(host, route, &options);
             }
             if let Some(backend) = &spec.default_backend {
-                let rule = self.ingress_rule(source, &options, filters, backend, None);
+                let rule = self.ingress_rule(source, &options, host, filters, backend, None);
                 self.out.table.ingress_routes.add(host, Route::fallback(rule));
             }
         }
@@ -228,7 +249,7 @@ impl Translator<'_> {
             && self.claim(source, "the default backend for other hosts".into(), claims)
         {
             let filters = self.ingress_filters(source, &options, "", false);
-            let rule = self.ingress_rule(source, &options, filters, backend, None);
+            let rule = self.ingress_rule(source, &options, "", filters, backend, None);
             self.out.table.ingress_routes.add("", Route::fallback(rule));
         }
     }
@@ -287,7 +308,11 @@ impl Translator<'_> {
 
         let scheme = match (*taken, wanted) {
             _ if owner.object.key() == source.object.key() => return Some(Share::All),
-            (EntryPoints::Web, EntryPoints::WebSecure) if owner.namespace() == source.namespace() => "https",
+            (EntryPoints::Web, EntryPoints::WebSecure | EntryPoints::Both)
+                if owner.namespace() == source.namespace() =>
+            {
+                "https"
+            }
             (EntryPoints::WebSecure, EntryPoints::Web) if owner.namespace() == source.namespace() => "http",
             _ => {
                 self.warn(source, Problem("Conflict", format!("{path} is already served by {owner}")));
@@ -320,6 +345,8 @@ impl Translator<'_> {
                 rule = self.closed_rule(&rule.source, StatusCode::SERVICE_UNAVAILABLE);
                 PathMatch::Start(start.into())
             })
+        } else if options.dialect == Dialect::Traefik && is_open_ended(path) {
+            PathMatch::text(&path.path)
         } else {
             PathMatch::prefix(&path.path)
         };
@@ -328,7 +355,7 @@ impl Translator<'_> {
         let mut route = Route { path: matched, precedence, ..Route::fallback(rule) };
         self.guard_spellings(&mut route);
         if let (Some(loose_path), PathMatch::Prefix(_)) = (&mut route.loose_path, &route.path)
-            && let Some(start) = meant_start(path)
+            && let Some(start) = meant_start(path, options.dialect)
         {
             *loose_path = LooseMatch::start(&start);
         }
@@ -353,7 +380,8 @@ impl Translator<'_> {
         }
 
         let https_port = self.out.table.settings.https_port;
-        let prefers_tls = options.forces_tls || (has_tls && options.redirects_to_tls);
+        let redirects_tls_hosts = options.redirects_to_tls.unwrap_or(options.dialect == Dialect::Nginx);
+        let prefers_tls = options.forces_tls || self.redirects_all_hosts(options) || (has_tls && redirects_tls_hosts);
         let redirect = match options.entry_points {
             EntryPoints::WebSecure => Some(Filter::RequireTls(https_port)),
             _ => prefers_tls.then_some(Filter::PreferTls(https_port)),
@@ -366,24 +394,51 @@ impl Translator<'_> {
             .collect()
     }
 
+    fn redirects_all_hosts(&self, options: &Options) -> bool {
+        self.out.table.settings.redirects_to_tls && options.redirects_to_tls != Some(false)
+    }
+
     fn ingress_rule(
         &mut self,
         source: &Source,
         options: &Options,
-        filters: Vec<Filter>,
+        host: &str,
+        mut filters: Vec<Filter>,
         to: &IngressBackend,
         canary: Option<CanaryPath>,
     ) -> Arc<Rule> {
-        let upstream = self.ingress_upstream(source, to, options.protocol).map_err(|problem| {
+        let service = self.service_options(source, to, options.dialect);
+        if service.is_closed {
+            filters = vec![Filter::Respond(StatusCode::SERVICE_UNAVAILABLE)];
+        }
+
+        let protocol = options.protocol.or(service.protocol);
+        let upstream = self.ingress_upstream(source, to, protocol).map_err(|problem| {
             self.warn(source, problem);
             StatusCode::SERVICE_UNAVAILABLE
         });
         let mut backends = vec![Backend { weight: 1, filters: Vec::new(), upstream }];
-        let canary = canary.and_then(|canary| self.add_canary(canary, options.protocol, &mut backends));
-        self.rule(source, filters, backends, Policy { canary, ..options.policy.clone() })
+        let canary = canary.and_then(|canary| self.add_canary(canary, protocol, &mut backends));
+
+        let mut policy = Policy { canary, ..options.policy.clone() };
+        policy.affinity_cookie = policy.affinity_cookie.or(service.affinity_cookie);
+        if filters.iter().any(|filter| matches!(filter, Filter::Respond(_))) {
+            policy.snippets = Snippets::default();
+        } else if let Some(known) = self.host_snippets.get(&(source.namespace().to_owned(), host.to_owned())) {
+            policy.snippets.of_host = Some(known.snippet.clone());
+            policy.idle_timeout = policy.idle_timeout.max(known.idle_timeout);
+        }
+
+        // Without the rule, its requests would get past its guards to other paths, or be redirected to nothing.
+        let needs_tls_too = |filter: &Filter| filter.is_guard() || matches!(filter, Filter::PreferTls(_));
+        policy.is_plain_only = options.dialect == Dialect::Traefik
+            && options.entry_points == EntryPoints::Web
+            && policy.snippets.is_empty()
+            && !filters.iter().any(needs_tls_too);
+        self.rule(source, filters, backends, policy)
     }
 
-    fn ingress_tls(&mut self, source: &Source, tls: &IngressTls, claims: &mut Claims) {
+    fn ingress_tls(&mut self, source: &Source, options: &Options, tls: &IngressTls, claims: &mut Claims) {
         if tls.secret_name.is_empty() {
             return;
         }
@@ -391,6 +446,11 @@ impl Translator<'_> {
             Ok(certificate) => certificate,
             Err(problem) => return self.warn(source, problem),
         };
+
+        // Traefik goes by the names in a certificate, whatever hosts the Ingress lists.
+        if options.dialect == Dialect::Traefik || options.redirects_www {
+            self.hosts.offer(source.namespace(), &tls.secret_name, &certificate);
+        }
 
         // The first name was counted with the Ingress.
         let more_names = if tls.hosts.is_empty() { certificate.names.len().saturating_sub(1) } else { 0 };

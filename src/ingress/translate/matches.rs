@@ -102,6 +102,7 @@ impl Route {
         let path = match &self.path {
             PathMatch::Exact(path) => format!("exact {path}"),
             PathMatch::Prefix(path) => format!("prefix {path}"),
+            PathMatch::Text(text) => format!("text {text}"),
             PathMatch::Regex(shared) => format!("expression {:p}", Arc::as_ptr(shared)),
             PathMatch::Start(start) => format!("start {start}"),
         };

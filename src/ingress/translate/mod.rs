@@ -9,11 +9,14 @@ mod auth;
 mod backend_tls;
 mod canary;
 mod class;
+mod directives;
 mod external;
 mod filters;
 mod gateway;
 mod guards;
+mod hosts;
 mod ingress;
+mod ingress_class;
 mod isolation;
 mod limits;
 mod listener;
@@ -22,6 +25,7 @@ mod memo;
 mod references;
 mod reservations;
 mod route;
+mod snippets;
 mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -116,6 +120,9 @@ struct Translator<'a> {
     expressions: HashMap<(String, String, Anchor), Result<Arc<Expression>, String>>,
     /// Why all Ingresses of a namespace are closed for a host.
     closed_hosts: HashMap<(String, String), Arc<str>>,
+    /// By namespace and host.
+    host_snippets: BTreeMap<(String, String), snippets::HostSnippet>,
+    hosts: hosts::Hosts,
     isolation: isolation::Isolation,
     usage: limits::Usage,
     /// The messages of the warnings for each object.
@@ -152,6 +159,8 @@ pub fn translate(inputs: Inputs<'_>, memo: &mut Memo) -> Translation {
         match_owners: HashMap::new(),
         expressions: HashMap::new(),
         closed_hosts: HashMap::new(),
+        host_snippets: BTreeMap::new(),
+        hosts: hosts::Hosts::default(),
         isolation: isolation::Isolation::default(),
         usage: limits::Usage::default(),
         warned: HashMap::new(),

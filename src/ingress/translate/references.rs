@@ -60,20 +60,24 @@ impl Translator<'_> {
 
     /// Extends the guards of a route, if it has any, to other spellings of its path.
     pub(super) fn guard_spellings(&mut self, route: &mut Route) {
-        if !route.rule.has_guards() {
-            return;
+        if route.rule.has_guards() {
+            route.loose_path = Some(self.loose_match(&route.rule.source, &route.path));
         }
-        route.loose_path = Some(match &route.path {
+    }
+
+    pub(super) fn loose_match(&mut self, source: &Source, path: &PathMatch) -> LooseMatch {
+        match path {
             PathMatch::Exact(path) => LooseMatch::exact(path),
             PathMatch::Prefix(path) => LooseMatch::prefix(path),
+            PathMatch::Text(text) => LooseMatch::text(text),
             PathMatch::Start(start) => LooseMatch::start(start),
             PathMatch::Regex(regex) => match regex.ignoring_case() {
                 None => LooseMatch::Regex(regex.clone()),
                 Some((text, anchor)) => self
-                    .expression(&route.rule.source, &text, anchor)
+                    .expression(source, &text, anchor)
                     .map_or_else(|_| LooseMatch::start(regex.start()), LooseMatch::Regex),
             },
-        });
+        }
     }
 
     /// A Secret or ConfigMap, which nodes are then allowed to read.
