@@ -15,6 +15,7 @@ pub mod settings;
 pub mod source;
 mod sqlite;
 pub mod storage;
+mod traefik;
 pub mod unsupported;
 mod wal;
 

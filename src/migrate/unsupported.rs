@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use skiff_object::{ObjectRef, Tree, TreePath};
 
 use super::source::{self, Source};
-use super::{Distribution, Objects, Plan, filter, of_resource};
+use super::{Distribution, Objects, Plan, filter, of_resource, traefik};
 
 /// Resources that run pods, with the path of the pod's spec.
 const WORKLOADS: &[(&str, &str)] = &[
@@ -40,9 +40,6 @@ const SOCKETS: &[(&str, &str)] =
     &[("/run/k3s/containerd", "the containerd of k3s"), ("/run/k0s/containerd.sock", "the containerd of k0s")];
 /// kubeadm's static pods, which skiff replaces.
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
-const TRAEFIK_GROUPS: [&str; 2] = [".traefik.io", ".traefik.containo.us"];
-const TRAEFIK_ANNOTATIONS: [&str; 2] =
-    ["traefik.ingress.kubernetes.io/router.middlewares", "traefik.ingress.kubernetes.io/router.tls.options"];
 
 /// What skiff's kubelet accepts.
 pub struct NodeSupport<'a> {
@@ -90,7 +87,7 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
             .or_default()
             .insert(pod);
     }
-    find_traefik_objects(plan);
+    traefik::keep_if_needed(plan);
 
     let has_drivers = of_resource(&plan.objects, "csidrivers.storage.k8s.io").next().is_some();
     if (has_drivers || has_device_plugins(&plan.objects)) && source.distribution != Distribution::Kubeadm {
@@ -291,28 +288,4 @@ fn static_pods(source: &Source, plan: &Plan) -> Vec<String> {
         |key: &str| CONTROL_PLANE.iter().any(|name| key.starts_with(&format!("pods/kube-system/{name}-")));
     pods.retain(|key| source.distribution != Distribution::Kubeadm || !is_replaced(key));
     pods
-}
-
-/// The built-in ingress reads none of Traefik's custom resources. They work only if the cluster keeps a Traefik.
-fn find_traefik_objects(plan: &mut Plan) {
-    let needs_traefik = |object: &ObjectRef| match object.key().resource() {
-        "ingresses.networking.k8s.io" => TRAEFIK_ANNOTATIONS.iter().any(|key| object.meta().annotation(key).is_some()),
-        resource => TRAEFIK_GROUPS.iter().any(|group| resource.ends_with(group)),
-    };
-    let keys: Vec<String> =
-        plan.objects.iter().filter(|(_, it)| needs_traefik(it)).map(|(key, _)| key.clone()).collect();
-    if keys.is_empty() {
-        return;
-    }
-
-    let is_traefik = |image: &String| {
-        let name = image.rsplit('/').next().unwrap_or_default();
-        name.split([':', '@']).next().is_some_and(|name| name.ends_with("traefik"))
-    };
-    if images(&plan.objects).iter().any(is_traefik) {
-        let keys = keys.join(", ");
-        plan.warnings.push(format!("keep the source's Traefik, since the built-in ingress cannot serve {keys}"));
-    } else {
-        plan.unsupported.entry("needs Traefik's custom resources".into()).or_default().extend(keys);
-    }
 }
