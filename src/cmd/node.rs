@@ -114,8 +114,13 @@ impl Setup {
         proxy::start(scope, self.cache.clone(), plan.proxies(&self.ips.borrow()), plan.nftables.clone());
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
-            let config =
-                policy::Config { node: self.node.name.clone(), table: format!("{}-policy", plan.table), socket };
+            let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {
+                user_id: ingress::process::KIND.id,
+                cluster_cidrs: self.network.cluster_cidrs.clone(),
+                backend: self.network.backend,
+            });
+            let table = format!("{}-policy", plan.table);
+            let config = policy::Config { node: self.node.name.clone(), table, socket, ingress };
             policy::start(scope, self.policies, config, plan.nftables.clone());
         }
         scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure), |state| {

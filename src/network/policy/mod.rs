@@ -6,6 +6,7 @@
 
 mod blocks;
 pub mod gate;
+pub mod ingress;
 pub mod model;
 mod peers;
 pub mod ruleset;
@@ -20,6 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::gate::Waiting;
+use self::ingress::Ingress;
 use self::model::{Model, PeerNamespaces, PeerPods, Starting};
 use self::peers::PeerWatches;
 use self::ruleset::Ruleset;
@@ -27,9 +29,10 @@ use skiff_base::error::ErrorChain;
 use skiff_base::nft::{ApplyError, Table, monitor};
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
-use skiff_client::{ObjectView, Snapshot, Subscription};
-use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, POD};
-use skiff_object::view::Pod;
+use skiff_client::{Change, ObjectView, Snapshot, Subscription};
+use skiff_object::ObjectRef;
+use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, NODE, POD};
+use skiff_object::view::{Node, Pod};
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
@@ -49,12 +52,14 @@ pub struct Config {
     pub table: String,
     /// Socket of the policy gate.
     pub socket: PathBuf,
+    /// `None` if the built-in ingress is disabled.
+    pub ingress: Option<Ingress>,
 }
 
 /// The caches that the enforcer reads.
 #[derive(Clone)]
 pub struct Sources {
-    /// Contains the pods of this node.
+    /// Contains the pods of this node, and all Nodes.
     pub own: Arc<Cache>,
     /// Contains policies and namespaces.
     pub cluster: Arc<Cache>,
@@ -69,6 +74,8 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         table: ruleset::table(&config.table),
         name: config.table.as_str().into(),
         node: config.node,
+        ingress: config.ingress,
+        nodes: None,
         peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
         needed: PeerNamespaces::Only(BTreeSet::new()),
         sources,
@@ -83,6 +90,9 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
 
 struct Enforcer {
     node: String,
+    ingress: Option<Ingress>,
+    /// Only while a policy selects the ingress.
+    nodes: Option<Subscription>,
     sources: Sources,
     name: Arc<str>,
     table: Table<Ruleset>,
@@ -117,6 +127,7 @@ impl Enforcer {
                 Some(waiting) = requests.recv() => self.admit(waiting),
                 () = relevant_change(&mut own_pods, &mut changes, &self.node, &self.needed) => sleep(pause).await,
                 () = self.peers.changed() => sleep(pause).await,
+                () = address_change(&mut self.nodes) => sleep(pause).await,
                 Ok(()) = self.removals.changed() => next_check = Instant::now(),
                 () = sleep_until(again) => (),
             }
@@ -167,14 +178,14 @@ impl Enforcer {
         let cluster = self.sources.cluster.snapshot();
         let peers = self.peer_pods(&own, &cluster, PEER_SYNC_TIMEOUT).await;
         self.forget_started(&own);
-        let model = model::model(&own, &cluster, &peers, &self.node, &self.starting);
-        drop((own, cluster, peers));
-        let applied = if model == Model::default() {
-            self.open().await
-        } else {
-            self.is_open = false;
-            self.table.apply(ruleset::ruleset(&self.name, &model)).await
-        };
+
+        let ingress = self.ingress.as_ref().and_then(|ingress| ingress.as_peer(&own, &cluster, &self.node));
+        let subscribed = self.nodes.take();
+        self.nodes = ingress.is_some().then(|| subscribed.unwrap_or_else(|| self.sources.own.subscribe(&[&NODE])));
+
+        let model = model::model(&own, &cluster, &peers, ingress.as_ref(), &self.node, &self.starting);
+        drop((own, cluster, peers, ingress));
+        let applied = if model == Model::default() { self.open().await } else { self.apply(model).await };
         match applied {
             Ok(()) => {
                 // A caller that timed out retries.
@@ -186,6 +197,20 @@ impl Enforcer {
                 false
             }
         }
+    }
+
+    async fn apply(&mut self, mut model: Model) -> Result<(), ApplyError> {
+        self.is_open = false;
+        let Err(error) = self.table.apply(ruleset::ruleset(&self.name, &model)).await else { return Ok(()) };
+        if model.source_nats.is_empty() {
+            return Err(error);
+        }
+
+        // Kernels before 5.2 have no NAT in such a table, which must not leave the pods open.
+        model.source_nats.clear();
+        self.table.apply(ruleset::ruleset(&self.name, &model)).await?;
+        tracing::warn!(error = %ErrorChain(&error), "network policies for Traefik do not admit this node's ingress");
+        Ok(())
     }
 
     /// Removes the table: without isolated pods, packets need not pass through it.
@@ -222,6 +247,21 @@ impl Enforcer {
             pod.is_some_and(|pod| !ips.iter().all(|ip| has(pod, ip)))
         });
     }
+}
+
+/// Waits until a node has other pod CIDRs or addresses. Cancel-safe.
+async fn address_change(nodes: &mut Option<Subscription>) {
+    let Some(nodes) = nodes else { return std::future::pending().await };
+    let addresses = |node: &ObjectRef| {
+        let node = node.view::<Node>();
+        let own: Vec<String> = node.status.addresses.iter().map(|it| it.address.clone()).collect();
+        (crate::overlay::pod_cidrs(&node), own)
+    };
+    // A node that came and went has no state, but the last sync may have seen it.
+    let differs = |change: &Change| {
+        change.after.is_none() || change.before.as_ref().map(addresses) != change.after.as_ref().map(addresses)
+    };
+    while !nodes.next().await.iter().any(|(_, change)| differs(change)) {}
 }
 
 /// Waits for a change of a policy, a namespace, a pod of `node` or a possible peer.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::blocks;
+use super::ingress::{IngressPeer, SourceNat};
 use skiff_client::{ObjectView, Snapshot, quarantine};
 use skiff_object::StringMap;
 use skiff_object::kind::NETWORK_POLICY;
@@ -35,6 +36,8 @@ pub struct Model {
     pub pods: Vec<IsolatedPod>,
     /// What policies allow, by direction and `namespace/name`.
     pub policies: BTreeMap<(Direction, String), Vec<Allowed>>,
+    /// For the policies of all nodes, so also where no pod is isolated.
+    pub source_nats: Vec<SourceNat>,
 }
 
 /// A pod of this node that is isolated in one direction.
@@ -130,9 +133,17 @@ pub fn peer_namespaces(own: &Snapshot, cluster: &Snapshot, node: &str) -> PeerNa
 
 /// Builds the model of `node`. `own` contains its pods; `cluster` contains policies and namespaces. Pods that `peers`
 /// lacks are not allowed.
-pub fn model(own: &Snapshot, cluster: &Snapshot, peers: &PeerPods, node: &str, starting: &Starting) -> Model {
-    let mut model = Model::default();
-    let pods = Pods { cluster, peers, starting };
+pub fn model(
+    own: &Snapshot,
+    cluster: &Snapshot,
+    peers: &PeerPods,
+    ingress: Option<&IngressPeer>,
+    node: &str,
+    starting: &Starting,
+) -> Model {
+    let source_nats = ingress.map(|ingress| ingress.source_nats.clone()).unwrap_or_default();
+    let mut model = Model { source_nats, ..Model::default() };
+    let pods = Pods { cluster, peers, ingress, starting };
     let local = local_pods(own, cluster, node);
     for direction in [Direction::Ingress, Direction::Egress] {
         for pod in &local {
@@ -223,6 +234,7 @@ fn concerns(policy: &NetworkPolicy, direction: Direction, labels: &StringMap) ->
 struct Pods<'a> {
     cluster: &'a Snapshot,
     peers: &'a PeerPods,
+    ingress: Option<&'a IngressPeer>,
     starting: &'a Starting,
 }
 
@@ -255,9 +267,13 @@ impl Pods<'_> {
                 };
                 self.ports(&rule.ports, &servers)
             });
-            let peers = (!rule.peers.is_empty()).then(|| Peers {
-                pods: selected.iter().flat_map(|pod| ips(pod, self.starting)).collect(),
-                blocks: blocks::union(rule.peers.iter().filter_map(|peer| peer.ip_block.as_ref())),
+            let peers = (!rule.peers.is_empty()).then(|| {
+                let blocks = blocks::union(rule.peers.iter().filter_map(|peer| peer.ip_block.as_ref()));
+                let mut pods: BTreeSet<IpAddr> = selected.iter().flat_map(|pod| ips(pod, self.starting)).collect();
+                if let Some(ingress) = self.ingress.filter(|_| direction == Direction::Ingress) {
+                    pods.extend(ingress.admitted(namespace, &rule.peers, &blocks));
+                }
+                Peers { pods, blocks }
             });
             Allowed { peers, ports }
         };

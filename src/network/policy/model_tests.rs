@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::overlay::Backend;
+use crate::policy::ingress::Ingress;
 use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp};
 
 fn object(resource: &str, namespace: &str, name: &str, mut body: Value) -> ObjectRef {
@@ -40,13 +42,13 @@ fn cluster(policy: Value) -> Vec<ObjectRef> {
 
 fn model_of(objects: Vec<ObjectRef>, starting: &Starting) -> Model {
     let snap = Snapshot::of(objects.clone(), Timestamp::UNIX_EPOCH);
-    let of_server = model(&snap, &snap, &[(String::new(), snap.clone())].into(), "n1", starting);
+    let of_server = model(&snap, &snap, &[(String::new(), snap.clone())].into(), None, "n1", starting);
 
     // An agent has only the pods of the namespaces that it asks for.
     if let PeerNamespaces::Only(names) = peer_namespaces(&snap, &snap, "n1") {
         let pods = |name: &str| objects.iter().filter(|it| it.key().namespace() == name).cloned().collect::<Vec<_>>();
         let peers = names.iter().map(|name| (name.clone(), Snapshot::of(pods(name), Timestamp::UNIX_EPOCH))).collect();
-        assert_eq!(model(&snap, &snap, &peers, "n1", starting), of_server);
+        assert_eq!(model(&snap, &snap, &peers, None, "n1", starting), of_server);
     }
     of_server
 }
@@ -159,10 +161,57 @@ fn a_node_needs_only_the_namespaces_that_the_policies_of_its_pods_name() {
 fn peers_that_are_not_known_are_not_allowed() {
     let policy = json!({"podSelector": {}, "ingress": [{"from": [{"namespaceSelector": {}}]}]});
     let snap = Snapshot::of(cluster(policy), Timestamp::UNIX_EPOCH);
-    let model = model(&snap, &snap, &PeerPods::new(), "n1", &Starting::new());
+    let model = model(&snap, &snap, &PeerPods::new(), None, "n1", &Starting::new());
     assert_eq!(model.pods.len(), 2);
     assert_eq!(
         Vec::from_iter(model.policies.into_values()),
         [[Allowed { peers: Some(Peers::default()), ports: None }]]
     );
+}
+
+/// What a policy with a rule for each of `peers` admits on `node`, and the source addresses of that node's ingress.
+fn with_ingress(backend: Backend, node: &str, peers: &[Value]) -> (Vec<String>, Vec<String>) {
+    let rules: Vec<Value> = peers.iter().map(|peer| json!({"from": [peer]})).collect();
+    let mut objects = cluster(json!({"podSelector": {}, "ingress": rules}));
+    objects.push(object("namespaces", "", "kube-system", json!({"metadata": {"labels": {"team": "system"}}})));
+    for (number, cidr) in [(1, "10.42.0.0/24"), (2, "10.42.1.0/24"), (3, "10.42.2.0/24"), (4, "203.0.113.0/24")] {
+        let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{number}")}]);
+        let body = json!({"spec": {"podCIDR": cidr}, "status": {"addresses": addresses}});
+        objects.push(object("nodes", "", &format!("n{number}"), body));
+    }
+
+    let snap = Snapshot::of(objects, Timestamp::UNIX_EPOCH);
+    let ingress = Ingress { user_id: 65_520, cluster_cidrs: vec!["10.42.0.0/16".parse().unwrap()], backend };
+    let peer = ingress.as_peer(&snap, &snap, node);
+    let model = model(&snap, &snap, &PeerPods::new(), peer.as_ref(), node, &Starting::new());
+    let sources = model.source_nats.iter().map(|nat| nat.address.to_string()).collect();
+    (model.policies.values().flatten().map(show).collect(), sources)
+}
+
+#[test]
+fn a_policy_that_would_admit_the_traefik_of_k3s_admits_the_ingress_of_all_nodes() {
+    let system = json!({"matchLabels": {"team": "system"}});
+    let traefik = json!({"matchLabels": {"app.kubernetes.io/name": "traefik"}});
+    for peer in [json!({"namespaceSelector": system, "podSelector": traefik}), json!({"namespaceSelector": system})] {
+        let peers = [peer];
+        let (admitted, sources) = with_ingress(Backend::Vxlan, "n1", &peers);
+        assert_eq!(admitted, ["10.42.0.1 10.42.1.1 10.42.2.1"]);
+        assert_eq!(sources, ["10.42.0.1"]);
+        assert_eq!(with_ingress(Backend::Vxlan, "n3", &peers).1, ["10.42.2.1"], "a node without isolated pods");
+    }
+
+    let others = [
+        json!({"podSelector": traefik}),
+        json!({"namespaceSelector": {"matchLabels": {"team": "ops"}}, "podSelector": traefik}),
+        json!({"namespaceSelector": system, "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}}),
+    ];
+    assert_eq!(with_ingress(Backend::Vxlan, "n1", &others), (vec![String::new(); 3], Vec::new()));
+}
+
+#[test]
+fn a_rule_that_admits_a_node_by_its_address_keeps_admitting_its_ingress() {
+    let block = |cidr: &str| json!({"ipBlock": {"cidr": cidr}});
+    let peers = [block("10.42.1.0/32"), block("192.0.2.2/32"), json!({"namespaceSelector": {}})];
+    assert_eq!(with_ingress(Backend::Vxlan, "n1", &peers).0[..2], ["10.42.1.1 10.42.1.0/32", "192.0.2.2/32"]);
+    assert_eq!(with_ingress(Backend::HostGw, "n1", &peers).0[..2], ["10.42.1.0/32", "10.42.1.1 192.0.2.2/32"]);
 }

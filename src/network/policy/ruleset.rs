@@ -11,10 +11,11 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use nftables::expr::{Expression, MetaKey};
 use nftables::schema::SetType;
-use nftables::stmt::Statement;
+use nftables::stmt::{NAT, NATFamily, Statement};
 use nftables::types::{NfChainType, NfFamily, NfHook};
 use sha2::{Digest, Sha256};
 
+use super::ingress::SourceNat;
 use super::model::{Allowed, Direction, IsolatedPod, Model, Peers, Ports, Protocol};
 use skiff_base::hex::hex;
 use skiff_base::nft::expr::{
@@ -31,6 +32,10 @@ const INGRESS: &str = "ingress";
 const LOOPS: [&str; 2] = ["loops4", "loops6"];
 const PODS: [[&str; 2]; 2] = [["ingress4", "ingress6"], ["egress4", "egress6"]];
 const FILTER: i32 = 0;
+/// The base chain for the connections of the built-in ingress. It exists only while it has rules.
+const POSTROUTING: &str = "postrouting";
+/// Before the masquerading of the service proxy.
+const SOURCE_NAT: i32 = 99;
 /// Leaves room for suffixes within the kernel's limit of 255 bytes.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -47,9 +52,11 @@ struct Content {
     sets: BTreeMap<String, Set>,
     /// The chain of each isolated pod.
     pods: BTreeMap<(Direction, IpAddr), String>,
+    source_nats: Vec<SourceNat>,
 }
 
-static EMPTY: Content = Content { chains: BTreeMap::new(), sets: BTreeMap::new(), pods: BTreeMap::new() };
+static EMPTY: Content =
+    Content { chains: BTreeMap::new(), sets: BTreeMap::new(), pods: BTreeMap::new(), source_nats: Vec::new() };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rule {
@@ -89,7 +96,7 @@ pub fn table(name: &str) -> Table<Ruleset> {
 
 /// Builds the ruleset of `model`.
 pub fn ruleset(table: &Arc<str>, model: &Model) -> Ruleset {
-    let mut content = Content::default();
+    let mut content = Content { source_nats: model.source_nats.clone(), ..Content::default() };
     for ((direction, policy), allowed) in &model.policies {
         let chain = policy_chain(*direction, policy);
         let rules = allowed.iter().enumerate();
@@ -369,11 +376,40 @@ fn write_difference<'a>(old: &'a Content, new: &'a Content, to: &mut Transaction
         }
     }
     write_pods(old, new, to);
+    write_source_nats(&old.source_nats, &new.source_nats, to);
     let gone = || old.chains.keys().filter(|chain| !new.chains.contains_key(*chain));
     gone().for_each(|chain| to.flush_chain(chain));
     gone().for_each(|chain| to.delete_chain(chain));
     for name in old.sets.keys().filter(|name| !new.sets.contains_key(*name)) {
         to.delete_set(name);
+    }
+}
+
+fn write_source_nats(old: &[SourceNat], new: &[SourceNat], to: &mut Transaction<'_>) {
+    if old == new {
+        return;
+    }
+    if old.is_empty() {
+        to.add_base_chain(POSTROUTING, NfChainType::NAT, NfHook::Postrouting, SOURCE_NAT);
+    } else {
+        to.flush_chain(POSTROUTING);
+    }
+
+    for nat in new {
+        let family = Family::of(nat.address);
+        let nat_family = if family == Family::V4 { NATFamily::IP } else { NATFamily::IP6 };
+        let source = NAT { addr: Some(address(nat.address)), family: Some(nat_family), port: None, flags: None };
+        let rule = vec![
+            is(meta(MetaKey::Skuid), Expression::Number(nat.user_id)),
+            // The service proxy has to see the packets that it has marked.
+            is(meta(MetaKey::Mark), number(0)),
+            is(destination(family), network(nat.destinations)),
+            Statement::SNAT(Some(source)),
+        ];
+        to.add_rule(POSTROUTING, rule);
+    }
+    if new.is_empty() {
+        to.delete_chain(POSTROUTING);
     }
 }
 

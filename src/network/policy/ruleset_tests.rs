@@ -29,7 +29,7 @@ fn allowed(pods: &[&str], blocks: &[&str], ports: &[(u16, u16)]) -> Allowed {
 
 fn rules(pods: Vec<IsolatedPod>, allowed: Vec<Allowed>) -> Ruleset {
     let policies = pods.iter().map(|pod| ((pod.direction, "shop/web".to_owned()), allowed.clone())).collect();
-    ruleset(&"t".into(), &Model { pods, policies })
+    ruleset(&"t".into(), &Model { pods, policies, source_nats: Vec::new() })
 }
 
 fn check(before: &Ruleset, after: &Ruleset, expected: Expect) {
@@ -148,6 +148,30 @@ fn deleting_a_policy_removes_its_chains_and_sets() {
             delete chain ingress/pod/shop/web-0
             delete chain ingress/policy/shop/web
             delete set ingress/policy/shop/web/0/pods4
+        "#]],
+    );
+}
+
+#[test]
+fn the_ingress_has_its_own_source_address_only_while_that_is_needed() {
+    let nat = SourceNat { user_id: 65_520, destinations: "10.42.0.0/16".parse().unwrap(), address: ip("10.42.3.1") };
+    let with_nat = ruleset(&"t".into(), &Model { source_nats: vec![nat], ..Model::default() });
+    let open = rules(Vec::new(), Vec::new());
+    check(
+        &open,
+        &with_nat,
+        expect![[r#"
+        add chain postrouting hook=postrouting policy=accept prio=99 type=nat
+        add rule postrouting meta skuid 65520 meta mark 0 ip daddr 10.42.0.0/16 snat
+    "#]],
+    );
+    check(&with_nat, &with_nat, expect![""]);
+    check(
+        &with_nat,
+        &open,
+        expect![[r#"
+            flush chain postrouting
+            delete chain postrouting
         "#]],
     );
 }
