@@ -122,3 +122,43 @@ fn every_node_serves_routes_and_renewed_certificates() {
     site.kubectl("delete ingress web external");
     site.wait("closed ports", is_closed);
 }
+
+const ONLY_TRAEFIK: &str = "
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web}
+spec: {ingressClassName: traefik, defaultBackend: {service: {name: web, port: {number: 80}}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: only-traefik}
+spec:
+  podSelector: {}
+  ingress:
+  - from:
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
+      podSelector: {matchLabels: {app.kubernetes.io/name: traefik}}
+";
+
+const NODE_PORT: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: direct}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30099}]}
+";
+
+#[test]
+fn a_policy_for_traefik_admits_the_ingress_but_no_node_port() {
+    let site = Site::start(1, &[]);
+    let fetch =
+        |url: &str| site.command("lan", "curl").args(["-s", "-m1", "--noproxy", "*", url]).output().unwrap().stdout;
+    start_web(&site);
+    site.apply(NODE_PORT);
+    site.wait("the other node's pod at the node port", |_| fetch("http://192.0.2.1:30099").starts_with(b"n2"));
+
+    site.apply(ONLY_TRAEFIK);
+    site.wait("a closed node port", |_| (0..8).all(|_| fetch("http://192.0.2.1:30099").is_empty()));
+    for (url, pod) in [("http://192.0.2.1", b"n2"), ("http://192.0.2.2", b"n1")] {
+        site.wait("the other node's pod through the ingress", |_| fetch(url).starts_with(pod));
+    }
+}
