@@ -154,8 +154,8 @@ fn forwarding_continues_after_restarts_rotation_and_deletion() {
     let (node, path) = (Node::new(), "a_p_1/main/0.log");
     node.append(path, (0..9_000).map(|n| line(1, &n.to_string())).collect::<String>());
     let unsent = node.reader().next_batch();
-    let message = encode::syslog("n1", &unsent[0], &unsent[0].records[7]);
-    assert_eq!(message, "<14>1 1970-01-01T00:00:01.000000Z n1 main a/p - - 7");
+    let messages = encode::syslog("n1", encode::lines(&unsent)[7]);
+    assert_eq!(messages, ["<14>1 1970-01-01T00:00:01.000000Z n1 main a/p - - 7"]);
     assert!(node.forward().into_iter().eq((0..9_000).map(|n| n.to_string())));
     node.append(path, line(2, "before"));
     fs::rename(node.files.0.join(path), node.files.0.join(format!("{path}.20260101-000000"))).unwrap();

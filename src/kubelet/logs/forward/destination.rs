@@ -1,4 +1,4 @@
-//! The receiver of forwarded logs: its URL, and one connection for each batch.
+//! The receiver of forwarded logs: its URL, and one connection for each attempt.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -13,21 +13,20 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::net::UdpSocket;
 use tokio_rustls::TlsConnector;
 
-use super::encode;
-use super::reader::Chunk;
+use super::encode::{self, Line};
+use super::reply::{self, Reply};
 use skiff_base::address::join_host_port;
 use skiff_base::error::ErrorChain;
 use skiff_base::http1;
 use skiff_base::resolver;
 use skiff_base::service::Scope;
+use skiff_object::Timestamp;
 use skiff_security::tls;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const ERROR_BYTES_MAX: usize = 4 << 10;
-/// What syslog servers accept by default.
-const DATAGRAM_BYTES_MAX: usize = 8_000;
-/// Statuses that blame the lines. All others are retried, since an operator can fix a wrong password or path.
-const REJECTIONS: [u16; 3] = [400, 413, 422];
+/// The status alone decides if the body of a response is later or longer than this.
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Scheme, protocol, whether it uses TLS, and default port.
 const SCHEMES: [(&str, Protocol, bool, u16); 5] = [
@@ -53,15 +52,6 @@ pub struct Destination {
     path: String,
     headers: HeaderMap,
     tls: Option<Arc<rustls::ClientConfig>>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum SendError {
-    /// A retry would not help.
-    #[error("{0}")]
-    Rejected(String),
-    #[error(transparent)]
-    Failed(#[from] io::Error),
 }
 
 trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -99,15 +89,17 @@ impl Destination {
         })
     }
 
-    pub(super) async fn send(&self, scope: &Scope, node: &str, batch: &[Chunk]) -> Result<(), SendError> {
+    /// Makes one attempt.
+    pub(super) async fn send(&self, scope: &Scope, node: &str, lines: &[Line<'_>], now: Timestamp) -> Reply {
         let sent = async {
             match self.protocol {
-                Protocol::Otlp => self.post(scope, encode::otlp(node, batch)).await,
-                Protocol::SyslogStream => Ok(self.send_stream(node, batch).await?),
-                Protocol::SyslogDatagram => Ok(self.send_datagrams(node, batch).await?),
+                Protocol::Otlp => self.post(scope, encode::otlp(node, lines), now).await,
+                Protocol::SyslogStream => self.send_stream(node, lines).await.map(|()| Reply::ACCEPTED),
+                Protocol::SyslogDatagram => self.send_datagrams(node, lines).await.map(|()| Reply::ACCEPTED),
             }
         };
-        tokio::time::timeout(TIMEOUT, sent).await.map_err(io::Error::from)?
+        let sent = tokio::time::timeout(TIMEOUT, sent).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        sent.unwrap_or_else(|error| Reply::Failed { message: error.to_string(), retry_after: Duration::ZERO })
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Connection>> {
@@ -118,30 +110,26 @@ impl Destination {
         Ok(Box::new(TlsConnector::from(config.clone()).connect(name, tcp).await?))
     }
 
-    async fn post(&self, scope: &Scope, body: Vec<u8>) -> Result<(), SendError> {
+    async fn post(&self, scope: &Scope, body: Vec<u8>, now: Timestamp) -> io::Result<Reply> {
         let request = Request::post(&self.path).header(header::HOST, self.to_string());
         let request = request.header(header::CONTENT_TYPE, "application/x-protobuf").body(Full::new(Bytes::from(body)));
         let mut request = request.map_err(io::Error::other)?;
         request.headers_mut().extend(self.headers.clone());
+
         let mut sender = http1::client(scope, self.connect().await?).await.map_err(io::Error::other)?;
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        if head.status.is_success() {
-            return Ok(());
-        }
-        let body = Limited::new(body, ERROR_BYTES_MAX).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        let why = format!("{}: {:?}", head.status, String::from_utf8_lossy(&body).trim());
-        match REJECTIONS.contains(&head.status.as_u16()) {
-            true => Err(SendError::Rejected(why)),
-            false => Err(io::Error::other(why).into()),
-        }
+        let body = match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+            Ok(Ok(body)) => body.to_bytes(),
+            _ => Bytes::new(),
+        };
+        Ok(reply::of_otlp(&head, &body, now))
     }
 
     /// Syslog has no acknowledgments, but a receiver that closes its side after ours has read everything.
-    async fn send_stream(&self, node: &str, batch: &[Chunk]) -> io::Result<()> {
+    async fn send_stream(&self, node: &str, lines: &[Line<'_>]) -> io::Result<()> {
         let mut connection = BufWriter::new(self.connect().await?);
-        for chunk in batch {
-            for record in &chunk.records {
-                let message = encode::syslog(node, chunk, record);
+        for line in lines {
+            for message in encode::syslog(node, *line) {
                 connection.write_all(format!("{} {message}", message.len()).as_bytes()).await?;
             }
         }
@@ -153,14 +141,13 @@ impl Destination {
         }
     }
 
-    async fn send_datagrams(&self, node: &str, batch: &[Chunk]) -> io::Result<()> {
+    async fn send_datagrams(&self, node: &str, lines: &[Line<'_>]) -> io::Result<()> {
         let address = resolver::lookup(&self.host, self.port).await?.into_iter().next().ok_or(ErrorKind::NotFound)?;
         let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
         socket.connect(address).await?;
-        for chunk in batch {
-            for record in &chunk.records {
-                let message = encode::syslog(node, chunk, record);
-                socket.send(&message.as_bytes()[..message.floor_char_boundary(DATAGRAM_BYTES_MAX)]).await?;
+        for line in lines {
+            for message in encode::syslog(node, *line) {
+                socket.send(message.as_bytes()).await?;
             }
         }
         Ok(())

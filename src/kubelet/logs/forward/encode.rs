@@ -5,6 +5,9 @@ use prost::encoding::{WireType, encode_key, encode_varint, fixed64};
 use super::reader::{Chunk, Record};
 use crate::logs::line::Stream;
 
+/// What syslog servers accept by default. Beyond their limit, rsyslog garbles a message and syslog-ng disconnects.
+const SYSLOG_BYTES_MAX: usize = 8_000;
+
 /// Field numbers of OTLP's messages.
 mod number {
     pub const REQUEST_RESOURCE_LOGS: u32 = 1;
@@ -20,24 +23,49 @@ mod number {
     pub const VALUE_STRING: u32 = 1;
 }
 
+/// A record, and the chunk that knows its container.
+#[derive(Clone, Copy)]
+pub struct Line<'a> {
+    pub chunk: &'a Chunk,
+    pub record: &'a Record,
+}
+
+pub fn lines(batch: &[Chunk]) -> Vec<Line<'_>> {
+    batch.iter().flat_map(|chunk| chunk.records.iter().map(move |record| Line { chunk, record })).collect()
+}
+
 /// An `ExportLogsServiceRequest`.
-pub fn otlp(node: &str, batch: &[Chunk]) -> Vec<u8> {
+pub fn otlp(node: &str, lines: &[Line<'_>]) -> Vec<u8> {
     let mut request = Vec::new();
-    for chunk in batch.iter().filter(|chunk| !chunk.records.is_empty()) {
-        let records = chunk.records.iter().flat_map(|record| field(number::SCOPE_LOGS_RECORDS, &log_record(record)));
-        let mut logs = field(number::RESOURCE_LOGS_RESOURCE, &resource(node, chunk));
+    for lines in lines.chunk_by(|a, b| std::ptr::eq(a.chunk, b.chunk)) {
+        let records = lines.iter().flat_map(|line| field(number::SCOPE_LOGS_RECORDS, &log_record(line.record)));
+        let mut logs = field(number::RESOURCE_LOGS_RESOURCE, &resource(node, lines[0].chunk));
         logs.extend(field(number::RESOURCE_LOGS_SCOPE_LOGS, &records.collect::<Vec<_>>()));
         request.extend(field(number::REQUEST_RESOURCE_LOGS, &logs));
     }
     request
 }
 
-/// A message without framing. Facility `user`; severity `info` for stdout and `err` for stderr.
-pub fn syslog(node: &str, chunk: &Chunk, record: &Record) -> String {
+/// Messages without framing: one, or several with the same header if the line is too long for one.
+///
+/// Facility `user`; severity `info` for stdout and `err` for stderr.
+pub fn syslog(node: &str, Line { chunk, record }: Line<'_>) -> Vec<String> {
     let priority = if record.stream == Stream::Stdout { 14 } else { 11 };
-    let (pod, container) = (&chunk.file.pod, &chunk.file.container);
-    let (time, process) = (record.time.micros(), format!("{}/{}", pod.namespace, pod.name));
-    format!("<{priority}>1 {time} {node} {container:.48} {process:.128} - - {}", String::from_utf8_lossy(&record.text))
+    let time = record.time.micros();
+    let container = &chunk.file.container;
+    let process = format!("{}/{}", chunk.file.pod.namespace, chunk.file.pod.name);
+    // The widths are those of the RFC. They also leave room for text in every message.
+    let header = format!("<{priority}>1 {time} {node:.255} {container:.48} {process:.128} - - ");
+
+    let text = String::from_utf8_lossy(&record.text);
+    let mut rest = text.as_ref();
+    let mut messages = Vec::new();
+    while messages.is_empty() || !rest.is_empty() {
+        let (part, after) = rest.split_at(rest.floor_char_boundary(SYSLOG_BYTES_MAX - header.len()));
+        messages.push(format!("{header}{part}"));
+        rest = after;
+    }
+    messages
 }
 
 /// The attributes of OpenTelemetry's semantic conventions.

@@ -3,9 +3,11 @@
 //! The log files are the queue: an outage costs neither memory nor disk writes, and loses only what the history's
 //! limits remove meanwhile. A file's offset advances when the receiver has accepted its lines.
 
+mod delivery;
 mod destination;
 pub(super) mod encode;
 pub(super) mod reader;
+mod reply;
 
 use std::io;
 use std::time::Duration;
@@ -14,27 +16,19 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::delivery::Delivery;
 pub use self::destination::Destination;
-use self::destination::SendError;
-use self::reader::{Chunk, Reader};
+use self::reader::Reader;
 use super::files::LogFiles;
 use crate::context::ContextRef;
-use skiff_base::backoff::Backoff;
-use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
 
 /// How long lines are gathered for a batch.
 const GATHER: Duration = Duration::from_secs(1);
-const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Minimum pause between writes of the offsets, which would wear flash storage. A crash repeats this much.
 const SAVE_PAUSE: Duration = Duration::from_secs(60);
 /// Used only if inotify fails.
 const POLL_PERIOD: Duration = Duration::from_secs(10);
-
-metrics! { Kubelet:
-    LINES: Counter = "skiff_log_forward_lines_total" ["result"] "Number of log lines that were accepted or rejected.";
-    RETRIES: Counter = "skiff_log_forward_retries_total" [] "Number of failed attempts to forward log lines.";
-}
 
 /// Forwards logs until it is dropped, if there is a destination.
 pub async fn run(ctx: ContextRef, scope: Scope) {
@@ -45,6 +39,7 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
     let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).map_err(io::Error::from);
     let events = events.and_then(Receiver::from_owned_fd_unchecked).ok();
     let (mut with_retired, mut next_save) = (true, Instant::now());
+    let mut delivery = Delivery::new(destination.to_string());
     loop {
         let watching = events.as_ref().filter(|events| watch(events, files).is_ok());
         with_retired |= retired.borrow_and_update().has_changed();
@@ -59,7 +54,9 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
             if batch.is_empty() {
                 break;
             }
-            deliver(&scope, destination, &ctx.config.node_name, &batch).await;
+            let lines = encode::lines(&batch);
+            let send = |part| destination.send(&scope, &ctx.config.node_name, &lines[part], ctx.now());
+            delivery.deliver(lines.len(), send).await;
             reader.commit(&batch);
         }
         let written = async {
@@ -105,31 +102,5 @@ fn watch(events: &Receiver, files: &LogFiles) -> io::Result<()> {
     Ok(())
 }
 
-/// Retries until the receiver accepts or rejects the batch.
-async fn deliver(scope: &Scope, destination: &Destination, node: &str, batch: &[Chunk]) {
-    let lines: u64 = batch.iter().map(|chunk| chunk.records.len() as u64).sum();
-    if lines == 0 {
-        return;
-    }
-    for attempt in 1..u32::MAX {
-        match destination.send(scope, node, batch).await {
-            Ok(()) => {
-                if attempt > 1 {
-                    tracing::info!(%destination, "log forwarding has resumed");
-                }
-                return LINES.with(&["accepted"]).add(lines);
-            }
-            Err(SendError::Rejected(error)) => {
-                tracing::warn!(%destination, lines, error, "the receiver rejected log lines; skipping them");
-                return LINES.with(&["rejected"]).add(lines);
-            }
-            Err(SendError::Failed(error)) => {
-                if attempt.is_power_of_two() {
-                    tracing::warn!(%destination, %error, "cannot forward logs: check the receiver; retrying");
-                }
-                RETRIES.with(&[]).add(1);
-                sleep(RETRY.delay(attempt)).await;
-            }
-        }
-    }
-}
+#[cfg(test)]
+mod tests;
