@@ -17,6 +17,7 @@ mod discovery;
 mod editor;
 mod error;
 mod fields;
+mod glob;
 mod http_proxy;
 mod key_values;
 mod kubeconfig;

@@ -6,14 +6,14 @@ use std::path::Path;
 use super::api::{self, Api, BODY_BYTES_MAX};
 use super::args::Args;
 use super::kubeconfig::Target;
-use super::kustomize;
 use super::prelude::*;
+use super::{glob, kustomize};
 use skiff_base::text;
 use skiff_object::codec::yaml;
 use skiff_object::schema::decode_untyped;
 
 pub const FILES: &str = "
-    -f, --filename=FILE  File, directory or URL with objects; - is standard input
+    -f, --filename=FILE  File, directory, pattern or URL with objects; - is standard input
     -k, --kustomize=DIR  Directory with a kustomization
     -R, --recursive  Also read the subdirectories of --filename";
 
@@ -33,11 +33,16 @@ pub fn load(cx: &Context) -> Result<Vec<(Tree, String)>> {
     }
     let mut sources = Vec::new();
     for name in cx.list("filename") {
-        if Path::new(name).is_dir() {
-            walk(Path::new(name), cx.on("recursive"), &mut sources).with_context(|| format!("cannot read {name}"))?;
-        } else {
-            ensure!(name == "-" || is_url(name) || Path::new(name).exists(), "the path {name:?} does not exist");
-            sources.push(name.to_owned());
+        let is_literal = name == "-" || is_url(name) || Path::new(name).exists();
+        let paths = if is_literal { vec![name.to_owned()] } else { glob::expand(name)? };
+        ensure!(!paths.is_empty(), "the path {name:?} does not exist");
+        for path in paths {
+            if Path::new(&path).is_dir() {
+                walk(Path::new(&path), cx.on("recursive"), &mut sources)
+                    .with_context(|| format!("cannot read {path}"))?;
+            } else {
+                sources.push(path);
+            }
         }
     }
     ensure!(
@@ -56,7 +61,11 @@ pub fn load(cx: &Context) -> Result<Vec<(Tree, String)>> {
 
 /// The objects in a text, with lists flattened.
 pub fn objects(text: &str, source: &str) -> Result<Vec<Tree>> {
-    let mut pending = parse(text).with_context(|| format!("error parsing {source}"))?;
+    flatten(parse(text).with_context(|| format!("error parsing {source}"))?, source)
+}
+
+/// The objects in documents and their lists. Each must have an API version and a kind.
+pub fn flatten(mut pending: Vec<Tree>, source: &str) -> Result<Vec<Tree>> {
     pending.reverse();
     let mut objects = Vec::new();
     while let Some(mut object) = pending.pop() {
