@@ -15,6 +15,7 @@ pub fn apply(name: &str, value: &Tree) -> String {
     match name {
         "" => holder.show("it"),
         "lines" => holder.strings("it").join("\n\t"),
+        "indented-lines" => holder.strings("it").join("\n\t\t"),
         "continued" => holder.text("it").replace('\n', "\n\t"),
         "selector" => holder.selector("it"),
         "time" => Timestamp::parse(holder.text("it")).map(Timestamp::rfc1123).unwrap_or_default(),

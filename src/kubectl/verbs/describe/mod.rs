@@ -3,6 +3,7 @@
 mod filters;
 mod layout;
 mod related;
+mod signing_request;
 
 use super::events;
 use crate::fields::go_value;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::signing_request;
 use crate::discovery::qualify;
 use crate::prelude::*;
 use skiff_object::time::human_duration;
@@ -117,6 +118,7 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
                 object.push("rows", metric_row(metric, &own["status"]["currentMetrics"][at]).into());
             }
         }
+        "CertificateSigningRequest" => signing_request::add(object)?,
         "StorageClass" => object["isDefault"] = own.annotation("storageclass.kubernetes.io/is-default-class").into(),
         "Role" | "ClusterRole" => object["rows"] = rule_rows(own.items("rules")).into(),
         "ResourceQuota" => {
