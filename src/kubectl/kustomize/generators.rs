@@ -1,41 +1,86 @@
 //! `configMapGenerator` and `secretGenerator`.
 
-use super::{Resource, Root, check_fields, extend};
-use crate::key_values::Sources;
+use super::resource::Resource;
+use super::root::Root;
+use super::shape;
+use crate::key_values::{self, Sources};
 use crate::prelude::*;
 
-pub(super) fn run(root: &Root, config: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
-    for (field, kind, extra) in [("configMapGenerator", "ConfigMap", ""), ("secretGenerator", "Secret", " type")] {
-        for spec in config.items(field) {
-            check_fields(spec, &format!("name namespace behavior literals[] files[] envs[] options{{}}{extra}"))
-                .context(field)?;
+/// Kustomize breaks base64 into lines, and the hash in the name covers the breaks.
+const BASE64_LINE_CHARS: usize = 70;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    ConfigMap,
+    Secret,
+}
+
+impl Kind {
+    pub fn fields(self) -> String {
+        let own = if self == Self::Secret { " type" } else { "" };
+        format!("name namespace behavior literals[] files[] envs[] env options{{}}{own}")
+    }
+}
+
+pub fn run(root: &Root, kustomization: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
+    for (field, kind) in [("configMapGenerator", Kind::ConfigMap), ("secretGenerator", Kind::Secret)] {
+        for spec in kustomization.items(field) {
+            let spec = shape::strict(spec, &kind.fields()).context(field)?;
             ensure!(spec.has("name"), "{field} needs a name");
-            add(generate(root, kind, spec, &config["generatorOptions"])?, spec.text("behavior"), resources)?;
+            add(root, kind, &spec, &kustomization["generatorOptions"], resources)?;
         }
     }
     Ok(())
 }
 
-fn generate(root: &Root, kind: &str, spec: &Tree, defaults: &Tree) -> Result<Resource> {
-    let mut object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": spec["name"]}});
-    if spec.has("namespace") {
+/// `spec` has the [`Kind::fields`]; `defaults` are options for those that it lacks.
+pub fn add(root: &Root, kind: Kind, spec: &Tree, defaults: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
+    let new = generate(root, kind, spec, defaults)?;
+    let id = new.id();
+    let mut existing: Vec<_> = resources.iter_mut().filter(|old| old.has_id(&|other| *other == id)).collect();
+    match (spec.text("behavior"), existing.as_mut_slice()) {
+        ("merge", [old]) => supersede(old, new, &["metadata.labels", "metadata.annotations", "data", "binaryData"]),
+        ("replace", [old]) => supersede(old, new, &["metadata.labels", "metadata.annotations"]),
+        // As in kustomize, any other word means create.
+        (behavior, []) if !matches!(behavior, "merge" | "replace") => resources.push(new),
+        (behavior, found) => bail!(
+            "cannot {} {new}: {} exist; behavior create needs none, merge and replace need one",
+            or(behavior, "create"),
+            found.len()
+        ),
+    }
+    Ok(())
+}
+
+pub fn add_hashes(resources: &mut [Resource]) {
+    for resource in resources.iter_mut().filter(|resource| resource.needs_hash) {
+        let name = format!("{}-{}", resource.object.name(), key_values::hash(&resource.object, ""));
+        resource.remember_id();
+        resource.object.set("metadata.name", name);
+    }
+}
+
+fn generate(root: &Root, kind: Kind, spec: &Tree, defaults: &Tree) -> Result<Resource> {
+    let mut object = match kind {
+        Kind::ConfigMap => json!({"apiVersion": "v1", "kind": "ConfigMap"}),
+        Kind::Secret => {
+            json!({"apiVersion": "v1", "kind": "Secret", "type": or(spec.text("type"), "Opaque"), "data": {}})
+        }
+    };
+    object.set("metadata.name", spec.text("name"));
+    if !spec.text("namespace").is_empty() {
         object.set("metadata.namespace", spec.text("namespace"));
     }
-    if kind == "Secret" {
-        object["type"] = or(spec.text("type"), "Opaque").into();
-    }
-    let lists = [
-        spec.strings("literals").iter().map(|literal| unquote(literal)).collect(),
-        spec.strings("files"),
-        spec.strings("envs"),
-    ];
-    let [literals, files, env_files] = lists.each_ref().map(|list| list.iter().map(String::as_str).collect());
-    Sources { literals, files, env_files, reads_environment: false }.add_to(&mut object, &|name| root.locate(name))?;
+    add_data(root, spec, &mut object)?;
+
     let mut needs_hash = true;
-    for options in [defaults, &spec["options"]].into_iter().filter(|options| !options.is_null()) {
-        check_fields(options, "labels{} annotations{} disableNameSuffixHash? immutable?")?;
-        extend(&mut object, "metadata.labels", &options["labels"]);
-        extend(&mut object, "metadata.annotations", &options["annotations"]);
+    for options in [defaults, &spec["options"]] {
+        let options = shape::strict_if_present(options, "labels= annotations= disableNameSuffixHash? immutable?")?;
+        for field in ["labels", "annotations"] {
+            for (key, value) in options[field].entries() {
+                object["metadata"][field][key] = value.clone();
+            }
+        }
         needs_hash &= !options.is("disableNameSuffixHash");
         if options.is("immutable") {
             object["immutable"] = true.into();
@@ -44,31 +89,50 @@ fn generate(root: &Root, kind: &str, spec: &Tree, defaults: &Tree) -> Result<Res
     Ok(Resource { needs_hash, ..Resource::new(object) })
 }
 
+fn add_data(root: &Root, spec: &Tree, object: &mut Tree) -> Result<()> {
+    let literals: Vec<_> = spec.strings("literals").iter().map(|literal| unquote(literal)).collect();
+    let files = spec.strings("files");
+    let mut env_files = spec.strings("envs");
+    env_files.extend(spec["env"].as_str().map(String::from));
+    let [literals, files, env_files] =
+        [&literals, &files, &env_files].map(|list| list.iter().map(String::as_str).collect());
+    Sources { literals, files, env_files, reads_environment: false }.add_to(object, &|name| root.locate(name))?;
+
+    let encoded = if object.kind() == "Secret" { "data" } else { "binaryData" };
+    if let Some(Tree::Object(values)) = object.get_mut(encoded) {
+        for value in values.values_mut() {
+            if let Some(text) = value.as_str().filter(|text| text.len() >= BASE64_LINE_CHARS) {
+                let lines = text.as_bytes().chunks(BASE64_LINE_CHARS).map(|line| String::from_utf8_lossy(line) + "\n");
+                *value = lines.collect::<String>().into();
+            }
+        }
+    }
+    Ok(())
+}
+
 fn unquote(literal: &str) -> String {
     let (key, value) = literal.split_once('=').unwrap_or_default();
     let inner = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
     inner.map_or(literal.into(), |value| format!("{key}={value}"))
 }
 
-fn add(mut new: Resource, behavior: &str, resources: &mut Vec<Resource>) -> Result<()> {
-    let mut existing: Vec<_> = resources.iter_mut().filter(|resource| resource.is(&new.object)).collect();
-    match (or(behavior, "create"), existing.as_mut_slice()) {
-        ("create", []) => resources.push(new),
-        ("merge" | "replace", [old]) => {
-            if behavior == "replace" {
-                ["data", "binaryData"].iter().for_each(|field| drop(old.object.unset(field)));
-            }
-            new.object.unset("metadata.name");
-            new.object.unset("metadata.namespace");
-            old.object = write::PatchType::Merge.apply_locally(&old.object, &new.object)?;
-            old.needs_hash &= new.needs_hash;
+/// Puts `new` in the place of `old`, whose name and namespace it takes, and the entries that it lacks in `maps`.
+fn supersede(old: &mut Resource, mut new: Resource, maps: &[&str]) {
+    for path in maps {
+        let entries = old.object.field(path).entries().into_iter().chain(new.object.field(path).entries());
+        let mut merged = Tree::Null;
+        entries.for_each(|(key, value)| merged[key] = value.clone());
+        new.object.unset(path);
+        if !merged.is_null() {
+            new.object.set(path, merged);
         }
-        (behavior, found) => bail!(
-            "cannot {behavior} {} {:?}: {} exist; behavior create needs none, merge and replace need one",
-            new.object.kind(),
-            new.object.name(),
-            found.len()
-        ),
     }
-    Ok(())
+    for path in ["metadata.name", "metadata.namespace"] {
+        new.object.unset(path);
+        if let Some(value) = old.object.unset(path) {
+            new.object.set(path, value);
+        }
+    }
+    old.object = new.object;
+    old.needs_hash &= new.needs_hash;
 }

@@ -1,126 +1,120 @@
-//! Strategic merge patches and JSON patches, and their targets.
+//! Finds the targets of strategic merge patches and JSON patches, and applies these.
 
-use super::{Resource, Root, check_fields};
+use super::resource::{Id, Resource};
+use super::root::Root;
+use super::selector::Selector;
+use super::{documents, merge, shape};
 use crate::manifests;
 use crate::prelude::*;
 use crate::write::PatchType;
-use skiff_object::regexp::Regexp;
-use skiff_object::schema::Schema;
 
-pub(super) fn apply(root: &Root, entry: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
-    check_fields(entry, "path patch target{}")?;
-    ensure!(entry.has("path") != entry.has("patch"), "a patch needs either path or patch");
-    let text = if entry.has("path") { root.read(entry.text("path"))? } else { entry.show("patch") };
-    for patch in manifests::parse(&text)? {
-        ensure!(
-            patch.is_object() || patch.is_array() && entry.has("target"),
-            "a patch must be an object, or a JSON patch with a target"
-        );
-        let mut count = 0;
-        for resource in resources.iter_mut() {
-            if entry
-                .get("target")
-                .map_or(Ok(resource.is(&patch)), |target| is_target(target, &resource.object, &resource.ids[0]))?
-            {
-                count += 1;
-                let object = &resource.object;
-                resource.object =
-                    patched(object, &patch).with_context(|| format!("{} {:?}", object.kind(), object.name()))?;
+pub const FIELDS: &str = "path patch target{} options{}";
+
+/// An entry of `patches`, with either kind of patch.
+pub fn apply(root: &Root, entry: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
+    apply_entry(root, entry, resources, &mut Resource::remember_id)
+}
+
+/// An entry of `patchesJson6902`. References do not follow an object that it renames.
+pub fn apply_json(root: &Root, entry: &Tree, resources: &mut Vec<Resource>) -> Result<()> {
+    apply_entry(root, entry, resources, &mut |_| ())
+}
+
+/// An entry of `patchesStrategicMerge`.
+pub fn apply_file_or_text(root: &Root, patch: &str, resources: &mut Vec<Resource>) -> Result<()> {
+    let field = if patch.contains(": ") || patch.trim_start().starts_with('{') { "patch" } else { "path" };
+    apply(root, &json!({field: patch}), resources)
+}
+
+fn apply_entry(
+    root: &Root,
+    entry: &Tree,
+    resources: &mut Vec<Resource>,
+    before_json_patch: &mut dyn FnMut(&mut Resource),
+) -> Result<()> {
+    let path = entry.text("path");
+    let inline = entry.text("patch").trim();
+    ensure!(path.is_empty() != inline.is_empty(), "a patch needs either path or patch");
+    let text = if path.is_empty() { inline.into() } else { root.read(path)? };
+    let source = or(path, "inline patch");
+    let target = entry.get("target").map(Selector::parse).transpose()?;
+    let options = shape::strict_if_present(&entry["options"], "allowNameChange? allowKindChange?")?;
+
+    // Unlike objects, JSON patches have the booleans of YAML 1.1.
+    let parsed = manifests::parse(&text).with_context(|| format!("error parsing {source}"))?;
+    if parsed.first().is_some_and(Tree::is_array) {
+        let target = target.with_context(|| format!("{source}: a JSON patch needs a target"))?;
+        for operations in &parsed {
+            for resource in selected(&target, resources)? {
+                before_json_patch(resource);
+                let patched = PatchType::Json.apply_locally(&resource.object, operations);
+                resource.object = patched.with_context(|| format!("{source}: {resource}"))?;
             }
         }
-        ensure!(
-            count == 1 || entry.has("target"),
-            "{count} resources match the patch for {} {:?}",
-            patch.kind(),
-            patch.name()
-        );
-        resources.retain(|resource| !resource.object.is_null());
+        return Ok(());
     }
-    super::references::update(resources)
-}
 
-/// Whether `target` selects the object as it is, or with an earlier namespace and name.
-pub(super) fn is_target(target: &Tree, object: &Tree, (namespace, name): &(String, String)) -> Result<bool> {
-    check_fields(target, "group version kind name namespace labelSelector annotationSelector")?;
-    let version = object.text("apiVersion").rsplit('/').next().unwrap_or_default();
-
-    let fields = [
-        ("group", [object.group(); 2]),
-        ("version", [version; 2]),
-        ("kind", [object.kind(); 2]),
-        ("name", [name, object.name()]),
-        ("namespace", [namespace, object.namespace()]),
-    ];
-    for (field, values) in fields.iter().filter(|(field, _)| !target.text(field).is_empty()) {
-        let pattern = Regexp::cached(&format!("^(?:{})$", target.text(field)))
-            .map_err(|error| anyhow!("target {field}: {error}"))?;
-        if !values.iter().any(|value| pattern.is_match(value)) {
-            return Ok(false);
+    for mut document in documents::parse(&text)? {
+        ensure!(document.is_object(), "{source}: a patch must be an object, or a JSON patch with a target");
+        let is_list = document.kind().ends_with("List") && document.has("items");
+        for patch in if is_list { select::list_items(&mut document) } else { vec![document] } {
+            let targets = match &target {
+                Some(target) => selected(target, resources)?,
+                None => vec![named(&patch, resources).with_context(|| source.to_owned())?],
+            };
+            for resource in targets {
+                merge_into(root, resource, &patch, &options).with_context(|| format!("{source}: {resource}"))?;
+            }
+            resources.retain(|resource| !resource.object.is_null());
         }
     }
-    Ok(select::matches(target.text("labelSelector"), object.field("metadata.labels"))?
-        && select::matches(target.text("annotationSelector"), object.field("metadata.annotations"))?)
+    Ok(())
 }
 
-/// `null` if the patch deletes the object.
-fn patched(object: &Tree, patch: &Tree) -> Result<Tree> {
-    if patch.is_array() {
-        return PatchType::Json.apply_locally(object, patch);
-    }
-    let mut merged = merge(object, patch, object.schema())?;
-    for path in ["apiVersion", "kind", "metadata.name", "metadata.namespace"] {
-        merged.unset(path);
-        if !merged.is_null() && object.has(path) {
-            merged.set(path, object.text(path));
+fn selected<'a>(target: &Selector, resources: &'a mut [Resource]) -> Result<Vec<&'a mut Resource>> {
+    let mut selected = Vec::new();
+    for resource in resources {
+        if target.selects_for_patch(resource)? {
+            selected.push(resource);
         }
     }
-    Ok(merged)
+    Ok(selected)
 }
 
-/// Unlike the server, kustomize puts a patch's list elements first, and follows `$patch` in custom resources too.
-fn merge(original: &Tree, patch: &Tree, schema: Option<Schema<'_>>) -> Result<Tree> {
-    let mut merged = match patch.text("$patch") {
-        _ if !patch.is_object() => return Ok(patch.clone()),
-        "delete" => return Ok(Tree::Null),
-        "" | "merge" if original.is_object() => original.clone(),
-        "" | "merge" | "replace" => json!({}),
-        other => bail!("unknown patch strategy {other:?}"),
+/// The object that has, or had, the ID of the patch. The version only decides between several.
+fn named<'a>(patch: &Tree, resources: &'a mut [Resource]) -> Result<&'a mut Resource> {
+    let wanted = Id::of(patch);
+    let is_meant = |id: &Id| {
+        let is_same_kind = id.gvk.group == wanted.gvk.group && id.gvk.kind == wanted.gvk.kind;
+        is_same_kind && id.namespace == wanted.namespace && id.name == wanted.name
     };
-    for (key, value) in patch.entries().into_iter().filter(|(key, _)| *key != "$patch") {
-        ensure!(
-            !["$retainKeys", "$setElementOrder", "$deleteFrom"].iter().any(|directive| key.starts_with(directive)),
-            "{key} is not supported"
-        );
-        let child = schema.and_then(|schema| schema.child(key));
-        merged[key] = match (value, schema.and_then(|schema| schema.field(key)).filter(|field| field.patch.merge)) {
-            (Tree::Array(items), Some(field)) => {
-                merge_list(&merged[key], items, field.patch_merge_key.as_deref(), child.and_then(Schema::items))?
-            }
-            _ => merge(&merged[key], value, child)?,
-        };
-        if merged[key].is_null()
-            && let Tree::Object(map) = &mut merged
-        {
-            map.remove(key);
-        }
+    let mut found: Vec<_> = resources.iter_mut().filter(|resource| resource.has_id(&is_meant)).collect();
+    if found.len() > 1 {
+        found.retain(|resource| resource.has_id(&|id| *id == wanted));
     }
-    Ok(merged)
+    ensure!(found.len() == 1, "{} resources match the patch for {} {:?}", found.len(), patch.kind(), patch.name());
+    Ok(found.remove(0))
 }
 
-fn merge_list(original: &Tree, patch: &[Tree], key: Option<&str>, schema: Option<Schema<'_>>) -> Result<Tree> {
-    let replace = json!({"$patch": "replace"});
-    let mut rest = original.as_array().filter(|_| !patch.contains(&replace)).cloned().unwrap_or_default();
-    let mut merged = Vec::new();
-    for item in patch.iter().filter(|item| **item != replace) {
-        ensure!(key.is_none_or(|key| item.has(key)), "{item} lacks the merge key {}", key.unwrap_or_default());
-        let is_same = |old: &Tree| match key {
-            Some(key) => {
-                old[key] == item[key] && (!item.has("protocol") || item["protocol"] == or(old.text("protocol"), "TCP"))
-            }
-            None => old == item,
-        };
-        let old = rest.iter().position(is_same).map(|at| rest.remove(at)).unwrap_or_default();
-        merged.push(merge(&old, item, schema)?);
+/// Leaves `null` if the patch deletes the object.
+fn merge_into(root: &Root, resource: &mut Resource, patch: &Tree, options: &Tree) -> Result<()> {
+    let mut merged = merge::objects(&resource.object, patch, root.openapi())?;
+
+    // With a target, the patch's own ID is a placeholder.
+    let mut kept = vec!["apiVersion", "metadata.namespace"];
+    for (option, path) in [("allowKindChange", "kind"), ("allowNameChange", "metadata.name")] {
+        if options.is(option) {
+            resource.remember_id();
+        } else {
+            kept.push(path);
+        }
     }
-    Ok(merged.into_iter().chain(rest).filter(|item| !item.is_null()).collect())
+    for path in kept {
+        merged.unset(path);
+        if !merged.is_null() && !resource.object.text(path).is_empty() {
+            merged.set(path, resource.object.text(path));
+        }
+    }
+    resource.object = merged;
+    Ok(())
 }

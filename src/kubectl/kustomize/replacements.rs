@@ -1,106 +1,85 @@
 //! `replacements`: copies a field of one object into fields of others.
 
-use super::patches::is_target;
-use super::{Resource, Root, check_fields};
+use super::field_path::{self, key_of};
+use super::resource::{Gvk, Id, Resource};
+use super::root::Root;
+use super::selector::Selector;
+use super::{is_scalar, scalar_text, shape};
 use crate::fields::go_value;
-use crate::manifests;
 use crate::prelude::*;
-use skiff_object::jsonpath::syntax::{NESTING_MAX, find_outside};
 use skiff_object::regexp::Regexp;
 
-const DEFAULT_PATH: &str = "metadata.name";
+const FIELDS: &str = "source{} sourceValue targets[]";
+const OPTIONS: &str = "delimiter index# create?";
 
-pub(super) fn apply(root: &Root, entry: &Tree, resources: &mut [Resource]) -> Result<()> {
-    let loaded = if entry.has("path") {
-        check_fields(entry, "path")?;
-        manifests::parse_one(&root.read(entry.text("path"))?)?
-    } else {
-        entry.clone()
-    };
+pub fn apply(root: &Root, entry: &Tree, resources: &mut [Resource]) -> Result<()> {
+    let mut loaded = shape::strict(entry, &format!("path {FIELDS}"))?;
+    if loaded.has("path") {
+        ensure!(loaded.entries().len() == 1, "a replacement with a path cannot have other fields");
+        loaded = root.read_one(loaded.text("path"))?;
+    }
+
     for replacement in loaded.as_array().map_or(std::slice::from_ref(&loaded), Vec::as_slice) {
-        check_fields(replacement, "source{} sourceValue targets[]")?;
+        let replacement = shape::strict(replacement, FIELDS)?;
         ensure!(
             replacement.has("source") != replacement.has("sourceValue") && replacement.has("targets"),
             "a replacement needs targets, and either source or sourceValue"
         );
-        let value = replacement
-            .get("sourceValue")
-            .cloned()
-            .map_or_else(|| source_value(&replacement["source"], resources), Ok)?;
-        for target in replacement.items("targets") {
-            check_fields(target, "select{} reject[] fieldPaths[] options{}")?;
-            ensure!(target.has("select"), "target must specify resources to select");
-            resources.iter_mut().try_for_each(|resource| copy(&value, target, resource))?;
-        }
-    }
-    super::references::update(resources)
-}
-
-fn source_value(source: &Tree, resources: &[Resource]) -> Result<Tree> {
-    check_fields(source, "group version kind name namespace fieldPath options{}")?;
-    let (mut selector, mut objects) = (source.clone(), Vec::new());
-    selector.unset("fieldPath");
-    selector.unset("options");
-    for resource in resources {
-        if selects(&selector, resource)? {
-            objects.push(&resource.object);
-        }
-    }
-    ensure!(objects.len() == 1, "{} resources match the replacement source {selector}", objects.len());
-    let path = or(source.text("fieldPath"), DEFAULT_PATH);
-    let value = steps(path)?.into_iter().try_fold(objects[0], |value, step| match (value, step.split_once('=')) {
-        (Tree::Array(items), Some((key, wanted))) => items.iter().find(|item| key_of(item, key) == wanted),
-        (Tree::Array(items), None) => items.get(step.parse::<usize>().ok()?),
-        _ => value.get(&step),
-    });
-    let value = value
-        .filter(|value| !value.is_null())
-        .with_context(|| format!("fieldPath `{path}` is missing for replacement source {selector}"))?;
-    let Some((parts, index)) = split(value, &source["options"])? else { return Ok(value.clone()) };
-    let part = usize::try_from(index).ok().and_then(|at| parts.get(at));
-    Ok(part.with_context(|| format!("options.index {index} is out of bounds for value {value}"))?.into())
-}
-
-/// Any name that the resource has had counts.
-fn selects(selector: &Tree, resource: &Resource) -> Result<bool> {
-    resource.ids.iter().try_fold(false, |found, id| Ok(found || is_target(selector, &resource.object, id)?))
-}
-
-fn copy(value: &Tree, target: &Tree, resource: &mut Resource) -> Result<()> {
-    let mut is_selected = selects(&target["select"], resource)?;
-    for selector in target.items("reject").iter().filter(|selector| !selector.entries().is_empty()) {
-        is_selected &= !selects(selector, resource)?;
-    }
-    let paths =
-        if target.items("fieldPaths").is_empty() { vec![DEFAULT_PATH.into()] } else { target.strings("fieldPaths") };
-    for path in paths.iter().filter(|_| is_selected) {
-        let place =
-            format!("field {path:?} of the replacement target {} {:?}", resource.object.kind(), resource.object.name());
-        let is_found =
-            descend(&mut resource.object, &steps(path)?, value, &target["options"]).with_context(|| place.clone())?;
-        ensure!(is_found, "unable to find {place}");
+        let value = match replacement.get("sourceValue") {
+            Some(value) => value.clone(),
+            None => source_value(&replacement["source"], resources)?,
+        };
+        replacement.items("targets").iter().try_for_each(|target| copy(&value, target, resources))?;
     }
     Ok(())
 }
 
-/// Splits a path at the dots that are neither in brackets nor escaped. The brackets are removed.
-fn steps(path: &str) -> Result<Vec<String>> {
-    let (mut rest, mut steps) = (path.trim_start_matches('.'), Vec::<String>::new());
-    while !rest.is_empty() {
-        let (step, after) = find_outside(rest, ".").map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..]));
-        match steps.last_mut().filter(|last| last.ends_with('\\')) {
-            Some(last) => *last = format!("{}.{step}", last.trim_end_matches('\\')),
-            None => steps.push(step.strip_prefix('[').and_then(|step| step.strip_suffix(']')).unwrap_or(step).into()),
-        }
-        rest = after;
-    }
-    ensure!((1..NESTING_MAX).contains(&steps.len()), "invalid field path {path:?}");
-    Ok(steps)
+fn source_value(source: &Tree, resources: &[Resource]) -> Result<Tree> {
+    let mut source = shape::strict(source, "group version kind name namespace fieldPath options{}")?;
+    let options = shape::strict_if_present(&source.unset("options").unwrap_or_default(), OPTIONS)?;
+    let path = or(source.text("fieldPath"), field_path::DEFAULT).to_owned();
+    source.unset("fieldPath");
+
+    // Unlike those of targets, these are no patterns.
+    let gvk = Gvk::named_in(&source);
+    let name = source.text("name");
+    let namespace = source.text("namespace");
+    let is_source = |id: &Id| {
+        gvk.selects(&id.gvk) && (name.is_empty() || id.name == name) && (namespace.is_empty() || id.is_in(namespace))
+    };
+    let found: Vec<_> = resources.iter().filter(|resource| resource.has_id(&is_source)).collect();
+    ensure!(found.len() == 1, "{} resources match the replacement source {source}", found.len());
+
+    let value = field_path::get(&found[0].object, &field_path::steps(&path)?)
+        .filter(|value| !value.is_null())
+        .with_context(|| format!("fieldPath `{path}` is missing for replacement source {source}"))?;
+    let Some((parts, index)) = split(value, &options)? else { return Ok(value.clone()) };
+    let part = usize::try_from(index).ok().and_then(|at| parts.get(at));
+    Ok(part.with_context(|| format!("options.index {index} is out of bounds for value {value}"))?.into())
 }
 
-/// What `[KEY=VALUE]` compares. Without a key, that is the element itself.
-fn key_of(item: &Tree, key: &str) -> String {
-    if key.is_empty() { go_value(item) } else { item.show(key) }
+fn copy(value: &Tree, target: &Tree, resources: &mut [Resource]) -> Result<()> {
+    let target = shape::strict(target, "select{} reject[] fieldPaths[] options{}")?;
+    let select = Selector::parse(target.get("select").context("target must specify resources to select")?)?;
+    let rejects = target.items("reject").iter().map(Selector::parse).collect::<Result<Vec<_>>>()?;
+    let options = shape::strict_if_present(&target["options"], OPTIONS)?;
+    let mut paths = target.strings("fieldPaths");
+    if paths.is_empty() {
+        paths.push(field_path::DEFAULT.into());
+    }
+
+    for resource in resources {
+        let mut is_selected = select.selects_for_replacement(resource)?;
+        for reject in &rejects {
+            is_selected &= !reject.rejects(resource)?;
+        }
+        for path in paths.iter().filter(|_| is_selected) {
+            let place = format!("field {path:?} of the replacement target {resource}");
+            let is_found = descend(&mut resource.object, &field_path::steps(path)?, value, &options);
+            ensure!(is_found.with_context(|| place.clone())?, "unable to find {place}");
+        }
+    }
+    Ok(())
 }
 
 /// Sets the fields at `steps`, and returns whether there are any.
@@ -158,17 +137,10 @@ fn assign(field: &mut Tree, value: &Tree, options: &Tree) -> Result<()> {
 
 /// The parts of a value and the index of one, if the options have a delimiter.
 fn split(value: &Tree, options: &Tree) -> Result<Option<(Vec<String>, i64)>> {
-    if !options.is_null() {
-        check_fields(options, "delimiter index# create?")?;
-    }
     if options.text("delimiter").is_empty() {
         return Ok(None);
     }
     ensure!(is_scalar(value), "delimiter option can only be used with scalar nodes");
-    let text = if value.is_null() { String::new() } else { go_value(value) };
+    let text = scalar_text(value);
     Ok(Some((text.split(options.text("delimiter")).map(String::from).collect(), options.number("index"))))
-}
-
-fn is_scalar(value: &Tree) -> bool {
-    !value.is_array() && !value.is_object()
 }

@@ -1,148 +1,181 @@
-//! Namespace, name prefix and suffix, labels, annotations, replicas and images.
+//! Namespace, name prefix and suffix, labels, annotations and replicas.
 
-use super::{Resource, check_fields, extend, visit};
+use super::configuration::{Configuration, Section, parse_specs};
+use super::field_spec::{self, FieldSpec};
+use super::resource::{Affix, Gvk, Resource};
+use super::{is_scalar, scalar_text, shape};
 use crate::prelude::*;
 
-/// Built-in kinds without a namespace. Like kustomize, this takes all custom resources to have one.
-const CLUSTER_SCOPED: &str = "APIService CSIDriver CSINode CertificateSigningRequest ClusterRole ClusterRoleBinding \
-    CustomResourceDefinition FlowSchema IngressClass MutatingWebhookConfiguration Namespace Node PersistentVolume \
-    PriorityClass PriorityLevelConfiguration RuntimeClass StorageClass ValidatingAdmissionPolicy \
-    ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration VolumeAttachment";
+pub const REPLICA_FIELDS: &str = "name count#";
 
-pub(super) fn is_cluster_scoped(kind: &str) -> bool {
-    CLUSTER_SCOPED.split(' ').any(|other| other == kind)
+pub struct Namespacing<'a> {
+    pub namespace: &'a str,
+    pub keeps_existing: bool,
+    pub subjects: Subjects,
 }
 
-pub(super) fn metadata(config: &Tree, object: &mut Tree) -> Result<()> {
-    if !config.text("namespace").is_empty() {
-        set_namespace(object, config.text("namespace"));
+/// Which subjects of role bindings get the namespace, besides those that follow their ServiceAccount.
+#[derive(Clone, Copy)]
+pub enum Subjects {
+    NamedDefault,
+    AllServiceAccounts,
+    None,
+}
+
+impl<'a> Namespacing<'a> {
+    pub fn to(namespace: &'a str) -> Self {
+        Self { namespace, keeps_existing: false, subjects: Subjects::NamedDefault }
     }
-    ensure!(!object.name().is_empty(), "a {} has no metadata.name", object.kind());
-    if !matches!(object.kind(), "Namespace" | "CustomResourceDefinition" | "APIService") {
-        object.set("metadata.name", [config.text("namePrefix"), object.name(), config.text("nameSuffix")].concat());
+
+    pub fn apply(&self, specs: &[FieldSpec], resources: &mut [Resource]) -> Result<()> {
+        if self.namespace.is_empty() {
+            return Ok(());
+        }
+        for resource in resources {
+            resource.remember_id();
+            self.move_object(specs, &mut resource.object)?;
+        }
+        Ok(())
     }
-    let common = json!({"pairs": config["commonLabels"], "includeSelectors": true});
-    for entry in config.items("labels").iter().chain([&common]) {
-        check_fields(entry, "pairs{} includeSelectors? includeTemplates?")?;
-        let labels = &entry["pairs"];
-        extend(object, "metadata.labels", labels);
-        if entry.is("includeSelectors") || entry.is("includeTemplates") {
-            extend_templates(object, "labels", labels);
-            if object.kind() == "StatefulSet" {
-                visit(object, "spec.volumeClaimTemplates", &mut |claim| extend(claim, "metadata.labels", labels));
+
+    fn move_object(&self, specs: &[FieldSpec], object: &mut Tree) -> Result<()> {
+        if !Gvk::of(object).is_cluster_scoped() {
+            self.set(&mut object["metadata"]["namespace"])?;
+        }
+        if is_binding(object.kind()) {
+            for subject in object.items_mut("subjects") {
+                let is_meant = match self.subjects {
+                    Subjects::NamedDefault => subject["name"] == "default",
+                    Subjects::AllServiceAccounts => subject.kind() == "ServiceAccount",
+                    Subjects::None => false,
+                };
+                if is_meant {
+                    self.set(&mut subject["namespace"])?;
+                }
             }
         }
-        if entry.is("includeSelectors") {
-            extend_selectors(object, labels);
-        }
-    }
-    extend(object, "metadata.annotations", &config["commonAnnotations"]);
-    extend_templates(object, "annotations", &config["commonAnnotations"]);
-    Ok(())
-}
 
-fn set_namespace(object: &mut Tree, namespace: &str) {
-    if !is_cluster_scoped(object.kind()) {
-        object.set("metadata.namespace", namespace);
-    }
-    let mut set = |reference: &mut Tree| reference["namespace"] = namespace.into();
-    match object.kind() {
-        "Namespace" => object["metadata"]["name"] = namespace.into(),
-        "APIService" => visit(object, "spec.service", &mut set),
-        "CustomResourceDefinition" => visit(object, "spec.conversion.webhook.clientConfig.service", &mut set),
-        "RoleBinding" | "ClusterRoleBinding" => {
-            object.items_mut("subjects").iter_mut().filter(|subject| subject["name"] == "default").for_each(set)
-        }
-        _ => (),
-    }
-}
-
-fn extend_templates(object: &mut Tree, field: &str, entries: &Tree) {
-    if let Some(template) = pods::spec_path(object.kind()).and_then(|path| path.strip_suffix(".spec")) {
-        extend(object, &format!("{template}.metadata.{field}"), entries);
-    }
-    if object.kind() == "CronJob" {
-        extend(object, &format!("spec.jobTemplate.metadata.{field}"), entries);
-    }
-}
-
-fn extend_selectors(object: &mut Tree, labels: &Tree) {
-    let mut existing: Vec<String> = Vec::new();
-    match object.kind() {
-        "Service" | "ReplicationController" if object.group().is_empty() => extend(object, "spec.selector", labels),
-        "Deployment" | "ReplicaSet" | "DaemonSet" | "StatefulSet" => {
-            extend(object, "spec.selector.matchLabels", labels)
-        }
-        "Job" | "PodDisruptionBudget" => existing.push("selector".into()),
-        "CronJob" => existing.push("jobTemplate.spec.selector".into()),
-        "NetworkPolicy" => {
-            existing.extend(["podSelector", "ingress.from.podSelector", "egress.to.podSelector"].map(String::from))
-        }
-        _ => (),
-    }
-    if matches!(object.kind(), "Deployment" | "StatefulSet") {
-        existing.push("template.spec.topologySpreadConstraints.labelSelector".into());
-        for terms in [
-            "requiredDuringSchedulingIgnoredDuringExecution",
-            "preferredDuringSchedulingIgnoredDuringExecution.podAffinityTerm",
-        ] {
-            existing.extend(
-                ["podAffinity", "podAntiAffinity"]
-                    .map(|kind| format!("template.spec.affinity.{kind}.{terms}.labelSelector")),
-            );
-        }
-    }
-    for path in existing {
-        visit(object, &format!("spec.{path}.matchLabels"), &mut |map| {
-            labels.entries().into_iter().for_each(|(key, value)| map[key] = value.clone())
-        });
-    }
-}
-
-pub(super) fn replicas(config: &Tree, resources: &mut [Resource]) -> Result<()> {
-    for entry in config.items("replicas") {
-        check_fields(entry, "name count#")?;
-        let is_meant = |resource: &Resource| {
-            matches!(resource.object.kind(), "Deployment" | "ReplicaSet" | "StatefulSet" | "ReplicationController")
-                && resource.ids.iter().any(|(_, name)| entry["name"] == *name)
-        };
-        ensure!(resources.iter().any(is_meant), "replicas: no workload is named {}", entry["name"]);
-        for resource in resources.iter_mut().filter(|resource| is_meant(resource)) {
-            resource.object.set("spec.replicas", entry.number("count"));
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn images(config: &Tree, resources: &mut [Resource]) -> Result<()> {
-    for entry in config.items("images") {
-        check_fields(entry, "name newName newTag digest")?;
-        ensure!(!entry.text("name").contains(['*', '(', '[']), "images: patterns in names are not supported");
-        resources.iter_mut().for_each(|resource| set_images(&mut resource.object, entry));
-    }
-    Ok(())
-}
-
-/// Changes lists of containers at any depth, so also those of custom resources.
-fn set_images(value: &mut Tree, entry: &Tree) {
-    for list in ["containers", "initContainers"] {
-        for container in value.items_mut(list) {
-            if let Some(image) = new_image(container.text("image"), entry) {
-                container["image"] = image.into();
+        for spec in specs {
+            let applies = match spec.path.as_str() {
+                // The rules above have the last word on these.
+                "metadata/namespace" => false,
+                "subjects/namespace" => !is_binding(&spec.gvk.kind),
+                // A custom resource can also be called Namespace.
+                "metadata/name" => object.text("apiVersion") == "v1",
+                _ => true,
+            };
+            if applies {
+                spec.visit_or_create(object, Some(&Tree::Null), &mut |field| self.set(field))?;
             }
         }
+        Ok(())
     }
-    match value {
-        Tree::Array(items) => items.iter_mut().for_each(|item| set_images(item, entry)),
-        Tree::Object(map) => map.values_mut().for_each(|item| set_images(item, entry)),
-        _ => (),
+
+    fn set(&self, field: &mut Tree) -> Result<()> {
+        let old = text_of(field)?;
+        if !self.keeps_existing || old.is_empty() {
+            *field = self.namespace.into();
+        }
+        Ok(())
     }
 }
 
-fn new_image(image: &str, entry: &Tree) -> Option<String> {
-    let last = image.rfind('/').unwrap_or(0);
-    let (name, version) = image.split_at(image[last..].find([':', '@']).map_or(image.len(), |at| last + at));
-    let parts = [(":", entry.text("newTag")), ("@", entry.text("digest"))];
-    let new: String = parts.into_iter().filter(|(_, part)| !part.is_empty()).flat_map(<[&str; 2]>::from).collect();
-    [name, image].contains(&entry.text("name")).then(|| [or(entry.text("newName"), name), or(&new, version)].concat())
+pub fn affix(side: Affix, text: &str, specs: &[FieldSpec], resources: &mut [Resource]) -> Result<()> {
+    if text.is_empty() {
+        return Ok(());
+    }
+    for resource in resources.iter_mut().filter(|resource| !has_fixed_name(&resource.object)) {
+        for spec in specs {
+            if spec.path == "metadata/name" && spec.gvk.selects_object(&resource.object) {
+                resource.remember_id();
+                match side {
+                    Affix::Prefix => resource.history.prefixes.push(text.into()),
+                    Affix::Suffix => resource.history.suffixes.push(text.into()),
+                }
+            }
+            spec.visit_or_create(&mut resource.object, Some(&Tree::Null), &mut |field| {
+                let old = text_of(field)?;
+                *field = match side {
+                    Affix::Prefix => format!("{text}{old}").into(),
+                    Affix::Suffix => format!("{old}{text}").into(),
+                };
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// An entry of `labels`.
+pub fn labels(entry: &Tree, configuration: &Configuration, resources: &mut [Resource]) -> Result<()> {
+    let entry = shape::strict(entry, "pairs= includeSelectors? includeTemplates? fields[]")?;
+    let mut specs = parse_specs(entry.items("fields"))?;
+    field_spec::merge(&mut specs, configuration.specs(Section::Labels))?;
+    if entry.is("includeSelectors") {
+        field_spec::merge(&mut specs, configuration.specs(Section::CommonLabels))?;
+    } else {
+        if entry.is("includeTemplates") {
+            field_spec::merge(&mut specs, configuration.specs(Section::TemplateLabels))?;
+        }
+        field_spec::merge(&mut specs, &[FieldSpec::everywhere("metadata/labels")])?;
+    }
+    extend_maps(&entry["pairs"], &specs, resources)
+}
+
+/// Adds labels or annotations.
+pub fn extend_maps(entries: &Tree, specs: &[FieldSpec], resources: &mut [Resource]) -> Result<()> {
+    let entries = entries.entries();
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let mut extend = |map: &mut Tree| {
+        if !map.is_null() {
+            ensure!(map.is_object(), "expected a map, found {map}");
+            entries.iter().for_each(|(key, value)| map[*key] = (*value).clone());
+        }
+        Ok(())
+    };
+    for resource in resources {
+        for spec in specs {
+            spec.visit_or_create(&mut resource.object, Some(&json!({})), &mut extend)?;
+        }
+    }
+    Ok(())
+}
+
+/// `entry` has the [`REPLICA_FIELDS`].
+pub fn replicas(entry: &Tree, specs: &[FieldSpec], resources: &mut [Resource]) -> Result<()> {
+    let mut is_found = false;
+    for spec in specs {
+        for resource in resources.iter_mut() {
+            if !resource.has_id(&|id| id.name == entry.text("name") && spec.gvk.selects(&id.gvk)) {
+                continue;
+            }
+            is_found = true;
+            spec.visit_or_create(&mut resource.object, Some(&Tree::Null), &mut |field| {
+                ensure!(is_scalar(field), "expected a number, found {field}");
+                *field = entry.number("count").into();
+                Ok(())
+            })?;
+        }
+    }
+    ensure!(is_found, "replicas: no workload is named {}", entry["name"]);
+    Ok(())
+}
+
+fn is_binding(kind: &str) -> bool {
+    matches!(kind, "RoleBinding" | "ClusterRoleBinding")
+}
+
+/// Whether the name has a meaning that a prefix or suffix would break.
+fn has_fixed_name(object: &Tree) -> bool {
+    matches!(
+        (object.group(), object.kind()),
+        (_, "Namespace" | "CustomResourceDefinition") | ("apiregistration.k8s.io", "APIService")
+    )
+}
+
+fn text_of(field: &Tree) -> Result<String> {
+    ensure!(is_scalar(field), "expected a string, found {field}");
+    Ok(scalar_text(field))
 }
