@@ -2,17 +2,20 @@
 //!
 //! `config.yaml` is read first, then `config.yaml.d/*.yaml` in order of name. A later value replaces an earlier one; a
 //! key with `+` appended adds to the list instead. Flags of the other subcommand are ignored, so that servers and
-//! agents can share a file. Unknown keys are errors.
+//! agents can share a file. As in k3s, an unknown key is a warning, and an empty value sets nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
-use serde_yaml::Value;
+use anyhow::{Context, Result, anyhow};
+use clap::{Arg, Command, CommandFactory};
 
+use super::flags::Cli;
+use super::k3s;
 use skiff_base::text;
+use skiff_kubelet::located::{Node, Problem, Value};
 
 /// Maximum size of a file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -20,19 +23,112 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Values by flag name.
 pub type Settings = BTreeMap<String, Vec<String>>;
 
-/// Reads the file and its drop-in directory. A missing file is an error only if it was named explicitly.
+/// The content of a file and its drop-ins.
+#[derive(Default)]
+pub(crate) struct Files {
+    /// Also has unknown keys, which a migration reports.
+    pub settings: Settings,
+    /// One for each value in `settings` with a known key.
+    pub origins: Vec<Origin>,
+    pub warnings: Vec<String>,
+}
+
+/// Where a file sets a flag to a value.
+pub(crate) struct Origin {
+    pub flag: String,
+    pub value: String,
+    /// `PATH: line N`
+    pub place: String,
+}
+
+/// Reads the file and its drop-in directory. It is an error if neither exists and the file was named explicitly.
 pub fn read(file: &Path, must_exist: bool) -> Result<Settings> {
-    let mut settings = Settings::new();
-    match read_limited(file) {
-        Ok(text) => merge(&mut settings, &text).with_context(|| format!("in {}", file.display()))?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => (),
-        Err(error) => return Err(error).with_context(|| format!("cannot read --config {}", file.display())),
+    Ok(Files::read(&Cli::command(), file, must_exist)?.settings)
+}
+
+impl Files {
+    pub fn read(cli: &Command, file: &Path, must_exist: bool) -> Result<Self> {
+        let roles = ["server", "agent"].into_iter().filter_map(|role| cli.find_subcommand(role));
+        let flags: Vec<&Arg> = roles.flat_map(Command::get_arguments).filter(|arg| arg.get_id() != "config").collect();
+        let drop_ins = drop_ins(file)?;
+
+        let mut files = Self::default();
+        let mut add = |path: &Path, text: &str| {
+            files.add(&flags, path, text).map_err(|problem| anyhow!("{}: {problem}", path.display()))
+        };
+        match read_limited(file) {
+            Ok(text) => add(file, &text)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound && (!must_exist || !drop_ins.is_empty()) => (),
+            Err(error) => return Err(error).with_context(|| format!("cannot read --config {}", file.display())),
+        }
+        for path in &drop_ins {
+            add(path, &read_limited(path).with_context(|| format!("cannot read {}", path.display()))?)?;
+        }
+        Ok(files)
     }
-    for path in drop_ins(file)? {
-        let text = read_limited(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        merge(&mut settings, &text).with_context(|| format!("in {}", path.display()))?;
+
+    fn add(&mut self, flags: &[&Arg], path: &Path, text: &str) -> Result<(), Problem> {
+        let mut known: Vec<&str> = k3s::Flag::names().collect();
+        known.extend(flags.iter().filter_map(|arg| arg.get_long()));
+        let mut problems = Vec::new();
+        let mut lines = BTreeMap::new();
+
+        let root = Node::parse(text, &mut problems)?;
+        for entry in root.entries()? {
+            let written = entry.key.trim_end_matches('+');
+            let short = flags.iter().find(|arg| arg.get_short().is_some_and(|short| short.to_string() == written));
+            let key = short.and_then(|arg| arg.get_long()).unwrap_or(written);
+            let is_known = known.contains(&key);
+            if !is_known {
+                problems.push(entry.unknown(known.iter().copied()));
+            }
+
+            let earlier = lines.insert(key, entry.line);
+            if !entry.key.ends_with('+') {
+                let warning = |line| Problem::new(entry.line, format!("'{key}' replaces its value of line {line}"));
+                problems.extend(earlier.map(warning));
+                self.settings.remove(key);
+                self.origins.retain(|origin| origin.flag != key);
+            }
+            // An empty list overrides restored settings.
+            if matches!(entry.node.value, Value::List(_)) {
+                self.settings.entry(key.to_owned()).or_default();
+            }
+
+            for item in entry.node.items() {
+                let value = match scalar(item) {
+                    Ok(value) if !value.trim().is_empty() => value,
+                    Err(problem) if is_known => return Err(problem),
+                    _ => continue,
+                };
+                self.settings.entry(key.to_owned()).or_default().push(value.clone());
+                let place = format!("{}: line {}", path.display(), item.line);
+                self.origins.extend(is_known.then(|| Origin { flag: key.to_owned(), value, place }));
+            }
+        }
+        self.warnings.extend(problems.iter().map(|problem| format!("{}: {problem}", path.display())));
+        Ok(())
     }
-    Ok(settings)
+}
+
+/// Puts the file and line before an error that names a flag which a file has set.
+pub(crate) fn locate(error: anyhow::Error, origins: &[Origin]) -> anyhow::Error {
+    // `--help` is an error too.
+    if error.downcast_ref::<clap::Error>().is_some_and(|usage| !usage.use_stderr()) {
+        return error;
+    }
+    let text = format!("{error:#}");
+    let message = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+
+    let words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    for flag in words.filter_map(|word| word.strip_prefix("--")) {
+        let of_flag = || origins.iter().filter(|origin| origin.flag == flag);
+        let is_quoted = |item: &str| message.contains(&format!("'{}'", item.trim()));
+        if let Some(origin) = of_flag().find(|origin| origin.value.split(',').any(is_quoted)).or(of_flag().next()) {
+            return anyhow!("{}: {message}", origin.place);
+        }
+    }
+    error
 }
 
 fn drop_ins(file: &Path) -> Result<Vec<PathBuf>> {
@@ -46,7 +142,7 @@ fn drop_ins(file: &Path) -> Result<Vec<PathBuf>> {
     let is_yaml = |path: &PathBuf| {
         path.extension().is_some_and(|end| end.eq_ignore_ascii_case("yaml") || end.eq_ignore_ascii_case("yml"))
     };
-    let mut paths: Vec<PathBuf> = paths.into_iter().filter(is_yaml).collect();
+    let mut paths: Vec<PathBuf> = paths.into_iter().filter(|path| is_yaml(path) && !path.is_dir()).collect();
     paths.sort();
     Ok(paths)
 }
@@ -58,58 +154,12 @@ pub fn read_limited(path: &Path) -> io::Result<String> {
     text::read(path)
 }
 
-fn merge(settings: &mut Settings, text: &str) -> Result<()> {
-    let map = match serde_yaml::from_str::<Value>(text).context("not YAML")? {
-        Value::Null => return Ok(()),
-        Value::Mapping(map) => map,
-        _ => bail!("expected a map of flag names to values"),
-    };
-    for (key, value) in map {
-        let Value::String(key) = key else { bail!("key {key:?} is not the name of a flag") };
-        let values = values_of(value).with_context(|| format!("value of {key}"))?;
-        match key.strip_suffix('+') {
-            Some(key) => settings.entry(key.to_owned()).or_default().extend(values),
-            None => drop(settings.insert(key, values)),
-        }
-    }
-    Ok(())
-}
-
-fn values_of(value: Value) -> Result<Vec<String>> {
-    Ok(match value {
-        Value::Null => Vec::new(),
-        Value::Sequence(items) => items.into_iter().map(scalar).collect::<Result<_>>()?,
-        one => vec![scalar(one)?],
+/// Numbers count by their value, as in k3s: `0x10` is 16.
+fn scalar(node: &Node) -> Result<String, Problem> {
+    let text = node.text()?;
+    Ok(match (&node.value, serde_yaml::from_str(text)) {
+        (Value::Literal(_), Ok(serde_yaml::Value::Number(number))) => number.to_string(),
+        (Value::Literal(_), Ok(serde_yaml::Value::Bool(flag))) => flag.to_string(),
+        _ => text.to_owned(),
     })
-}
-
-fn scalar(value: Value) -> Result<String> {
-    Ok(match value {
-        Value::String(text) => text,
-        Value::Bool(flag) => flag.to_string(),
-        Value::Number(number) => number.to_string(),
-        _ => bail!("expected a string, a number, a boolean, or a list of them"),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn drop_in_files_override_or_append_values() {
-        let mut settings = Settings::new();
-        merge(&mut settings, "tls-san: [a, b]\nhttps-listen-port: 6444\n").unwrap();
-        merge(&mut settings, "tls-san+: c\nhttps-listen-port: 6445\ndisable-agent: true\n").unwrap();
-        assert_eq!(settings["tls-san"], ["a", "b", "c"]);
-        assert_eq!(settings["https-listen-port"], ["6445"]);
-        assert_eq!(settings["disable-agent"], ["true"]);
-    }
-
-    #[test]
-    fn only_maps_of_scalars_are_accepted() {
-        for bad in ["- a", "a: {b: c}", "1: a", "a: [[b]]", "a: b: c"] {
-            assert!(merge(&mut Settings::new(), bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -33,8 +33,8 @@ pub struct ImageFlags {
 
 impl ImageFlags {
     /// `registries.yaml` applies only to a containerd that skiff starts.
-    pub fn read(&self, runs_containerd: bool) -> Result<ImageSources> {
-        let mut registries = if runs_containerd { self.registries()? } else { Registries::default() };
+    pub fn read(&self, runs_containerd: bool, warnings: &mut Vec<String>) -> Result<ImageSources> {
+        let mut registries = if runs_containerd { self.registries(warnings)? } else { Registries::default() };
         registries.mirrors_only = self.disable_default_registry_endpoint;
         let default_registry = self.system_default_registry.clone();
         Ok(ImageSources { registries, default_registry, has_peers: self.embedded_registry })
@@ -45,14 +45,23 @@ impl ImageFlags {
         in_registry(self.system_default_registry.as_deref(), image)
     }
 
-    fn registries(&self) -> Result<Registries> {
+    fn registries(&self, warnings: &mut Vec<String>) -> Result<Registries> {
         let path = self.private_registry.as_deref().unwrap_or(Path::new(REGISTRIES_FILE));
         // A user who may not read the default file cannot run a node either.
         let is_optional =
             |kind| self.private_registry.is_none() && matches!(kind, ErrorKind::NotFound | ErrorKind::PermissionDenied);
         match super::file::read_limited(path) {
-            Ok(text) => Registries::parse(&text).map_err(|why| anyhow!("in {}: {why}", path.display())),
+            Ok(text) => {
+                let mut problems = Vec::new();
+                let parsed = Registries::parse(&text, self.disable_default_registry_endpoint, &mut problems);
+                warnings.extend(problems.iter().map(|problem| format!("{}: {problem}", path.display())));
+                parsed.map_err(|problem| anyhow!("{}: {problem}", path.display()))
+            }
             Err(error) if is_optional(error.kind()) => Ok(Registries::default()),
+            Err(error) if error.kind() == ErrorKind::NotFound && !self.disable_default_registry_endpoint => {
+                warnings.push(format!("ignoring --private-registry {}: it does not exist", path.display()));
+                Ok(Registries::default())
+            }
             Err(error) => Err(error).with_context(|| format!("cannot read --private-registry {}", path.display())),
         }
     }

@@ -47,6 +47,7 @@ pub use authz::{AuthorizationConfig, TokenWebhookConfig, check_file};
 use flags::{
     AgentFlags, Cli, Command, CommonFlags, DatastoreFlags, ListenerFlags, NodeFlags, RequestFlags, ServerFlags,
 };
+use skiff_apiserver::admission::node_restriction;
 use skiff_apiserver::settings::Limits;
 use skiff_backup as backup;
 use skiff_base::telemetry::LogSettings;
@@ -233,8 +234,15 @@ impl NetworkConfig {
 
 /// Parses the command line. `--help` and `--version` are returned as errors, which clap prints.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Task> {
+    let mut origins = Vec::new();
+    parse_noting(args, &mut origins).map_err(|error| file::locate(error, &origins))
+}
+
+/// Notes in `origins` which values come from files.
+fn parse_noting(args: impl IntoIterator<Item = OsString>, origins: &mut Vec<file::Origin>) -> Result<Task> {
     let cli = local::with_config_flag(Cli::command());
-    let merge::Merged { args, warnings, .. } = merge::merge(&cli, args.into_iter().collect())?;
+    let merge::Merged { args, warnings, origins: found, .. } = merge::merge(&cli, args.into_iter().collect())?;
+    *origins = found;
     let args = local::merge(&cli, args)?;
     let matches = cli.try_get_matches_from(args)?;
     Ok(match Cli::from_arg_matches(&matches)?.command {
@@ -274,6 +282,9 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
         }
     }
     let mut node = node(flags.node, &mut warnings)?;
+    if !flags.components.disable_agent && !flags.components.safe_mode && !flags.cluster.witness {
+        check_labels(&node, &[node_restriction::SERVER_LABEL])?;
+    }
     node.ips = addresses::for_cluster(&node, &net.cluster_cidr);
     let audit = audit::read(flags.audit)?;
     let (authorization, token_webhook) =
@@ -424,6 +435,7 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
 
 fn agent(flags: AgentFlags, mut warnings: Vec<String>) -> Result<AgentConfig> {
     let node = node(flags.node, &mut warnings)?;
+    check_labels(&node, &[])?;
     Ok(AgentConfig {
         data_dir: data_dir(&flags.common)?,
         log: log(flags.common, warnings),
@@ -463,11 +475,25 @@ fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),
         logging: flags.container_logs.read()?,
         containment: flags.containment,
-        images: flags.images.read(flags.container_runtime_endpoint.is_none())?,
+        images: flags.images.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         runtime_endpoint: flags.container_runtime_endpoint,
         default_runtime: flags.default_runtime.0,
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),
     })
+}
+
+/// The API server would refuse the whole Node for such a label.
+fn check_labels(node: &NodeConfig, also_allowed: &[&str]) -> Result<()> {
+    for NodeLabel { key, value } in &node.labels {
+        if !node_restriction::may_set(key) && !also_allowed.contains(&key.as_str()) {
+            bail!(
+                "invalid value '{key}={value}' for '--node-label': a node may not set this label on itself; remove it, \
+                 and run `kubectl label node {} {key}={value}` once the node has joined",
+                node.name
+            );
+        }
+    }
+    Ok(())
 }
 
 fn log(flags: CommonFlags, warnings: Vec<String>) -> LogSettings {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
 
@@ -23,6 +23,8 @@ pub struct Merged {
     pub args: Vec<OsString>,
     /// About ignored settings.
     pub warnings: Vec<String>,
+    /// Where files set the values in `args`.
+    pub(crate) origins: Vec<file::Origin>,
     /// Switches given as `--name=false`, which a file must not turn on.
     switched_off: BTreeSet<String>,
 }
@@ -44,8 +46,8 @@ pub fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
 
 pub fn boolean(flag: &str, value: &str) -> Result<bool> {
     match value.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Ok(true),
-        "false" | "no" | "off" | "0" => Ok(false),
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
         _ => bail!("invalid value '{value}' for '--{flag}': expected true or false"),
     }
 }
@@ -57,6 +59,23 @@ pub(crate) fn alternative(name: &str) -> Option<&'static str> {
 
 fn is_list(command: &Command, name: &str) -> bool {
     find_flag(command, name).is_some_and(|arg| matches!(arg.get_action(), ArgAction::Append))
+}
+
+/// The origins under the names of skiff's flags.
+fn translate_origins(command: &Command, origins: Vec<file::Origin>) -> Result<Vec<file::Origin>> {
+    let mut translated = Vec::new();
+    for origin in origins {
+        let Some(flag) = k3s::Flag::named(&origin.flag).filter(|_| find_flag(command, &origin.flag).is_none()) else {
+            translated.push(origin);
+            continue;
+        };
+        let translation =
+            flag.translate(&origin.value, command).map_err(|error| anyhow!("{}: {error}", origin.place))?;
+        if let Translation::Set(flag, value) = translation {
+            translated.push(file::Origin { flag, value, place: origin.place });
+        }
+    }
+    Ok(translated)
 }
 
 impl Merged {
@@ -103,7 +122,10 @@ impl Merged {
         let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(()) };
         let is_given =
             |id: &str| matches!(given.value_source(id), Some(ValueSource::CommandLine | ValueSource::EnvVariable));
-        let mut settings = self.translate_settings(command, file::read(path, is_given("config"))?)?;
+        let files = file::Files::read(cli, path, is_given("config"))?;
+        self.warnings.extend(files.warnings);
+        let mut origins = translate_origins(command, files.origins)?;
+        let mut settings = self.translate_settings(command, files.settings)?;
 
         let path_of = |settings: &file::Settings, flag: &str| {
             let id = flag.replace('-', "_");
@@ -121,11 +143,7 @@ impl Merged {
         }
 
         for (key, values) in settings {
-            if key == "config" || !cli.get_subcommands().any(|other| find_flag(other, &key).is_some()) {
-                let (path, name) = (path.display(), command.get_name());
-                bail!("unknown key '{key}' in {path} or its .d directory: `skiff {name} --help` lists all");
-            }
-            let Some(arg) = find_flag(command, &key) else { continue };
+            let Some(arg) = find_flag(command, &key).filter(|_| key != "config") else { continue };
             let alternative = alternative(&key).and_then(|name| find_flag(command, name));
             if alternative.is_some_and(|other| is_given(other.get_id().as_str())) {
                 continue;
@@ -133,8 +151,18 @@ impl Merged {
             if is_given(arg.get_id().as_str()) || self.switched_off.contains(&key) {
                 continue;
             }
-            let skipped = if arg.get_action().takes_values() { 0 } else { values.len().saturating_sub(1) };
-            values.iter().skip(skipped).try_for_each(|value| self.push(command, &key, value))?;
+
+            let skipped = if is_list(command, &key) { 0 } else { values.len().saturating_sub(1) };
+            for value in &values[skipped..] {
+                self.origins.extend(origins.extract_if(.., |origin| origin.flag == key && origin.value == *value));
+                let items = match arg.get_value_delimiter() {
+                    Some(delimiter) => value.split(delimiter).map(str::trim).filter(|item| !item.is_empty()).collect(),
+                    None => vec![value.as_str()],
+                };
+                for item in items {
+                    self.push(command, &key, item).map_err(|error| file::locate(error, &self.origins))?;
+                }
+            }
         }
         Ok(())
     }
@@ -160,6 +188,12 @@ impl Merged {
             let all = own.entry(name).or_default();
             all.retain(|_| is_additive);
             all.extend(values);
+        }
+        // As in k3s, a secret's file wins over the secret.
+        for (secret, file) in ALTERNATIVES {
+            if own.contains_key(file) {
+                own.remove(secret);
+            }
         }
         Ok(own)
     }

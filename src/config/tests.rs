@@ -111,12 +111,53 @@ fn config_files_saved_on_windows_are_read() {
     assert_eq!(config.token.unwrap().0, "sesame");
 }
 
-#[test]
-fn unknown_config_keys_are_refused() {
+fn server_from(text: &str) -> Result<ServerConfig> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config.yaml");
-    std::fs::write(&file, "cluster-cird: 10.0.0.0/16\n").unwrap();
-    assert!(server_with("", &file).unwrap_err().to_string().contains("cluster-cird"));
+    std::fs::write(&file, text).unwrap();
+    server_with("", &file)
+}
+
+#[test]
+fn unknown_and_repeated_keys_are_warnings() {
+    let config = server_from("max-pods: 1\ncluster-cird: {a: b}\nmax-pods: 2\n").unwrap();
+    let warnings: Vec<_> = config.log.warnings.iter().map(|text| text.split_once("config.yaml: ").unwrap().1).collect();
+    let unknown = "line 2: ignoring the unknown key 'cluster-cird'; did you mean 'cluster-cidr'?";
+    assert_eq!(warnings, [unknown, "line 3: 'max-pods' replaces its value of line 1"]);
+    assert_eq!(config.node.pods_max, 2);
+}
+
+#[test]
+fn values_are_read_as_k3s_reads_them() {
+    let text = "node-name: Pi\ntls-san: 'NAS.local, b,'\nnode-label: [disk]\nserver: ''\nnode-ip:\nt: x\nmax-pods: [1, 2]\n---";
+    let config = server_from(text).unwrap();
+    assert_eq!((config.node.name.as_str(), config.tls_sans.join(" ")), ("pi", "nas.local b".to_owned()));
+    assert_eq!(config.node.labels, [NodeLabel { key: "disk".into(), value: String::new() }]);
+    assert_eq!((config.server, config.token.unwrap().0, config.node.pods_max), (None, "x".to_owned(), 2));
+}
+
+#[test]
+fn errors_in_files_name_the_file_and_the_line() {
+    for (text, cause) in [
+        ("debug: false\n\ncluster-cidr: nonsense", "'nonsense'"),
+        ("kubelet-arg:\n- port=1\n- max-pods=many", "'many'"),
+        ("\n\nservice-cidr: 10.42.9.0/24", "overlaps"),
+        ("\n\ndisable-agent: maybe", "true or false"),
+        ("\n\nnode-label: {a: b}", "a single value"),
+        ("\n\na: b: c", "not YAML"),
+        ("node-label:\n- a=b\n- node-role.kubernetes.io/worker=true", "kubectl label node"),
+    ] {
+        let error = server_from(text).unwrap_err().to_string();
+        assert!(error.contains("config.yaml: line 3: ") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn only_a_server_may_label_itself_as_the_control_plane() {
+    let label = "--node-label node-role.kubernetes.io/control-plane=true,topology.kubernetes.io/zone=a";
+    assert!(server_of(label).is_ok());
+    let agent = format!("skiff agent -c /dev/null -s https://first {label}");
+    assert!(parse(agent.split(' ').map(OsString::from)).unwrap_err().to_string().contains("control-plane=true"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use skiff_kubelet::containerd::runtimes::RUNTIMES;
 use skiff_store::Endpoint;
 
-/// A lower-case DNS name such as `node-1` or `*.example.com`, or an IP address.
+/// A DNS name such as `node-1` or `*.example.com`, or an IP address. Converted to lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsName(pub String);
 
@@ -24,9 +24,10 @@ impl FromStr for DnsName {
                 && !label.starts_with('-')
                 && !label.ends_with('-')
         };
+        let text = &text.to_ascii_lowercase();
         let is_name = text.len() <= 253 && text.strip_prefix("*.").unwrap_or(text).split('.').all(label);
         if is_name || text.parse::<IpAddr>().is_ok() {
-            return Ok(Self(text.into()));
+            return Ok(Self(text.clone()));
         }
         Err("expected a DNS name of lower-case letters, digits, '-' and '.', such as node-1.example.com".into())
     }
@@ -109,7 +110,7 @@ impl FromStr for RuntimeHandler {
     }
 }
 
-/// A node label, `KEY=VALUE`.
+/// A node label, `KEY=VALUE` or `KEY`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLabel {
     pub key: String,
@@ -120,7 +121,7 @@ impl FromStr for NodeLabel {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as disk=ssd")?;
+        let (key, value) = text.split_once('=').unwrap_or((text, ""));
         qualified_name(key)?;
         label_value(value)?;
         Ok(Self { key: key.into(), value: value.into() })
@@ -299,7 +300,8 @@ impl FromStr for Ttl {
 
 fn qualified_name(text: &str) -> Result<(), String> {
     let (prefix, name) = text.split_once('/').map_or((None, text), |(prefix, name)| (Some(prefix), name));
-    if prefix.is_some_and(|prefix| prefix.parse::<DnsName>().is_err()) || name.is_empty() || !is_label_text(name) {
+    let is_domain = |prefix: &str| prefix.parse::<DnsName>().is_ok_and(|name| name.0 == prefix);
+    if !prefix.is_none_or(is_domain) || name.is_empty() || !is_label_text(name) {
         return Err(format!("invalid key {text:?}: expected NAME or DOMAIN/NAME, such as example.com/disk"));
     }
     Ok(())

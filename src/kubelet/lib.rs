@@ -15,6 +15,7 @@ pub mod evict;
 mod files;
 pub mod images;
 pub mod locks;
+pub mod located;
 pub mod logs;
 pub mod metrics;
 pub mod node;

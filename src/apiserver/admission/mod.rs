@@ -14,7 +14,7 @@ mod external_ips;
 mod limit_ranger;
 pub mod mutation;
 mod namespace;
-mod node_restriction;
+pub mod node_restriction;
 mod pod_resize;
 mod pod_security;
 pub mod policy;

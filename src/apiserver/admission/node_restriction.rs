@@ -30,7 +30,7 @@ const OWN_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 /// Operators isolate workloads with these labels. A node may never set them, regardless of the lists above.
 const ISOLATION: &str = "node-restriction.kubernetes.io";
 /// Only the node of a server may set this label: Helm's bootstrap jobs and users' privileged pods select it.
-const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+pub const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// What a kubelet changes in a claim when it has resized the volume, and what every write changes.
 const CLAIM_FIELDS: &[&str] = &[
     "metadata.resourceVersion",
@@ -328,7 +328,8 @@ fn forbidden_labels(old: &Tree, new: &Tree) -> Vec<String> {
     changed
 }
 
-fn may_set(key: &str) -> bool {
+/// Whether a node may set this label on itself.
+pub fn may_set(key: &str) -> bool {
     let domain = key.split_once('/').map_or("", |(domain, _)| domain);
     let below = |parent: &str| domain == parent || domain.ends_with(&format!(".{parent}"));
     if below(ISOLATION) {

@@ -137,7 +137,8 @@ impl Target {
     /// Fails if `skiff server` would refuse the settings. Valid flags may conflict, or name invalid files.
     pub fn validate(source: &Source, plan: &Plan) -> Result<()> {
         if let Some(text) = plan.files.get(REGISTRIES) {
-            Registries::parse(text).map_err(|why| anyhow!("private-registry: in registries.yaml: {why}"))?;
+            Registries::parse(text, false, &mut Vec::new())
+                .map_err(|why| anyhow!("private-registry: in registries.yaml: {why}"))?;
         }
 
         let mut args = ["skiff", "server", "--config=/dev/null"].map(String::from).to_vec();

@@ -26,6 +26,10 @@ pub enum Translation {
 }
 
 impl Flag {
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        SWITCHES.iter().chain(OPTIONS).map(|row| row.0)
+    }
+
     pub fn named(name: &str) -> Option<Self> {
         [(SWITCHES, true), (OPTIONS, false)].into_iter().find_map(|(rows, is_switch)| {
             rows.iter().find(|row| row.0 == name).map(|&(name, rule)| Self { name, rule, is_switch })

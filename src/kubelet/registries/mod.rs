@@ -3,13 +3,13 @@
 //! The containerd of k3s is patched for rewrites. With a stock containerd, the kubelet pulls the rewritten name from an
 //! alias registry that has only the mirror's endpoints, and renames the image.
 
+mod file;
 pub mod hosts;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use regex_automata::meta::Regex;
-use serde::{Deserialize, Deserializer};
 
 use super::images::reference::{DEFAULT_REGISTRY, Reference};
 
@@ -29,49 +29,35 @@ pub struct Registries {
     pub mirrors_only: bool,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    mirrors: Option<BTreeMap<String, Option<Mirror>>>,
-    configs: Option<BTreeMap<String, Option<HostConfig>>>,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Default)]
 struct Mirror {
     endpoint: Vec<Endpoint>,
     /// Patterns and replacements, in the order of the file.
-    #[serde(deserialize_with = "rewrites")]
     rewrite: Vec<(Regex, String)>,
 }
 
-#[derive(Clone, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone)]
 struct Endpoint {
     is_tls: bool,
     host: String,
     path: String,
 }
 
-#[derive(Clone, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Default)]
 struct HostConfig {
     auth: Option<Auth>,
     tls: Option<Tls>,
 }
 
-#[derive(Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Default)]
 struct Auth {
     username: Option<String>,
     password: Option<String>,
     auth: Option<String>,
-    #[serde(alias = "identitytoken")]
     identity_token: Option<String>,
 }
 
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Default)]
 struct Tls {
     ca_file: String,
     cert_file: String,
@@ -80,24 +66,6 @@ struct Tls {
 }
 
 impl Registries {
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let file = serde_yaml::from_str::<Option<File>>(text).map_err(|error| error.to_string())?.unwrap_or_default();
-        let mut registries = Self::default();
-        for (name, mirror) in file.mirrors.unwrap_or_default() {
-            let host = host_of(name)?;
-            let registry = if host == DEFAULT_HOST { DEFAULT_REGISTRY.into() } else { host };
-            registries.mirrors.insert(registry, mirror.unwrap_or_default());
-        }
-        for (name, config) in file.configs.unwrap_or_default() {
-            let config = config.unwrap_or_default();
-            if config.tls.as_ref().is_some_and(|tls| tls.cert_file.is_empty() && !tls.key_file.is_empty()) {
-                return Err(format!("configs.{name}.tls: key_file requires cert_file"));
-            }
-            registries.configs.insert(host_of(name)?, config);
-        }
-        Ok(registries)
-    }
-
     /// The name to pull `image` by, if a rewrite matches it.
     pub fn rewrite(&self, image: &Reference) -> Option<Reference> {
         let (index, mirror) = self.mirror(&image.registry).filter(|(_, mirror)| !mirror.endpoint.is_empty())?;
@@ -173,19 +141,6 @@ fn contacted(host: &str) -> &str {
 /// The alias registry of a mirror. Its name is never resolved.
 fn alias(index: usize) -> String {
     format!("mirror-{index}{ALIAS_DOMAIN}")
-}
-
-fn rewrites<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<(Regex, String)>, D::Error> {
-    let compile = |(pattern, replacement): (&serde_yaml::Value, &serde_yaml::Value)| {
-        let (pattern, replacement) =
-            pattern.as_str().zip(replacement.as_str()).ok_or("rewrite: expected \"PATTERN\": \"REPLACEMENT\"")?;
-        // Image names are ASCII, and the binary has no Unicode tables for `\w`.
-        let syntax = regex_automata::util::syntax::Config::new().unicode(false).utf8(false);
-        let regex = Regex::builder().syntax(syntax).build(pattern);
-        Ok((regex.map_err(|_| format!("rewrite: {pattern:?} is not a regular expression"))?, replacement.to_owned()))
-    };
-    let rules = Option::<serde_yaml::Mapping>::deserialize(deserializer)?.unwrap_or_default();
-    rules.iter().map(compile).collect::<Result<_, String>>().map_err(serde::de::Error::custom)
 }
 
 #[cfg(test)]

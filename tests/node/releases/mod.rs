@@ -175,8 +175,8 @@ fn the_real_binary_checks_the_machine_and_reports_when_it_is_ready() {
     let flags = "--disable-agent --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --node-name a";
     m.run("cp $(command -v busybox) k3s-server; (exec -a httpd ./k3s-server -p 127.0.0.1:7443)");
     m.fails(&format!("install real {flags} --https-listen-port 7443"), "port 7443 is in use by k3s-server; disable");
-    m.run("mkdir -p /etc/rancher/k3s; echo 'tls-sna: a' >/etc/rancher/k3s/config.yaml");
-    m.fails(&format!("install real {flags}"), "unknown key 'tls-sna'");
+    m.run("mkdir -p /etc/rancher/k3s; echo 'cluster-cidr: a' >/etc/rancher/k3s/config.yaml");
+    m.fails(&format!("install real {flags}"), "line 1: invalid value 'a'");
     assert_eq!(m.installed_files(), "");
 
     m.run(r"printf 'cluster-init: true\nvmodule: a=1\n' >/etc/rancher/k3s/config.yaml");
