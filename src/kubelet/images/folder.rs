@@ -1,4 +1,5 @@
-//! Imports the archives in `<data-dir>/agent/images`, at start and when inotify reports a change.
+//! Imports the archives in `<data-dir>/agent/images`, at start and when inotify reports a change. Then it
+//! pulls the images of the [`lists`].
 //!
 //! A state file lists the images of each archive. An unchanged archive whose images exist is not read again, and image
 //! garbage collection keeps the images for as long as their archive is there.
@@ -13,7 +14,7 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe::Receiver;
 
-use super::{archive, naming};
+use super::{archive, lists, naming};
 use crate::containerd::store::{ImageError, Store};
 use crate::context::{Context, ContextRef};
 use skiff_base::error::ErrorChain;
@@ -50,16 +51,24 @@ pub async fn run(ctx: ContextRef) {
                 Err(_) => std::future::pending().await,
             }
         };
+        // A change interrupts the pulls, so that a slow registry does not delay an archive.
+        let failed = async {
+            if Box::pin(lists::pull_all(&ctx, &dir)).await && is_done {
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep(retry).await;
+        };
         tokio::select! {
             () = changed => retry = RETRY_MIN,
-            () = tokio::time::sleep(retry), if !is_done => retry = (retry * 2).min(RETRY_MAX),
+            () = failed => retry = (retry * 2).min(RETRY_MAX),
         }
     }
 }
 
 /// Full names of the images that garbage collection must keep.
 pub fn pinned(ctx: &Context) -> HashSet<String> {
-    read_state(ctx).into_values().flat_map(|imported| imported.images).collect()
+    let listed = lists::names(&ctx.config.data_dir.join("agent/images"));
+    read_state(ctx).into_values().flat_map(|imported| imported.images).chain(listed).collect()
 }
 
 fn watch(dir: &Path) -> io::Result<Receiver> {

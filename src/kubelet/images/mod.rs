@@ -8,6 +8,7 @@ pub mod auth;
 pub mod collect;
 mod compression;
 pub mod folder;
+mod lists;
 mod naming;
 pub mod peers;
 pub mod providers;
