@@ -13,7 +13,7 @@ use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_cluster::cluster::MemberDirectory;
 use skiff_config::ServerConfig;
-use skiff_config::components::{self, COMPONENTS};
+use skiff_config::components::COMPONENTS;
 use skiff_controllers::addons::shipped::{self, Packaged};
 use skiff_controllers::addons::{Addons, Kinds, Membership, Role};
 use skiff_object::{Gvk, Kind, User};
@@ -32,10 +32,6 @@ pub fn start(
     clock: ClockRef,
     rand: RandRef,
 ) {
-    for name in config.components.unknown() {
-        tracing::warn!(name, known = components::names(), "--disable: unknown component");
-    }
-
     // The folder may be read-only, full, or a link to a disk that is not mounted yet. The cluster works without it.
     let folder = config.data_dir.join("server/manifests");
     let packaged = packaged(config);
@@ -57,6 +53,7 @@ pub fn start(
         folder,
         ledger: config.data_dir.join("server/applied-manifests.json"),
         packaged,
+        skipped: config.components.unknown().map(str::to_owned).collect(),
         server: config.node.name.clone(),
         membership: Arc::new(move || membership(&api.store, &directory)),
     };

@@ -29,6 +29,8 @@ struct Cluster {
     root: tempfile::TempDir,
     /// The first is the leader.
     members: Arc<Mutex<Vec<&'static str>>>,
+    /// The names in `--disable`, for the next start.
+    skipped: Vec<String>,
     running: Vec<(&'static str, Controller)>,
 }
 
@@ -50,6 +52,7 @@ impl Cluster {
             world,
             root: tempfile::tempdir().unwrap(),
             members: Arc::new(Mutex::new(members.to_vec())),
+            skipped: Vec::new(),
             running: Vec::new(),
         };
         for name in members {
@@ -79,6 +82,7 @@ impl Cluster {
             folder,
             ledger: self.root.path().join(name).join("ledger"),
             packaged: packaged.to_vec(),
+            skipped: self.skipped.clone(),
             server: name.to_owned(),
             membership: Arc::new(membership),
         };
@@ -607,5 +611,48 @@ async fn a_users_file_with_the_name_of_a_packaged_one_keeps_its_objects() {
         c.start("n1", &component(&["# none".into()], is_enabled)).await;
         c.settle().await;
         assert_eq!(c.maps().await, "own=1");
+    }
+}
+
+#[tokio::test]
+async fn disable_skips_a_users_file_and_keeps_its_objects() {
+    let mut c = Cluster::of(&["n1"]).await;
+    c.write("n1", "Extra.yaml", &[map("a", "1")]).await;
+    c.write("n1", "dns.yaml", &[map("own", "1")]).await;
+
+    c.skipped = vec!["extra".into()];
+    c.start("n1", &component(&["# packaged".into()], false)).await;
+    c.write("n1", "Extra.yaml", &[map("b", "1")]).await;
+    c.write("n1", "extra/c.yaml", &[map("c", "1")]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=1 own=1");
+    assert_eq!(c.addons().await, "n1:Extra.yaml:Skipped n1:dns.yaml:Applied n1:extra/c.yaml:Skipped");
+}
+
+#[tokio::test]
+async fn saved_objects_and_lists_are_applied() {
+    let mut c = Cluster::of(&["n1"]).await;
+    let metadata = json!({"name": "a", "uid": "old", "resourceVersion": "1", "managedFields": [{"manager": "m"}]});
+    for value in ["1", "2"] {
+        let items = json!([{"metadata": metadata, "data": {"v": value}}]);
+        let list = json!({"apiVersion": "v1", "kind": "ConfigMapList", "items": items});
+        c.write("n1", "saved.json", &[format!("{list}\n{list}")]).await;
+        assert_eq!(c.maps().await, format!("a={value}"));
+    }
+}
+
+#[tokio::test]
+async fn repeated_variables_are_kept_until_the_file_drops_them() {
+    let mut c = Cluster::of(&["n1"]).await;
+    let repeated = json!([{"name": "A", "value": "1"}, {"name": "A", "value": "$(A)2"}]);
+    for (labels, env) in [(json!({"x": "1"}), &repeated), (json!({"y": "1"}), &json!([{"name": "B", "value": "3"}]))] {
+        let template = json!({"spec": {"containers": [{"name": "c", "image": "i", "env": env}]}});
+        let metadata = json!({"name": "t", "labels": labels});
+        let object = json!({"apiVersion": "v1", "kind": "PodTemplate", "metadata": metadata, "template": template});
+        c.write("n1", "t.json", &[object.to_string()]).await;
+
+        let stored = c.get("/api/v1/namespaces/default/podtemplates/t").await;
+        assert_eq!(&stored.items("template.spec.containers")[0]["env"], env);
+        assert_eq!(stored["metadata"]["labels"], labels);
     }
 }

@@ -13,7 +13,7 @@ use super::ledger::Applied;
 use super::object_id::ObjectId;
 use super::record::Outcome;
 use super::records::Records;
-use super::{Context, Controller, MANAGER, manifest, summarize};
+use super::{Context, Controller, manifest, summarize, write};
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -133,7 +133,7 @@ impl Controller {
         if kind.namespaced {
             object.set("metadata.namespace", id.namespace.as_str());
         }
-        let applied = client.apply(kind, object, MANAGER, true).await?;
+        let applied = write::write(client, kind, object).await?;
         Ok(Some(applied.meta().uid().to_owned()))
     }
 }

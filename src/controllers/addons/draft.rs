@@ -87,7 +87,7 @@ fn declaration(inputs: &Inputs<'_>, source: &str, previous: &Record, applied: &[
         FileState::Skipped(manifest) => {
             record.objects = last_declared();
             record.objects.extend(manifest.into_iter().flat_map(|manifest| manifest.digests.clone()));
-            (Outcome::Skipped, format!("{source}.skip exists"))
+            (Outcome::Skipped, inputs.files.skip_reason(source).unwrap_or_default())
         }
         FileState::Removed => (Outcome::Removed, format!("{source} is not in the manifests folder")),
         FileState::Disabled => (Outcome::Removed, format!("the component of {source} is disabled")),

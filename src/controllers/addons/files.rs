@@ -1,7 +1,7 @@
 //! The state of this server's files in one sync: a scan, joined with the served kinds and the packaged manifests.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skiff_object::Kind;
@@ -16,6 +16,9 @@ pub(super) struct Files {
     /// The valid files, including skipped ones.
     manifests: BTreeMap<String, Manifest>,
     disabled: Vec<&'static str>,
+    /// Names of users' files and folders in `--disable`.
+    skipped: Vec<String>,
+    packaged: Vec<&'static str>,
 }
 
 /// A valid file.
@@ -39,7 +42,7 @@ pub(super) enum FileState<'a> {
     },
     /// It cannot be read, or a folder above it cannot.
     Unreadable(&'a str),
-    /// It has a skip marker.
+    /// It has a skip marker, or `--disable` names it.
     Skipped(Option<&'a Manifest>),
     /// It is not in its folder.
     Removed,
@@ -50,7 +53,7 @@ pub(super) enum FileState<'a> {
 }
 
 impl Files {
-    pub fn new(folder: Arc<Folder>, resolver: &Resolver, packaged: &[Packaged]) -> Self {
+    pub fn new(folder: Arc<Folder>, resolver: &Resolver, packaged: &[Packaged], skipped: &[String]) -> Self {
         let mut manifests = BTreeMap::new();
         for (source, file) in &folder.files {
             let Content::Valid { checksum, objects } = &*file.content else { continue };
@@ -69,12 +72,22 @@ impl Files {
         }
 
         let disabled = packaged.iter().filter(|it| !it.is_enabled).map(|it| it.file).collect();
-        Self { folder, manifests, disabled }
+        let packaged = packaged.iter().map(|it| it.file).collect();
+        Self { folder, manifests, disabled, skipped: skipped.to_vec(), packaged }
+    }
+
+    /// Why the file is skipped, if it is.
+    pub fn skip_reason(&self, source: &str) -> Option<String> {
+        if self.folder.is_skipped(source) {
+            return Some(format!("{source}.skip exists"));
+        }
+        let name = self.skipped.iter().find(|name| is_named(source, name) && !self.packaged.contains(&source))?;
+        Some(format!("--disable {name} is set"))
     }
 
     pub fn state(&self, source: &str) -> FileState<'_> {
         let manifest = self.manifests.get(source);
-        if self.folder.is_skipped(source) {
+        if self.skip_reason(source).is_some() {
             return FileState::Skipped(manifest);
         }
         if let Some(manifest) = manifest {
@@ -95,6 +108,13 @@ impl Files {
 
     /// The files to apply, ordered by their paths.
     pub fn valid(&self) -> impl Iterator<Item = (&String, &Manifest)> {
-        self.manifests.iter().filter(|(source, _)| !self.folder.is_skipped(source))
+        self.manifests.iter().filter(|(source, _)| self.skip_reason(source).is_none())
     }
+}
+
+/// As in k3s, `--disable` names a file without its extension, or a folder by its path.
+pub(super) fn is_named(source: &str, name: &str) -> bool {
+    let path = Path::new(source);
+    let mut names = path.ancestors().skip(1).map(Path::as_os_str).chain(path.file_stem());
+    names.any(|own| own.eq_ignore_ascii_case(name))
 }

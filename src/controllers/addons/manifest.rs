@@ -87,14 +87,24 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
         return Err("the file is empty; to delete its objects, remove it".into());
     }
 
-    let documents = yaml::documents(bytes).map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
-    for document in documents {
-        let tree = serde_json::from_slice(&document).map_err(|error| error.to_string())?;
+    for tree in documents(bytes)? {
         flatten(tree, &mut objects)?;
     }
     objects.sort_by_key(rank);
     Ok(objects)
+}
+
+fn documents(bytes: &[u8]) -> Result<Vec<Tree>, String> {
+    match yaml::documents(bytes) {
+        Ok(all) => all.iter().map(|json| serde_json::from_slice(json).map_err(|error| error.to_string())).collect(),
+        // JSON objects may follow each other without a separator.
+        Err(error) => {
+            let text = text::to_utf8(bytes);
+            let stream: Result<Vec<Tree>, _> = serde_json::Deserializer::from_slice(&text).into_iter().collect();
+            stream.ok().filter(|trees| !trees.is_empty()).ok_or_else(|| error.to_string())
+        }
+    }
 }
 
 fn flatten(tree: Tree, objects: &mut Vec<Tree>) -> Result<(), String> {
@@ -102,8 +112,15 @@ fn flatten(tree: Tree, objects: &mut Vec<Tree>) -> Result<(), String> {
     if version.is_empty() || kind.is_empty() {
         return Err("a document has no apiVersion and kind".into());
     }
-    if kind.ends_with("List") && tree.has("items") {
-        return tree.items("items").iter().try_for_each(|item| flatten(item.clone(), objects));
+    if let Some(item_kind) = kind.strip_suffix("List").filter(|_| tree.get("items").is_some()) {
+        // The API leaves the kind out of the items of a list.
+        return tree.items("items").iter().cloned().try_for_each(|mut item| {
+            if item.is_object() {
+                item.set_default("apiVersion", version);
+                item.set_default("kind", item_kind);
+            }
+            flatten(item, objects)
+        });
     }
     if tree.text("metadata.name").is_empty() {
         return Err(format!("a {kind} has no metadata.name"));

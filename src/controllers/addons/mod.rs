@@ -19,6 +19,7 @@ mod publish;
 mod record;
 mod records;
 pub mod shipped;
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -68,6 +69,8 @@ pub struct Addons {
     /// The file in which the server notes what it has applied.
     pub ledger: PathBuf,
     pub packaged: Vec<Packaged>,
+    /// The names in `--disable` that no packaged component has, in lower case.
+    pub skipped: Vec<String>,
     /// The node name.
     pub server: String,
     pub membership: Arc<dyn Fn() -> Membership + Send + Sync>,
@@ -159,6 +162,16 @@ impl Controller {
         let mut resync_at = Duration::ZERO;
         let mut retry_at = None;
 
+        self.scan(Reread::All).await;
+        for name in &self.addons.skipped {
+            if !self.folder.files.keys().any(|source| files::is_named(source, name)) {
+                tracing::warn!(
+                    name,
+                    "--disable: unknown component or manifest; `skiff server --help` lists the components"
+                );
+            }
+        }
+
         loop {
             let now = self.addons.cache.elapsed();
             let result = if now >= resync_at {
@@ -212,7 +225,7 @@ impl Controller {
         let resolver = Resolver { kinds: self.addons.kinds.clone(), snapshot: self.addons.cache.snapshot() };
         let cx = Context {
             now: self.addons.cache.elapsed(),
-            files: Files::new(self.folder.clone(), &resolver, &self.addons.packaged),
+            files: Files::new(self.folder.clone(), &resolver, &self.addons.packaged, &self.addons.skipped),
             resolver,
             membership: (self.addons.membership)(),
         };

@@ -4,6 +4,9 @@ use std::path::Path;
 
 use skiff_base::fs::{self, FileError};
 
+/// How much of its opening comment identifies a packaged manifest.
+const OPENING_BYTES: usize = 24;
+
 /// A manifest of a packaged component.
 #[derive(Debug)]
 pub struct Manifest {
@@ -30,12 +33,18 @@ impl Manifest {
 }
 
 /// Creates the directory, writes the manifests that are enabled, and removes the others.
+///
+/// A file that a user has put in the place of a disabled one stays.
 pub fn lay_out(folder: &Path, manifests: &[Packaged]) -> Result<(), FileError> {
     fs::private_dir(folder)?;
     for manifest in manifests {
         let path = folder.join(manifest.file);
         if !manifest.is_enabled {
-            fs::remove_if_exists(&path)?;
+            // The manifests of all releases begin with the same words.
+            let opening = &manifest.text.as_bytes()[..manifest.text.len().min(OPENING_BYTES)];
+            if std::fs::read(&path).is_ok_and(|bytes| bytes.starts_with(opening)) {
+                fs::remove_if_exists(&path)?;
+            }
         } else if !std::fs::read(&path).is_ok_and(|bytes| bytes == manifest.text.as_bytes()) {
             fs::write_atomic(&path, manifest.text.as_bytes(), 0o600)?;
         }

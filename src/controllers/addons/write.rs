@@ -1,0 +1,57 @@
+//! Writes one object of a manifest, also if `kubectl apply` takes it and server-side apply does not.
+
+use skiff_client::Client;
+use skiff_object::tree::json;
+use skiff_object::{Kind, ObjectRef, PatchKind, Status, Tree, TreePath};
+
+use super::MANAGER;
+
+/// What `kubectl get` saves of the original object's identity.
+const OF_THE_ORIGINAL: [&str; 6] =
+    ["uid", "resourceVersion", "generation", "creationTimestamp", "selfLink", "managedFields"];
+/// The last declaration of an object that is patched instead of applied.
+const LAST_PATCHED: &str = "skiff.io/last-applied";
+
+pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Result<ObjectRef, Status> {
+    for field in OF_THE_ORIGINAL {
+        object.unset(&format!("metadata.{field}"));
+    }
+
+    match client.apply(kind, object.clone(), MANAGER, true).await {
+        // Applying cannot remove the fields that an earlier patch has set.
+        Ok(applied) if applied.meta().annotation(LAST_PATCHED).is_none() => Ok(applied),
+        Ok(_) => patch(client, kind, object).await,
+        // Dropping one would change the meaning: a repeated variable may refer to its earlier value.
+        Err(status) if status.message.contains("duplicate entries for key") => patch(client, kind, object).await,
+        Err(status) => Err(status),
+    }
+}
+
+/// Creates the object, or replaces its declared fields and lists.
+async fn patch(client: &Client, kind: &Kind, mut object: Tree) -> Result<ObjectRef, Status> {
+    let declaration = object.to_string();
+    if object.map("metadata.annotations").is_none() {
+        object.set("metadata.annotations", json!({}));
+    }
+    object["metadata"]["annotations"][LAST_PATCHED] = declaration.into();
+
+    let Some(live) = client.find(kind, object.text("metadata.namespace"), object.text("metadata.name")).await? else {
+        return client.create(kind, object).await;
+    };
+    if let Some(Ok(last)) = live.meta().annotation(LAST_PATCHED).map(serde_json::from_str::<Tree>) {
+        mark_removed(&mut object, &last);
+    }
+    client.patch(kind, live.key(), "", PatchKind::Merge, &object).await
+}
+
+/// Sets the fields to null that only `last` has.
+fn mark_removed(patch: &mut Tree, last: &Tree) {
+    let Some(fields) = last.as_object().filter(|_| patch.is_object()) else { return };
+    for (name, value) in fields {
+        let name: &str = name.as_ref();
+        match patch.get_mut(name) {
+            Some(kept) => mark_removed(kept, value),
+            None => patch[name] = Tree::Null,
+        }
+    }
+}
