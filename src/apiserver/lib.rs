@@ -17,6 +17,7 @@ mod coalescing_writer;
 pub mod context;
 mod costly;
 pub mod crd;
+pub mod departure;
 pub mod discovery;
 mod encode;
 mod endpoints;

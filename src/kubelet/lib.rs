@@ -14,8 +14,8 @@ pub mod dra;
 pub mod evict;
 mod files;
 pub mod images;
-pub mod locks;
 pub mod located;
+pub mod locks;
 pub mod logs;
 pub mod metrics;
 pub mod node;
@@ -98,6 +98,7 @@ pub fn start(
         obstacle: obstacle.clone(),
         pressures: pressures.clone(),
         devices: devices.clone(),
+        is_registered: Default::default(),
     };
     node.start(&scope);
 

@@ -288,8 +288,8 @@ impl Api {
     pub(super) fn delete_command(&self, object: &ObjectRef) -> Command {
         let mut command = Command::delete(object.key().clone(), object.revision());
 
-        // A Node's password goes in the same write. A controller could miss the deletion, because a running kubelet
-        // registers again at once, and the deleted machine would go on renewing its certificates.
+        // A Node's password goes in the same write. A controller could miss the deletion if the kubelet registers again
+        // at once, and the deleted machine would go on renewing its certificates.
         if object.key().resource() == "nodes" {
             let state = self.state();
             let names = node_password::secret_names(object.key().name());
@@ -298,6 +298,9 @@ impl Api {
             command
                 .writes
                 .extend(secrets.flat_map(|secret| Command::delete(secret.key().clone(), secret.revision()).writes));
+            if !self.store.is_external() {
+                command.writes.extend(crate::departure::writes(&state, object.key().name()));
+            }
         }
         command
     }

@@ -4,6 +4,7 @@
 //! serves; a server updates its own when its address changes. Every request between servers carries the sender's
 //! address, so that a server that moved is found again by those it calls.
 
+mod departures;
 mod join;
 mod join_members;
 mod leader_forwarder;
@@ -57,6 +58,9 @@ pub struct Member {
     pub sans: Vec<String>,
     /// Votes and stores the log, serves no API.
     pub is_witness: bool,
+    /// Runs no node, so the deletion of a Node with its name does not concern it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_agentless: bool,
     /// Removed from the cluster. It cannot come back with its old data.
     pub is_removed: bool,
 }

@@ -17,7 +17,7 @@ use super::join::{JoinServerRequest, JoinServerResponse};
 use super::member_directory::put_command;
 use super::{
     ADDRESS, AddMemberRequest, FROM, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector, MemberView, PROMOTE,
-    PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, peer_discovery, version,
+    PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery, version,
 };
 use crate::certificate::serve as certificate;
 use crate::certificate_manager::ServerCertificates;
@@ -61,6 +61,9 @@ impl ClusterServer {
     pub fn start(&self, scope: &Scope, seed: Option<String>) {
         let folder = self.data_dir.join("server");
         peer_discovery::start(scope, self.peer_client.clone(), self.api.store.clone(), seed, folder);
+        if !self.api.store.is_external() {
+            departures::start(scope, self.peer_client.clone(), self.api.store.clone());
+        }
         if let Some(encryption) = &self.encryption {
             encryption.start(scope);
         }
@@ -234,6 +237,11 @@ impl ClusterServer {
         let named = stored.iter().filter(|it| !it.is_removed && (it.id == which.member || it.name == which.member));
         let members = self.api.store.members().borrow().clone();
         let Some(member) = named.into_iter().find(|it| members.contains(it.number())) else {
+            // The deletion of its Node may have removed it already.
+            let removed = stored.iter().find(|it| it.is_removed && (it.id == which.member || it.name == which.member));
+            if let Some(removed) = removed.filter(|it| matches!(change(it.number()), Change::Remove(_))) {
+                return Ok(Reply::json(removed));
+            }
             return Err(Status::new(
                 Reason::NotFound,
                 format!("member {:?} not found: `skiff member list` shows all members", which.member),
@@ -285,6 +293,12 @@ impl ClusterServer {
         let stored = self.peer_client.directory().all_stored();
         let taken = stored.iter().find(|it| it.name == name && it.id != id && members.contains(it.number()));
         let Some(taken) = taken else { return Ok(()) };
+        if departures::is_pending(&self.api.store, taken) {
+            return Err(unavailable(format!(
+                "the name {name:?} is free once the server at {} has stopped",
+                taken.address
+            )));
+        }
         let why = format!(
             "the name {name:?} is in use by server {} at {}: choose another --node-name, or run `skiff member remove {name}` first",
             taken.id, taken.address

@@ -157,6 +157,7 @@ pub(super) fn member(config: &ServerConfig, store: &Store) -> Member {
         version: skiff_base::version::VERSION.to_owned(),
         sans: sans(config),
         is_witness: config.witness,
+        is_agentless: !config.run_node && !config.is_safe_mode,
         is_removed: false,
     }
 }

@@ -1,5 +1,6 @@
 //! The node's heartbeat: renewals of its Lease.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Node;
@@ -50,6 +51,10 @@ impl Node {
         }
 
         let has_owner = !lease.items("metadata.ownerReferences").is_empty();
+        // Nothing would ever collect the lease of a deleted Node.
+        if !has_owner && self.is_registered.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
         let written = match existing {
             Some(_) => self.client.update(&LEASE, lease).await,
             None => self.client.create(&LEASE, lease).await,

@@ -12,6 +12,7 @@ mod readiness;
 pub mod reserved;
 pub mod status;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +43,9 @@ const CONFLICTS_MAX: usize = 5;
 /// How often the image list is updated.
 const IMAGES_PERIOD: Duration = Duration::from_secs(60);
 
+/// The reason of the problem while the Node is deleted.
+const DELETED: &str = "NodeDeleted";
+
 /// Set when the runtime is connected.
 pub type RuntimeSlot = Arc<OnceLock<Cri>>;
 /// The error of the pod network setup, until it succeeds.
@@ -61,6 +65,8 @@ pub struct Node {
     pub obstacle: Obstacle,
     pub pressures: Arc<Pressures>,
     pub devices: devices::Inventory,
+    /// A server has accepted this process's status. A Node that is missing after that was deleted, and stays so.
+    pub is_registered: AtomicBool,
 }
 
 /// State kept between status updates.
@@ -148,6 +154,11 @@ impl Node {
         let name = &self.config.node_name;
         for _ in 0..CONFLICTS_MAX {
             let Some(object) = self.client.find(&NODE, "", name).await? else {
+                if self.is_registered.load(Ordering::Relaxed) {
+                    let message = format!("the Node {name} was deleted; restart skiff to register it again");
+                    self.config.problems.set(DELETED, Some(message));
+                    return Ok(());
+                }
                 match self.client.create(&NODE, status::new_node(&self.config)).await {
                     Err(status) if status.is(Reason::AlreadyExists) => continue,
                     other => return other.map(drop),
@@ -208,6 +219,7 @@ impl Node {
                 None => self.client.find(&NODE, "", name).await?,
             };
             let Some(object) = found else { return self.register().await };
+            self.config.problems.set(DELETED, None);
             let mut tree = object.tree();
             let old = tree.at("status").cloned().unwrap_or_default();
             let parts = status::Parts {
@@ -230,6 +242,7 @@ impl Node {
             self.config.cloud.annotate(&mut tree);
             match self.client.change_status(&NODE, &object, &tree).await {
                 Ok(()) => {
+                    self.is_registered.store(true, Ordering::Relaxed);
                     tracked.written_at = Some(self.clock.elapsed());
                     return Ok(());
                 }
