@@ -77,3 +77,30 @@ fn a_cloud_controller_initializes_the_node() {
     assert_eq!(node["status"]["addresses"], addresses);
     assert!(node.to_string().contains("RouteCreated") && !node.to_string().contains("uninitialized"), "{node}");
 }
+
+#[test]
+fn a_deleted_server_returns_with_a_restart_and_loses_its_vote_when_it_stops() {
+    let voters = |site: &Site| {
+        site.try_kubectl("get --raw /v1-skiff/members").unwrap_or_default().matches("\"isVoter\":true").count()
+    };
+    let mut site = Site::with_server(&["--disable-agent"]);
+    site.join("server", &["--disable-agent"]);
+    site.wait("two voters", |site| voters(site) == 2);
+    let third = site.join("server", &[]);
+    site.wait("three voters and a node", |site| voters(site) == 3 && site.ready_nodes() == 1);
+
+    site.kubectl("delete node n3");
+    site.wait("the node to notice", |site| {
+        std::fs::read_to_string(site.log(third)).unwrap().contains("the Node n3 was deleted")
+    });
+    assert!(site.try_kubectl("get node n3").is_err());
+    assert_eq!(voters(&site), 3);
+
+    site.kill(third);
+    site.launch(third);
+    site.wait("the node to register again", |site| site.ready_nodes() == 1);
+
+    site.kill(third);
+    site.wait("the deletion", |site| site.try_kubectl("delete node n3").is_ok());
+    site.wait("the vote to go", |site| voters(site) == 2);
+}

@@ -318,7 +318,7 @@ impl Site {
         }
     }
 
-    fn ready_nodes(&self) -> usize {
+    pub fn ready_nodes(&self) -> usize {
         let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}";
         self.try_kubectl(states).map_or(0, |states| states.split(' ').filter(|state| *state == "True").count())
     }
