@@ -58,6 +58,7 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
 pub async fn restore(source: &Source, file: &Path, mode: Mode) -> Result<()> {
     let server_dir = source.server_dir();
     datastore::refuse_external(&server_dir)?;
+    eprintln!("[1/3] reading and verifying {}", file.display());
     let snapshot = source.read(file).await?;
     let authorities = authorities(&server_dir, &snapshot);
     let access = access(source, &snapshot.keys);
@@ -67,6 +68,7 @@ pub async fn restore(source: &Source, file: &Path, mode: Mode) -> Result<()> {
     if !server_dir.join("db").exists() {
         refuse(choose(mode, Existing::Nothing, authorities, access), source)?;
     }
+    eprintln!("[2/3] opening the store in {}", server_dir.display());
     let rules = source.rules()?.or(snapshot.keys.rules()?);
     let pending = lock(&server_dir, &source.seal(&snapshot.keys, rules).await?)?;
     let choice = choose(mode, Existing::of(pending.existing(), &snapshot.state), authorities, access);
@@ -88,6 +90,7 @@ pub async fn restore(source: &Source, file: &Path, mode: Mode) -> Result<()> {
         restored::write(&source.data_dir, &settings)?;
     }
 
+    eprintln!("[3/3] writing {} objects", snapshot.state.len());
     let done = pending.replace_state(snapshot.state, &kept, &seal, &*SystemRand::shared());
     let done = done.context("cannot restore the snapshot; the server does not start until a restore succeeds")?;
     fs::remove_if_exists(&marker)?;

@@ -168,6 +168,7 @@ impl Source {
         let name = file.to_string_lossy();
         let path = self.folder.join(format!("{}.download", name.replace('/', "_")));
         let local = LocalFile { path, is_download: true };
+        eprintln!("downloading {name} from the bucket");
         s3.get(&name, &local.path).await.with_context(|| format!("cannot download {name}"))?;
         Ok(local)
     }

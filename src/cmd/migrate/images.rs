@@ -38,13 +38,16 @@ impl ImageDir {
 
     /// Each archive gets its name only when it is complete.
     pub fn write(&self, archives: &[Archive]) -> Result<()> {
-        for archive in archives {
+        for (archive, number) in archives.iter().zip(1..) {
             private_dir(&self.0)?;
             let path = self.0.join(&archive.name);
             if matches!(archive.content, Content::File(_)) && path.metadata().is_ok_and(|it| it.len() == archive.bytes)
             {
                 continue;
             }
+
+            let mib = archive.bytes.div_ceil(1 << 20);
+            eprintln!("Copying image archive {number} of {}: {} ({mib} MiB)", archives.len(), archive.name);
 
             // The node ignores hidden files.
             let draft = self.0.join(".migrating");

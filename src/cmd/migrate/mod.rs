@@ -59,6 +59,7 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
 
     // An adopted runtime keeps its images.
     if !flags.skip_images && !adopts {
+        eprintln!("Looking for images");
         let planned = target.images().plan(&source, &mut plan);
         planned.context("cannot carry over the images; --skip-images leaves them out")?;
     }
@@ -138,6 +139,7 @@ async fn read_datastore(source: &Source, settings: &Flags, flags: &MigrateFlags)
             key: given.datastore_keyfile.clone().or(key),
             prefix: migrate::key_prefix(settings),
         };
+        eprintln!("Reading the datastore at {}", first.0);
         return Ok((first.0.to_string(), datastore::connect(&config).await?.export(&config.prefix).await?.into()));
     }
     let path = match &given.datastore_file {
@@ -152,6 +154,7 @@ async fn read_datastore(source: &Source, settings: &Flags, flags: &MigrateFlags)
         "{} is in use, so later changes would be lost: stop the source cluster first",
         path.display()
     );
+    eprintln!("Reading the datastore {}", path.display());
     let contents = database::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok((path.display().to_string(), contents))
 }

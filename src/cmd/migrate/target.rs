@@ -204,6 +204,7 @@ impl Target {
             keys: None,
         };
         let seal = encryption::open(staging, &config).await?.seal();
+        eprintln!("Writing {} objects", plan.objects.len());
         let (objects, disk) = (plan.objects.into_values().collect(), SystemDisk::shared());
         store::import(&staging.join("db"), objects, &disk, &seal, SystemClock::shared(), &*SystemRand::shared())?;
 

@@ -21,6 +21,8 @@ use crate::containerd::store::{ImageError, Store};
 use skiff_base::service::Scope;
 
 const CHUNK_BYTES: u64 = 256 << 10;
+/// Progress is logged after this much content.
+const PROGRESS_BYTES: usize = 128 << 20;
 const ENTRIES_MAX: usize = 20_000;
 
 /// Blobs by their path in the archive, with the media type that they would have as layers.
@@ -101,7 +103,13 @@ async fn store_files(store: &Store, path: PathBuf) -> Result<Files, ImageError> 
 
 /// Sends the regular files. Stops when the receiver is dropped.
 fn read(path: &Path, files: &mpsc::Sender<(PathBuf, mpsc::Receiver<Bytes>)>) -> io::Result<Links> {
-    let mut archive = tar::Archive::new(compression::decompress(BufReader::new(File::open(path)?))?);
+    let mut file = File::open(path)?;
+    let file_bytes = file.metadata()?.len();
+    tracing::info!(path = %path.display(), bytes = file_bytes, "importing an image archive");
+
+    // The clone shares its offset with `file`, which therefore tells how much of a compressed archive is done.
+    let mut archive = tar::Archive::new(compression::decompress(BufReader::new(file.try_clone()?))?);
+    let mut unreported_bytes = 0;
     let mut links = Links::new();
     for (count, entry) in archive.entries()?.enumerate() {
         if count == ENTRIES_MAX {
@@ -121,7 +129,14 @@ fn read(path: &Path, files: &mpsc::Sender<(PathBuf, mpsc::Receiver<Bytes>)>) -> 
                     io::ErrorKind::UnexpectedEof => io::Error::other("it ends within a file; copy it again"),
                     _ => error,
                 })?;
+                unreported_bytes += chunk.len();
                 chunks.blocking_send(chunk.into()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+
+                if unreported_bytes >= PROGRESS_BYTES {
+                    unreported_bytes = 0;
+                    let percent = io::Seek::stream_position(&mut file)? * 100 / file_bytes.max(1);
+                    tracing::info!(path = %path.display(), "importing an image archive: {percent}% read");
+                }
             }
         }
     }

@@ -153,6 +153,7 @@ async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
     let importing = async {
         let mut names = Vec::new();
         for (name, target) in archive::load(&store, path).await? {
+            tracing::info!(image = %name, "unpacking an imported image");
             if !target.is_native() || !store.unpack(&ctx.cri, &target, snapshotter).await? {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());
                 continue;
