@@ -1,7 +1,8 @@
 //! The dashboard on the API's port, and `skiff ui`, which opens it in a browser as the user of a kubeconfig.
 
 use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::io::{IsTerminal, Write};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -54,8 +55,24 @@ pub async fn open(kubeconfig: Option<&Path>, prints_url: bool) -> Result<()> {
         println!("Opened {page} in a browser.");
     } else {
         println!("{url}");
+        // Scripts with --print-url get the URL alone.
+        if kubeconfig.server.starts_with("https://127.0.0.1:")
+            && (!prints_url || std::io::stderr().is_terminal())
+            && let Some(address) = advertised_address(&path).await
+        {
+            eprintln!("\nFrom another machine, open https://{address}{}#token={token}", dashboard::PATH);
+            eprintln!("The browser warns of the certificate, which the cluster's own CA has signed.");
+        }
     }
     Ok(())
+}
+
+/// Where other machines reach the server of `kubeconfig`.
+async fn advertised_address(kubeconfig: &Path) -> Option<SocketAddr> {
+    let versions = admin::send(kubeconfig, Method::GET, "/api", Bytes::new()).await.ok()?;
+    let versions: serde_json::Value = serde_json::from_slice(&versions).ok()?;
+    let address: SocketAddr = versions["serverAddressByClientCIDRs"][0]["serverAddress"].as_str()?.parse().ok()?;
+    (!address.ip().is_loopback()).then_some(address)
 }
 
 /// The kubeconfig of kubectl, or the one that a server writes.
