@@ -1,5 +1,7 @@
 //! The agent's side of joining a cluster.
 
+pub mod probe;
+
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -381,13 +383,29 @@ async fn ask_as(
 /// The server's CA certificate: the saved one, or the one that matches the token's hash.
 async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) -> Result<String, JoinError> {
     let folder = file.parent().unwrap_or(file);
-    let is_former = token.map_or(Ok(false), |token| token.is_of_former_authority(folder))?;
-    if let Some(known) = fs::read_if_exists(file)?
-        && token.is_none_or(|token| is_former || token.accepts_authority(&known))
-    {
+    if let Some(known) = saved_authority(token, file)? {
         return Ok(known);
     }
     let token = token.with_context(|| format!("{} is missing: set --token to join again", file.display()))?;
+    let pem = fetch_authority(endpoint, token).await?;
+
+    // What is left of another cluster.
+    fs::remove_if_exists(&folder.join(FORMER_HASHES))?;
+    fs::remove_if_exists(&folder.join(OFFLINE_COPY))?;
+    fs::write_atomic(file, pem.as_bytes(), 0o600)?;
+    Ok(pem)
+}
+
+/// The CA certificate in `file`, unless the token is for another cluster.
+fn saved_authority(token: Option<&JoinToken>, file: &Path) -> Result<Option<String>> {
+    let folder = file.parent().unwrap_or(file);
+    let is_former = token.map_or(Ok(false), |token| token.is_of_former_authority(folder))?;
+    let known = fs::read_if_exists(file)?;
+    Ok(known.filter(|known| token.is_none_or(|token| is_former || token.accepts_authority(known))))
+}
+
+/// The CA certificate of the server, if it matches the token's hash.
+async fn fetch_authority(endpoint: &Endpoint, token: &JoinToken) -> Result<String, JoinError> {
     let unverified =
         RemoteBackend::new(endpoint.clone(), [(ANONYMOUS.to_owned(), tls::unverified_client_config(None)?)]);
     let request = http::Request::builder().uri(AUTHORITIES).body(Full::default())?;
@@ -409,10 +427,6 @@ async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) 
             endpoint.authority()
         )));
     }
-    // What is left of another cluster.
-    fs::remove_if_exists(&folder.join(FORMER_HASHES))?;
-    fs::remove_if_exists(&folder.join(OFFLINE_COPY))?;
-    fs::write_atomic(file, pem.as_bytes(), 0o600)?;
     Ok(pem)
 }
 

@@ -3,6 +3,7 @@
 //! An error is something with which skiff cannot work; `install.sh` stops for it. Anything uncertain is a warning.
 
 mod deprecated;
+mod joining;
 mod machine;
 mod ports;
 
@@ -36,7 +37,7 @@ enum Finding {
 
 pub async fn run(flags: CheckFlags) -> Result<()> {
     let mut errors = 0;
-    for finding in examine(flags.command).await {
+    for finding in examine(flags.command, flags.allow_unreachable).await {
         let line = match finding {
             Finding::Ok(_) if flags.quiet => continue,
             Finding::Ok(text) => format!("ok:      {text}"),
@@ -52,7 +53,7 @@ pub async fn run(flags: CheckFlags) -> Result<()> {
     Ok(())
 }
 
-async fn examine(command: Vec<OsString>) -> Vec<Finding> {
+async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
     match config::parse(["skiff".into()].into_iter().chain(command)) {
         Ok(Task::Server(config)) => {
             let mut findings = common(&config.data_dir, &config.log);
@@ -61,6 +62,7 @@ async fn examine(command: Vec<OsString>) -> Vec<Finding> {
                 findings.extend(node(&config.node));
                 findings.extend(host(&config.data_dir, &config.network.cluster_cidrs).await);
             }
+            findings.extend(joining::of_server(&config, may_wait).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
             findings
         }
@@ -68,6 +70,7 @@ async fn examine(command: Vec<OsString>) -> Vec<Finding> {
             let mut findings = common(&config.data_dir, &config.log);
             findings.extend(node(&config.node));
             findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
+            findings.push(joining::of_agent(&config, may_wait).await);
             findings
         }
         Ok(_) => vec![Finding::Error("expected `server` or `agent`".into())],
