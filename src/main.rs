@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         return code;
     }
     match cmd::run(std::env::args_os()) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(error) => match error.downcast::<clap::Error>() {
             Ok(usage) => usage.exit(),
             Err(error) => {

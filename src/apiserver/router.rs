@@ -68,7 +68,7 @@ async fn unrouted(State(api): State<Arc<Api>>, context: RequestContext, body: Bo
     resources::serve(&api, context, body).await
 }
 
-async fn guard_route(
+pub(crate) async fn guard_route(
     State(api): State<Arc<Api>>,
     Extension(progress): Extension<Arc<RequestState>>,
     request: Request,

@@ -13,7 +13,7 @@ mod schedule;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use name::{Name, Retention};
 use s3::{S3, S3Config, S3Error};
@@ -98,6 +98,7 @@ pub struct Backup {
     s3: Option<S3>,
     /// One snapshot at a time.
     lock: tokio::sync::Mutex<()>,
+    failure: Mutex<Option<String>>,
 }
 
 impl Backup {
@@ -109,7 +110,25 @@ impl Backup {
         config: Config,
     ) -> Result<Arc<Self>, S3Error> {
         let s3 = config.s3.clone().map(|settings| S3::new(settings, clock.clone())).transpose()?;
-        Ok(Arc::new(Self { store, keys, clock, node, config, s3, lock: tokio::sync::Mutex::default() }))
+        Ok(Arc::new(Self {
+            store,
+            keys,
+            clock,
+            node,
+            config,
+            s3,
+            lock: tokio::sync::Mutex::default(),
+            failure: Mutex::default(),
+        }))
+    }
+
+    /// Why the last scheduled snapshot of this process failed, unless a snapshot has succeeded since.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_failure(&self, failure: Option<String>) {
+        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
     /// Saves a snapshot with this prefix.
@@ -138,6 +157,7 @@ impl Backup {
             taken.url = Some(s3.put(&taken.path, &name.file()).await.map_err(failed)?);
             tracing::info!(url = taken.url, bytes, "uploaded the snapshot");
         }
+        self.set_failure(None);
         Ok(taken)
     }
 
@@ -210,6 +230,7 @@ impl Backup {
         let taken = self.take(&self.config.name).await;
         if let Err(error) = &taken {
             tracing::error!(error = %ErrorChain(error), "scheduled snapshot failed");
+            self.set_failure(Some(ErrorChain(error).to_string()));
         }
 
         // An unreachable bucket must not fill the disk.
@@ -371,6 +392,19 @@ mod tests {
         paths.iter().for_each(|path| std::fs::write(path, "").unwrap());
         backup.free_space().await;
         assert_eq!(paths.map(|path| path.exists()), [false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_failure_is_reported_until_a_snapshot_succeeds() {
+        let dir = tempfile::tempdir().unwrap();
+        let (backup, _) = backup(dir.path(), 1, 1 << 30).await;
+        std::fs::write(&backup.config.folder, "a file in place of the directory").unwrap();
+        backup.take_scheduled().await;
+        assert!(backup.failure().is_some_and(|why| why.contains("snapshots")));
+
+        std::fs::remove_file(&backup.config.folder).unwrap();
+        backup.take("by-hand").await.unwrap();
+        assert_eq!(backup.failure(), None);
     }
 
     #[test]

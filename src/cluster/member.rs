@@ -34,7 +34,7 @@ const ROLE: Column = ("ROLE", |it| {
     role.to_owned()
 });
 /// A server that has not responded for this long is reported as down.
-const AWAY_MS: u64 = 3_000;
+pub const AWAY_MS: u64 = 3_000;
 
 const STATE: Column = ("STATE", |it| {
     let state = match (it.is_restoring, it.heard_ago_ms) {

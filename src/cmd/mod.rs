@@ -13,6 +13,7 @@ mod data_dir;
 mod dns;
 mod endpoint_reconciler;
 mod full_disk;
+mod help;
 mod local_storage;
 mod manifests;
 mod metrics;
@@ -24,31 +25,40 @@ mod server;
 mod server_addresses;
 mod signals;
 mod signing;
+mod status;
 mod wait;
 mod watchdog;
 mod witness;
 
 use std::ffi::OsString;
+use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use config::Task;
-use skiff_base::service::{compute, status};
+use skiff_base::service::{self, compute};
 use skiff_cluster::{certificate, dashboard, encryption, member, snapshot, token};
 pub use skiff_config as config;
+use status::Process;
 
 /// Runs the subcommand to completion.
-pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
-    match config::parse(args)? {
-        Task::Server(config) if config.witness => small_runtime()?.block_on(until_lost(witness::run(*config))),
-        Task::Server(config) => run_node(async move {
-            match &config.reset {
-                Some(reset) => snapshot::reset(&config, reset).await,
-                None => until_lost(server::run(*config)).await,
-            }
-        }),
-        Task::Agent(config) => run_node(agent::run(*config)),
+pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let task = config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
+
+    let done = match task {
+        Task::Server(config) if config.witness => {
+            Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(*config))))
+        }
+        Task::Server(config) => match &config.reset {
+            Some(reset) => run_node(snapshot::reset(&config, reset)),
+            None => Process::of_server(&config).record(|| run_node(until_lost(server::run(*config)))),
+        },
+        Task::Agent(config) => Process::of_agent(&config).record(|| run_node(agent::run(*config))),
+        Task::Status(flags) => return small_runtime()?.block_on(status::run(flags)),
+        Task::Version(output) => help::print_version(output),
+        Task::Completion(shell) => help::print_completion(shell),
         Task::PrintToken { data_dir } => token::print(&data_dir),
         Task::Check(flags) => small_runtime()?.block_on(check::run(flags)),
         Task::Token(command) => runtime()?.block_on(token::run(command)),
@@ -61,7 +71,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<()> {
             small_runtime()?.block_on(dashboard::open(kubeconfig.as_deref(), prints_url))
         }
         Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
@@ -80,7 +91,7 @@ fn run_node(node: impl Future<Output = Result<()>>) -> Result<()> {
 async fn until_lost(server: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::select! {
         stopped = server => stopped,
-        task = status::vital_task_lost() => bail!("the task {task} panicked: start skiff again, and please report this bug"),
+        task = service::status::vital_task_lost() => bail!("the task {task} panicked: start skiff again, and please report this bug"),
     }
 }
 

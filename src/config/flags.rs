@@ -24,7 +24,7 @@ use skiff_network::proxy::model::NodePortAddress;
 /// Kubernetes in one binary
 #[derive(Debug, Parser)]
 #[command(name = "skiff", version = skiff_base::version::VERSION, subcommand_required = true, arg_required_else_help = true)]
-#[command(after_help = "Clients, each with its own --help: skiff kubectl, skiff logs, skiff crictl, skiff ctr")]
+#[command(after_help = crate::help::OVERVIEW)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -34,9 +34,13 @@ pub struct Cli {
 #[allow(clippy::large_enum_variant, reason = "one value per process")]
 pub enum Command {
     /// Run a server: the control plane and a node
+    #[command(after_help = crate::help::SERVER.examples)]
     Server(Box<ServerFlags>),
     /// Run an agent: a node that joins a cluster
+    #[command(after_help = crate::help::AGENT.examples)]
     Agent(Box<AgentFlags>),
+    /// Show the state of this machine and its cluster, and each problem with its remedy
+    Status(crate::status::StatusFlags),
     /// Print the token for joining servers and agents, and manage bootstrap tokens
     Token(TokensFlags),
     /// Open the dashboard in a browser
@@ -59,6 +63,14 @@ pub enum Command {
     /// Manage snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Print the completion script for a shell
+    #[command(after_help = crate::help::COMPLETION)]
+    Completion {
+        /// Shell that reads the script
+        shell: crate::help::Shell,
+    },
+    /// Print the version
+    Version(crate::status::VersionFlags),
 }
 
 #[derive(Debug, Args)]
@@ -194,8 +206,8 @@ pub struct RotateTokenFlags {
 
 #[derive(Debug, Args)]
 pub struct UiFlags {
-    /// Kubeconfig of the user to sign in [default: ~/.kube/config, else /etc/skiff/skiff.yaml]
-    #[arg(long, value_name = "FILE", env = "KUBECONFIG")]
+    /// Kubeconfig of the user to sign in [default: $KUBECONFIG, else ~/.kube/config, else /etc/skiff/skiff.yaml]
+    #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Print the URL, which signs in whoever opens it, instead of starting a browser
     #[arg(long)]
@@ -204,7 +216,7 @@ pub struct UiFlags {
 
 #[derive(Debug, Args)]
 pub struct WaitFlags {
-    /// Administrator's kubeconfig
+    /// Administrator's kubeconfig; $KUBECONFIG replaces the default
     #[arg(long, value_name = "FILE", env = "SKIFF_WRITE_KUBECONFIG", default_value = "/etc/skiff/skiff.yaml")]
     pub kubeconfig: PathBuf,
     /// Timeout in seconds
@@ -360,7 +372,7 @@ pub struct RestoreFlags {
 
 #[derive(Debug, Args)]
 pub struct AdminFlags {
-    /// Administrator's kubeconfig
+    /// Administrator's kubeconfig; $KUBECONFIG replaces the default
     #[arg(long, value_name = "FILE", env = "SKIFF_WRITE_KUBECONFIG", default_value = "/etc/skiff/skiff.yaml")]
     pub kubeconfig: PathBuf,
     /// Output format

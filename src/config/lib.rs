@@ -15,6 +15,8 @@ mod container_logs;
 mod containment;
 pub mod file;
 pub mod flags;
+mod given;
+pub mod help;
 pub mod images;
 mod k3s;
 mod kubelet;
@@ -28,6 +30,7 @@ mod resources;
 pub mod restored;
 mod scheduler;
 mod snapshots;
+pub mod status;
 pub mod values;
 
 use std::ffi::OsString;
@@ -76,6 +79,9 @@ pub enum Task {
     Migrate(Box<crate::migrate::MigrateFlags>),
     Member(flags::MemberCommand),
     Snapshot(flags::SnapshotCommand),
+    Status(status::StatusFlags),
+    Completion(help::Shell),
+    Version(status::Output),
 }
 
 /// Configuration of `skiff server`.
@@ -83,6 +89,8 @@ pub enum Task {
 pub struct ServerConfig {
     pub data_dir: PathBuf,
     pub log: LogSettings,
+    /// The settings that are not defaults, without secrets.
+    pub given: Vec<String>,
     pub bind_address: IpAddr,
     pub advertise_address: IpAddr,
     /// `--advertise-address` is set.
@@ -184,6 +192,8 @@ pub struct NetworkConfig {
 pub struct AgentConfig {
     pub data_dir: PathBuf,
     pub log: LogSettings,
+    /// The settings that are not defaults, without secrets.
+    pub given: Vec<String>,
     pub server: ServerUrl,
     pub token: Option<SecretText>,
     pub node: NodeConfig,
@@ -235,19 +245,21 @@ impl NetworkConfig {
 /// Parses the command line. `--help` and `--version` are returned as errors, which clap prints.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Task> {
     let mut origins = Vec::new();
-    parse_noting(args, &mut origins).map_err(|error| file::locate(error, &origins))
+    parse_noting(args.into_iter().collect(), &mut origins).map_err(|error| file::locate(error, &origins))
 }
 
 /// Notes in `origins` which values come from files.
-fn parse_noting(args: impl IntoIterator<Item = OsString>, origins: &mut Vec<file::Origin>) -> Result<Task> {
-    let cli = local::with_config_flag(Cli::command());
-    let merge::Merged { args, warnings, origins: found, .. } = merge::merge(&cli, args.into_iter().collect())?;
+fn parse_noting(args: Vec<OsString>, origins: &mut Vec<file::Origin>) -> Result<Task> {
+    let mut cli = help::shorten(local::with_config_flag(Cli::command()), &args);
+    let merge::Merged { args, warnings, origins: found, .. } = merge::merge(&cli, args)?;
     *origins = found;
     let args = local::merge(&cli, args)?;
-    let matches = cli.try_get_matches_from(args)?;
+    let matches = cli.try_get_matches_from_mut(args)?;
+    let given = || given::settings(&cli, &matches);
+
     Ok(match Cli::from_arg_matches(&matches)?.command {
-        Command::Server(flags) => Task::Server(Box::new(server(*flags, warnings)?)),
-        Command::Agent(flags) => Task::Agent(Box::new(agent(*flags, warnings)?)),
+        Command::Server(flags) => Task::Server(Box::new(server(*flags, given(), warnings)?)),
+        Command::Agent(flags) => Task::Agent(Box::new(agent(*flags, given(), warnings)?)),
         Command::Token(flags::TokensFlags { command: Some(command), .. }) => Task::Token(command),
         Command::Token(flags) => Task::PrintToken { data_dir: absolute(&flags.dir.data_dir)? },
         Command::Check(flags) => Task::Check(flags),
@@ -256,6 +268,9 @@ fn parse_noting(args: impl IntoIterator<Item = OsString>, origins: &mut Vec<file
         Command::Migrate(flags) => Task::Migrate(flags),
         Command::Member(command) => Task::Member(command),
         Command::Snapshot(command) => Task::Snapshot(command),
+        Command::Status(flags) => Task::Status(status::StatusFlags { data_dir: absolute(&flags.data_dir)?, ..flags }),
+        Command::Completion { shell } => Task::Completion(shell),
+        Command::Version(flags) => Task::Version(flags.output),
         Command::Ui(flags) => {
             Task::Ui { kubeconfig: flags.kubeconfig.as_deref().map(absolute).transpose()?, prints_url: flags.print_url }
         }
@@ -266,7 +281,7 @@ fn parse_noting(args: impl IntoIterator<Item = OsString>, origins: &mut Vec<file
     })
 }
 
-fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig> {
+fn server(flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<ServerConfig> {
     let data_dir = data_dir(&flags.common)?;
     let net = flags.networking;
     one_of_each_family("--cluster-cidr", &net.cluster_cidr)?;
@@ -324,6 +339,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
     load_balancer::check(ServerConfig {
         limits,
         log: log(flags.common, warnings),
+        given,
         bind_address,
         advertise_address: flags.listener.advertise_address.unwrap_or(node.ips[0]),
         has_fixed_address: flags.listener.advertise_address.is_some(),
@@ -383,7 +399,7 @@ fn server(flags: ServerFlags, mut warnings: Vec<String>) -> Result<ServerConfig>
     })
 }
 
-fn default_kubeconfig(data_dir: &Path) -> PathBuf {
+pub fn default_kubeconfig(data_dir: &Path) -> PathBuf {
     if data_dir == Path::new(DATA_DIR) { KUBECONFIG_FILE.into() } else { data_dir.join("skiff.yaml") }
 }
 
@@ -433,12 +449,13 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
     })
 }
 
-fn agent(flags: AgentFlags, mut warnings: Vec<String>) -> Result<AgentConfig> {
+fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<AgentConfig> {
     let node = node(flags.node, &mut warnings)?;
     check_labels(&node, &[])?;
     Ok(AgentConfig {
         data_dir: data_dir(&flags.common)?,
         log: log(flags.common, warnings),
+        given,
         server: flags.join.server,
         token: token("--token-file", flags.join.token, flags.join.token_file.as_deref())?,
         node,

@@ -15,7 +15,8 @@ use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, restored};
 
 const CONFIG_VARIABLE: &str = "SKIFF_CONFIG_FILE";
 /// The subcommands that take settings from the files. `check` reads them as the server or agent does.
-const COMMANDS: [&str; 8] = ["token", "ui", "wait", "secrets-encrypt", "certificate", "migrate", "member", "snapshot"];
+const COMMANDS: [&str; 9] =
+    ["status", "token", "ui", "wait", "secrets-encrypt", "certificate", "migrate", "member", "snapshot"];
 /// Settings that mean the same to `skiff snapshot` as to the server, besides `s3-*`.
 const FOR_SNAPSHOTS: [&str; 5] =
     ["snapshot-dir", "token", "token-file", "secrets-encryption", "encryption-provider-config"];
@@ -65,7 +66,16 @@ pub(crate) fn with_config_flag(cli: Command) -> Command {
 }
 
 /// Adds the settings of the files that the subcommand has a flag for, unless a flag or variable sets them.
-pub(crate) fn merge(cli: &Command, mut args: Vec<OsString>) -> Result<Vec<OsString>> {
+pub(crate) fn merge(cli: &Command, args: Vec<OsString>) -> Result<Vec<OsString>> {
+    merge_with(cli, args, listed_kubeconfigs())
+}
+
+/// `$KUBECONFIG`: a file, or several with `:` between them.
+pub fn listed_kubeconfigs() -> Option<PathBuf> {
+    std::env::var_os("KUBECONFIG").filter(|listed| !listed.is_empty()).map(PathBuf::from)
+}
+
+fn merge_with(cli: &Command, mut args: Vec<OsString>, listed: Option<PathBuf>) -> Result<Vec<OsString>> {
     let Some(name) = COMMANDS.into_iter().find(|name| args.get(1).is_some_and(|first| first == name)) else {
         return Ok(args);
     };
@@ -80,10 +90,29 @@ pub(crate) fn merge(cli: &Command, mut args: Vec<OsString>) -> Result<Vec<OsStri
         |flag: &str| find_flag(command, flag).is_some() && !is_given(flag) && !alternative(flag).is_some_and(is_given);
 
     let Ok(Some(path)) = given.try_get_one::<PathBuf>("config") else { return Ok(args) };
-    if name != "snapshot" && !is_open("data-dir") && !is_open("kubeconfig") {
+    // `status` chooses by what runs on this machine.
+    let needs_kubeconfig = is_open("kubeconfig") && name != "status";
+    // `--config` on the command line names a server, and `$KUBECONFIG` may be left from work on another cluster.
+    let names_server = name != "ui" && given.value_source("config") == Some(ValueSource::CommandLine);
+    let names_data_dir = || given.value_source("data_dir") == Some(ValueSource::CommandLine);
+    if name == "status" && (names_server || names_data_dir()) {
+        args = with_flags(args, vec!["--names-machine".into()]);
+    }
+    if let Some(listed) = listed.filter(|_| needs_kubeconfig && !names_server) {
+        return Ok(with_flags(args, vec![format!("--kubeconfig={}", listed.display())]));
+    }
+    if name != "snapshot" && !is_open("data-dir") && !needs_kubeconfig {
         return Ok(args);
     }
-    let mut settings = read(cli, path, given.value_source("config") != Some(ValueSource::DefaultValue))?;
+
+    let mut settings = match read(cli, path, given.value_source("config") != Some(ValueSource::DefaultValue)) {
+        // An invalid file may be why skiff is down, and why somebody asks.
+        Err(error) if name == "status" => {
+            eprintln!("warning: {error:#}");
+            Settings::new()
+        }
+        settings => settings?,
+    };
 
     let mut flags = Vec::new();
     if let Some(dir) = last(&settings, "data-dir").filter(|_| is_open("data-dir")) {
@@ -97,7 +126,7 @@ pub(crate) fn merge(cli: &Command, mut args: Vec<OsString>) -> Result<Vec<OsStri
     let installation = Installation::of(&settings);
     let has_own_kubeconfig =
         name == "ui" && skiff_base::home::directory().is_some_and(|home| home.join(".kube/config").exists());
-    if is_open("kubeconfig") && !has_own_kubeconfig {
+    if needs_kubeconfig && !has_own_kubeconfig {
         flags.push(format!("--kubeconfig={}", installation.kubeconfig.display()));
     }
 
@@ -118,9 +147,13 @@ pub(crate) fn merge(cli: &Command, mut args: Vec<OsString>) -> Result<Vec<OsStri
         }
     }
 
+    Ok(with_flags(args, flags))
+}
+
+fn with_flags(mut args: Vec<OsString>, flags: Vec<String>) -> Vec<OsString> {
     let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
     args.splice(end..end, flags.into_iter().map(OsString::from));
-    Ok(args)
+    args
 }
 
 /// The flag of `skiff snapshot` for a setting of the server.
@@ -178,6 +211,7 @@ mod tests {
     #[test]
     fn every_subcommand_finds_the_files_of_the_server() {
         let config = "{data-dir: /d, write-kubeconfig: /k, token: t, datastore-endpoint: 'http://etcd'}";
+        assert_eq!(added(config, "status"), "--names-machine --data-dir=/d");
         for command in ["token", "certificate list"] {
             assert_eq!(added(config, command), "--data-dir=/d");
         }
@@ -195,6 +229,21 @@ mod tests {
         }
         assert_eq!(added(config, "snapshot restore x"), "--data-dir=/d --token=t");
         assert_eq!(added(config, "migrate"), "--data-dir=/d --write-config=/c.yaml.d/00-migrated.yaml");
+    }
+
+    #[test]
+    fn the_kubeconfig_variable_applies_unless_a_server_is_named() {
+        let is_used = |command: &str| {
+            let args = format!("skiff {command}").split(' ').map(OsString::from).collect();
+            let merged = merge_with(&with_config_flag(Cli::command()), args, Some("/a:/b".into())).unwrap();
+            merged.contains(&"--kubeconfig=/a:/b".into())
+        };
+        for command in
+            ["ui", "wait", "token list", "member list", "secrets-encrypt status", "certificate rotate", "snapshot save"]
+        {
+            assert!(is_used(command), "{command}");
+        }
+        assert!(!is_used("member list --kubeconfig /k") && !is_used("member list --config /dev/null"));
     }
 
     #[test]

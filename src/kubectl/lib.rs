@@ -59,6 +59,11 @@ mod prelude {
     pub use skiff_object::tree::{Tree, TreePath, json};
 }
 
+/// Whether `args`, without the program's name, are a command of kubectl.
+pub fn is_kubectl_command(args: &[String]) -> bool {
+    verbs::KUBECTL.find(args).is_some()
+}
+
 /// Runs a client if the program's name or its first argument names one.
 pub fn run_if_named(args: &[OsString], find_node: fn() -> LocalNode) -> Option<ExitCode> {
     local::set_finder(find_node);

@@ -8,6 +8,7 @@ mod api;
 mod authorization;
 mod backup;
 mod bad_input;
+mod command_line;
 mod containment;
 mod crash;
 mod encryption;
@@ -29,6 +30,7 @@ mod restore;
 mod scheduler;
 mod server;
 mod servers;
+mod status;
 mod upgrade;
 #[path = "../common/watch.rs"]
 mod watch;

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::join;
 use crate::member;
@@ -20,34 +20,50 @@ const COLUMNS: &[(&str, fn(&Row) -> String)] = &[
     ("SUBJECT", |row| row.subject.clone()),
     ("ISSUER", |row| row.issuer.clone()),
     ("EXPIRES", |row| row.expires.clone()),
-    ("STATUS", |row| row.status.to_owned()),
+    ("STATUS", |row| format!("{:?}", row.status)),
 ];
 
 #[derive(Default, Serialize)]
-struct Row {
-    name: String,
+pub struct Row {
+    pub name: String,
     subject: String,
     issuer: String,
     sans: Vec<String>,
-    expires: String,
+    /// In RFC 3339; empty if the certificate is unreadable.
+    pub expires: String,
     fingerprint: String,
-    status: &'static str,
+    pub status: Validity,
 }
 
-pub fn print(data_dir: &Path, as_json: bool) -> Result<()> {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Validity {
+    Valid,
+    /// Due for renewal.
+    Expiring,
+    Expired,
+    NotYetValid,
+    #[default]
+    Unreadable,
+}
+
+/// The certificates of the server or agent in `data_dir`, by name.
+pub fn read(data_dir: &Path, now: Timestamp) -> Result<Vec<Row>> {
     let folder = data_dir.join("server/tls");
     let mut files = read_folder(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
     if files.is_empty() {
         files.extend(join::agent::certificates(data_dir)?.into_iter().map(|(name, pem)| (name.to_owned(), pem)));
     }
-    ensure!(!files.is_empty(), "no certificates in {}: set --data-dir", data_dir.display());
-    let now_secs = Timestamp::from_nanos(SystemClock::shared().wall_nanos()).as_secs();
-    let rows: Vec<Row> = files.into_iter().map(|(name, pem)| row(name, &pem, now_secs)).collect();
+    Ok(files.into_iter().map(|(name, pem)| row(name, &pem, now.as_secs())).collect())
+}
+
+pub fn print(data_dir: &Path, as_json: bool) -> Result<()> {
+    let rows = read(data_dir, Timestamp::from_nanos(SystemClock::shared().wall_nanos()))?;
+    ensure!(!rows.is_empty(), "no certificates in {}: set --data-dir", data_dir.display());
     match as_json {
         true => println!("{}", serde_json::to_string_pretty(&rows)?),
         false => print!("{}", member::table(&rows, COLUMNS)),
     }
-    if rotation::staged(&folder)?.is_some() {
+    if rotation::staged(&data_dir.join("server/tls"))?.is_some() {
         eprintln!("The CAs change at the next start of this server.");
     }
     Ok(())
@@ -70,13 +86,13 @@ fn read_folder(folder: &Path) -> std::io::Result<BTreeMap<String, String>> {
 
 fn row(name: String, pem: &str, now_secs: i64) -> Row {
     let Some(info) = tls::certificates(pem).ok().and_then(|all| x509::certificate_info(all.first()?)) else {
-        return Row { name, status: "Unreadable", ..Row::default() };
+        return Row { name, status: Validity::Unreadable, ..Row::default() };
     };
     let status = match info.not_after_secs - now_secs {
-        ..0 => "Expired",
-        _ if now_secs < info.not_before_secs => "NotYetValid",
-        left_secs if left_secs <= RENEW_BEFORE.as_secs() as i64 => "Expiring",
-        _ => "Valid",
+        ..0 => Validity::Expired,
+        _ if now_secs < info.not_before_secs => Validity::NotYetValid,
+        left_secs if left_secs <= RENEW_BEFORE.as_secs() as i64 => Validity::Expiring,
+        _ => Validity::Valid,
     };
     let expires = Timestamp::from_secs(info.not_after_secs).to_string();
     Row {

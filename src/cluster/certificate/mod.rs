@@ -1,6 +1,6 @@
 //! `skiff certificate`: lists the certificates of this machine, and asks a server to rotate certificates or CAs.
 
-mod list;
+pub mod list;
 pub mod serve;
 
 use std::path::Path;

@@ -22,6 +22,7 @@ pub use join_members::join_members;
 pub use leader_forwarder::RemoteLeader;
 pub use member_directory::MemberDirectory;
 pub use peer_client::PeerClient;
+pub use peer_discovery::last_known;
 pub use serve::ClusterServer;
 pub use witness::WitnessServer;
 

@@ -211,6 +211,11 @@ impl ClusterServer {
         {
             return answer;
         }
+        Ok(Reply::json(&self.known_members().await?))
+    }
+
+    /// The members as this server sees them. A follower hears only from the leader.
+    pub async fn known_members(&self) -> Result<Vec<MemberView>, Status> {
         let status = self.api.store.status().await.ok_or_else(|| unavailable("the store is closed"))?;
         let stored = self.peer_client.directory().all_stored();
         let view = |it: &skiff_store::MemberStatus| MemberView {
@@ -225,7 +230,7 @@ impl ClusterServer {
             behind: it.matched.map(|matched| status.last_index.saturating_sub(matched)),
             heard_ago_ms: it.heard_ago.map(|ago| ago.as_millis() as u64),
         };
-        Ok(Reply::json(&status.members.iter().map(view).collect::<Vec<_>>()))
+        Ok(status.members.iter().map(view).collect())
     }
 
     async fn change(&self, context: &RequestContext, body: Bytes, change: fn(u64) -> Change) -> Result<Reply, Status> {

@@ -6,6 +6,7 @@ mod bootstrapping;
 mod components;
 mod serving;
 mod state;
+mod welcome;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     let mut signals = Signals::listen()?;
     let port = config.port;
     let ready_file = config.node.ready_file.clone().filter(|_| !config.run_node);
+    let welcome = welcome::Welcome::of(&config);
     let starting = start(&root, config, clock.clone());
     let stages = tokio::select! {
         stages = starting => stages?,
@@ -58,6 +60,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     super::watchdog::start(&root, stages.store.clone());
     skiff_base::fs::create_marker(ready_file);
     tracing::info!(took = ?(clock.elapsed() - started), port, version = skiff_base::version::VERSION, "server is ready");
+    welcome.show();
     signals.next().await;
     tracing::info!("stopping");
     notify::stopping();

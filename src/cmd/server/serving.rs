@@ -12,6 +12,7 @@ use crate::cmd::auditing;
 use crate::cmd::authentication;
 use crate::cmd::authorization;
 use crate::cmd::backend::InProcessBackend;
+use crate::cmd::status::StatusServer;
 use skiff_apiserver::health::Page;
 use skiff_apiserver::post_start_hooks::Step;
 use skiff_apiserver::{self as api, Api, Settings, Setup};
@@ -197,7 +198,7 @@ fn listen(
         cluster,
         tunnels: Arc::new(TunnelServer { api: api.clone(), dialer }),
     };
-    let _ = api.extension.set(Arc::new(joining));
+    let _ = api.extension.set(Arc::new(StatusServer::new(config, joining)));
 
     let tls = tls::server_config(pki.serving.current().clone(), &pki.client_anchors())?;
     api::server::serve(api.clone(), listener, tls, config.node.containment.connection_limits(), http);

@@ -9,15 +9,18 @@ use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
 
 /// Present only while it is true.
-const CONDITION: &str = "HostProblem";
+pub const CONDITION: &str = "HostProblem";
+/// Separates the problems in the condition's message.
+pub const ALSO: &str = ". Also, ";
 const CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 pub const CGROUPS_MISSING: &str = "CgroupsMissing";
+pub const OPEN_FILES_LIMITED: &str = "OpenFilesLimited";
 /// A busy ingress and 110 pods need about as many.
 const OPEN_FILES_MIN: u64 = 8_192;
 
 pub fn check(problems: &Problems) {
     problems.set(CGROUPS_MISSING, cgroup_problem(Path::new("/")));
-    problems.set("OpenFilesLimited", open_files_problem());
+    problems.set(OPEN_FILES_LIMITED, open_files_problem());
 }
 
 /// Examines the cgroups below `root`.
@@ -57,7 +60,7 @@ pub fn report(problems: &[(&str, String)], status: &mut Tree, now: Timestamp) {
     let messages: Vec<&str> = problems.iter().map(|(_, message)| message.as_str()).collect();
     let since = before.and_then(|mut before| before.unset("lastTransitionTime")).unwrap_or_else(|| now.into());
     let condition = json!({
-        "type": CONDITION, "status": "True", "reason": *reason, "message": messages.join(". Also, "),
+        "type": CONDITION, "status": "True", "reason": *reason, "message": messages.join(ALSO),
         "lastHeartbeatTime": now, "lastTransitionTime": since,
     });
     // kubectl users look for Ready in the last place.

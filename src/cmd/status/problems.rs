@@ -1,0 +1,228 @@
+//! Decides what is a problem, how severe it is, and what the operator can do.
+//!
+//! An error is something that does not work now. A warning is something that will stop working, or leaves no reserve.
+
+use std::collections::BTreeSet;
+
+use super::process::Process;
+use super::report::{
+    Certificate, Datastore, DiskUsage, MachineRole, NodeRow, Nodes, Problem, Server, ServerRole, ServerState,
+};
+use skiff_cluster::certificate::list::Validity;
+use skiff_kubelet::images::collect::HIGH_PERCENT;
+use skiff_kubelet::node::host;
+use skiff_object::ObjectRef;
+use skiff_object::view::{Condition, Node};
+use skiff_store::Health;
+
+/// Limit of the listed nodes, and of their problems.
+const NODES_MAX: usize = 100;
+/// Nodes write their own conditions.
+const MESSAGE_CHARS_MAX: usize = 2_000;
+const FREE_BYTES_MIN: u64 = 16 << 20;
+const FREE_SPACE: &str = "Free some space; `skiff crictl rmi --prune` removes unused images.";
+
+pub fn not_running(process: &Process) -> Problem {
+    let what = if process.role == MachineRole::Agent { "skiff agent" } else { "skiff server" };
+    let start = process.unit.as_ref().map_or("start it".to_owned(), |unit| format!("run `systemctl start {unit}`"));
+    match &process.failure {
+        Some(failure) => {
+            let message = format!("{what} is not running. It ended with: {failure}");
+            Problem::error("NotRunning", message, format!("Correct that, and {start}."))
+        }
+        None => {
+            let remedy = format!("If it was not stopped on purpose, see {}. Then {start}.", process.log());
+            Problem::error("NotRunning", format!("{what} is not running"), remedy)
+        }
+    }
+}
+
+/// For a process that runs a node.
+pub fn of_registration(nodes: &[ObjectRef], process: &Process) -> Option<Problem> {
+    let name = &process.name;
+    let remedy = format!("If it was deleted, restart skiff. Otherwise see {}.", process.log());
+    let problem = Problem::error("NodeNotRegistered", format!("the cluster has no node {name}"), remedy);
+    nodes.iter().all(|node| node.key().name() != name).then(|| problem.about("node", name))
+}
+
+pub fn of_store(health: &Health) -> Option<Problem> {
+    Some(match health {
+        Health::Good => return None,
+        Health::DiskFull => Problem::error("StoreReadOnly", "the store rejects writes: its disk is full", FREE_SPACE),
+        Health::LogFailed { reason } => {
+            let message = format!("the store rejects writes: {reason}");
+            Problem::error("StoreReadOnly", message, "Check the disk (`dmesg`), then restart skiff.")
+        }
+        Health::Unreachable { reason } => {
+            let message = format!("etcd does not respond: {reason}");
+            Problem::error("DatastoreUnreachable", message, "Check etcd and `--datastore-endpoint`.")
+        }
+    })
+}
+
+pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let has_leader = servers.iter().any(|server| server.role == ServerRole::Leader);
+    // With etcd, the servers have no quorum of their own, and a follower is not always told who leads.
+    if !has_leader && datastore == Datastore::Embedded {
+        let remedy = "Start more than half of the voting servers. If they are gone for good, stop the others and run \
+                      `skiff server --cluster-reset` on one.";
+        problems.push(Problem::error("NoLeader", "no server is the leader, so all writes fail", remedy));
+    }
+
+    for Server { name, address, .. } in servers.iter().filter(|server| server.state == ServerState::Down) {
+        let message = format!("server {name} does not respond at {address}");
+        let remedy = format!("Run `skiff status` on {name}. If it is gone for good: `skiff member remove {name}`.");
+        problems.push(Problem::error("ServerDown", message, remedy).about("server", name));
+    }
+    if has_leader && datastore == Datastore::Embedded {
+        problems.extend(of_quorum(servers));
+    }
+
+    let versions: BTreeSet<&str> = servers.iter().map(|it| it.version.as_str()).filter(|it| !it.is_empty()).collect();
+    if versions.len() > 1 {
+        let message = format!("the servers run different versions: {}", Vec::from_iter(versions).join(", "));
+        problems.push(Problem::warning("VersionSkew", message, "Upgrade the remaining servers, one at a time."));
+    }
+    problems
+}
+
+fn of_quorum(servers: &[Server]) -> Option<Problem> {
+    let voters = || servers.iter().filter(|server| server.role != ServerRole::Learner);
+    let total = voters().count();
+    let up = voters().filter(|server| server.state != ServerState::Down).count();
+    if total == 1 || up != total / 2 + 1 {
+        return None;
+    }
+
+    let message = format!("{up} of {total} voting servers are up: the next failure stops all writes");
+    let remedy = match up == total {
+        true => "Add a server or a witness.",
+        false => "Start the servers that are down, or add a server or a witness.",
+    };
+    Some(Problem::warning("NoFaultTolerance", message, remedy))
+}
+
+/// `own` is the process that the report is about, whose log is known.
+pub fn of_nodes(objects: &[ObjectRef], own: &Process) -> (Nodes, Vec<Problem>) {
+    let mut nodes: Vec<_> = objects.iter().map(|object| (object.key().name(), object.view::<Node>())).collect();
+    nodes.sort_by_cached_key(|(name, node)| (node.is_ready(), *name));
+
+    let mut problems = Vec::new();
+    for (name, node) in &nodes {
+        problems.extend(of_node(name, node, (own.name == *name).then_some(own)));
+    }
+    if problems.len() > NODES_MAX {
+        problems.sort_by_key(|problem| problem.severity);
+        let rest = problems.split_off(NODES_MAX);
+        let message = format!("nodes have {} more problems", rest.len());
+        let more = Problem::error("MoreProblems", message, "Run `skiff kubectl get nodes`.");
+        problems.push(Problem { severity: rest[0].severity, ..more });
+    }
+
+    let ready = nodes.iter().filter(|(_, node)| node.is_ready()).count();
+    let items = nodes.iter().take(NODES_MAX).map(|(name, node)| row(name, node)).collect();
+    (Nodes { total: nodes.len(), ready, items }, problems)
+}
+
+fn row(name: &str, node: &Node) -> NodeRow {
+    NodeRow {
+        name: name.to_owned(),
+        ready: node.is_ready(),
+        cordoned: node.spec.unschedulable,
+        version: shortened(&node.status.node_info.kubelet_version),
+        address: shortened(node.address("InternalIP").unwrap_or_default()),
+    }
+}
+
+fn of_node(name: &str, node: &Node, own: Option<&Process>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let ready = node.condition("Ready");
+    if !node.is_ready() {
+        let since = ready.and_then(|it| it.last_transition_time).map(|time| format!(" since {time}"));
+        let why = ready.map_or("it has not reported yet".to_owned(), |it| shortened(&it.message));
+        let message = format!("node {name} is not Ready{}: {why}", since.unwrap_or_default());
+        let remedy = match own {
+            Some(own) => format!("See {}, and run `skiff check`.", own.log()),
+            None => format!(
+                "Run `skiff status` on {name}. If the machine is gone for good: `skiff kubectl delete node {name}`."
+            ),
+        };
+        problems.push(Problem::error("NodeNotReady", message, remedy));
+    }
+
+    // The other conditions of a silent node are as old as its silence.
+    if ready.is_none_or(|ready| ready.status != "Unknown") {
+        let active = node.status.conditions.iter().filter(|condition| condition.is_true());
+        problems.extend(active.filter_map(|condition| of_condition(name, condition)));
+    }
+    problems.into_iter().map(|problem| problem.about("node", name)).collect()
+}
+
+fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
+    let why = shortened(&condition.message);
+    let evicts = |what: &str| format!("node {node} is short of {what}, and evicts pods");
+    let (message, remedy) = match condition.kind.as_str() {
+        host::CONDITION => return Some(of_host(node, &condition.reason, &why)),
+        "DiskPressure" => (evicts("disk space"), FREE_SPACE),
+        "MemoryPressure" => (evicts("memory"), "Find what uses it with `skiff kubectl top pods -A`, and set limits."),
+        "PIDPressure" => (evicts("process IDs"), "Find what starts processes there, or raise `kernel.pid_max`."),
+        "NetworkUnavailable" => (format!("node {node} has no pod network: {why}"), "See the log of that node."),
+        _ => return None,
+    };
+    Some(Problem::error(&condition.kind, message, remedy))
+}
+
+/// What a node has found on its machine. The message has the remedy.
+pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
+    // Pods run in spite of these two. A condition with several problems has only the reason of the first.
+    let is_minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED].contains(&reason) && !message.contains(host::ALSO);
+    let message = format!("on node {node}, {message}");
+    match is_minor {
+        true => Problem::warning(host::CONDITION, message, ""),
+        false => Problem::error(host::CONDITION, message, ""),
+    }
+}
+
+pub fn of_certificate(certificate: &Certificate, process: &Process) -> Option<Problem> {
+    let name = &certificate.name;
+    let expires = certificate.expires.map(|time| time.to_string()).unwrap_or_default();
+    let renew = match (name.ends_with("-ca"), process.role) {
+        (true, _) => "Run `skiff certificate rotate-ca` on a server.",
+        (false, MachineRole::Agent) => "Restart the agent with a valid `--token` while a server is reachable.",
+        (false, MachineRole::Witness) => "Restart the witness, which renews it.",
+        (false, _) => "Run `skiff certificate rotate`, or restart the server.",
+    };
+
+    let problem = match certificate.status {
+        Validity::Valid => return None,
+        Validity::Expiring => {
+            Problem::warning("CertificateExpiring", format!("the certificate {name} expires at {expires}"), renew)
+        }
+        Validity::Expired => {
+            Problem::error("CertificateExpired", format!("the certificate {name} expired at {expires}"), renew)
+        }
+        Validity::NotYetValid => {
+            let message = format!("the certificate {name} is not valid yet");
+            Problem::error("CertificateNotYetValid", message, "Set the clock of this machine.")
+        }
+        Validity::Unreadable => {
+            let remedy = format!("Restore the file from a backup, or restart skiff and see {}.", process.log());
+            Problem::error("CertificateUnreadable", format!("the certificate {name} cannot be read"), remedy)
+        }
+    };
+    Some(problem.about("certificate", name))
+}
+
+pub fn of_disk(disk: &DiskUsage) -> Option<Problem> {
+    let DiskUsage { path, used_percent, available_bytes, .. } = disk;
+    if *available_bytes < FREE_BYTES_MIN {
+        return Some(Problem::error("DiskFull", format!("the disk of {path} is full"), FREE_SPACE));
+    }
+    let message = format!("the disk of {path} is {used_percent}% full");
+    (*used_percent >= HIGH_PERCENT).then(|| Problem::warning("DiskAlmostFull", message, FREE_SPACE))
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(MESSAGE_CHARS_MAX).collect()
+}

@@ -1,0 +1,195 @@
+//! The report that `skiff status -o json` prints and the dashboard reads. `docs/status.md` describes its fields.
+
+use serde::{Deserialize, Serialize};
+
+use skiff_cluster::certificate::list::Validity;
+use skiff_object::Timestamp;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    pub version: String,
+    pub time: Timestamp,
+    /// No problem is an error.
+    pub healthy: bool,
+    pub machine: Machine,
+    pub api: ApiState,
+    pub datastore: Option<Datastore>,
+    pub servers: Vec<Server>,
+    pub nodes: Option<Nodes>,
+    pub snapshots: Option<Snapshots>,
+    /// The first to expire comes first.
+    pub certificates: Vec<Certificate>,
+    pub disk: Option<DiskUsage>,
+    /// Errors come first.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Machine {
+    pub name: String,
+    pub role: MachineRole,
+    pub data_dir: String,
+    pub running: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MachineRole {
+    Server,
+    Witness,
+    Agent,
+    /// It has only a kubeconfig.
+    Client,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ApiState {
+    pub url: String,
+    pub reachable: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Datastore {
+    Embedded,
+    Etcd,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Server {
+    pub name: String,
+    pub address: String,
+    pub version: String,
+    pub role: ServerRole,
+    pub state: ServerState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServerRole {
+    Leader,
+    Voter,
+    Learner,
+    Witness,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServerState {
+    Up,
+    Down,
+    /// It is receiving a snapshot.
+    Restoring,
+    /// Only the leader hears from every server, and it could not be asked.
+    Unknown,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Nodes {
+    pub total: usize,
+    pub ready: usize,
+    /// The first few: those that are not Ready, then by name.
+    pub items: Vec<NodeRow>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeRow {
+    pub name: String,
+    pub ready: bool,
+    pub cordoned: bool,
+    pub version: String,
+    pub address: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Snapshots {
+    pub directory: String,
+    pub count: usize,
+    pub last: Option<SnapshotFile>,
+    pub next: Option<Timestamp>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SnapshotFile {
+    pub name: String,
+    pub time: Timestamp,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Certificate {
+    pub name: String,
+    pub expires: Option<Timestamp>,
+    pub status: Validity,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DiskUsage {
+    pub path: String,
+    pub capacity_bytes: u64,
+    pub available_bytes: u64,
+    pub used_percent: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Problem {
+    pub severity: Severity,
+    /// Not an enum: nodes and newer servers have reasons of their own.
+    pub reason: String,
+    /// `node/NAME`, `server/NAME`, `certificate/NAME`, or empty.
+    pub subject: String,
+    pub message: String,
+    /// Empty if the message has it.
+    pub remedy: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    Error,
+    Warning,
+}
+
+impl Report {
+    /// A report that knows nothing yet.
+    pub fn of(machine: Machine, time: Timestamp) -> Self {
+        Self {
+            version: skiff_base::version::VERSION.to_owned(),
+            time,
+            healthy: true,
+            machine,
+            api: ApiState::default(),
+            datastore: None,
+            servers: Vec::new(),
+            nodes: None,
+            snapshots: None,
+            certificates: Vec::new(),
+            disk: None,
+            problems: Vec::new(),
+        }
+    }
+
+    /// Keeps `healthy` and the order of the problems.
+    pub fn add(&mut self, problems: impl IntoIterator<Item = Problem>) {
+        self.problems.extend(problems);
+        self.problems.sort_by_key(|problem| problem.severity);
+        self.healthy = self.problems.iter().all(|problem| problem.severity != Severity::Error);
+    }
+}
+
+impl Problem {
+    pub fn error(reason: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        let (reason, subject) = (reason.to_owned(), String::new());
+        Self { severity: Severity::Error, reason, subject, message: message.into(), remedy: remedy.into() }
+    }
+
+    pub fn warning(reason: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, ..Self::error(reason, message, remedy) }
+    }
+
+    pub fn about(self, kind: &str, name: &str) -> Self {
+        Self { subject: format!("{kind}/{name}"), ..self }
+    }
+}

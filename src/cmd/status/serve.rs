@@ -1,0 +1,169 @@
+//! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
+use bytes::Bytes;
+
+use super::process::Process;
+use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
+use super::{PATH, machine, problems};
+use skiff_apiserver::extension::{self, Extension, Reply};
+use skiff_backup::SnapshotSchedule;
+use skiff_base::address;
+use skiff_base::service::{Scope, status as tasks};
+use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
+use skiff_cluster::join::server::JoinServer;
+use skiff_cluster::member::AWAY_MS;
+use skiff_config::ServerConfig;
+use skiff_object::kind::NODE;
+use skiff_object::{ObjectRef, Status};
+use skiff_store::{KeyRange, Role};
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The routes of a [`JoinServer`], and that of the status.
+pub struct StatusServer {
+    joining: Arc<JoinServer>,
+    process: Process,
+    schedule: Option<SnapshotSchedule>,
+    has_node: bool,
+    is_safe_mode: bool,
+    /// For a server that has no member object yet.
+    address: String,
+}
+
+impl Extension for StatusServer {
+    fn routes(self: Arc<Self>) -> Router {
+        let own = Router::new().route(PATH, get(answer)).with_state(self.clone());
+        self.joining.clone().routes().merge(extension::for_users(self.cluster().api.clone(), own))
+    }
+
+    fn metrics(&self) -> String {
+        self.joining.metrics()
+    }
+}
+
+async fn answer(State(server): State<Arc<StatusServer>>) -> Result<Reply, Status> {
+    Ok(Reply::json(&server.report().await?))
+}
+
+impl StatusServer {
+    pub fn new(config: &ServerConfig, joining: JoinServer) -> Self {
+        Self {
+            joining: Arc::new(joining),
+            process: Process::of_server(config),
+            schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
+            has_node: config.run_node,
+            is_safe_mode: config.is_safe_mode,
+            address: address::join_host_port(&config.advertise_address.to_string(), config.port),
+        }
+    }
+
+    fn cluster(&self) -> &ClusterServer {
+        &self.joining.cluster
+    }
+
+    async fn report(&self) -> Result<Report, Status> {
+        let ClusterServer { api, peer_client, .. } = self.cluster();
+        let now = api.now();
+        let process = self.process.clone();
+        let mut report = Scope::blocking(move || machine::report(&process, true, now)).await;
+        if let (Some(snapshots), Some(schedule)) = (&mut report.snapshots, &self.schedule) {
+            snapshots.next = schedule.cron.next(now, &schedule.zone);
+        }
+
+        // The member object follows a change of the address.
+        let member = peer_client.directory().stored(api.store.id());
+        let address = member.map_or_else(|| self.address.clone(), |member| member.address);
+        report.api = ApiState { url: format!("https://{address}"), reachable: true };
+        report.add(self.own_problems());
+
+        let datastore = if api.store.is_external() { Datastore::Etcd } else { Datastore::Embedded };
+        report.datastore = Some(datastore);
+        report.servers = self.servers().await?;
+        report.add(problems::of_servers(&report.servers, datastore));
+
+        let nodes: Vec<ObjectRef> = api.store.state().range(&KeyRange::resource(&NODE.resource())).cloned().collect();
+        report.add(problems::of_registration(&nodes, &self.process).filter(|_| self.has_node));
+        let (nodes, found) = problems::of_nodes(&nodes, &self.process);
+        report.nodes = Some(nodes);
+        report.add(found);
+        Ok(report)
+    }
+
+    fn own_problems(&self) -> Vec<Problem> {
+        let ClusterServer { api, backup, encryption, .. } = self.cluster();
+        let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow()));
+
+        if let Err(why) = tasks::check() {
+            let remedy = "Please report this bug, with the file that `skiff status --bundle` writes.";
+            found.push(Problem::error("TaskCrashed", format!("tasks are {why}"), remedy));
+        }
+        if let Some(why) = encryption.as_ref().and_then(|it| it.keyring.health().err()) {
+            let message = format!("a KMS plugin fails: {why}");
+            found.push(Problem::error("KmsUnavailable", message, "Check the plugin and its socket."));
+        }
+        if let Some(why) = backup.as_ref().and_then(|it| it.failure()) {
+            let message = format!("the last scheduled snapshot failed: {why}");
+            found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
+        }
+        for damage in api.store.damages().borrow().iter() {
+            found.push(Problem::warning("StoreDamaged", damage.to_string(), "Check the disk; it may be failing."));
+        }
+        if self.is_safe_mode {
+            let message = "this server is in safe mode: it runs no controllers, scheduler or node";
+            found.push(Problem::warning("SafeMode", message, "Restart it without `--safe-mode`."));
+        }
+        found
+    }
+
+    async fn servers(&self) -> Result<Vec<Server>, Status> {
+        let (members, sees_all) = match self.members_of_leader().await {
+            Some(members) => (members, true),
+            // Servers without a leader ask each other for votes, so they too know who is there.
+            None => (self.cluster().known_members().await?, self.leader().is_none()),
+        };
+        let mut servers: Vec<Server> = members.into_iter().map(|member| server(member, sees_all)).collect();
+        servers.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(servers)
+    }
+
+    /// The leader, if it is another server.
+    fn leader(&self) -> Option<u64> {
+        let store = &self.cluster().api.store;
+        let role = *store.role().borrow();
+        match role {
+            Role::Follower { leader, .. } => leader.filter(|leader| *leader != store.id()),
+            Role::Leader { .. } => None,
+        }
+    }
+
+    async fn members_of_leader(&self) -> Option<Vec<MemberView>> {
+        let asking = self.cluster().peer_client.post(self.leader()?, MEMBERS, Bytes::new());
+        serde_json::from_slice(&tokio::time::timeout(LEADER_TIMEOUT, asking).await.ok()?.ok()?).ok()
+    }
+}
+
+/// Unless the view `sees_all`, silence says nothing about a server.
+fn server(view: MemberView, sees_all: bool) -> Server {
+    let role = match view {
+        MemberView { is_voter: false, .. } => ServerRole::Learner,
+        _ if view.member.is_witness => ServerRole::Witness,
+        MemberView { is_leader: true, .. } => ServerRole::Leader,
+        _ => ServerRole::Voter,
+    };
+    let state = match view.heard_ago_ms {
+        _ if view.is_restoring => ServerState::Restoring,
+        Some(ms) if ms < AWAY_MS => ServerState::Up,
+        _ if sees_all => ServerState::Down,
+        _ => ServerState::Unknown,
+    };
+
+    let member = view.member;
+    let name = if member.name.is_empty() { member.id } else { member.name };
+    Server { name, address: member.address, version: member.version, role, state }
+}

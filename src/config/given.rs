@@ -1,0 +1,66 @@
+//! The settings that a server or agent was given, in a form that may go into a bug report.
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+const REDACTED: &str = "(redacted)";
+
+/// `name=value` for each flag of the subcommand that the command line, a variable or a file sets.
+pub(crate) fn settings(cli: &Command, matches: &ArgMatches) -> Vec<String> {
+    let Some((name, matches)) = matches.subcommand() else { return Vec::new() };
+    let flags = cli.find_subcommand(name).into_iter().flat_map(Command::get_arguments);
+
+    let mut settings = Vec::new();
+    for (arg, flag) in flags.filter_map(|arg| Some((arg, arg.get_long()?))) {
+        let id = arg.get_id().as_str();
+        let Ok(Some(values)) = matches.try_get_raw(id) else { continue };
+        if matches.value_source(id) != Some(ValueSource::DefaultValue) {
+            settings.extend(values.map(|value| format!("{flag}={}", shown(arg, &value.to_string_lossy()))));
+        }
+    }
+    settings
+}
+
+fn shown(arg: &Arg, value: &str) -> String {
+    // By name too, so that a new flag is safe although nobody has marked it.
+    let name = arg.get_long().unwrap_or_default();
+    let is_secret = ["token", "key", "secret", "password", "header"].iter().any(|word| name.ends_with(word));
+    if is_secret || arg.is_hide_env_values_set() {
+        return REDACTED.to_owned();
+    }
+
+    // Services take credentials in a URL's user, path and query.
+    let Some((scheme, rest)) = value.split_once("://").filter(|(scheme, _)| *scheme != "unix") else {
+        return value.to_owned();
+    };
+    let rest = rest.rsplit('@').next().unwrap_or_default();
+    match rest.split_once(['/', '?']) {
+        Some((host, path)) if !path.is_empty() => format!("{scheme}://{host}/{REDACTED}"),
+        _ => format!("{scheme}://{rest}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::server_of;
+
+    #[test]
+    fn given_settings_are_listed_without_secrets() {
+        let args = "--max-pods 7 --token hush --s3-access-key hush --secrets-encryption --server https://me:hush@first:1 \
+                    --log-forward-url https://logs/v1/hush --log-forward-header Authorization=hush";
+        let mut given = server_of(args).unwrap().given;
+        given.retain(|setting| !setting.starts_with("config="));
+        given.sort();
+
+        let expected = [
+            "log-forward-header=(redacted)",
+            "log-forward-url=https://logs/(redacted)",
+            "max-pods=7",
+            "s3-access-key=(redacted)",
+            "secrets-encryption=true",
+            "server=https://first:1",
+            "token=(redacted)",
+        ];
+        assert_eq!(given, expected);
+    }
+}
