@@ -85,6 +85,29 @@ async fn the_route_is_for_administrators() {
 }
 
 #[tokio::test]
+async fn every_member_tells_who_is_missing() {
+    let first = Server::with("a", &[]).await;
+    let mut second = first.joined_by("b").await;
+    let mut witness = first.witnessed_by("w").await;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let all_vote = |report: Value| report["servers"][1]["role"] == "voter" && report["servers"][2]["role"] == "witness";
+    while !all_vote(status(&first).1) {
+        assert!(Instant::now() < deadline, "the witness does not vote");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for member in [&first, &second, &witness] {
+        assert_eq!(until_errors(member, &[]).await["servers"].as_array().unwrap().len(), 3);
+    }
+
+    witness.kill();
+    until_errors(&second, &["ServerDown server/w"]).await;
+    assert_eq!(until_errors(&witness, &["NotRunning"]).await["api"]["reachable"], true);
+
+    second.kill();
+    until_errors(&first, &["NoLeader", "ServerDown server/b", "ServerDown server/w"]).await;
+}
+
+#[tokio::test]
 async fn the_bundle_has_no_secrets() {
     let server = Server::start_with(&["--token=hush-1", "--agent-token=hush-2"]).await;
     let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "hush-3"}});
