@@ -5,6 +5,7 @@ import { pathOf, request } from "./api.js";
 import { CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, REPLICA_SET, REVISION, STATEFUL_SET } from "./kinds.js";
 import { ask } from "./dialog.js";
 import { age, count } from "./format.js";
+import { linkTo, linkToAll } from "./parts.js";
 
 const MERGE = "application/merge-patch+json";
 const STRATEGIC = "application/strategic-merge-patch+json";
@@ -15,21 +16,25 @@ const patch = (resource, { namespace, name }, body, type = MERGE) =>
   request(pathOf(resource, namespace, name), { method: "PATCH", type, body });
 const is = (...kinds) => (resource) => kinds.some((one) => one.kind === resource.kind && one.group === resource.group);
 
-/** Buttons of an object: `{label, when(resource, object), run(resource, object)}`. */
-export const ACTIONS = [
-  { label: "Scale", when: (resource) => resource.subresources.includes("scale"), run: scale },
+/** `{label, when(resource, object), run(resource, object)}`. Without `isAllowed(may, resource)`, an action patches the object. */
+const ACTIONS = [
+  { label: "Scale", when: (resource) => resource.subresources.includes("scale"), run: scale, isAllowed: (may, resource) => may("patch", resource, "scale") },
   { label: "Restart", when: is(DEPLOYMENT, STATEFUL_SET, DAEMON_SET), run: restart },
   { label: "Roll back", when: is(DEPLOYMENT, STATEFUL_SET, DAEMON_SET), run: rollBack },
   { label: "Pause", when: (resource, object) => is(DEPLOYMENT)(resource) && !object.spec.paused, run: set("paused", true) },
   { label: "Resume", when: (resource, object) => is(DEPLOYMENT)(resource) && object.spec.paused, run: set("paused", false) },
-  { label: "Run now", when: is(CRON_JOB), run: runNow },
+  { label: "Run now", when: is(CRON_JOB), run: runNow, isAllowed: (may) => may("create", JOB) },
   { label: "Suspend", when: (resource, object) => is(CRON_JOB, JOB)(resource) && !object.spec.suspend, run: set("suspend", true) },
   { label: "Resume", when: (resource, object) => is(CRON_JOB, JOB)(resource) && object.spec.suspend, run: set("suspend", false) },
   { label: "Cordon", when: (resource, object) => is(NODE)(resource) && !object.spec.unschedulable, run: set("unschedulable", true) },
   { label: "Uncordon", when: (resource, object) => is(NODE)(resource) && object.spec.unschedulable, run: set("unschedulable", null) },
   { label: "Drain", when: is(NODE), run: drain },
-  { label: "Delete", when: (resource) => resource.verbs.includes("delete"), run: remove, danger: true },
+  { label: "Delete", when: (resource) => resource.verbs.includes("delete"), run: remove, danger: true, isAllowed: (may, resource) => may("delete", resource) },
 ];
+
+/** The actions that fit the object and that the user may take. */
+export const actionsFor = (resource, object, may) =>
+  ACTIONS.filter(({ when, isAllowed }) => when(resource, object) && (isAllowed ? isAllowed(may, resource) : may("patch", resource)));
 
 function set(field, value) {
   return (resource, object) => patch(resource, object.metadata, { spec: { [field]: value } });
@@ -93,6 +98,7 @@ async function runNow(resource, { metadata, spec }) {
     },
     spec: template.spec,
   } });
+  location.hash = linkTo(JOB, metadata.namespace, name);
 }
 
 const isLeftAlone = ({ metadata }) =>
@@ -123,10 +129,10 @@ function drain(resource, { metadata }) {
 
 function remove(resource, { metadata }) {
   ask({
-    title: `Delete ${metadata.name}?`, text: "What it owns is deleted too.", action: "Delete", danger: true,
+    title: `Delete ${resource.kind} ${metadata.namespace ? `${metadata.namespace}/` : ""}${metadata.name}?`, text: "What it owns is deleted too.", action: "Delete", danger: true,
     run: async () => {
       await request(pathOf(resource, metadata.namespace, metadata.name), { method: "DELETE", body: { apiVersion: "v1", kind: "DeleteOptions", propagationPolicy: "Background", preconditions: { uid: metadata.uid } } });
-      if (location.hash.includes(encodeURIComponent(metadata.name))) history.back();
+      if (`${location.hash}/`.startsWith(`${linkTo(resource, metadata.namespace, metadata.name)}/`)) location.hash = linkToAll(resource);
     },
   });
 }

@@ -1,28 +1,70 @@
-// A small chart of values over time.
+// A small chart of values over time, with ticks at round values and times.
 
 import { h } from "./dom.js";
-import { clock } from "./format.js";
+import { bytes, clock, cores, rate } from "./format.js";
 
-const WIDTH = 300, HEIGHT = 84;
+const WIDTH = 300;
+const HEIGHT = 84;
+const INTERVALS_MAX = 4;
+const TIME_STEPS_MS = [1, 2, 5, 10, 15, 30, 60].map((minutes) => minutes * 60_000);
 
-/** `series`: `[{name, values: [{time, value}]}]`. `limit` is drawn as the upper end where it is known. */
-export function chart({ series, format, limit = 0 }) {
-  const all = series.flatMap((one) => one.values);
-  if (series[0].values.length < 2) return h("div", { className: "chart empty" }, "Collecting data …");
-  const [from, to] = [all[0].time, all[series[0].values.length - 1].time];
-  const top = Math.max(limit, ...all.map((one) => one.value)) * 1.2 || 1;
-  const x = (time) => (((time - from) / (to - from || 1)) * WIDTH).toFixed(1);
-  const y = (value) => (HEIGHT - (value / top) * HEIGHT).toFixed(1);
+/** @typedef {{format: (value: number) => string, smallest: number, base: number, steps: number[]}} Unit */
+
+export const CORES = { format: cores, smallest: 0.001, base: 10, steps: [1, 2, 5] };
+export const BYTES = { format: bytes, smallest: 1, base: 2, steps: [1] };
+export const RATE = { format: rate, smallest: 1, base: 10, steps: [1, 2, 5] };
+
+/**
+ * Round values from 0 to at least `highest`.
+ * @param {number} highest
+ * @param {Unit} unit
+ * @returns {number[]}
+ */
+function valueTicks(highest, { smallest, base, steps }) {
+  for (let magnitude = smallest; ; magnitude *= base) {
+    const step = steps.map((one) => one * magnitude).find((one) => one * INTERVALS_MAX >= highest);
+    if (step) return Array.from({ length: Math.max(1, Math.ceil(highest / step)) + 1 }, (_, at) => at * step);
+  }
+}
+
+function timeTicks(from, to) {
+  const step = TIME_STEPS_MS.find((one) => one * INTERVALS_MAX >= to - from) || to - from;
+  const ticks = [];
+  for (let time = Math.ceil(from / step) * step; time <= to; time += step) ticks.push(time);
+  return ticks;
+}
+
+/**
+ * @param {{series: {name: string, values: {time: number, value: number}[]}[], unit: Unit}} data all series have the same times
+ */
+export function chart({ series, unit }) {
+  const times = series[0].values.map((one) => one.time);
+  if (times.length < 2) return h("div", { className: "chart empty" }, "Collecting data …");
+
+  const to = times.at(-1);
+  // At least a minute, so that there is a tick.
+  const from = Math.min(times[0], to - TIME_STEPS_MS[0]);
+  const ticks = valueTicks(Math.max(...series.flatMap(({ values }) => values.map((one) => one.value || 0))), unit);
+  const x = (time) => Number((((time - from) / (to - from)) * WIDTH).toFixed(1));
+  const y = (value) => (HEIGHT - (value / ticks.at(-1)) * HEIGHT).toFixed(1);
+
   const line = (values) => values.map((one, at) => `${at ? "L" : "M"}${x(one.time)} ${y(one.value)}`).join("");
-  const describe = (at) => series.map((one) => `${one.name ? `${one.name} ` : ""}${format(one.values.at(at).value)}`).join(" · ");
+  const describe = (at) => series.map((one) => `${one.name} ${unit.format(one.values.at(at).value)}`).join(" · ");
+  const slot = (x(to) - x(times[0])) / (times.length - 1);
+  const hairline = { "vector-effect": "non-scaling-stroke" };
+
   return h("figure", { className: "chart" },
-    h("div", { className: "axis" }, h("span", null, format(top)), h("span", null, format(top / 2)), h("span", null, "0")),
+    h("div", { className: "axis" }, ticks.toReversed().map((value) => h("span", null, value ? unit.format(value) : "0"))),
     h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": describe(-1) },
-      h("path", { className: "grid", d: [0, 0.5, 1].map((share) => `M0 ${HEIGHT * share}H${WIDTH}`).join(""), "vector-effect": "non-scaling-stroke" }),
+      h("path", { className: "grid", d: ticks.map((value) => `M0 ${y(value)}H${WIDTH}`).join(""), ...hairline }),
       series.map((one, at) => [
-        h("path", { className: `area s${at}`, d: `${line(one.values)}L${x(to)} ${HEIGHT}L${x(from)} ${HEIGHT}Z` }),
-        h("path", { className: `line s${at}`, d: line(one.values), "vector-effect": "non-scaling-stroke" }),
+        h("path", { className: `area s${at}`, d: `${line(one.values)}L${x(to)} ${HEIGHT}L${x(times[0])} ${HEIGHT}Z` }),
+        h("path", { className: `line s${at}`, d: line(one.values), ...hairline }),
       ]),
-      series[0].values.map(({ time }, at, { length }) => h("rect", { x: x(time) - WIDTH / length / 2, width: WIDTH / length, height: HEIGHT }, h("title", null, `${clock(time)} ${describe(at)}`)))),
-    h("figcaption", null, h("span", null, clock(from)), h("span", null, clock(to))));
+      times.map((time, at) => h("rect", { x: x(time) - slot / 2, width: slot, height: HEIGHT },
+        h("title", null, `${clock(time)} ${describe(at)}`)))),
+    h("div", { className: "times" }, timeTicks(from, to).map((time) =>
+      h("span", { style: { "--at": `${(100 * x(time)) / WIDTH}%` } }, clock(time)))),
+    h("figcaption", null, series.map((one, at) =>
+      h("span", null, h("i", { className: `swatch s${at}` }), one.name, " ", h("b", null, unit.format(one.values.at(-1).value))))));
 }

@@ -1,11 +1,14 @@
 // Creates objects from pasted YAML.
 
-import { h } from "./dom.js";
 import { pathOf, request } from "./api.js";
+import { codeField } from "./code.js";
 import { ask } from "./dialog.js";
+import { drafts } from "./drafts.js";
 import { rediscover, resourceOf } from "./kinds.js";
 import { linkTo } from "./parts.js";
 import { settings } from "./settings.js";
+
+const DRAFT = "create";
 
 /** A top-level scalar. The server parses the document; this only finds where to send it. */
 const scalar = (yaml, name) => new RegExp(`^${name}:\\s*["']?([\\w./-]+)`, "m").exec(yaml)?.[1];
@@ -20,9 +23,14 @@ export function openCreate() {
   const fallback = settings.namespace || "default";
   // After an error, the next attempt skips these.
   const created = new Set();
+  const field = codeField({
+    text: drafts.get(DRAFT)?.text,
+    onChange: (text) => (text.trim() ? drafts.set(DRAFT, { text }) : drafts.delete(DRAFT)),
+    props: { name: "yaml", required: true, autofocus: true, placeholder: "YAML, with --- between objects" },
+  });
   ask({
     title: "Create", text: `Objects without a namespace are created in ${fallback}.`, action: "Create",
-    fields: h("textarea", { name: "yaml", rows: 18, required: true, spellcheck: "false", wrap: "off", autofocus: true, "aria-label": "YAML", placeholder: "YAML, with --- between objects" }),
+    fields: field.render(),
     run: async ({ yaml }) => {
       const documents = yaml.replace(/^\uFEFF|\r/g, "").split(/^---.*$/m).filter((text) => /^\s*[^#\s]/m.test(text));
       rediscover();
@@ -36,6 +44,7 @@ export function openCreate() {
         created.add(body);
         location.hash = linkTo(resource, metadata.namespace, metadata.name);
       }
+      drafts.delete(DRAFT);
     },
   });
 }

@@ -1,5 +1,8 @@
 // The difference between two texts, line by line.
 
+/** The search needs memory in the square of the changed lines. Beyond this many, all lines between them count as changed. */
+const CHANGES_MAX = 1_000;
+
 /** Lines as `{sign: " " | "+" | "-", text}`, by Myers' algorithm. */
 export function diff(before, after) {
   const [a, b] = [before.split("\n"), after.split("\n")];
@@ -15,7 +18,7 @@ function middle(a, b) {
   const [n, m] = [a.length, b.length];
   const furthest = new Map([[1, 0]]);
   const trace = [];
-  for (let depth = 0; depth <= n + m; depth += 1) {
+  for (let depth = 0; depth <= CHANGES_MAX; depth += 1) {
     trace.push(new Map(furthest));
     for (let k = -depth; k <= depth; k += 2) {
       const isDown = k === -depth || (k !== depth && furthest.get(k - 1) < furthest.get(k + 1));
@@ -25,7 +28,7 @@ function middle(a, b) {
       if (x >= n && x - k >= m) return back(trace, a, b);
     }
   }
-  return [];
+  return [...a.map((text) => ({ sign: "-", text })), ...b.map((text) => ({ sign: "+", text }))];
 }
 
 function back(trace, a, b) {

@@ -36,7 +36,7 @@ function create(node, inSvg) {
   const dom = isSvg ? document.createElementNS(SVG, node.tag) : document.createElement(node.tag);
   node.dom = dom;
   updateChildren(dom, [], node.children, isSvg);
-  for (const name in node.props) setProp(dom, name, node.props[name], undefined, isSvg);
+  for (const name in node.props) setProp(dom, name, node.props[name], undefined);
   if (node.props.mount) node.unmount = node.props.mount(dom);
   return dom;
 }
@@ -50,12 +50,12 @@ function update(old, node, inSvg) {
   const isSvg = inSvg || node.tag === "svg";
   node.unmount = old.unmount;
   updateChildren(node.dom, old.children, node.children, isSvg);
-  for (const name in old.props) if (!(name in node.props)) setProp(node.dom, name, undefined, old.props[name], isSvg);
-  for (const name in node.props) setProp(node.dom, name, node.props[name], old.props[name], isSvg);
+  for (const name in old.props) if (!(name in node.props)) setProp(node.dom, name, undefined, old.props[name]);
+  for (const name in node.props) setProp(node.dom, name, node.props[name], old.props[name]);
   if (node.props.updated) node.props.updated(node.dom);
 }
 
-function setProp(dom, name, value, old, isSvg) {
+function setProp(dom, name, value, old) {
   if (name === "mount" || name === "updated") return;
   if (name.startsWith("on")) {
     dom[name.toLowerCase()] = value || null;

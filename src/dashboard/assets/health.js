@@ -44,6 +44,24 @@ export function workloadHealth(workload) {
   return { level: stuck ? BAD : BUSY, word, why: stuck?.message || `${wanted - ready} of ${wanted} replicas are not ready` };
 }
 
+export function jobHealth(job) {
+  const holds = (type) => condition(job, type)?.status === "True";
+  if (holds("Failed")) return { level: BAD, word: "Failed", why: condition(job, "Failed").message };
+  if (holds("Complete")) return { level: DONE, word: "Complete" };
+  return { level: BUSY, word: job.spec.suspend ? "Suspended" : "Running" };
+}
+
+const phaseHealth = ({ status }) => status?.phase && { level: levelOf(status.phase), word: status.phase };
+
+const JUDGES = new Map(Object.entries({
+  "/Pod": podHealth, "/Node": nodeHealth, "/Namespace": phaseHealth, "/PersistentVolume": phaseHealth, "/PersistentVolumeClaim": phaseHealth,
+  "apps/Deployment": workloadHealth, "apps/StatefulSet": workloadHealth, "apps/DaemonSet": workloadHealth, "apps/ReplicaSet": workloadHealth,
+  "batch/Job": jobHealth,
+}));
+
+/** The health of any object, if its kind has one. */
+export const healthOf = ({ group, kind }, object) => JUDGES.get(`${group}/${kind}`)?.(object);
+
 const WORDS = [
   [BAD, /error|fail|backoff|crash|notready|not ready|lost|evicted|unknown|invalid|oomkilled|unschedulable|warning|false/i],
   [BUSY, /pending|terminating|creating|initializing|init:|progressing|waiting|released|disabled|unbound/i],

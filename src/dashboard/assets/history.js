@@ -2,8 +2,8 @@
 
 import { h } from "./dom.js";
 import { pathOf, request } from "./api.js";
-import { chart } from "./chart.js";
-import { bytes, cores, percent } from "./format.js";
+import { BYTES, CORES, chart } from "./chart.js";
+import { percent } from "./format.js";
 import { card } from "./parts.js";
 
 const STEP_SECONDS = 15;
@@ -24,13 +24,14 @@ function sum(histories) {
 export function followHistory(resource, { namespace, name, labelSelector = "" }, update) {
   const path = `${pathOf({ ...resource, group: "metrics.k8s.io", version: "v1beta1" }, namespace, name)}?${new URLSearchParams({ history: true, labelSelector })}`;
   const read = async () => {
-    const histories = await request(path).catch(() => null);
+    const histories = await request(path).catch((error) => error);
+    followed.isDenied = histories?.code === 403;
     // Another metrics server ignores the parameter.
     followed.samples = Array.isArray(histories) ? sum(histories) : [];
     update();
   };
   const timer = setInterval(() => document.hidden || read(), STEP_SECONDS * 1000);
-  const followed = { samples: [], stop: () => clearInterval(timer) };
+  const followed = { samples: [], isDenied: false, stop: () => clearInterval(timer) };
   read();
   return followed;
 }
@@ -38,8 +39,12 @@ export function followHistory(resource, { namespace, name, labelSelector = "" },
 export const valuesOf = (samples, field) => samples.map((one) => ({ time: one.time, value: one[field] }));
 
 /** Cards for CPU and memory. `capacity(field)` is 0 if there is none. */
-export const usageCards = (samples, capacity = () => 0) => [["CPU", "cpu", cores], ["Memory", "memory", bytes]].map(([title, field, format]) => {
-  const [now, total] = [samples.at(-1)?.[field], capacity(field)];
-  return card([title, now !== undefined && h("span", { className: "quiet" }, h("b", null, format(now)), total > 0 && ` of ${format(total)} · ${percent(now, total)}`)],
-    chart({ series: [{ values: valuesOf(samples, field) }], format }));
-});
+export function usageCards(samples, capacity = () => 0) {
+  return [["CPU", "cpu", CORES, "Used"], ["Memory", "memory", BYTES, "Working set"]].map(([title, field, unit, name]) => {
+    const now = samples.at(-1)?.[field];
+    const total = capacity(field);
+    const share = now !== undefined && total > 0 && h("span", { className: "quiet" },
+      h("b", null, percent(now, total)), ` of ${unit.format(total)}${unit === CORES ? " cores" : ""}`);
+    return card([title, share], chart({ series: [{ name, values: valuesOf(samples, field) }], unit }));
+  });
+}

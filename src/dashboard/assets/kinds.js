@@ -12,6 +12,8 @@ export const SERVICE = core("Service", "services");
 export const EVENT = core("Event", "events");
 export const NAMESPACE = core("Namespace", "namespaces", false);
 export const CLAIM = { ...core("PersistentVolumeClaim", "persistentvolumeclaims"), title: "Volume Claim" };
+export const QUOTA = core("ResourceQuota", "resourcequotas");
+export const LIMIT_RANGE = core("LimitRange", "limitranges");
 export const DEPLOYMENT = of("apps", "Deployment", "deployments");
 export const STATEFUL_SET = of("apps", "StatefulSet", "statefulsets");
 export const DAEMON_SET = of("apps", "DaemonSet", "daemonsets");
@@ -20,8 +22,11 @@ export const REVISION = of("apps", "ControllerRevision", "controllerrevisions");
 export const JOB = of("batch", "Job", "jobs");
 export const CRON_JOB = of("batch", "CronJob", "cronjobs");
 export const INGRESS = of("networking.k8s.io", "Ingress", "ingresses");
+export const ENDPOINT_SLICE = of("discovery.k8s.io", "EndpointSlice", "endpointslices");
 export const HTTP_ROUTE = of("gateway.networking.k8s.io", "HTTPRoute", "httproutes");
 export const AUTOSCALER = { ...of("autoscaling", "HorizontalPodAutoscaler", "horizontalpodautoscalers", true, "v2"), title: "Autoscaler" };
+export const ROLE_BINDING = of(RBAC, "RoleBinding", "rolebindings");
+export const CLUSTER_ROLE_BINDING = of(RBAC, "ClusterRoleBinding", "clusterrolebindings", false);
 
 /** The menu: headings with the resources below them. What the server does not have is left out. */
 export const MENU = [
@@ -32,8 +37,8 @@ export const MENU = [
   ["Storage", [CLAIM, core("PersistentVolume", "persistentvolumes", false),
     of("storage.k8s.io", "StorageClass", "storageclasses", false)]],
   ["Configuration", [core("ConfigMap", "configmaps"), core("Secret", "secrets")]],
-  ["Access", [core("ServiceAccount", "serviceaccounts"), of(RBAC, "Role", "roles"), of(RBAC, "RoleBinding", "rolebindings"),
-    of(RBAC, "ClusterRole", "clusterroles", false), of(RBAC, "ClusterRoleBinding", "clusterrolebindings", false)]],
+  ["Access", [core("ServiceAccount", "serviceaccounts"), of(RBAC, "Role", "roles"), ROLE_BINDING,
+    of(RBAC, "ClusterRole", "clusterroles", false), CLUSTER_ROLE_BINDING]],
 ];
 
 let discovered;

@@ -1,10 +1,13 @@
 // All objects of a resource, in the columns that kubectl prints; live. Only the rows near the viewport are in the document.
 
 import { h } from "./dom.js";
-import { table } from "./live.js";
-import { age } from "./format.js";
+import { objects, table } from "./live.js";
+import { age, bytes, cores, quantity } from "./format.js";
 import { levelOf } from "./health.js";
-import { badge, linkTo, message, namesOf } from "./parts.js";
+import { NODE, POD, keyOf } from "./kinds.js";
+import { followMetrics, usageKey } from "./metrics.js";
+import { CHOOSE_NAMESPACE, badge, linkTo, message, meter, namesOf, shortName } from "./parts.js";
+import { openRowMenu } from "./rowmenu.js";
 import { settings } from "./settings.js";
 
 /** As in the style sheet. */
@@ -13,6 +16,9 @@ const ROW_PX = 38;
 const STEP_ROWS = 10;
 /** Of the columns that kubectl prints only with `-o wide`. */
 const WIDE = new Set(["Node", "IP", "Images", "Internal-IP"]);
+/** Longer lists have no usage columns: the metrics API answers with all objects at once. */
+const MEASURED_MAX = 5_000;
+const USAGE = [{ name: "CPU", field: "cpu", format: cores }, { name: "Memory", field: "memory", format: bytes }];
 const { compare } = new Intl.Collator(undefined, { numeric: true });
 
 function cell(value, column, created) {
@@ -22,17 +28,19 @@ function cell(value, column, created) {
   const isState = /^(status|phase|reason|ready|type|state|available|synced|established)$/i.test(column.name);
   const parts = /^(\d+)\/(\d+)$/.exec(text);
   if (parts) return badge({ level: parts[1] === parts[2] ? (parts[2] === "0" ? "done" : "good") : "busy", word: text });
-  return isState && levelOf(text) ? badge({ level: levelOf(text), word: text }) : text;
+  return isState && levelOf(text) ? badge({ level: levelOf(text), word: text }) : column.name === "Object" ? shortName(text) : text;
 }
 
 const textOf = ({ cells, object: { metadata } }) =>
   `${metadata.namespace || ""} ${cells.join(" ")} ${Object.entries(metadata.labels || {}).map((pair) => pair.join("=")).join(" ")}`.toLowerCase();
 
 /** The rows that match the filter, in order. */
-function select(rows, { filter, sort, isDown }) {
+function select(rows, { filter, sort, isDown }, used) {
   const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
   const at = rows.columns.findIndex((column) => column.name === sort);
+  const measure = at < 0 && USAGE.find((one) => one.name === sort);
   const key = ({ cells, object: { metadata } }) => {
+    if (measure) return used?.get(usageKey(metadata))?.[measure.field] ?? -1;
     if (sort === "Age" || sort === "Last Seen") return -Date.parse(metadata.creationTimestamp);
     return at < 0 ? `${metadata.namespace || ""}/${metadata.name}` : cells[at] ?? "";
   };
@@ -42,11 +50,27 @@ function select(rows, { filter, sort, isDown }) {
 }
 
 export function list(resource, update) {
-  const rows = table(resource, resource.namespaced ? settings.namespace : "");
+  const scope = resource.namespaced ? settings.namespace : "";
+  const rows = table(resource, scope);
   const hasNamespaces = resource.namespaced && !settings.namespace;
   const state = { filter: "", sort: resource.kind === "Event" ? "Last Seen" : "Namespace", isDown: false, first: 0, found: null };
   const change = (changes) => { Object.assign(state, changes, { found: null }); update(); };
-  const end = rows.subscribe(change);
+  const nodes = keyOf(resource) === keyOf(NODE) && objects(NODE);
+  const ends = [rows.subscribe(change), nodes && nodes.subscribe(update)];
+  let metrics = null;
+
+  function measure() {
+    const isMeasured = (nodes || keyOf(resource) === keyOf(POD)) && rows.isLoaded && rows.items.size <= MEASURED_MAX;
+    if (!isMeasured) metrics?.stop();
+    metrics = isMeasured ? metrics || followMetrics(resource, { namespace: scope }, change) : null;
+  }
+
+  const usageCell = (metadata, { field, format }) => {
+    const value = metrics.used.get(usageKey(metadata))?.[field];
+    const allocatable = nodes && quantity(nodes.items.get(usageKey(metadata))?.status?.allocatable?.[field]);
+    const content = value === undefined ? h("span", { className: "quiet" }, "–") : allocatable ? meter(format(value), value, allocatable) : format(value);
+    return h("td", { className: !nodes && "number" }, content);
+  };
   const clock = setInterval(update, 10_000); // ages
 
   const onscroll = ({ target }) => {
@@ -58,29 +82,44 @@ export function list(resource, update) {
     state.first = first;
     update();
   };
-  const heading = (name) => h("th", { key: name, "data-name": name, "aria-sort": state.sort === name ? (state.isDown ? "descending" : "ascending") : "none" },
-    h("button", { type: "button", onclick: () => change({ sort: name, isDown: state.sort === name && !state.isDown }) }, name));
-  const line = (columns) => ({ cells, object: { metadata: { namespace, name, uid, creationTimestamp } } }) => h("tr", { key: uid || `${namespace}/${name}` },
-    h("td", { className: "name" }, h("a", { href: linkTo(resource, namespace, name) }, name), hasNamespaces && h("small", { className: "quiet" }, namespace)),
-    hasNamespaces && h("td", { className: "quiet", "data-name": "Namespace" }, namespace),
-    columns.map((column) => h("td", { title: cells[column.at]?.length > 40 && cells[column.at] }, cell(cells[column.at], column, creationTimestamp))));
+  // The first click on a usage column shows the busiest.
+  const sortBy = ({ name, field }) => change({ sort: name, isDown: state.sort === name ? !state.isDown : Boolean(field) });
+  const heading = (column) => h("th", {
+    key: column.name, "data-name": column.name, className: column.field && !nodes && "number",
+    "aria-sort": state.sort === column.name ? (state.isDown ? "descending" : "ascending") : "none",
+  }, h("button", { type: "button", onclick: () => sortBy(column) }, column.name));
+  const line = (columns) => ({ cells, object: { metadata } }) => {
+    const { namespace, name, uid, creationTimestamp } = metadata;
+    const plainCell = (column) => h("td", { title: cells[column.at]?.length > 40 && cells[column.at] }, cell(cells[column.at], column, creationTimestamp));
+    const onclick = (event) => openRowMenu(event.currentTarget, resource, metadata);
+    return h("tr", { key: uid || `${namespace}/${name}` },
+      h("td", { className: "name" }, h("a", { href: linkTo(resource, namespace, name) }, shortName(name)), hasNamespaces && h("small", { className: "quiet" }, namespace)),
+      hasNamespaces && h("td", { className: "quiet", "data-name": "Namespace" }, namespace),
+      columns.map((column) => (column.field ? usageCell(metadata, column) : plainCell(column))),
+      h("td", { className: "row-menu" }, h("button", { type: "button", "aria-haspopup": "menu", "aria-label": `Actions for ${name}`, onclick }, "⋯")));
+  };
   const spacer = (key, count) => count > 0 && h("tr", { key, "aria-hidden": "true", style: { height: `${count * ROW_PX}px` } });
 
   return {
     title: namesOf(resource),
-    stop: () => { end(); clearInterval(clock); },
+    stop: () => { ends.forEach((end) => end && end()); metrics?.stop(); clearInterval(clock); },
     render: () => {
-      const found = (state.found ||= select(rows, state));
+      measure();
+      const found = (state.found ||= select(rows, state, metrics?.used));
       const columns = rows.columns.map((column, at) => ({ ...column, at })).filter(({ name, priority }) => (priority === 0 || WIDE.has(name)) && name !== "Name");
+      // Usage follows the columns that tell the state.
+      const split = columns.findIndex(({ name }) => name === "Age");
+      const shown = metrics?.used.size ? columns.toSpliced(split, 0, ...USAGE) : columns;
       const count = Math.ceil(innerHeight / ROW_PX) + 3 * STEP_ROWS;
       const first = Math.max(0, Math.min(state.first, found.length - count));
       return [
         h("div", { className: "title", key: "title" }, h("h1", null, namesOf(resource), " ", h("small", null, rows.isLoaded ? found.length : "")),
           h("input", { type: "search", placeholder: "Filter by name, label or value", "aria-label": "Filter", value: state.filter, oninput: (event) => change({ filter: event.target.value }) })),
-        message(rows.error),
-        h("div", { className: "table", key: "table", tabindex: 0, onscroll }, h("table", { "aria-rowcount": found.length + 1 },
-          h("thead", null, h("tr", null, heading("Name"), hasNamespaces && heading("Namespace"), columns.map((column) => heading(column.name)))),
-          h("tbody", null, spacer("above", first), found.slice(first, first + count).map(line(columns)), spacer("below", found.length - first - count))),
+        message(rows.error, resource.namespaced ? CHOOSE_NAMESPACE : ""),
+        (rows.columns.length > 0 || !rows.error) && h("div", { className: "table", key: "table", tabindex: 0, onscroll }, h("table", { "aria-rowcount": found.length + 1 },
+          h("thead", null, h("tr", null, heading({ name: "Name" }), hasNamespaces && heading({ name: "Namespace" }), shown.map(heading),
+            h("th", { key: "menu", className: "row-menu", "aria-label": "Actions" }))),
+          h("tbody", null, spacer("above", first), found.slice(first, first + count).map(line(shown)), spacer("below", found.length - first - count))),
         rows.isLoaded && !found.length && h("p", { className: "quiet empty" }, state.filter ? "Nothing matches the filter." : "There are none."),
         !rows.isLoaded && !rows.error && h("p", { className: "quiet empty" }, "Loading …")),
       ];

@@ -11,8 +11,9 @@ const TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 const collections = new Map();
 
 /** The live objects of `resource` in `namespace` (all of them if empty). Call `subscribe` to use them. */
-export function objects(resource, namespace = "") {
-  return shared(`${pathOf(resource, namespace)}`, () => new Collection(pathOf(resource, namespace), "application/json"));
+export function objects(resource, namespace = "", selectors = {}) {
+  const path = pathOf(resource, namespace);
+  return shared(`${path}?${new URLSearchParams(selectors)}`, () => new Collection(path, "application/json", selectors));
 }
 
 /** The same as rows, in the columns that kubectl would print. */
@@ -29,9 +30,10 @@ function shared(key, make) {
 }
 
 class Collection {
-  constructor(path, accept) {
+  constructor(path, accept, selectors) {
     this.path = path;
     this.accept = accept;
+    this.selectors = selectors;
     this.items = new Map();
     this.columns = [];
     this.error = null;
@@ -89,7 +91,7 @@ class Collection {
     let next = "";
     let page;
     do {
-      const query = new URLSearchParams({ limit: PAGE, includeObject: "Metadata" });
+      const query = new URLSearchParams({ ...this.selectors, limit: PAGE, includeObject: "Metadata" });
       if (next) query.set("continue", next);
       page = await request(`${this.path}?${query}`, { accept: this.accept, signal });
       this.put(page, items);
@@ -111,7 +113,7 @@ class Collection {
 
   async follow(revision, signal) {
     const query = new URLSearchParams({
-      watch: 1, resourceVersion: revision, allowWatchBookmarks: true, includeObject: "Metadata", timeoutSeconds: 290,
+      ...this.selectors, watch: 1, resourceVersion: revision, allowWatchBookmarks: true, includeObject: "Metadata", timeoutSeconds: 290,
     });
     const onEvent = ({ type, object }) => {
       if (type === "ERROR") throw new ApiError(object.code, object.message, object.reason);

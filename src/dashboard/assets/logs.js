@@ -1,72 +1,85 @@
 // The log of a container, as it is written.
 
 import { h } from "./dom.js";
-import { lines, pathOf, request } from "./api.js";
-import { POD } from "./kinds.js";
-import { button, download, linkToLogs, message } from "./parts.js";
+import { button, containerChoice, defaultContainer, download, linkToLogs, message } from "./parts.js";
 import { spans } from "./ansi.js";
+import { count } from "./format.js";
+import { FIRST_LINES, LogStream } from "./logstream.js";
 
-const LINES_MAX = 10_000;
-const FIRST = 1_000;
+const SHOWN_MAX = 2_000;
 
-export function logs(pod, update) {
+/**
+ * @param {object} first the pod; `observe` takes its later versions
+ * @param {() => void} update
+ */
+export function logs(first, update) {
+  let pod = first;
+  let stream;
   const { namespace, name } = pod.metadata;
-  const containers = [...pod.spec.containers, ...(pod.spec.initContainers || []), ...(pod.spec.ephemeralContainers || [])].map((one) => one.name);
-  const state = { container: pod.metadata.annotations?.["kubectl.kubernetes.io/default-container"] || containers[0], isPrevious: false, hasTimes: false, isWrapped: true, filter: "", lines: [], first: 0, error: null, isAtEnd: true };
-  let stop;
+  const state = { container: defaultContainer(pod), isPrevious: false, hasTimes: false, isWrapped: true, filter: "", isAtEnd: true, error: null };
+  const change = (changes) => { Object.assign(state, changes); update(); };
 
-  async function open() {
-    stop?.abort();
-    stop = new AbortController();
-    const { signal } = stop;
-    Object.assign(state, { lines: [], first: 0, error: null });
-    update();
-    const query = new URLSearchParams({ container: state.container, tailLines: FIRST, timestamps: true });
-    if (state.isPrevious) query.set("previous", true);
-    else query.set("follow", true);
-    try {
-      const response = await request(`${pathOf(POD, namespace, name, "log")}?${query}`, { accept: "*/*", signal, raw: true });
-      for await (const line of lines(response.body)) {
-        const space = line.indexOf(" ");
-        state.lines.push({ time: line.slice(0, space), text: line.slice(space + 1) });
-        if (state.lines.length > LINES_MAX) state.first += state.lines.splice(0, state.lines.length - LINES_MAX).length;
-        update();
-      }
-    } catch (error) {
-      if (signal.aborted) return;
-      state.error = error;
-    }
-    update();
+  function open(changes) {
+    change({ ...changes, isAtEnd: true, error: null });
+    stream?.stop();
+    stream = new LogStream({ pod, container: state.container, isPrevious: state.isPrevious }, update);
   }
 
-  const toggle = (field, label, isReload) => h("label", { className: "check" }, h("input", { type: "checkbox", checked: state[field], onchange: (event) => {
-    state[field] = event.target.checked;
-    isReload ? open() : update();
-  } }), label);
+  async function save() {
+    const file = `${name}-${state.container}${state.isPrevious ? "-previous" : ""}.log`;
+    try {
+      download(file, [await stream.whole(state)]);
+      change({ error: null });
+    } catch (error) {
+      if (error.name !== "AbortError") change({ error });
+    }
+  }
 
-  const save = () => download(`${name}-${state.container}.log`, state.lines.map((line) => `${line.time} ${line.text}\n`));
+  /** Says whether more is to come, and what is left out. */
+  function status(matches) {
+    const { running, terminated, waiting } = stream.run.state;
+    const parts = [];
+    if (state.isPrevious) parts.push("The previous run");
+    else if (stream.isReading) parts.push("Following");
+    else if (running) parts.push("Reconnecting …");
+    else if (terminated) parts.push(`The container has ended with exit code ${terminated.exitCode}`);
+    else parts.push(`Waiting for the container${waiting?.reason ? `: ${waiting.reason}` : ""}`);
 
+    const held = stream.lines.filter((line) => !line.isNote).length;
+    if (state.filter) parts.push(`${matches.length} of ${count(held, "line")} match`);
+    if (held >= FIRST_LINES) parts.push(`the last ${count(Math.min(matches.length, SHOWN_MAX), "line")} shown, Download saves all since the log was last rotated`);
+    return parts.join(" · ");
+  }
+
+  const toggle = (field, label, apply) => h("label", { className: "check" },
+    h("input", { type: "checkbox", checked: state[field], onchange: (event) => apply({ [field]: event.target.checked }) }), label);
+  const row = (line) => h("div", { key: line.id, className: line.isNote && "note" },
+    state.hasTimes && line.time && h("time", null, line.time.slice(0, 23).replace("T", " "), " "),
+    spans(line.text).map(({ text, className }) => (className ? h("span", { className }, text) : text)));
   const keepAtEnd = (element) => { if (state.isAtEnd) element.scrollTop = element.scrollHeight; };
+  const onscroll = ({ target }) => { state.isAtEnd = target.scrollTop + target.clientHeight > target.scrollHeight - 24; };
 
   open();
   return {
-    stop: () => stop?.abort(),
+    stop: () => stream.stop(),
+    observe: (next) => stream.observe((pod = next)),
     render: () => {
       const wanted = state.filter.toLowerCase();
-      const shown = state.lines.map((line, at) => ({ ...line, number: state.first + at })).filter((line) => !wanted || line.text.toLowerCase().includes(wanted));
+      const matches = stream.lines.filter((line) => !wanted || (!line.isNote && line.text.toLowerCase().includes(wanted)));
+      const oninput = (event) => change({ filter: event.target.value });
+      const error = state.error || stream.error;
+
       return h("div", { className: "logs" },
-        h("div", { className: "toolbar" },
-          h("select", { "aria-label": "Container", value: state.container, onchange: (event) => { state.container = event.target.value; open(); } }, containers.map((one) => h("option", { key: one, value: one, selected: one === state.container }, one))),
-          h("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", value: state.filter, oninput: (event) => { state.filter = event.target.value; update(); } }),
-          toggle("hasTimes", "Times"), toggle("isWrapped", "Wrap"), toggle("isPrevious", "Previous run", true), button("Download", save),
-          h("a", { href: linkToLogs({ namespace, pod: name }) }, "Search all runs")),
-        message(state.error),
-        h("pre", {
-          className: `screen ${state.isWrapped ? "wrapped" : ""}`, tabindex: 0, mount: keepAtEnd, updated: keepAtEnd,
-          onscroll: (event) => { const { scrollTop, clientHeight, scrollHeight } = event.target; state.isAtEnd = scrollTop + clientHeight > scrollHeight - 24; },
-        }, shown.slice(-2000).map((line) => h("div", { key: line.number }, state.hasTimes && h("time", null, line.time.slice(0, 23).replace("T", " "), " "),
-          spans(line.text).map(({ text, className }) => (className ? h("span", { className }, text) : text)))),
-        !shown.length && !state.error && h("span", { className: "quiet" }, state.lines.length ? "No line matches." : "Nothing was written yet.")));
+        h("div", { className: "toolbar", key: "toolbar" },
+          containerChoice(pod, state.container, (container) => open({ container })),
+          h("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", value: state.filter, oninput }),
+          toggle("hasTimes", "Times", change), toggle("isWrapped", "Wrap", change), toggle("isPrevious", "Previous run", open),
+          button("Download", save), h("a", { href: linkToLogs({ namespace, pod: name }) }, "Search all runs")),
+        message(error),
+        h("pre", { key: "screen", className: `screen ${state.isWrapped ? "wrapped" : ""}`, tabindex: 0, mount: (element) => queueMicrotask(() => keepAtEnd(element)), updated: keepAtEnd, onscroll },
+          matches.slice(-SHOWN_MAX).map(row),
+          !matches.length && !error && h("span", { className: "quiet" }, stream.lines.length ? "No line matches." : "Nothing was written yet.")),
+        h("p", { key: "status", className: "quiet", role: "status" }, status(matches)));
     },
   };
 }

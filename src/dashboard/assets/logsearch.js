@@ -3,8 +3,9 @@
 import { h } from "./dom.js";
 import { pathOf, request } from "./api.js";
 import { POD } from "./kinds.js";
-import { button, download, message } from "./parts.js";
+import { CHOOSE_NAMESPACE, button, download, message, shortName } from "./parts.js";
 import { spans } from "./ansi.js";
+import { count } from "./format.js";
 import { settings } from "./settings.js";
 
 const PAGE_LINES = 200;
@@ -62,7 +63,7 @@ export function logSearch(update) {
   const source = (line) => `${namespace ? "" : `${line.namespace}/`}${line.pod}`;
   const row = (terms) => (line) => h("div", { key: line.position, className: line.stream === "stderr" ? "stderr" : "" },
     h("time", { title: line.time }, TIME.format(new Date(line.time))),
-    h("button", { type: "button", className: "clip", title: `${source(line)}, container ${line.container}, restart ${line.restart}, node ${line.node}`, onclick: () => search({ pod: line.pod }) }, source(line)),
+    h("button", { type: "button", title: `${source(line)}, container ${line.container}, restart ${line.restart}, node ${line.node}`, onclick: () => search({ pod: line.pod }) }, shortName(source(line))),
     h("span", null, spans(line.text).map(({ text, className }) => h("span", { className }, highlighted(text, terms)))));
   const save = () => download("logs.txt", state.lines.map((line) => `${line.time} ${line.namespace}/${line.pod}/${line.container} ${line.text}\n`).reverse());
 
@@ -73,12 +74,12 @@ export function logSearch(update) {
     stop: () => { running.abort(); clearInterval(timer); },
     render: () => [
       h("div", { className: "title", key: "title" }, h("h1", null, "Logs ", h("small", null, `${namespace || "all namespaces"}, newest first`)),
-        h("div", { className: "actions" }, h("label", { className: "check" }, h("input", { type: "checkbox", checked: state.isLive, onchange: (event) => { state.isLive = event.target.checked; } }), "Live"), button("Download", save))),
+        h("div", { className: "actions" }, h("label", { className: "check" }, h("input", { type: "checkbox", checked: state.isLive, onchange: (event) => { state.isLive = event.target.checked; } }), "Live"), button(`Download ${count(state.lines.length, "line")}`, save))),
       h("form", { className: "filters", key: "filters", onsubmit: (event) => { event.preventDefault(); search(); } },
         field("text", "Text", { placeholder: "error \"timed out\"" }), field("labelSelector", "Labels", { placeholder: "app=web" }), field("pod", "Pod name starts with"),
         h("label", null, "Period", h("select", { value: form.sinceSeconds || "", onchange: (event) => search({ sinceSeconds: event.target.value }) }, PERIODS.map(([value, label]) => h("option", { value }, label)))),
         field("until", "Until", { type: "datetime-local" }), h("button", { type: "submit", className: "primary" }, "Search")),
-      message(state.error),
+      message(state.error, CHOOSE_NAMESPACE),
       Object.entries(state.failures).map(([node, why]) => h("p", { className: "notice busy", role: "status" }, `Lines of node ${node} are missing: ${why}`)),
       !state.lines.length ? !state.error && h("p", { className: "quiet empty" }, state.isBusy ? "Searching …" : "No lines found.")
         : h("div", { className: "screen lines", key: "lines" }, state.lines.map(row(termsOf(filters.text || "")))),

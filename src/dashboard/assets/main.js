@@ -1,7 +1,9 @@
 // The frame around the views: signing in, the menu, the choice of a namespace, and which view the address names.
 
 import { h, render } from "./dom.js";
+import { ANYTHING, homeOf, rightsIn } from "./access.js";
 import { request, session } from "./api.js";
+import { keepDraftsOf } from "./drafts.js";
 import { closeAll, objects } from "./live.js";
 import { MENU, NAMESPACE, discover, keyOf, rediscover } from "./kinds.js";
 import { button, linkToAll, message, namesOf } from "./parts.js";
@@ -10,13 +12,13 @@ import { signIn } from "./signin.js";
 import { overview } from "./overview.js";
 
 const root = document.getElementById("app");
-const shell = { user: null, resources: new Map(), error: null, isMenuOpen: false, view: null, address: "" };
+const shell = { user: null, resources: new Map(), may: ANYTHING, error: null, isMenuOpen: false, view: null, address: "" };
 
 const DEFERRED_MS = 1_000;
 let loading;
 /** The exports of the modules that the overview does not need. They load on first use, or soon after it is shown. */
 function deferred() {
-  loading ||= Promise.all([import("./create.js"), import("./detail.js"), import("./list.js"), import("./logsearch.js"), import("./search.js"), import("./topology.js")]);
+  loading ||= Promise.all([import("./create.js"), import("./detail.js"), import("./list.js"), import("./logsearch.js"), import("./search.js"), import("./status.js"), import("./topology.js")]);
   return loading.then((modules) => Object.assign({}, ...modules), (error) => {
     shell.error = new Error("A part of the dashboard could not be loaded. Reload the page.");
     update();
@@ -26,13 +28,17 @@ function deferred() {
 const openSearch = async () => (await deferred()).openSearch(shell.resources);
 const openCreate = async () => (await deferred()).openCreate();
 
-/** Addresses and their views; all others show the overview. A view is `{title, render(), stop?()}`; it calls `update` when it has changed. */
+/**
+ * Addresses and their views; all others show the overview. A view is `{title, render(), stop?(), goTo?(hash)}`; it calls
+ * `update` when it has changed. `goTo` tells whether the view has taken the new address itself.
+ */
 const ROUTES = [
+  [/^#\/status$/, ({ status }) => status(update)],
   [/^#\/topology$/, ({ topology }) => topology(update)],
   [/^#\/logs(?:\?|$)/, ({ logSearch }) => logSearch(update)],
   [/^#\/r\/([^/]+)\/([^/]+)\/([^/]+)$/, ({ list }, [group, version, plural]) => list(resourceAt(group, version, plural), update)],
   [/^#\/o\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)\/([^/]+)(?:\/(\w+))?$/, ({ detail }, [group, version, plural, namespace, name, tab]) =>
-    detail(resourceAt(group, version, plural), namespace === "-" ? "" : namespace, name, tab, update)],
+    detail({ resources: shell.resources, resource: resourceAt(group, version, plural), namespace: namespace === "-" ? "" : namespace, name, tab }, update)],
 ];
 
 function resourceAt(group, version, plural) {
@@ -63,7 +69,7 @@ function page() {
       button("Create", openCreate),
       h("button", { type: "button", className: "theme-button", title: "Switch the theme", onclick: switchTheme }),
       h("details", { className: "account" }, h("summary", null, shell.user.username), h("div", null,
-        h("p", { className: "quiet" }, (shell.user.groups || []).join(", ")), button("Sign out", leave)))),
+        h("p", { className: "quiet" }, (shell.user.groups || []).join(", ")), button("Sign out", () => { keepDraftsOf(null); leave(); })))),
     h("nav", { onclick: (event) => { shell.isMenuOpen &&= !event.target.href; update(); } }, menu()),
     h("main", { key: shell.address }, message(shell.error), shell.view?.render()));
 }
@@ -71,16 +77,19 @@ function page() {
 function menu() {
   const entry = (href, label) => h("a", { key: href, href, className: location.hash.startsWith(href) && (href !== "#/" || location.hash === "#/") ? "here" : "" }, label);
   const known = new Set(MENU.flatMap(([, resources]) => resources.map(keyOf)));
-  const others = [...shell.resources.values()].filter((one) => !known.has(keyOf(one)) && one.verbs.includes("watch"));
+  // A role in a namespace may name resources of the cluster, such as namespaces, to no effect.
+  const isListed = (one) => shell.may("list", one) && (one !== NAMESPACE || objects(NAMESPACE).error?.code !== 403);
+  const others = [...shell.resources.values()].filter((one) => !known.has(keyOf(one)) && one.verbs.includes("watch") && isListed(one));
   const isCustom = (one) => one.group.includes(".") && !one.group.endsWith(".k8s.io");
   const folder = (heading, resources) => resources.length > 0 && h("details", { key: heading }, h("summary", null, heading),
     resources.sort((a, b) => (a.kind < b.kind ? -1 : 1)).map((one) => entry(linkToAll(one), namesOf(one))));
   return [
     entry("#/", "Overview"),
+    entry("#/status", "Status"),
     entry("#/topology", "Topology"),
     entry("#/logs", "Logs"),
     MENU.map(([heading, resources]) => {
-      const served = resources.filter((one) => shell.resources.has(keyOf(one)));
+      const served = resources.filter((one) => shell.resources.has(keyOf(one)) && isListed(one));
       return served.length > 0 && h("section", { key: heading }, h("h3", null, heading), served.map((one) => entry(linkToAll(one), namesOf(one))));
     }),
     folder("Custom resources", others.filter(isCustom)),
@@ -92,7 +101,18 @@ function chooseNamespace(name) {
   settings.namespace = name.trim();
   // A log search may name a namespace of its own.
   history.replaceState(null, "", location.href.replace(/([?&])namespace=[^&]*&?/, "$1"));
+  reviewRights();
   open();
+}
+
+/** The menu shows what the user may list in the chosen namespace. */
+async function reviewRights() {
+  const { namespace } = settings;
+  const { user } = shell;
+  const may = namespace ? await rightsIn(namespace) : ANYTHING;
+  if (namespace !== settings.namespace || user !== shell.user) return;
+  shell.may = may;
+  update();
 }
 
 /** A user who may not list namespaces types the name. */
@@ -112,9 +132,15 @@ function switchTheme() {
 /** Shows the view that the address names. */
 async function open() {
   const { hash } = location;
+  if (shell.view?.goTo?.(hash)) return update();
+
   const [pattern, make] = ROUTES.find((route) => route[0].test(hash)) || [];
   const views = make && await deferred();
+  // Creating objects renews the discovery, for they may define resources.
+  const resources = await discover().catch(() => shell.resources);
   if (hash !== location.hash || !shell.user) return;
+
+  shell.resources = resources;
   shell.view?.stop?.();
   shell.address = `${hash} ${settings.namespace}`;
   shell.view = make ? make(views, pattern.exec(hash).slice(1).map((step) => step && decodeURIComponent(step))) : overview(shell.resources, update);
@@ -129,7 +155,12 @@ async function enter(token) {
   discover().catch(() => {}); // in parallel
   const { status } = await request("/apis/authentication.k8s.io/v1/selfsubjectreviews", { method: "POST", body: review });
   if (status.userInfo.username === "system:anonymous") throw new Error("Sign in with a token.");
-  Object.assign(shell, { resources: await discover(), user: status.userInfo, error: null });
+  const { username } = status.userInfo;
+  if (token !== undefined) settings.namespace = await homeOf(username, settings.namespace);
+  keepDraftsOf(username);
+
+  Object.assign(shell, { resources: await discover(), user: status.userInfo, may: ANYTHING, error: null });
+  reviewRights();
   unsubscribe ||= objects(NAMESPACE).subscribe(update);
   open();
 }
@@ -138,7 +169,7 @@ let unsubscribe;
 function leave(error = null) {
   session.token = "";
   shell.view?.stop?.();
-  Object.assign(shell, { user: null, view: null, error: error instanceof Error ? error : null });
+  Object.assign(shell, { user: null, view: null, error });
   unsubscribe?.();
   unsubscribe = undefined;
   closeAll();
@@ -150,9 +181,9 @@ session.onEnd = () => shell.user && leave(new Error("The session has ended. Sign
 addEventListener("resize", update);
 addEventListener("hashchange", () => shell.user && open());
 addEventListener("keydown", (event) => {
-  const isTyping = /^(INPUT|TEXTAREA|SELECT)$/.test(event.target.tagName) || event.target.closest?.(".terminal, dialog");
+  const isTyping = /^(INPUT|TEXTAREA|SELECT)$/.test(event.target.tagName) || event.target.closest?.(".console, dialog");
   const isSearch = (event.key === "/" && !isTyping) || (event.key === "k" && (event.ctrlKey || event.metaKey));
-  if (!isSearch || !shell.user) return;
+  if (!isSearch || !shell.user || event.defaultPrevented) return;
   event.preventDefault();
   openSearch();
 });

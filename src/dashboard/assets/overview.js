@@ -4,10 +4,11 @@ import { h } from "./dom.js";
 import { objects } from "./live.js";
 import { CLAIM, DAEMON_SET, DEPLOYMENT, EVENT, NODE, POD, STATEFUL_SET, resourceIn } from "./kinds.js";
 import { BAD, GOOD, DONE, nodeHealth, podHealth, workloadHealth } from "./health.js";
-import { age, bytes, cores, quantity, rate } from "./format.js";
-import { badge, card, dot, linkTo, linkToAll, message, meter } from "./parts.js";
-import { chart } from "./chart.js";
+import { age, bytes, cores, quantity, rate, timeOfEvent } from "./format.js";
+import { CHOOSE_NAMESPACE, badge, card, dot, grid, linkTo, linkToAll, message, meter, namesOf, shortName, unavailable } from "./parts.js";
+import { RATE, chart } from "./chart.js";
 import { followHistory, usageCards, valuesOf } from "./history.js";
+import { followMetrics } from "./metrics.js";
 import { settings } from "./settings.js";
 import * as usage from "./usage.js";
 
@@ -22,7 +23,9 @@ export function overview(resources, update) {
     [resource, objects(resource, resource.namespaced ? namespace : "")]));
   const ends = [...live.values()].map((one) => one.subscribe(update));
   const history = followHistory(namespace ? POD : NODE, { namespace }, update);
-  ends.push(usage.subscribe(update), history.stop);
+  // The kubelets tell about all namespaces, and only those who may reach them.
+  const metrics = namespace && followMetrics(POD, { namespace }, update);
+  ends.push(usage.subscribe(update), history.stop, () => metrics && metrics.stop());
   const isForbidden = (resource) => live.get(resource).error?.code === 403;
 
   const tile = (resource, judge, label) => {
@@ -43,63 +46,77 @@ export function overview(resources, update) {
 
   const attention = () => {
     const all = problems();
-    if (!all.length && !live.get(POD).isLoaded) return h("p", { className: "quiet" }, "No data yet.");
-    if (!all.length) return h("p", { className: "all-well" }, dot(GOOD), "Nothing is failing.");
+    const sources = [...CHECKED.map(([resource]) => resource), CLAIM];
+    const unseen = sources.filter((resource) => live.get(resource).error);
+    const caveat = unseen.length > 0 && h("p", { className: "quiet" }, `Not checked: ${unseen.map(namesOf).join(", ").toLowerCase()}.`);
+    const isLoading = sources.some((resource) => !live.get(resource).isLoaded && !live.get(resource).error);
+    if (!all.length && isLoading) return h("p", { className: "quiet" }, "Loading …");
+    if (!all.length) return [!live.get(POD).error && h("p", { className: "all-well" }, dot(GOOD), "Nothing is failing."), caveat];
     return [h("ul", { className: "rows" }, all.slice(0, PROBLEMS_MAX).map(({ resource, object, ...health }) => {
       const { namespace: where, name } = object.metadata;
       return h("li", { key: `${resource.kind}/${where}/${name}` }, badge(health),
-        h("a", { href: linkTo(resource, where, name) }, `${resource.kind} ${where ? `${where}/` : ""}${name}`),
-        h("span", { className: "quiet clip" }, health.why));
-    })), all.length > PROBLEMS_MAX && h("p", { className: "quiet" }, `and ${all.length - PROBLEMS_MAX} more`)];
+        h("a", { href: linkTo(resource, where, name) }, shortName(`${resource.kind} ${where && !namespace ? `${where}/` : ""}${name}`)),
+        h("span", { className: "quiet clip", title: health.why }, health.why));
+    })), all.length > PROBLEMS_MAX && h("p", { className: "quiet" }, `and ${all.length - PROBLEMS_MAX} more`), caveat];
   };
 
   const reference = (target) => {
     const resource = resourceIn(resources, target);
-    return h("a", { href: resource && linkTo(resource, target.namespace, target.name) }, `${target.kind} ${target.name}`);
+    return h("a", { href: resource && linkTo(resource, target.namespace, target.name) }, shortName(`${target.kind} ${target.name}`));
   };
 
   const events = () => {
-    const time = (event) => event.series?.lastObservedTime || event.lastTimestamp || event.eventTime || event.metadata.creationTimestamp;
-    const warnings = live.get(EVENT).all.filter((one) => one.type === "Warning").sort((a, b) => time(b).localeCompare(time(a)));
+    const warnings = live.get(EVENT).all.filter((one) => one.type === "Warning").sort((a, b) => timeOfEvent(b).localeCompare(timeOfEvent(a)));
     if (!warnings.length) return h("p", { className: "quiet" }, "No warnings in the last hour.");
     return h("ul", { className: "rows" }, warnings.slice(0, EVENTS_MAX).map((event) => h("li", { key: event.metadata.uid },
-      h("time", { className: "quiet" }, age(time(event))), h("strong", null, event.reason),
+      h("time", { className: "quiet" }, age(timeOfEvent(event))), h("strong", null, event.reason),
       reference(event.involvedObject), h("span", { className: "clip", title: event.message }, event.message))));
   };
 
   const capacity = (name) => live.get(NODE).all.reduce((sum, node) => sum + quantity(node.status?.allocatable?.[name]), 0);
   const graphs = () => {
-    const now = usage.history.at(-1);
     const samples = history.samples.length > 1 || namespace ? history.samples : usage.history;
-    const series = [{ name: "↓", values: valuesOf(usage.history, "received") }, { name: "↑", values: valuesOf(usage.history, "sent") }];
-    return h("div", { className: "graphs" }, usageCards(samples, capacity),
-      !isForbidden(NODE) && card(["Node network", now && h("span", { className: "quiet" }, `↓ ${rate(now.received)}  ↑ ${rate(now.sent)}`)], message(usage.error) || chart({ series, format: rate })));
+    const series = [{ name: "Received", values: valuesOf(usage.history, "received") }, { name: "Sent", values: valuesOf(usage.history, "sent") }];
+    return h("div", { className: "graphs" },
+      (samples.length > 0 || !history.isDenied) && usageCards(samples, capacity),
+      !isForbidden(NODE) && card("Network of the nodes", message(usage.error) || chart({ series, unit: RATE })));
   };
 
-  const nodes = () => h("ul", { className: "rows meters" }, live.get(NODE).all.slice(0, ROWS_MAX).map((node) => {
-    const [{ name }, { allocatable = {} } = {}] = [node.metadata, node.status];
+  const nodes = () => grid(["Name", "CPU", "Memory", "Disk"], live.get(NODE).all.slice(0, ROWS_MAX).map((node) => {
+    const { name } = node.metadata;
+    const { allocatable = {} } = node.status || {};
     const { cpu, memory, fs } = usage.nodes.get(name) || {};
-    return h("li", { key: name }, dot(nodeHealth(node).level), h("a", { href: linkTo(NODE, "", name) }, name),
-      meter("CPU", cpu, quantity(allocatable.cpu)), meter("Memory", memory, quantity(allocatable.memory)), meter("Disk", fs?.usedBytes, fs?.usedBytes + fs?.availableBytes));
+    const share = (used, total, format) => meter(used === undefined ? "" : format(used), used, total);
+    return [
+      h("a", { href: linkTo(NODE, "", name), className: "with-dot" }, dot(nodeHealth(node).level), shortName(name)),
+      share(cpu, quantity(allocatable.cpu), cores), share(memory, quantity(allocatable.memory), bytes),
+      share(fs?.usedBytes, fs?.usedBytes + fs?.availableBytes, bytes),
+    ];
   }));
 
   const busiest = () => {
-    const all = [...usage.pods].filter(([key]) => !namespace || key.startsWith(`${namespace}/`)).sort(([, a], [, b]) => b.cpu - a.cpu || b.memory - a.memory);
-    return all.length > 0 && card("Busiest pods", h("ul", { className: "rows meters" }, all.slice(0, ROWS_MAX).map(([key, used]) => h("li", { key },
-      h("a", { href: linkTo(POD, ...key.split("/")) }, key), [cores(used.cpu), bytes(used.memory), rate(used.received + used.sent)].map((text) => h("span", { className: "number" }, text))))));
+    const all = [...(metrics ? metrics.used : usage.pods)].sort(([, a], [, b]) => b.cpu - a.cpu || b.memory - a.memory);
+    const numeric = ["CPU", "Memory", ...(usage.pods.size ? ["Network"] : [])];
+    const row = ([key, { cpu, memory }]) => {
+      const [where, name] = key.split("/");
+      const traffic = usage.pods.get(key);
+      const cells = [cores(cpu), bytes(memory), traffic && rate(traffic.received + traffic.sent)];
+      return [h("a", { href: linkTo(POD, where, name) }, shortName(namespace ? name : key)), ...cells.slice(0, numeric.length)];
+    };
+    return all.length > 0 && card("Busiest pods", grid(["Name", ...numeric], all.slice(0, ROWS_MAX).map(row), numeric));
   };
 
   return {
     title: "Overview",
     stop: () => ends.forEach((end) => end()),
     render: () => [
-      h("h1", { key: "title" }, "Overview"),
-      message(live.get(POD).error || [...live.values()].find((one) => one.error && one.error.code !== 403)?.error),
+      h("h1", { key: "title" }, "Overview ", h("small", null, namespace)),
+      message(live.get(POD).error || [...live.values()].find((one) => one.error && one.error.code !== 403)?.error, CHOOSE_NAMESPACE),
       h("div", { className: "tiles", key: "tiles" }, tile(NODE, nodeHealth, "Nodes"), tile(POD, podHealth, "Pods"),
         tile(DEPLOYMENT, workloadHealth, "Deployments"), tile(STATEFUL_SET, workloadHealth, "Stateful sets"), tile(DAEMON_SET, workloadHealth, "Daemon sets")),
       h("div", { key: "graphs" }, graphs()),
       h("div", { className: "columns", key: "lists" },
-        h("div", { className: "stack" }, card("Needs attention", attention()), card("Recent warnings", events())),
+        h("div", { className: "stack" }, card("Needs attention", attention()), card("Recent warnings", unavailable(live.get(EVENT)) || events())),
         h("div", { className: "stack" }, live.get(NODE).items.size > 0 && card("Nodes", nodes()), busiest())),
     ],
   };

@@ -11,9 +11,50 @@ export const linkToLogs = (filters) => `#/logs?${new URLSearchParams(filters)}`;
 export const badge = ({ level, word, why }) => h("span", { className: `badge ${level || ""}`, title: why || "" }, word);
 export const dot = (level) => h("i", { className: `dot ${level || ""}` });
 
-export function message(error) {
+const DENIED = /cannot (\w+) resource "([^"]+)" in API group "[^"]*" (?:in the namespace "([^"]+)"|at the cluster scope)/;
+
+/** A denial by RBAC in plain words. Other refusals, such as those of quotas, explain themselves. */
+function denial({ code, message: text }) {
+  const [, verb, resource, namespace] = (code === 403 && DENIED.exec(text)) || [];
+  return verb && `You may not ${verb} ${resource} ${namespace ? `in the namespace ${namespace}` : "across the cluster"}.`;
+}
+
+/** `hint` follows a denial. */
+export function message(error, hint = "") {
   if (!error) return null;
+  const denied = denial(error);
+  if (denied) return h("p", { className: "notice", role: "alert", title: error.message }, `${denied} ${hint}`.trim());
   return h("p", { className: "notice bad", role: "alert" }, error.message || String(error));
+}
+
+/** What helps a user who may not see the chosen namespace, or all of them. */
+export const CHOOSE_NAMESPACE = "Choose your namespace at the top.";
+
+/** Stands in for a live collection that cannot be shown, so that it is not taken for an empty one. */
+export const unavailable = ({ error, isLoaded }) => message(error) || (!isLoaded && h("p", { className: "quiet" }, "Loading …"));
+
+/** Names differ at their ends, so one that does not fit loses its middle. */
+export function shortName(name) {
+  const END = 8;
+  if (name.length <= 2 * END) return name;
+  return h("span", { className: "short-name", title: name }, h("span", null, name.slice(0, -END)), h("span", null, name.slice(-END)));
+}
+
+/** A small table with a header. A row is a list of cells; `numeric` names the columns that are aligned right. */
+export function grid(headings, rows, numeric = []) {
+  const props = (at) => ({ className: numeric.includes(headings[at]) && "number", "data-name": headings[at] });
+  return h("div", { className: "small-table" }, h("table", null,
+    h("thead", null, h("tr", null, headings.map((heading, at) => h("th", props(at), heading)))),
+    h("tbody", null, rows.map((cells) => h("tr", null, cells.map((cell, at) => h("td", props(at), cell)))))));
+}
+
+export const defaultContainer = ({ metadata, spec }) =>
+  spec.containers.find((one) => one.name === metadata.annotations?.["kubectl.kubernetes.io/default-container"])?.name || spec.containers[0].name;
+
+export function containerChoice({ spec }, chosen, choose) {
+  const names = [...spec.containers, ...(spec.initContainers || []), ...(spec.ephemeralContainers || [])].map((one) => one.name);
+  return h("select", { "aria-label": "Container", value: chosen, onchange: (event) => choose(event.target.value) },
+    names.map((name) => h("option", { key: name, value: name }, name)));
 }
 
 export const button = (label, onclick, className = "") => h("button", { type: "button", className, onclick }, label);
@@ -22,10 +63,9 @@ export const card = (title, ...content) => h("section", { className: "card" }, t
 
 /** Facts as names and values; those without a value are left out. */
 export const facts = (pairs) => h("dl", { className: "facts" },
-  pairs.filter(([, value]) => value || value === 0).map(([name, value]) => [h("dt", null, name), h("dd", null, value)]));
+  pairs.filter(([, value]) => (Array.isArray(value) ? value.flat(Infinity).some(Boolean) : value || value === 0)).map(([name, value]) => [h("dt", null, name), h("dd", null, value)]));
 
-export const chips = (map) => h("span", { className: "chips" },
-  Object.entries(map || {}).map(([key, value]) => h("code", { key, title: `${key}=${value}` }, value === "" ? key : `${key}=${value}`)));
+export const chips = (texts) => texts.length > 0 && h("span", { className: "chips" }, texts.map((text) => h("code", null, text)));
 
 /** A bar for a share of a capacity. */
 export function meter(label, used, total) {

@@ -3,37 +3,37 @@
 import { h } from "./dom.js";
 import { pathOf, socket } from "./api.js";
 import { POD } from "./kinds.js";
-import { button } from "./parts.js";
+import { keyboard, sequenceOf } from "./keyboard.js";
+import { button, containerChoice, defaultContainer } from "./parts.js";
 import { Screen } from "./vt.js";
 
 const PROTOCOL = "v5.channel.k8s.io";
 const [STDIN, STDOUT, STDERR, ERROR, RESIZE] = [0, 1, 2, 3, 4];
 const SHELL = ["sh", "-c", "TERM=xterm-256color; export TERM; if command -v bash >/dev/null 2>&1; then exec bash; else exec sh; fi"];
 
-const KEYS = {
-  Enter: "\r", Backspace: "\x7f", Tab: "\t", Escape: "\x1b", Delete: "\x1b[3~", Insert: "\x1b[2~", PageUp: "\x1b[5~", PageDown: "\x1b[6~",
-  F1: "\x1bOP", F2: "\x1bOQ", F3: "\x1bOR", F4: "\x1bOS", F5: "\x1b[15~", F6: "\x1b[17~", F7: "\x1b[18~", F8: "\x1b[19~", F9: "\x1b[20~", F10: "\x1b[21~",
-};
-const ARROWS = { ArrowUp: "A", ArrowDown: "B", ArrowRight: "C", ArrowLeft: "D", Home: "H", End: "F" };
+/** Keys that the keyboards of phones lack. */
+const EXTRA_KEYS = [
+  ["Esc", { key: "Escape" }], ["Tab", { key: "Tab" }], ["^C", { key: "c", ctrlKey: true }], ["^D", { key: "d", ctrlKey: true }],
+  ["←", { key: "ArrowLeft" }], ["↓", { key: "ArrowDown" }], ["↑", { key: "ArrowUp" }], ["→", { key: "ArrowRight" }],
+];
 
-/** What a key sends, `null` for one that is the browser's. */
-export function sequenceOf({ key, ctrlKey, altKey, metaKey }, sendsKeypad) {
-  if (metaKey || (ctrlKey && key === "v")) return null;
-  if (ARROWS[key]) return `\x1b${sendsKeypad && !ctrlKey ? "O" : ctrlKey ? "[1;5" : "["}${ARROWS[key]}`;
-  if (KEYS[key]) return KEYS[key];
-  if ([...key].length !== 1) return null;
-  if (ctrlKey) {
-    const code = key.toUpperCase().charCodeAt(0);
-    return key === " " ? "\0" : code >= 64 && code < 96 ? String.fromCharCode(code - 64) : null;
-  }
-  return altKey ? `\x1b${key}` : key;
-}
-
-export function terminal(pod, update) {
+/**
+ * @param {object} first the pod; `observe` takes its later versions
+ * @param {() => void} update
+ */
+export function terminal(first, update) {
+  let pod = first;
   const { namespace, name } = pod.metadata;
-  const containers = [...pod.spec.containers, ...(pod.spec.ephemeralContainers || [])].map((one) => one.name);
-  const state = { container: containers[0], told: "" };
+  const state = { container: defaultContainer(pod), told: "" };
   let connection, screen, element, observer, isDue = false;
+
+  const keys = keyboard({
+    modes: () => screen,
+    send: (text) => {
+      element.scrollTop = element.scrollHeight;
+      send(STDIN, text);
+    },
+  });
 
   const send = (channel, text) => {
     if (connection?.readyState !== WebSocket.OPEN) return;
@@ -52,7 +52,7 @@ export function terminal(pod, update) {
     const decoder = new TextDecoder();
     screen = new Screen(80, 24, (text) => send(STDIN, text));
     tell("Connecting …");
-    current.onopen = () => { tell(""); fit(); element?.focus(); };
+    current.onopen = () => { tell(""); fit(); keys.focus(); };
     current.onmessage = ({ data }) => {
       const bytes = new Uint8Array(data);
       if (bytes[0] === STDOUT || bytes[0] === STDERR) screen.write(decoder.decode(bytes.subarray(1), { stream: true }));
@@ -75,7 +75,7 @@ export function terminal(pod, update) {
 
   function fit() {
     if (!element) return;
-    const probe = document.createElement("span");
+    const probe = Object.assign(document.createElement("div"), { className: "probe" });
     probe.textContent = "M".repeat(10);
     element.append(probe);
     const { width, height } = probe.getBoundingClientRect();
@@ -99,36 +99,37 @@ export function terminal(pod, update) {
       const old = screen.main ? [] : screen.history.slice(-500);
       element.replaceChildren(...old.map((line) => row(line, -1)), ...screen.lines.map((line, y) => row(line, y === cursorAt ? screen.x : -1)));
       if (isAtEnd) element.scrollTop = element.scrollHeight;
+
+      // An input method opens its window at the text area.
+      const top = element.children[old.length + screen.y].offsetTop - element.scrollTop;
+      element.parentElement.style.setProperty("--column", screen.x);
+      element.parentElement.style.setProperty("--top", `${Math.min(top, element.clientHeight - 24)}px`);
     });
   }
 
-  const onkeydown = (event) => {
-    const sequence = sequenceOf(event, screen.sendsKeypad);
-    if (sequence === null || (event.ctrlKey && event.key === "c" && String(getSelection()))) return;
-    event.preventDefault();
-    element.scrollTop = element.scrollHeight;
-    send(STDIN, sequence);
-  };
-  const onpaste = (event) => {
-    event.preventDefault();
-    send(STDIN, event.clipboardData.getData("text").replace(/\r?\n/g, "\r"));
-  };
   const mount = (made) => {
     element = made;
-    observer = new ResizeObserver(fit);
+    observer = new ResizeObserver(() => { fit(); if (document.activeElement.matches("body, a")) keys.focus(); });
     observer.observe(made);
-    fit();
     return () => { observer.disconnect(); element = null; };
   };
+  const extraKey = ([label, key]) => h("button", {
+    type: "button",
+    // Taking the focus would close the phone's keyboard.
+    onmousedown: (event) => event.preventDefault(),
+    onclick: () => keys.press(sequenceOf(key, screen.sendsKeypad)),
+  }, label);
 
   open();
   return {
     stop: () => connection?.close(),
+    observe: (next) => { pod = next; },
     render: () => h("div", null,
       h("div", { className: "toolbar" },
-        h("select", { "aria-label": "Container", value: state.container, onchange: (event) => { state.container = event.target.value; open(); } }, containers.map((one) => h("option", { key: one, value: one, selected: one === state.container }, one))),
+        containerChoice(pod, state.container, (container) => { state.container = container; open(); }),
         h("span", { className: "quiet", role: "status" }, state.told), state.told && state.told !== "Connecting …" && button("Connect again", open)),
-      h("pre", { className: "screen terminal", tabindex: 0, "aria-label": "Terminal", mount, onkeydown, onpaste })),
+      h("div", { className: "extra-keys" }, EXTRA_KEYS.map(extraKey)),
+      h("div", { className: "console", ...keys.handlers }, h("pre", { className: "screen terminal", tabindex: -1, mount }), keys.render())),
   };
 }
 
@@ -138,12 +139,16 @@ function row(line, cursor) {
   for (let at = 0; at < line.length;) {
     const { style } = line[at];
     let to = at + 1;
-    while (to < line.length && line[to].style === style && to !== cursor && at !== cursor) to += 1;
+    // A wide character stands alone: fonts do not make it exactly two cells wide.
+    const isWide = (index) => line[index + 1]?.char === "";
+    if (isWide(at)) to += 1;
+    else while (to < line.length && line[to].style === style && to !== cursor && at !== cursor && !isWide(to)) to += 1;
     const span = document.createElement("span");
     span.textContent = line.slice(at, to).map((cell) => cell.char).join("");
     const [fg, bg] = style.inverse ? [style.bg ?? "back", style.fg ?? "front"] : [style.fg, style.bg];
     paintWith(span, "color", fg, "fg");
     paintWith(span, "background-color", bg, "bg");
+    if (isWide(at)) span.classList.add("wide");
     if (style.bold) span.classList.add("bold");
     if (style.underline) span.classList.add("underline");
     if (at === cursor) span.classList.add("cursor");

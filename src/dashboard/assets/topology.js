@@ -4,18 +4,15 @@ import { h } from "./dom.js";
 import { objects } from "./live.js";
 import { CRON_JOB, DAEMON_SET, DEPLOYMENT, HTTP_ROUTE, INGRESS, JOB, NODE, POD, REPLICA_SET, SERVICE, STATEFUL_SET } from "./kinds.js";
 import { BAD, BUSY, DONE, GOOD, nodeHealth, podHealth } from "./health.js";
-import { dot, linkTo, message } from "./parts.js";
+import { CHOOSE_NAMESPACE, dot, linkTo, message } from "./parts.js";
 import { rate } from "./format.js";
+import { selects } from "./selector.js";
 import { settings } from "./settings.js";
 import * as usage from "./usage.js";
 
 const DOTS_MAX = 24;
 const OWNERS = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB, CRON_JOB];
 const worst = (levels) => [BAD, BUSY, GOOD, DONE].find((level) => levels.includes(level)) || "";
-
-/** Whether labels match a plain selector. */
-export const selects = (selector, labels = {}) =>
-  Object.keys(selector || {}).length > 0 && Object.entries(selector).every(([key, value]) => labels[key] === value);
 
 /** The services that an ingress leads to. */
 const backends = ({ spec = {} }) => new Set([spec.defaultBackend, ...(spec.rules || []).flatMap((rule) => (rule.http?.paths || []).map((path) => path.backend))]
@@ -150,7 +147,7 @@ export function topology(update) {
       return [
         h("div", { className: "title", key: "title" }, h("h1", null, "Topology"),
           h("p", { className: "legend" }, dot(GOOD), "healthy", dot(BUSY), "changing", dot(BAD), "failing")),
-        message(Object.values(live).find((one) => one.error && ![403, 404].includes(one.error.code))?.error || live.Pod.error),
+        message(Object.values(live).find((one) => one.error && ![403, 404].includes(one.error.code))?.error || live.Pod.error, CHOOSE_NAMESPACE),
         h("div", { className: "topology", key: "map" },
           h("svg", { "aria-hidden": "true", mount: (svg) => { requestAnimationFrame(() => draw(lines)(svg)); }, updated: (svg) => queueMicrotask(() => draw(lines)(svg)) }),
           columns.map(([heading, boxes]) => h("div", { className: "column", key: heading }, h("h3", null, heading), boxes.map(box(lit)),

@@ -5,7 +5,12 @@
 
 const PLAIN = Object.freeze({ fg: null, bg: null, bold: false, underline: false, inverse: false });
 const HISTORY_MAX = 2_000;
+const CELL_LENGTH_MAX = 16;
 const GRAPHICS = { j: "┘", k: "┐", l: "┌", m: "└", n: "┼", q: "─", t: "├", u: "┤", v: "┴", w: "┬", x: "│", a: "▒", "`": "◆" };
+/** Characters that take two cells: East Asian scripts, full-width forms and emoji. */
+const WIDE = /[\u1100-\u115f\u2e80-\u303e\u3041-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}\p{Emoji_Presentation}]/u;
+/** Those that take none. */
+const COMBINING = /[\p{Mn}\p{Me}\u200b-\u200d]/u;
 
 export class Screen {
   constructor(columns, rows, reply = () => {}) {
@@ -14,7 +19,7 @@ export class Screen {
   }
 
   reset() {
-    Object.assign(this, { x: 0, y: 0, style: PLAIN, top: 0, bottom: this.rows - 1, saved: null, main: null, isGraphic: false, hasCursor: true, wrapsNext: false, sendsKeypad: false });
+    Object.assign(this, { x: 0, y: 0, style: PLAIN, top: 0, bottom: this.rows - 1, saved: null, main: null, isGraphic: false, hasCursor: true, wrapsNext: false, sendsKeypad: false, bracketsPaste: false });
     this.lines = Array.from({ length: this.rows }, () => this.blank());
   }
 
@@ -72,15 +77,30 @@ export class Screen {
     else if (char === "\x0f") this.isGraphic = false;
   }
 
+  /** The second cell of a wide character is empty. */
   put(char) {
-    if (this.wrapsNext) {
+    if (char > "~" && COMBINING.test(char)) {
+      const cell = this.lines[this.y].slice(0, this.wrapsNext ? this.x + 1 : this.x).findLast((one) => one.char);
+      if (cell && cell.char.length < CELL_LENGTH_MAX) cell.char += char;
+      return;
+    }
+
+    const width = char > "~" && WIDE.test(char) ? 2 : 1;
+    if (this.wrapsNext || this.x + width > this.columns) {
       this.x = 0;
       this.down();
     }
-    this.wrapsNext = false;
-    this.lines[this.y][this.x] = { char: (this.isGraphic && GRAPHICS[char]) || char, style: this.style };
-    if (this.x < this.columns - 1) this.x += 1;
-    else this.wrapsNext = true;
+
+    const line = this.lines[this.y];
+    const { x, style } = this;
+    // Half of a wide character cannot stay.
+    if (x > 0 && line[x].char === "") line[x - 1] = { char: " ", style };
+    if (line[x + width]?.char === "") line[x + width] = { char: " ", style };
+    line[x] = { char: (this.isGraphic && GRAPHICS[char]) || char, style };
+    if (width === 2) line[x + 1] = { char: "", style };
+
+    this.wrapsNext = x + width === this.columns;
+    this.x = Math.min(x + width, this.columns - 1);
   }
 
   down() {
@@ -179,6 +199,7 @@ export class Screen {
 
   mode(mode, isOn) {
     if (mode === 1) this.sendsKeypad = isOn;
+    if (mode === 2004) this.bracketsPaste = isOn;
     if (mode === 25) this.hasCursor = isOn;
     if ((mode === 1049 || mode === 47 || mode === 1047) && isOn !== Boolean(this.main)) {
       if (isOn) {

@@ -1,0 +1,106 @@
+// Where pods get their data from: ConfigMaps, Secrets and volumes.
+
+import { h } from "./dom.js";
+import { each, quiet, reference, selector, tree } from "./describe.js";
+import { podLink } from "./describe-pod.js";
+import { bytes } from "./format.js";
+import { POD } from "./kinds.js";
+import { button, card, message } from "./parts.js";
+
+const USERS_MAX = 20;
+
+const decode = (base64) => Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0));
+
+function textOf(data) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(data);
+  } catch {
+    return null;
+  }
+}
+
+/** The objects that a pod takes data from, as `kind/name`. */
+function sourcesOf({ metadata, spec }) {
+  const containers = [...(spec.initContainers || []), ...spec.containers];
+  const volumes = (spec.volumes || []).flatMap((volume) => volume.projected?.sources || [volume]);
+  const variables = containers.flatMap(({ env = [], envFrom = [] }) => [...envFrom, ...env.map((one) => one.valueFrom || {})]);
+
+  return [...volumes, ...variables, ...(spec.imagePullSecrets || []).map((secret) => ({ secret }))].map((source) => {
+    const configMap = source.configMap || source.configMapRef || source.configMapKeyRef;
+    const secret = source.secret || source.secretRef || source.secretKeyRef;
+    const claim = source.ephemeral ? `${metadata.name}-${source.name}` : source.persistentVolumeClaim?.claimName;
+    if (configMap) return `ConfigMap/${configMap.name}`;
+    return secret ? `Secret/${secret.secretName || secret.name}` : claim && `PersistentVolumeClaim/${claim}`;
+  });
+}
+
+function usedBy({ kind, metadata }, cx) {
+  const pods = cx.list(POD);
+  if (!pods.isLoaded) return message(pods.error);
+  const users = pods.all.filter((pod) => sourcesOf(pod).includes(`${kind}/${metadata.name}`));
+  if (!users.length) return "No pod";
+  return [each(users.slice(0, USERS_MAX), (pod) => podLink(pod, cx)), users.length > USERS_MAX && `and ${users.length - USERS_MAX} more`];
+}
+
+/** `entries` are keys with their bytes. The values of a Secret are not in the page until the user asks for them. */
+function dataCard(entries, cx, isSecret) {
+  const entry = ([key, data]) => {
+    const text = textOf(data);
+    const shown = cx.toggle(`data ${key}`);
+    return h("div", { className: "entry", key },
+      h("h3", null, h("code", null, key), quiet(`${bytes(data.length)}${text === null ? ", binary" : ""}`),
+        isSecret && Boolean(text) && button(shown.isOn ? "Hide" : "Show", shown.flip)),
+      Boolean(text) && (shown.isOn || !isSecret) && h("pre", null, text));
+  };
+  return card("Data", entries.length ? entries.map(entry) : h("p", { className: "quiet" }, "None"));
+}
+
+const decoded = (map) => Object.entries(map || {}).map(([key, value]) => [key, decode(value)]);
+
+function configMap(object, cx) {
+  const texts = Object.entries(object.data || {}).map(([key, value]) => [key, new TextEncoder().encode(value)]);
+  return {
+    facts: [["Immutable", object.immutable && "Yes"], ["Used by", usedBy(object, cx)]],
+    cards: dataCard([...texts, ...decoded(object.binaryData)], cx, false),
+  };
+}
+
+const secret = (object, cx) => ({
+  facts: [["Type", object.type], ["Immutable", object.immutable && "Yes"], ["Used by", usedBy(object, cx)]],
+  cards: dataCard(decoded(object.data), cx, true),
+});
+
+function claim(object, cx) {
+  const { spec, status = {} } = object;
+  return { facts: [
+    ["Volume", cx.link("PersistentVolume", spec.volumeName)],
+    ["Class", cx.link("StorageClass", spec.storageClassName)],
+    ["Requested", spec.resources?.requests?.storage],
+    ["Capacity", status.capacity?.storage],
+    ["Access modes", spec.accessModes?.join(", ")],
+    ["Volume mode", spec.volumeMode],
+    ["Selector", selector(spec.selector)],
+    ["Data source", reference(spec.dataSourceRef || spec.dataSource, cx)],
+    ["Used by", usedBy(object, cx)],
+  ] };
+}
+
+function volume({ spec, status = {} }, cx) {
+  const { claimRef, storageClassName, capacity, accessModes, volumeMode, persistentVolumeReclaimPolicy, mountOptions, nodeAffinity, ...source } = spec;
+  const term = ({ matchExpressions = [], matchFields = [] }) => selector({ matchExpressions: [...matchExpressions, ...matchFields] });
+  return { facts: [
+    ["Claim", claimRef && reference({ ...claimRef, kind: "PersistentVolumeClaim" }, cx)],
+    ["Class", cx.link("StorageClass", storageClassName)],
+    ["Capacity", capacity?.storage],
+    ["Access modes", accessModes?.join(", ")],
+    ["Volume mode", volumeMode],
+    ["Reclaim policy", persistentVolumeReclaimPolicy],
+    ["Mount options", mountOptions?.join(", ")],
+    ["Nodes", each(nodeAffinity?.required?.nodeSelectorTerms, term)],
+    ["Source", tree(source, cx)],
+    ["Message", status.message],
+  ] };
+}
+
+/** @type {Record<string, import("./describe.js").Describer>} */
+export const DATA = { configmaps: configMap, secrets: secret, persistentvolumeclaims: claim, persistentvolumes: volume };
