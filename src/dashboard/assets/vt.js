@@ -26,7 +26,11 @@ export class Screen {
   blank() { return Array.from({ length: this.columns }, () => ({ char: " ", style: PLAIN })); }
 
   resize(columns, rows) {
-    const fit = (line) => (line.length > columns ? line.slice(0, columns) : [...line, ...Array.from({ length: columns - line.length }, () => ({ char: " ", style: PLAIN }))]);
+    const fit = (line, y) => {
+      // Programs draw the second screen and the prompt again, but not their earlier output: it stays whole, and scrolls sideways.
+      const used = !this.main && y < this.y ? line.findLastIndex((cell) => cell.char !== " ") + 1 : 0;
+      return Array.from({ length: Math.max(columns, used) }, (_, x) => line[x] || { char: " ", style: PLAIN });
+    };
     this.columns = columns;
     this.lines = this.lines.map(fit);
     while (this.lines.length > rows) {
@@ -170,7 +174,10 @@ export class Screen {
     if (mark) return undefined;
     const line = this.lines[this.y];
     const empty = () => ({ char: " ", style: { ...PLAIN, bg: this.style.bg } });
-    const clear = (row, from, to) => { for (let at = from; at < to; at += 1) this.lines[row][at] = empty(); };
+    const clear = (row, from, to) => {
+      for (let at = from; at < to; at += 1) this.lines[row][at] = empty();
+      if (to === this.columns) this.lines[row].length = to;
+    };
     const todo = {
       A: () => this.move(this.x, this.y - n), B: () => this.move(this.x, this.y + n), C: () => this.move(this.x + n, this.y), D: () => this.move(this.x - n, this.y),
       E: () => this.move(0, this.y + n), F: () => this.move(0, this.y - n), G: () => this.move(n - 1, this.y), d: () => this.move(this.x, n - 1),

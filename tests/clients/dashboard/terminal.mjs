@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { until } from "../browser.mjs";
-import { pod } from "./common.mjs";
+import { PHONE, pod } from "./common.mjs";
 
 const STDIN = 0;
 const STDOUT = 1;
@@ -75,6 +75,15 @@ export async function terminal({ check, create, page, at, signIn }) {
     write("\r日本e\u0301\x1b[6n");
     await until("the position of the cursor", () => received);
     assert.equal(received, "\x1b[1;6R");
+  });
+
+  await check("a narrower window cuts no output off", async () => {
+    const line = `${"output ".repeat(12)}end`;
+    write(`\r\n${line}\r\n$ `);
+    await page.waitForSelector(`.terminal:has-text('${line}')`);
+    await page.setViewportSize(PHONE);
+    await until("the new size", async () => (await page.locator(".terminal div").last().textContent()).length < line.length);
+    assert.ok((await page.locator(".terminal").textContent()).includes(line));
   });
 
   await check("a shell outlasts a look at another tab", async () => {
