@@ -21,27 +21,44 @@ const MEASURED_MAX = 5_000;
 const USAGE = [{ name: "CPU", field: "cpu", format: cores }, { name: "Memory", field: "memory", format: bytes }];
 const { compare } = new Intl.Collator(undefined, { numeric: true });
 
-function cell(value, column, created) {
-  if (column.name === "Age") return age(created);
-  const text = String(value ?? "");
+const SECONDS = { s: 1, m: 60, h: 3_600, d: 86_400, y: 31_536_000 };
+const lastSeenTimes = new WeakMap();
+
+/** When an event last happened. Its row has only an age such as "5m30s", as of the moment when it was sent. */
+function lastSeen(row, at) {
+  if (!lastSeenTimes.has(row)) {
+    const parts = [...String(row.cells[at]).matchAll(/(\d+)([smhdy])/g)];
+    const seconds = parts.reduce((sum, [, number, unit]) => sum + number * SECONDS[unit], 0);
+    lastSeenTimes.set(row, parts.length ? Date.now() - seconds * 1000 : Date.parse(row.object.metadata.creationTimestamp));
+  }
+  return lastSeenTimes.get(row);
+}
+
+function cell(row, column) {
+  if (column.name === "Age") return age(row.object.metadata.creationTimestamp);
+  if (column.isLastSeen) return age(new Date(lastSeen(row, column.at)).toISOString());
+  const text = String(row.cells[column.at] ?? "");
   if (text === "<none>") return h("span", { className: "quiet" }, "–");
   const isState = /^(status|phase|reason|ready|type|state|available|synced|established)$/i.test(column.name);
   const parts = /^(\d+)\/(\d+)$/.exec(text);
+  if (parts && row.cells.includes("Completed")) return badge({ level: "done", word: text });
   if (parts) return badge({ level: parts[1] === parts[2] ? (parts[2] === "0" ? "done" : "good") : "busy", word: text });
-  return isState && levelOf(text) ? badge({ level: levelOf(text), word: text }) : column.name === "Object" ? shortName(text) : text;
+  return isState && levelOf(text) ? badge({ level: levelOf(text), word: text }) : text;
 }
 
 const textOf = ({ cells, object: { metadata } }) =>
   `${metadata.namespace || ""} ${cells.join(" ")} ${Object.entries(metadata.labels || {}).map((pair) => pair.join("=")).join(" ")}`.toLowerCase();
 
 /** The rows that match the filter, in order. */
-function select(rows, { filter, sort, isDown }, used) {
+function select(rows, { filter, sort, isDown, isEvents }, used) {
   const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
   const at = rows.columns.findIndex((column) => column.name === sort);
   const measure = at < 0 && USAGE.find((one) => one.name === sort);
-  const key = ({ cells, object: { metadata } }) => {
+  const key = (row) => {
+    const { cells, object: { metadata } } = row;
     if (measure) return used?.get(usageKey(metadata))?.[measure.field] ?? -1;
-    if (sort === "Age" || sort === "Last Seen") return -Date.parse(metadata.creationTimestamp);
+    if (isEvents && sort === "Last Seen") return -lastSeen(row, at);
+    if (sort === "Age") return -Date.parse(metadata.creationTimestamp);
     return at < 0 ? `${metadata.namespace || ""}/${metadata.name}` : cells[at] ?? "";
   };
   const keyed = rows.all.filter((row) => words.every((word) => textOf(row).includes(word))).map((row) => [key(row), row]);
@@ -53,7 +70,10 @@ export function list(resource, update) {
   const scope = resource.namespaced ? settings.namespace : "";
   const rows = table(resource, scope);
   const hasNamespaces = resource.namespaced && !settings.namespace;
-  const state = { filter: "", sort: resource.kind === "Event" ? "Last Seen" : "Namespace", isDown: false, first: 0, found: null };
+  const isEvents = resource.kind === "Event";
+  // The name of an event says nothing, and would leave no room for its message.
+  const lead = isEvents ? "Object" : "Name";
+  const state = { isEvents, filter: "", sort: isEvents ? "Last Seen" : "Namespace", isDown: false, first: 0, found: null };
   const change = (changes) => { Object.assign(state, changes, { found: null }); update(); };
   const nodes = keyOf(resource) === keyOf(NODE) && objects(NODE);
   const ends = [rows.subscribe(change), nodes && nodes.subscribe(update)];
@@ -88,12 +108,14 @@ export function list(resource, update) {
     key: column.name, "data-name": column.name, className: column.field && !nodes && "number",
     "aria-sort": state.sort === column.name ? (state.isDown ? "descending" : "ascending") : "none",
   }, h("button", { type: "button", onclick: () => sortBy(column) }, column.name));
-  const line = (columns) => ({ cells, object: { metadata } }) => {
-    const { namespace, name, uid, creationTimestamp } = metadata;
-    const plainCell = (column) => h("td", { title: cells[column.at]?.length > 40 && cells[column.at] }, cell(cells[column.at], column, creationTimestamp));
+  const line = (columns) => (row) => {
+    const { cells, object: { metadata } } = row;
+    const { namespace, name, uid } = metadata;
+    const label = (isEvents && cells[rows.columns.findIndex((column) => column.name === lead)]) || name;
+    const plainCell = (column) => h("td", { title: cells[column.at]?.length > 40 && cells[column.at] }, cell(row, column));
     const onclick = (event) => openRowMenu(event.currentTarget, resource, metadata);
     return h("tr", { key: uid || `${namespace}/${name}` },
-      h("td", { className: "name" }, h("a", { href: linkTo(resource, namespace, name) }, shortName(name)), hasNamespaces && h("small", { className: "quiet" }, namespace)),
+      h("td", { className: "name" }, h("a", { href: linkTo(resource, namespace, name) }, shortName(label)), hasNamespaces && h("small", { className: "quiet" }, namespace)),
       hasNamespaces && h("td", { className: "quiet", "data-name": "Namespace" }, namespace),
       columns.map((column) => (column.field ? usageCell(metadata, column) : plainCell(column))),
       h("td", { className: "row-menu" }, h("button", { type: "button", "aria-haspopup": "menu", "aria-label": `Actions for ${name}`, onclick }, "⋯")));
@@ -106,7 +128,8 @@ export function list(resource, update) {
     render: () => {
       measure();
       const found = (state.found ||= select(rows, state, metrics?.used));
-      const columns = rows.columns.map((column, at) => ({ ...column, at })).filter(({ name, priority }) => (priority === 0 || WIDE.has(name)) && name !== "Name");
+      const columns = rows.columns.map((column, at) => ({ ...column, at, isLastSeen: isEvents && column.name === "Last Seen" }))
+        .filter(({ name, priority }) => (priority === 0 || WIDE.has(name)) && name !== lead);
       // Usage follows the columns that tell the state.
       const split = columns.findIndex(({ name }) => name === "Age");
       const shown = metrics?.used.size ? columns.toSpliced(split, 0, ...USAGE) : columns;
@@ -117,7 +140,7 @@ export function list(resource, update) {
           h("input", { type: "search", placeholder: "Filter by name, label or value", "aria-label": "Filter", value: state.filter, oninput: (event) => change({ filter: event.target.value }) })),
         message(rows.error, resource.namespaced ? CHOOSE_NAMESPACE : ""),
         (rows.columns.length > 0 || !rows.error) && h("div", { className: "table", key: "table", tabindex: 0, onscroll }, h("table", { "aria-rowcount": found.length + 1 },
-          h("thead", null, h("tr", null, heading({ name: "Name" }), hasNamespaces && heading({ name: "Namespace" }), shown.map(heading),
+          h("thead", null, h("tr", null, heading({ name: lead }), hasNamespaces && heading({ name: "Namespace" }), shown.map(heading),
             h("th", { key: "menu", className: "row-menu", "aria-label": "Actions" }))),
           h("tbody", null, spacer("above", first), found.slice(first, first + count).map(line(shown)), spacer("below", found.length - first - count))),
         rows.isLoaded && !found.length && h("p", { className: "quiet empty" }, state.filter ? "Nothing matches the filter." : "There are none."),

@@ -114,6 +114,18 @@ export async function details({ check, own, create, page, at, signIn }) {
     assert.match(parts[1].text, /x7k2p$/);
   });
 
+  await check("events are listed by their object, the most recent occurrence first", async () => {
+    const event = (name, minutes) => object("v1", "Event", `${name}.1`, {
+      reason: "Repeated", lastTimestamp: new Date(Date.now() - minutes * 60_000).toISOString(), involvedObject: { kind: "Pod", namespace: "details", name },
+    });
+    create(event("b", 15), event("c", 45), event("a", 30));
+    await at("#/r/core/v1/events");
+    await page.waitForSelector("h1:has-text('Events')");
+    await page.fill("[aria-label=Filter]", "Repeated");
+    await page.waitForSelector("h1 small:text-is('3')");
+    assert.deepEqual(await page.locator("td.name a").allTextContents(), ["pod/b", "pod/a", "pod/c"]);
+  });
+
   await check("a row's menu scales and deletes without leaving the list", async () => {
     const choose = async (label) => {
       await page.click("[aria-label='Actions for picky']");
