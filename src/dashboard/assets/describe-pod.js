@@ -16,7 +16,7 @@ function probe(spec) {
     || (httpGet && `GET ${httpGet.scheme?.toLowerCase() || "http"}://${httpGet.host || ""}:${httpGet.port}${httpGet.path || ""}`)
     || (tcpSocket && `TCP ${tcpSocket.host || ""}:${tcpSocket.port}`)
     || (grpc && `gRPC :${grpc.port} ${grpc.service || ""}`);
-  const timing = `delay ${spec.initialDelaySeconds || 0} s, timeout ${spec.timeoutSeconds} s, every ${spec.periodSeconds} s, `
+  const timing = `delay ${spec.initialDelaySeconds || 0}s, timeout ${spec.timeoutSeconds}s, every ${spec.periodSeconds}s, `
     + `successes ${spec.successThreshold}, failures ${spec.failureThreshold}`;
   return [code(action), " ", quiet(timing)];
 }
@@ -83,7 +83,7 @@ function volumeSource(type, source, cx) {
   if (type === "secret") return cx.link("Secret", source.secretName || source.name);
   if (type === "hostPath") return joined([code(source.path), source.type]);
   if (type === "emptyDir") return joined([source.medium, source.sizeLimit && `at most ${source.sizeLimit}`]);
-  if (type === "serviceAccountToken") return `for ${source.expirationSeconds} s`;
+  if (type === "serviceAccountToken") return `for ${source.expirationSeconds}s`;
   if (type === "downwardAPI") return source.items?.map((one) => one.path).join(", ");
   if (type === "projected") {
     return each((source.sources || []).flatMap(Object.entries), ([inner, value]) => [quiet(`${inner} `), volumeSource(inner, value, cx)]);
@@ -93,7 +93,7 @@ function volumeSource(type, source, cx) {
 
 function toleration({ key, value, effect, operator, tolerationSeconds }) {
   const what = `${key || "every taint"}${operator !== "Exists" && value ? `=${value}` : ""}${effect ? `:${effect}` : ""}`;
-  return [what, tolerationSeconds !== undefined && quiet(` for ${tolerationSeconds} s`)];
+  return [what, tolerationSeconds !== undefined && quiet(` for ${tolerationSeconds}s`)];
 }
 
 /** The cards for the spec of a pod or of a template. */

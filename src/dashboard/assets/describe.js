@@ -23,7 +23,7 @@ const TEXT_MAX = 160;
 export const quiet = (text) => h("span", { className: "quiet" }, text);
 export const when = (time) => time && h("time", { datetime: time, title: new Date(time).toLocaleString() }, `${age(time)} ago`);
 export const yesNo = (flag) => (flag ? "Yes" : "No");
-export const seconds = (value) => value !== undefined && `${value} s`;
+export const seconds = (value) => value !== undefined && `${value}s`;
 export const code = (text) => text && h("code", null, text);
 
 /** One line for each item. */

@@ -94,7 +94,9 @@ export function detail({ resources, resource, namespace, name, tab: firstTab }, 
   function graphs(labelSelector) {
     const isMeasured = isPod || keyOf(resource) === keyOf(NODE);
     const isNamespace = keyOf(resource) === keyOf(NAMESPACE);
-    if (!isMeasured && !isNamespace && !labelSelector) return null;
+    // A policy selects pods, but uses nothing.
+    const hasPods = labelSelector && !["NetworkPolicy", "PodDisruptionBudget"].includes(resource.kind);
+    if (!isMeasured && !isNamespace && !hasPods) return null;
 
     const selection = isMeasured ? { namespace, name } : isNamespace ? { namespace: name } : { namespace, labelSelector };
     const history = once(`history ${labelSelector}`, () => followHistory(isMeasured ? resource : POD, selection, update));

@@ -75,7 +75,9 @@ function page() {
 }
 
 function menu() {
-  const entry = (href, label) => h("a", { key: href, href, className: location.hash.startsWith(href) && (href !== "#/" || location.hash === "#/") ? "here" : "" }, label);
+  // The page of an object belongs to its list.
+  const here = location.hash.split("?")[0].replace(/^#\/o\//, "#/r/").split("/").slice(0, 5).join("/") || "#/";
+  const entry = (href, label) => h("a", { key: href, href, className: href === here ? "here" : "" }, label);
   const known = new Set(MENU.flatMap(([, resources]) => resources.map(keyOf)));
   // A role in a namespace may name resources of the cluster, such as namespaces, to no effect.
   const isListed = (one) => shell.may("list", one) && (one !== NAMESPACE || objects(NAMESPACE).error?.code !== 403);

@@ -41,8 +41,8 @@ function conditionLevel({ type, status }) {
 
 const condition = (one) => h("li", { key: one.type },
   badge({ level: conditionLevel(one), word: one.status === "True" ? one.type : `${one.type}: ${one.status}` }),
-  h("span", { className: "quiet grow" }, [one.reason, one.message].filter(Boolean).join(": ")),
-  h("small", { className: "quiet" }, when(one.lastTransitionTime)));
+  h("small", { className: "quiet" }, when(one.lastTransitionTime)),
+  h("span", { className: "quiet below" }, [one.reason, one.message].filter(Boolean).join(": ")));
 
 function events({ kind, metadata }, cx) {
   const all = cx.list(EVENT, { fieldSelector: fieldSelector({ "involvedObject.kind": kind, "involvedObject.name": metadata.name }) });
