@@ -3,7 +3,8 @@
 //   SKIFF_BINARY=… [ONLY=editor,logs] node tests/clients/dashboard.mjs FOLDER_WITH_NODE_MODULES
 //
 // Needs chromium on PATH and playwright-core. Prints how many checks passed and failed.
-// Each file of dashboard/ is a group of checks with a page and a namespace of its own; `ONLY` names the groups to run.
+// The checks are grouped in the files of dashboard/. Each group has a page and a namespace of its own; `ONLY` names those to run.
+// `TIMEOUT_MS` is how long a check waits for the page.
 
 import assert from "node:assert/strict";
 import { until, withDashboard } from "./browser.mjs";
