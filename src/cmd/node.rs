@@ -293,9 +293,10 @@ impl NetworkPlan {
         ips: watch::Receiver<Vec<IpAddr>>,
         failure: &watch::Sender<Option<String>>,
     ) {
+        let has_ipv6 = self.network.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
         if self.has_external_cni() {
-            let has_ipv6 = self.network.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
             until_done(failure, || host::set_up_without_bridge(&self.dns, has_ipv6)).await;
+            host::keep_forwarding(scope, has_ipv6, self.problems.clone());
             overlay::withdraw(&api, &self.overlay).await;
             return self.start_dns(scope, api.cache);
         }
@@ -309,6 +310,7 @@ impl NetworkPlan {
         };
         let pods = until_done(failure, set_up).await;
         tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");
+        host::keep_forwarding(scope, has_ipv6, self.problems.clone());
         self.start_dns(scope, api.cache.clone());
         let firewall = firewall::Setup {
             network: pods.cni(pods.mtu()),

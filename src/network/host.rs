@@ -1,12 +1,18 @@
 //! The node's part of the pod network: kernel settings, the bridge, and the node's addresses on it.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use ipnet::IpNet;
 
 use super::cni::{self, config::Network, config::gateway};
 use super::kernel::{self, KernelError};
 use super::netlink::{Links, NetlinkError, with_netlink};
+use skiff_base::problems::Problems;
+use skiff_base::service::Scope;
+
+const FORWARDING_OFF: &str = "ForwardingDisabled";
+const FORWARDING_CHECK: Duration = Duration::from_secs(5);
 
 /// Why setting up the host's network failed.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +82,35 @@ async fn place_dns(links: &Links, link: u32, dns: &ClusterDns) -> Result<(), Net
 
 async fn prepare_kernel(has_ipv6: bool) -> Result<(), KernelError> {
     kernel::load_modules().await?;
-    kernel::set_parameter("net/ipv4/ip_forward", "1")?;
+    enable_forwarding(has_ipv6)
+}
+
+/// Enables forwarding again when another program disables it, as `sysctl --system` does with a hardened `sysctl.conf`.
+pub fn keep_forwarding(scope: &Scope, has_ipv6: bool, problems: Problems) {
+    scope.supervise_with("forwarding check", (has_ipv6, problems), |(has_ipv6, problems)| {
+        Box::pin(async {
+            loop {
+                tokio::time::sleep(FORWARDING_CHECK).await;
+                problems.set(FORWARDING_OFF, restore_forwarding(*has_ipv6));
+            }
+        })
+    });
+}
+
+/// Returns the problem, if forwarding stays off.
+fn restore_forwarding(has_ipv6: bool) -> Option<String> {
+    let parameter = kernel::disabled_forwarding(has_ipv6)?.replace('/', ".");
+    match enable_forwarding(has_ipv6) {
+        Ok(()) => {
+            tracing::warn!(parameter, "another program disabled forwarding, which pods need; enabled it again");
+            None
+        }
+        Err(error) => Some(format!("pods are cut off, and skiff {error}; run `sysctl -w {parameter}=1`")),
+    }
+}
+
+fn enable_forwarding(has_ipv6: bool) -> Result<(), KernelError> {
+    kernel::set_parameter(kernel::IPV4_FORWARDING, "1")?;
     kernel::set_parameter("net/ipv4/conf/all/forwarding", "1")?;
     if has_ipv6 {
         kernel::forward_ipv6()?;

@@ -14,6 +14,9 @@ use tokio::process::Command;
 /// Service whose endpoint is another pod on its node.
 const MODULES: &[(&str, &str)] = &[("br_netfilter", "/proc/sys/net/bridge")];
 
+pub const IPV4_FORWARDING: &str = "net/ipv4/ip_forward";
+const IPV6_FORWARDING: &str = "net/ipv6/conf/all/forwarding";
+
 /// Why the kernel cannot forward pods' traffic.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
@@ -65,7 +68,6 @@ pub fn set_parameter(name: &str, value: &'static str) -> Result<(), KernelError>
 /// With forwarding, the kernel ignores router advertisements by default. Interfaces that accept them now are configured
 /// to continue, so that the default route stays.
 pub fn forward_ipv6() -> Result<(), KernelError> {
-    const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
     let interfaces = std::fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten();
     for name in interfaces.filter_map(|entry| entry.file_name().into_string().ok()) {
         let parameter = format!("net/ipv6/conf/{name}/accept_ra");
@@ -73,7 +75,14 @@ pub fn forward_ipv6() -> Result<(), KernelError> {
             set_parameter(&parameter, "2")?;
         }
     }
-    set_parameter(FORWARDING, "1")
+    set_parameter(IPV6_FORWARDING, "1")
+}
+
+/// The parameter that keeps the kernel from forwarding, if there is one.
+pub fn disabled_forwarding(has_ipv6: bool) -> Option<&'static str> {
+    let is_off =
+        |name: &&str| std::fs::read_to_string(Path::new("/proc/sys").join(name)).is_ok_and(|value| value.trim() == "0");
+    [IPV4_FORWARDING].into_iter().chain(has_ipv6.then_some(IPV6_FORWARDING)).find(is_off)
 }
 
 #[cfg(test)]

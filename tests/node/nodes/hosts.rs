@@ -29,3 +29,13 @@ fn flushed_rules_return_and_a_foreign_drop_is_reported_until_its_remedy_is_appli
     site.wait("its end", |site| !problem(site).contains("firewall"));
     assert_eq!(site.exec("client", LOOKUP), "1");
 }
+
+#[test]
+fn forwarding_is_enabled_again_after_another_program_disables_it() {
+    const PARAMETER: &str = "/proc/sys/net/ipv4/ip_forward";
+    let site = Site::start(0, &[]);
+    site.wait("forwarding", |site| site.output(1, "cat", PARAMETER) == "1");
+
+    assert!(site.command(1, "sh").args(["-c", &format!("echo 0 >{PARAMETER}")]).status().unwrap().success());
+    site.wait("forwarding", |site| site.output(1, "cat", PARAMETER) == "1");
+}
