@@ -1,5 +1,6 @@
 //! Reads objects from files, directories, URLs, standard input and kustomizations.
 
+use std::borrow::Cow;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
@@ -61,7 +62,9 @@ pub fn load(cx: &Context) -> Result<Vec<(Tree, String)>> {
 
 /// The objects in a text, with lists flattened.
 pub fn objects(text: &str, source: &str) -> Result<Vec<Tree>> {
-    flatten(parse(text).with_context(|| format!("error parsing {source}"))?, source)
+    // Upstream reads by lines and ends each with a newline, which a block scalar at the end of the file keeps.
+    let text = if text.ends_with('\n') { Cow::Borrowed(text) } else { Cow::Owned(format!("{text}\n")) };
+    flatten(parse(&text).with_context(|| format!("error parsing {source}"))?, source)
 }
 
 /// The objects in documents and their lists. Each must have an API version and a kind.
