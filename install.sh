@@ -602,7 +602,8 @@ unpack_bundle() {
 run_check() {
     if is_true "${SKIFF_INSTALL_SKIP_CHECK:-}" || skips_start || ! "$staging/skiff" check --help >/dev/null 2>&1; then return; fi
     eval "set -- $shell_arguments"
-    report=$(cd / && PATH=$PATH:$bin_dir:$staging/runtime/bin "$staging/skiff" check --quiet "$@" 2>&1) ||
+    # Machines are often provisioned side by side, so the server may start later.
+    report=$(cd / && SKIFF_CHECK_ALLOW_UNREACHABLE=true PATH=$PATH:$bin_dir:$staging/runtime/bin "$staging/skiff" check --quiet "$@" 2>&1) ||
         fail "$(printf '%s\n' "$report" | sed -n '/^warning/d; s/^error:* *//; p; q') (SKIFF_INSTALL_SKIP_CHECK=true skips this check)"
     [ -z "$report" ] || printf '%s\n' "$report" | sed 's/^/[skiff] /'
 }
@@ -1183,6 +1184,7 @@ next_steps() {
         say "ready. Next:"
         say "  export KUBECONFIG=$kubeconfig"
         say "  kubectl get nodes"
+        say "  skiff status$data_flag"
         say "to add a machine, run there, with the token that 'skiff token$data_flag' prints here:"
         say "  $(join_command "$server")"
         say "the dashboard is $server/ui/; 'skiff ui' signs you in"
