@@ -19,6 +19,8 @@ use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt;
@@ -53,6 +55,9 @@ const NODE_WINDOW_BYTES: u32 = 1 << 30;
 const HEADERS_BYTES_MAX: u32 = 256 * 1024;
 /// The grace period for connections at shutdown. Requests still in flight then have until the request timeout.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long a new connection may take to send its first request at shutdown. Its client has no warning, and could not
+/// tell whether a write that was cut off has been applied.
+const FIRST_REQUEST_MAX: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Agents check their connections themselves, as often as their link allows. These pings only free dead ones.
 const NODE_PING_INTERVAL: Duration = Duration::from_secs(150);
@@ -187,7 +192,7 @@ impl Listener {
                 }
             };
             let left = self.api.time_limit().saturating_sub(DRAIN_MAX);
-            if tokio::time::timeout(left, answered).await.is_err() {
+            if timeout(left, answered).await.is_err() {
                 tracing::warn!("the server stopped with requests in flight");
             }
         }
@@ -197,10 +202,14 @@ impl Listener {
     /// Identifies the client and serves the connection in the scope for its kind.
     async fn handshake(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: Arc<Place>) {
         let _ = stream.set_nodelay(true);
+        let is_too_late = async {
+            self.clients.stopping().await;
+            tokio::time::sleep(FIRST_REQUEST_MAX).await;
+        };
         let accepted = tokio::select! {
-            accepted = tokio::time::timeout(HANDSHAKE_MAX, self.acceptor.accept(place.meter(stream))) => accepted,
+            accepted = timeout(HANDSHAKE_MAX, self.acceptor.accept(place.meter(stream))) => accepted,
             () = place.closed() => return,
-            () = self.clients.stopping() => return, // no request yet
+            () = is_too_late => return,
         };
         let stream = match accepted {
             Ok(Ok(stream)) => stream,
@@ -247,7 +256,11 @@ impl Connection {
         // from the connection's task.
         let under_way = Arc::new(());
         let has_others = || Arc::strong_count(&under_way) > 1;
-        let service = service_fn(|request| self.answer(request, under_way.clone()));
+        let requested = Notify::new();
+        let service = service_fn(|request| {
+            requested.notify_one();
+            self.answer(request, under_way.clone())
+        });
 
         let streams = Streams::new(self.scope.clone());
         let builder = self.builder(streams.clone());
@@ -256,7 +269,7 @@ impl Connection {
         let served = pin!(async {
             let is_unwanted = async {
                 tokio::select! {
-                    () = self.scope.stopping() => (),
+                    () = self.scope.stopping() => drop(timeout(FIRST_REQUEST_MAX, requested.notified()).await),
                     () = self.place.idle() => (),
                 }
             };

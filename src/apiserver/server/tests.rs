@@ -1,4 +1,4 @@
-//! Tests of large responses to slow clients, over TLS with HTTP/1.1 and HTTP/2.
+//! Tests of slow clients, over TLS with HTTP/1.1 and HTTP/2.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use hyper_util::rt::TokioExecutor;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpSocket;
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsConnector;
 
 use super::*;
@@ -85,7 +85,11 @@ impl AsyncWrite for Slow {
 async fn ask(address: SocketAddr, is_http2: bool, path: String) -> usize {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(16 * 1024).unwrap();
-    let slow = Slow { io: socket.connect(address).await.unwrap(), pause: Box::pin(sleep(Duration::ZERO)) };
+    ask_over(socket.connect(address).await.unwrap(), is_http2, path).await
+}
+
+async fn ask_over(io: TcpStream, is_http2: bool, path: String) -> usize {
+    let slow = Slow { io, pause: Box::pin(sleep(Duration::ZERO)) };
     let config = Arc::new(tls::unverified_client_config(None).unwrap());
     let mut stream =
         TlsConnector::from(config).connect(ServerName::try_from("localhost").unwrap(), slow).await.unwrap();
@@ -128,4 +132,25 @@ async fn a_slow_reader_receives_complete_responses() {
     });
     futures_util::future::join_all(answers).await;
     scope.cancel();
+}
+
+#[tokio::test]
+async fn a_connection_that_was_accepted_before_the_shutdown_gets_its_first_answer() {
+    for is_http2 in [false, true] {
+        let (_, _, acceptor) = loopback::listen().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (scope, limits) = (Scope::root("test"), Limits::authenticating(PER_SOURCE_DEFAULT));
+        serve(Arc::new(Filler), listener, acceptor.config().clone(), limits, &scope);
+
+        let late = TcpStream::connect(address).await.unwrap();
+        // Connections are accepted in order.
+        ask(address, false, "/sized/1".into()).await;
+        scope.cancel();
+        while TcpStream::connect(address).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+
+        assert_eq!(ask_over(late, is_http2, "/sized/7".into()).await, 7);
+    }
 }
