@@ -1,4 +1,4 @@
-// The status page, with reports of troubles that a single test server does not have.
+// The status page, with the server's own report, and with reports of troubles that a single test server does not have.
 
 import assert from "node:assert/strict";
 
@@ -25,6 +25,16 @@ export async function status({ check, page, signIn }) {
     await signIn();
     await page.click("nav a:text-is('Status')");
   }
+
+  await check("the status shows the report of the server", async () => {
+    await show((route) => route.continue());
+    await page.waitForSelector("h1 .badge:text-is('Healthy')");
+
+    const text = await page.locator("main").innerText();
+    for (const part of ["leader", "server-ca", "free of"]) {
+      assert.ok(text.includes(part), `${part} is missing`);
+    }
+  });
 
   await check("the status shows each problem with its remedy, and the state of the cluster", async () => {
     await show((route) => route.fulfill({ json: TROUBLED }));
