@@ -9,7 +9,8 @@ use super::steps::{IMAGE, binary};
 
 const KUBECTL: &str = "ctr tasks exec --exec-id $RANDOM skiff kubectl";
 /// As with Docker, the container gets namespaces of its own for the network and for cgroups.
-const CREATE: &str = "ctr containers create --privileged --with-ns network:/run/netns/box --with-ns cgroup: \
+const RUN: &str = "ctr run --detach --log-uri file:///srv/box.log --privileged \
+    --with-ns network:/run/netns/box --with-ns cgroup: \
     --mount type=cgroup,src=cgroup,dst=/sys/fs/cgroup,options=rw --cgroup /box \
     --mount type=bind,src=/srv/box,dst=/var/lib/skiff,options=rbind:rw \
     docker.io/library/skiff:test skiff /bin/entrypoint server --node-name box";
@@ -33,7 +34,7 @@ pub fn run(m: &Machine) {
 
     m.run(PREPARE);
     m.wait("ctr images import /srv/skiff.tar");
-    m.run(&format!("{CREATE} && ctr tasks start --detach --log-uri file:///srv/box.log skiff"));
+    m.run(RUN);
     m.wait(&format!("{KUBECTL} get node box | grep -w Ready"));
 
     m.run(&format!("{KUBECTL} create deployment web --image={IMAGE} --port 80 -- httpd -f -h /etc"));
