@@ -9,6 +9,8 @@ esac
 
 # Without privileges these steps fail. A server with --disable-agent needs none of them, and a node says what it lacks.
 prepare() {
+    # containerd copies it into each pod. Docker provides one, but ctr does not.
+    [ -e /etc/hosts ] || printf '127.0.0.1 localhost\n::1 localhost\n' >/etc/hosts
     # After a restart of the container, sockets and process IDs in it are stale.
     mount -t tmpfs -o mode=0755 tmpfs /run
     # For volumes with mountPropagation.
