@@ -27,8 +27,12 @@ export async function status({ check, page, signIn }) {
   }
 
   await check("the status shows the report of the server", async () => {
+    // Other groups leave nodes that never become Ready, so the verdict depends on which of them have run.
+    const response = page.waitForResponse("**/v1-skiff/status");
     await show((route) => route.continue());
-    await page.waitForSelector("h1 .badge:text-is('Healthy')");
+    const { healthy } = await (await response).json();
+    assert.equal(typeof healthy, "boolean");
+    await page.waitForSelector(`h1 .badge:text-is('${healthy ? "Healthy" : "Unhealthy"}')`);
 
     const text = await page.locator("main").innerText();
     for (const part of ["leader", "server-ca", "free of"]) {
