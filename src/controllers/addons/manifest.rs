@@ -96,11 +96,16 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
 }
 
 fn documents(bytes: &[u8]) -> Result<Vec<Tree>, String> {
-    match yaml::documents(bytes) {
+    // kubectl and k3s end the last line too with a newline, which a block scalar keeps.
+    let mut text = text::to_utf8(bytes);
+    if !text.ends_with(b"\n") {
+        text.to_mut().push(b'\n');
+    }
+
+    match yaml::documents(&text) {
         Ok(all) => all.iter().map(|json| serde_json::from_slice(json).map_err(|error| error.to_string())).collect(),
         // JSON objects may follow each other without a separator.
         Err(error) => {
-            let text = text::to_utf8(bytes);
             let stream: Result<Vec<Tree>, _> = serde_json::Deserializer::from_slice(&text).into_iter().collect();
             stream.ok().filter(|trees| !trees.is_empty()).ok_or_else(|| error.to_string())
         }
@@ -161,6 +166,16 @@ items:
 ";
         assert_eq!(names(text).unwrap(), ["Namespace first", "ConfigMap a", "Secret s"]);
         assert_eq!(names("# none").unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn a_block_scalar_at_the_end_keeps_its_newline_in_any_encoding() {
+        let text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata:\n  hosts: |\n    one";
+        let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+        for file in [text.into(), format!("{text}\n").into(), text.replace('\n', "\r\n").into(), utf16] {
+            assert_eq!(parse(&file).unwrap()[0].text("data.hosts"), "one\n");
+        }
     }
 
     #[test]
