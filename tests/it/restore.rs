@@ -48,7 +48,9 @@ async fn a_lost_server_returns_with_its_keys_and_networks() {
         assert!(!server.data().exists(), "a refused restore leaves nothing behind");
     }
 
-    restored(&server, &[&snapshot, "--token=sesame"]);
+    let said = restored(&server, &[&snapshot, "--token=sesame"]);
+    assert!(["[1/3] reading", "[2/3] opening", "[3/3] writing"].iter().all(|step| said.contains(step)), "{said}");
+
     server.args.truncate(1);
     server.launch().await;
     assert!(reads_secret(kubeconfig).await);

@@ -4,6 +4,7 @@ import hashlib
 import io
 import json
 import os
+import subprocess
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -236,6 +237,17 @@ def import_images(work: Path, root: Path, archives: list[Path]) -> dict[str, str
         for archive in archives:
             run(*ctr, "import", "--no-unpack", "--all-platforms", archive)
         return {line.split()[0]: line.split()[2] for line in run(*ctr, "list").decode().splitlines()[1:]}
+
+
+def progress_stays_out_of_the_report(work: Path) -> None:
+    root, data = killed_k3s(work)
+    write(root / K3S / "agent/images/airgap.tar", "an archive")
+
+    command = [os.environ["SKIFF_BINARY"], "migrate", "--root", str(root), "--data-dir", str(data), "--output=json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert list(json.loads(done.stdout)["images"]) == ["airgap.tar"]
+    for step in ("Reading the datastore", "Writing ", "Copying image archive 1 of 1: airgap.tar"):
+        assert step in done.stderr, done.stderr
 
 
 def images_are_carried_over(work: Path) -> None:
