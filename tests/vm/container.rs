@@ -42,7 +42,8 @@ pub fn run(m: &Machine) {
     m.run(&format!("{KUBECTL} expose deployment web --type LoadBalancer --port 8080 --target-port 80"));
     m.wait("curl -sfm 5 http://192.0.2.2:8080/hostname");
     m.wait("grep -rx 67108864 --include memory.max /sys/fs/cgroup/box/kubepods");
-    m.wait(&format!("{KUBECTL} exec deployment/web -- wget -qO- http://web:8080/hostname"));
+    let request = r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | nc -w 20 web 8080 | tail -n 1"#;
+    m.wait(&format!("{KUBECTL} exec deployment/web -- sh -c '{request}' | grep web-"));
 
     m.run("ctr tasks kill skiff");
     m.wait("ctr tasks list | grep STOPPED");
