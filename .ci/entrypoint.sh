@@ -19,7 +19,11 @@ prepare() {
     # In cgroup v2 only the machine's root may both have processes and pass controllers on. A container's root is not that.
     if [ -f /sys/fs/cgroup/cgroup.type ]; then
         mkdir -p /sys/fs/cgroup/init
-        echo $$ >/sys/fs/cgroup/init/cgroup.procs
+        # An early `docker exec` lands in the root too. Once a controller is passed on, later ones join `init`.
+        for _ in 1 2 3 4 5; do
+            while read -r pid; do echo "$pid" >/sys/fs/cgroup/init/cgroup.procs; done </sys/fs/cgroup/cgroup.procs
+            sed 's/[a-z_]\{1,\}/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control && break
+        done
     fi
 }
 prepare 2>/dev/null || true

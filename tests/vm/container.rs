@@ -34,7 +34,8 @@ pub fn run(m: &Machine) {
 
     m.run(PREPARE);
     m.wait("ctr images import /srv/skiff.tar");
-    m.run(RUN);
+    // A command that is there before skiff must not keep it from setting up its cgroups.
+    m.run(&format!("{RUN} && ctr tasks exec --detach --exec-id early skiff sleep 9999"));
     m.wait(&format!("{KUBECTL} get node box | grep -w Ready"));
 
     m.run(&format!("{KUBECTL} create deployment web --image={IMAGE} --port 80 -- httpd -f -h /etc"));
