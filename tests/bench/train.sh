@@ -5,26 +5,33 @@
 set -eu
 
 binary=$1
-export TRAIN_PERCENT=${TRAIN_PERCENT:-100}
+export TRAIN_PERCENT="${TRAIN_PERCENT:-100}"
 dir=$(mktemp -d)
 port=$((20000 + $$ % 10000))
 url=https://127.0.0.1:$port
-server=''
-trap '[ -z "$server" ] || kill -9 "$server" 2>/dev/null; rm -rf "$dir"' EXIT
+servers=''
+trap '[ -z "$servers" ] || kill -9 $servers 2>/dev/null; rm -rf "$dir"' EXIT
 trap 'exit 1' INT TERM
 
-"$binary" server --disable-agent --bind-address 127.0.0.1 --https-listen-port "$port" --data-dir "$dir/data" \
-    --write-kubeconfig "$dir/kubeconfig" --config /dev/null >"$dir/log" 2>&1 &
-server=$!
+# start NUMBER [FLAG...]: runs a server and waits until it is ready.
+start() {
+    own=$dir/$1 own_port=$((port + $1))
+    shift
+    "$binary" server --disable-agent --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --https-listen-port "$own_port" \
+        --node-name "server-$own_port" --data-dir "$own" --write-kubeconfig "$own.kubeconfig" --config /dev/null "$@" >"$own.log" 2>&1 &
+    servers="$! $servers"
 
-key() { sed -n "s/^ *$1: //p" "$dir/kubeconfig" | head -n 1 | base64 -d >"$dir/$1"; }
+    tries=0
+    until [ -s "$own.kubeconfig" ] && curl -sk --max-time 1 "https://127.0.0.1:$own_port/readyz" | grep -q '^ok'; do
+        tries=$((tries + 1))
+        if [ $tries -gt 600 ] || ! kill -0 $!; then cat "$own.log"; exit 1; fi
+        sleep 0.2
+    done
+}
+
+key() { sed -n "s/^ *$1: //p" "$dir/0.kubeconfig" | head -n 1 | base64 -d >"$dir/$1"; }
 ask() { curl -s --max-time 20 --cacert "$dir/certificate-authority-data" --cert "$dir/client-certificate-data" --key "$dir/client-key-data" "$@"; }
-tries=0
-until [ -s "$dir/kubeconfig" ] && curl -sk --max-time 1 "$url/readyz" | grep -q '^ok'; do
-    tries=$((tries + 1))
-    if [ $tries -gt 300 ] || ! kill -0 $server; then cat "$dir/log"; exit 1; fi
-    sleep 0.2
-done
+start 0
 for name in certificate-authority-data client-certificate-data client-key-data; do key $name; done
 
 pod='{"metadata":{"name":"NAME","labels":{"app":"web","tier":"front","shard":"NUMBER"},"annotations":{"example.com/owner":"team-a","example.com/note":"made to be many"}},
@@ -40,7 +47,11 @@ applied='{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"NAME","labels
 deployment='{"metadata":{"name":"NAME"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"NAME"}},"template":{"metadata":{"labels":{"app":"NAME"}},"spec":{"containers":[{"name":"main","image":"registry.example.com/web:1.2"}]}}}}'
 service='{"metadata":{"name":"NAME"},"spec":{"selector":{"app":"NAME"},"ports":[{"port":80,"targetPort":8080}]}}'
 lease='{"metadata":{"name":"NAME"},"spec":{"holderIdentity":"somebody","leaseDurationSeconds":NUMBER0,"renewTime":"2026-01-01T00:00:00.000000Z"}}'
+node='{"metadata":{"name":"NAME","labels":{"disk":"none","kubernetes.io/hostname":"NAME","topology.kubernetes.io/zone":"a"}},
+"status":{"capacity":{"cpu":"64","memory":"256Gi","pods":"110"},"conditions":[{"type":"Ready","status":"True"}]}}'
+running='{"status":{"phase":"Running","podIP":"10.42.0.2","conditions":[{"type":"Ready","status":"True"}]}}'
 core=/api/v1/namespaces/default
+leases=/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases
 
 # many COUNT CLIENTS METHOD PATH TYPE BODY: as many requests at once, NAME and NUMBER in path and body replaced.
 many() {
@@ -78,21 +89,39 @@ many 8 2 GET $core/pods 'Accept: application/json;as=Table;g=meta.k8s.io;v=v1' '
 many 20 4 GET "$core/pods?labelSelector=shard%3DNUMBER" '' ''
 many 40 8 POST /apis/apps/v1/namespaces/default/deployments $json "$deployment"
 many 40 8 POST $core/services $json "$service"
-many 200 16 POST /apis/coordination.k8s.io/v1/namespaces/default/leases $json "$lease"
-many 600 16 PUT '/apis/coordination.k8s.io/v1/namespaces/default/leases/x-1' $json '{"metadata":{"name":"x-1"},"spec":{"holderIdentity":"NUMBER"}}'
+many 200 16 POST $leases $json "$lease"
+many 600 16 PUT $leases/x-1 $json '{"metadata":{"name":"x-1"},"spec":{"holderIdentity":"NUMBER"}}'
 many 500 16 DELETE $core/configmaps/NAME '' ''
 wait $watchers
 pods=$(ask "$url$core/pods?limit=5000" | grep -o '"name": *"x-[0-9]*"' | wc -l)
 [ "$pods" -gt $((39 * TRAIN_PERCENT)) ] || { echo "only $pods of $((40 * TRAIN_PERCENT)) pods were made" >&2; exit 1; }
 ask -X DELETE "$url$core/pods" -o /dev/null || true
 
-kill -TERM $server
-tries=0
-while kill -0 $server 2>/dev/null; do
-    tries=$((tries + 1))
-    [ $tries -lt 150 ] || exit 1
-    sleep 0.2
+# With nodes, pods are scheduled, start, and become endpoints.
+many 200 16 POST /api/v1/nodes $json "$node"
+many 1 1 POST $core/services $json '{"metadata":{"name":"web"},"spec":{"selector":{"app":"web"},"ports":[{"port":80}]}}'
+for second in 0 1 2 3 4 5 6 7 8 9; do
+    many 200 16 PATCH $leases/NAME application/merge-patch+json '{"spec":{"renewTime":"2026-01-01T00:00:0'$second'.000000Z"}}'
+    many 300 32 POST $core/pods $json "$(echo "$pod" | sed "s/NAME/NAME-$second/")"
+    many 100 16 PATCH $core/pods/NAME-$second/status application/strategic-merge-patch+json "$running"
 done
-server=''
+ask "$url$core/pods?limit=1&fieldSelector=spec.nodeName!=" | grep -q nodeName || { echo "no pod was scheduled" >&2; exit 1; }
+
+# With three servers, writes are replicated.
+for number in 1 2; do start $number --server "$url" --token-file "$dir/0/server/token"; done
+many 1500 32 POST $core/pods $json "$pod"
+many 1500 32 PUT $core/configmaps/NAME $json "$config"
+
+# A process writes its profile when it ends in order.
+for server in $servers; do
+    kill -TERM "$server"
+    tries=0
+    while kill -0 "$server" 2>/dev/null; do
+        tries=$((tries + 1))
+        [ $tries -lt 150 ] || exit 1
+        sleep 0.2
+    done
+done
+servers=''
 
 sh "$(dirname "$0")/train_ingress.sh" "$binary"
