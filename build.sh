@@ -18,6 +18,8 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 target=${SKIFF_BUILD_TARGET:-$host}
 target_dir=${CARGO_TARGET_DIR:-$PWD/target}
 trained=$target_dir/trained
+# LLVM inlines once before it reads the profile, also in cold code. A profile fits only builds with the same threshold.
+little_early_inlining="-C llvm-args=-preinline-threshold=15"
 
 is_for_release() {
     case ${SKIFF_BUILD_UNTRAINED:-} in
@@ -64,7 +66,7 @@ train() {
 
     rm -rf "$trained/raw"
     # Not static: the profiling runtime needs symbols that a static C library lacks.
-    RUSTFLAGS="-C profile-generate=$trained/raw --cfg skiff_instrumented" \
+    RUSTFLAGS="-C profile-generate=$trained/raw $little_early_inlining --cfg skiff_instrumented" \
         cargo build --profile dist --locked --target "$target" --target-dir "$trained" --bin skiff
     LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh tests/bench/train.sh "$trained/$target/dist/skiff"
     "$merger" merge -o "$1" "$trained"/raw/*.profraw
@@ -86,7 +88,7 @@ elif is_for_release; then
     # Named after its content: cargo rebuilds when the profile changes.
     profile=$trained/$(cksum <"$recorded" | cut -d ' ' -f 1).profdata
     [ -f "$profile" ] || cp "$recorded" "$profile"
-    flags="$flags -C profile-use=$profile"
+    flags="$flags -C profile-use=$profile $little_early_inlining"
 fi
 
 # An explicit target keeps procedural macros dynamic, which crt-static would break.
