@@ -1,7 +1,7 @@
 //! A cluster of three machines: the server of the previous steps and two agents.
 
 use super::machine::Machine;
-use super::steps::{IMAGE, install_with, uninstall};
+use super::steps::{IMAGE, http_get, install_with, uninstall};
 
 /// The only address of the load balancer pool.
 const POOL: &str = "10.77.0.200";
@@ -108,5 +108,5 @@ fn all_pods_answer(server: &Machine, count: usize) {
 
 /// A command that succeeds if the client pod gets an answer from `HOST PORT`.
 fn request(target: &str) -> String {
-    format!(r#"kubectl exec client -- sh -c 'printf "GET / HTTP/1.0\r\n\r\n" | nc -w 5 {target}' | grep all-"#)
+    format!("kubectl exec client -- sh -c '{}' | grep all-", http_get(target, "/", 5))
 }

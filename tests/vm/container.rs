@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::image;
 use super::machine::Machine;
-use super::steps::{IMAGE, binary};
+use super::steps::{IMAGE, binary, http_get};
 
 const KUBECTL: &str = "ctr tasks exec --exec-id $RANDOM skiff kubectl";
 /// As with Docker, the container gets namespaces of its own for the network and for cgroups.
@@ -43,7 +43,7 @@ pub fn run(m: &Machine) {
     m.run(&format!("{KUBECTL} expose deployment web --type LoadBalancer --port 8080 --target-port 80"));
     m.wait("curl -sfm 5 http://192.0.2.2:8080/hostname");
     m.wait("grep -rx 67108864 --include memory.max /sys/fs/cgroup/box/kubepods");
-    let request = r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | nc -w 20 web 8080 | tail -n 1"#;
+    let request = http_get("web 8080", "/hostname", 20);
     m.wait(&format!("{KUBECTL} exec deployment/web -- sh -c '{request}' | grep web-"));
 
     m.run("ctr tasks kill skiff");

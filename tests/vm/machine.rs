@@ -46,17 +46,23 @@ impl Machine {
     }
 
     pub fn cut_power(&self) {
-        self.script(&["cut", &self.number]);
+        self.switch_off_by(|| drop(self.script(&["cut", &self.number])));
     }
 
     /// Runs a command that shuts the machine down, and waits until it is off.
     pub fn power_off(&self, command: &str) {
-        let pid = std::fs::read_to_string(self.file("pid")).unwrap();
         // The connection may end first.
-        self.output(command);
+        self.switch_off_by(|| drop(self.output(command)));
+    }
+
+    /// Returns when `action` has ended the emulator, which locks the disk against the next boot until then.
+    fn switch_off_by(&self, action: impl FnOnce()) {
+        let pid = std::fs::read_to_string(self.file("pid")).unwrap();
+        action();
+
         let deadline = Instant::now() + PATIENCE;
-        while std::fs::read(format!("/proc/{}/cmdline", pid.trim())).is_ok_and(|line| !line.is_empty()) {
-            assert!(Instant::now() < deadline, "the machine is still on after {command}");
+        while is_running(pid.trim()) {
+            assert!(Instant::now() < deadline, "machine {} is still on", self.number);
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -160,6 +166,12 @@ impl Drop for Machine {
             let _ = Command::new(&self.script).arg("down").status();
         }
     }
+}
+
+/// A process shows as a zombie as soon as its main thread has exited, but keeps its files until the last one has.
+fn is_running(pid: &str) -> bool {
+    let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { return false };
+    !(status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
 }
 
 fn said(output: &Output) -> String {

@@ -98,6 +98,12 @@ pub fn install_with(m: &Machine, variables: &str) -> String {
     said
 }
 
+/// A command for the test image that prints the last line of the response from `HOST PORT`.
+/// The image's `fetch` is too impatient for an emulated machine.
+pub fn http_get(target: &str, path: &str, timeout_secs: u32) -> String {
+    format!(r#"printf "GET {path} HTTP/1.0\r\n\r\n" | nc -w {timeout_secs} {target} | tail -n 1"#)
+}
+
 /// Two web servers and a client on one node: each request must be answered, whoever it goes to.
 fn service(m: &Machine) {
     m.run(&format!(
@@ -108,8 +114,7 @@ fn service(m: &Machine) {
     ));
     m.run("kubectl rollout status deployment/web --timeout=200s");
     m.run("kubectl wait --for=condition=Ready pod/client --timeout=200s");
-    // Not the image's `fetch`, which is too impatient for an emulated machine.
-    let request = r#"printf "GET / HTTP/1.0\r\n\r\n" | nc -w 20 web 80 | tail -n 1"#;
+    let request = http_get("web 80", "/", 20);
     m.wait(&format!("kubectl exec client -- sh -c '{request}' | grep web-"));
     let requests = format!("i=0; while [ $i -lt 12 ]; do i=$((i+1)); {request}; done");
     let answers = m.run(&format!("kubectl exec client -- sh -c '{requests}'"));
