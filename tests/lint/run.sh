@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs shellcheck, ruff, mypy and eslint on the files that exempt.txt does not list. That list only gets shorter.
+# Runs shellcheck, ruff, mypy and eslint on the files that exempt.txt does not list, and TypeScript's checker on the JavaScript
+# that untyped.txt does not list. Those lists only get shorter.
 # Installs a linter below target/ when the first file needs it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -30,9 +31,17 @@ if [ ${#python[@]} -gt 0 ]; then
   done
 fi
 if [ ${#javascript[@]} -gt 0 ]; then
-  [ -x $tools/node_modules/.bin/eslint ] || npm install --silent --no-audit --no-fund --prefix $tools eslint@9 @eslint/js@9 globals@16
+  [ -x $tools/node_modules/.bin/tsc ] || npm install --silent --no-audit --no-fund --prefix $tools eslint@9 @eslint/js@9 globals@16 \
+    typescript@5.9.3 @types/node@20.19.0 kubernetes-types@1.30.0 playwright-core@1.64.1
   # Beside the packages that it imports.
   cp tests/lint/eslint.config.mjs $tools/
   $tools/node_modules/.bin/eslint --config $tools/eslint.config.mjs "${javascript[@]}" || status=1
+
+  for file in "${javascript[@]}"; do
+    if grep -qxF "$file" tests/lint/untyped.txt || [ "$(head -n 1 "$file")" = '// @ts-check' ]; then continue; fi
+    echo "$file: the first line must be '// @ts-check'"
+    status=1
+  done
+  $tools/node_modules/.bin/tsc --project tests/lint || status=1
 fi
 exit $status

@@ -1,3 +1,4 @@
+// @ts-check
 // What the user may do, so that the page offers nothing else. The server decides: in doubt, everything is offered.
 
 import { request } from "./api.js";
@@ -7,10 +8,15 @@ import { request } from "./api.js";
 /** @type {May} */
 export const ANYTHING = () => true;
 
+/** @type {(kind: string, spec: object) => Promise<{allowed?: boolean, incomplete?: boolean, resourceRules?: ui.PolicyRule[]} | null>} */
 async function review(kind, spec) {
   const body = { apiVersion: "authorization.k8s.io/v1", kind, spec };
-  const { status } = await request(`/apis/authorization.k8s.io/v1/${kind.toLowerCase()}s`, { method: "POST", body });
-  return status;
+  try {
+    const { status } = await request(`/apis/authorization.k8s.io/v1/${kind.toLowerCase()}s`, { method: "POST", body });
+    return status;
+  } catch {
+    return null;
+  }
 }
 
 /**
@@ -19,13 +25,15 @@ async function review(kind, spec) {
  * @returns {Promise<May>}
  */
 export async function rightsIn(namespace) {
-  const status = await review("SelfSubjectRulesReview", { namespace: namespace || "default" }).catch(() => null);
+  const status = await review("SelfSubjectRulesReview", { namespace: namespace || "default" });
   // A webhook authorizer cannot list its rules.
   if (!status || status.incomplete) return ANYTHING;
 
   return (verb, { group, plural }, subresource) => {
     const names = subresource ? [`${plural}/${subresource}`, `*/${subresource}`] : [plural];
+    /** @type {(allowed: string[], wanted: string[]) => boolean} */
     const covers = (allowed, wanted) => allowed?.some((one) => one === "*" || wanted.includes(one));
+    /** @param {ui.PolicyRule} rule */
     const allows = (rule) => covers(rule.verbs, [verb]) && covers(rule.apiGroups, [group]) && covers(rule.resources, names);
     return (status.resourceRules || []).some(allows);
   };
@@ -45,7 +53,7 @@ export async function homeOf(username, chosen) {
 
   for (const namespace of candidates) {
     const resourceAttributes = { verb: "list", resource: "pods", namespace };
-    const status = await review("SelfSubjectAccessReview", { resourceAttributes }).catch(() => null);
+    const status = await review("SelfSubjectAccessReview", { resourceAttributes });
     if (status?.allowed) return namespace;
   }
   return chosen;

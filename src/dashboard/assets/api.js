@@ -23,6 +23,10 @@ export class ApiError extends Error {
 
 const JSON_TYPE = "application/json";
 
+/**
+ * @param {string} path
+ * @param {{method?: string, body?: unknown, type?: string, accept?: string, signal?: AbortSignal, raw?: boolean}} options
+ */
 export async function request(path, { method = "GET", body, type = JSON_TYPE, accept = JSON_TYPE, signal, raw } = {}) {
   const headers = { Accept: accept };
   if (session.token) headers.Authorization = `Bearer ${session.token}`;

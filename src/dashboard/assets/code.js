@@ -1,3 +1,4 @@
+// @ts-check
 // A field for YAML with colours and line numbers.
 //
 // It is a text area with invisible text, so typing, undo, input methods and screen readers are the browser's.
@@ -10,14 +11,20 @@ import { highlight } from "./highlight.js";
 const LINE_PX = 20;
 const INDENT = "  ";
 
-/** Replaces the selection. Only the deprecated command keeps the undo history. */
+/**
+ * Replaces the selection. Only the deprecated command keeps the undo history.
+ * @type {(area: HTMLTextAreaElement, text: string) => void}
+ */
 function insert(area, text) {
   if (document.execCommand("insertText", false, text)) return;
   area.setRangeText(text, area.selectionStart, area.selectionEnd, "end");
   area.dispatchEvent(new Event("input"));
 }
 
-/** Tab indents, and Enter keeps the indentation. Shift+Tab leaves the field, unless several lines are selected. */
+/**
+ * Tab indents, and Enter keeps the indentation. Shift+Tab leaves the field, unless several lines are selected.
+ * @param {KeyboardEvent & {target: HTMLTextAreaElement}} event
+ */
 function onkeydown(event) {
   if (event.isComposing || event.ctrlKey || event.metaKey || event.altKey || event.target.readOnly) return;
   const area = event.target;
@@ -47,6 +54,7 @@ function onkeydown(event) {
  */
 export function codeField({ text = "", onChange, props }) {
   const frame = document.createElement("div");
+  /** @type {string[]} */
   let lines = [];
   let scrollTop = 0;
 
@@ -58,12 +66,13 @@ export function codeField({ text = "", onChange, props }) {
   render(frame, h("div", { className: "code" },
     h("div", { className: "backdrop", "aria-hidden": "true" }),
     h("textarea", { "aria-label": "YAML", ...behaviour, ...props, onkeydown, oninput, onscroll: draw })));
-  const root = frame.firstChild;
-  const [backdrop, area] = root.children;
+  const root = frame.querySelector("div");
+  const backdrop = root.firstElementChild;
+  const area = root.querySelector("textarea");
 
   function read() {
     lines = area.value.split("\n");
-    root.style.setProperty("--digits", Math.max(2, String(lines.length).length));
+    root.style.setProperty("--digits", String(Math.max(2, String(lines.length).length)));
     draw();
   }
 
@@ -72,6 +81,7 @@ export function codeField({ text = "", onChange, props }) {
     const first = Math.max(0, Math.floor(scrollTop / LINE_PX) - 1);
     const shown = highlight(lines, first, first + Math.ceil(area.clientHeight / LINE_PX) + 2);
     const top = `${first * LINE_PX - scrollTop}px`;
+    /** @param {import("./highlight.js").Token} one */
     const token = (one) => h("span", { className: one.kind }, one.text);
 
     render(backdrop, h("div", { style: { translate: `0 ${top}` } },
@@ -80,11 +90,13 @@ export function codeField({ text = "", onChange, props }) {
         shown.map((tokens) => h("div", null, tokens.map(token)))))));
   }
 
+  /** @param {string} next */
   function set(next) {
     if (next !== area.value) area.value = next;
     read();
   }
 
+  /** @param {HTMLElement} place */
   function mount(place) {
     place.append(root);
     // Also called when the field appears, which has reset its scroll position.

@@ -1,3 +1,4 @@
+// @ts-check
 // Nodes, namespaces with their quotas, events, and who may do what.
 
 import { each, joined, liveCard, longText, reference, table, when } from "./describe.js";
@@ -11,8 +12,12 @@ import { fieldSelector } from "./selector.js";
 
 const ROLE_LABEL = "node-role.kubernetes.io/";
 
-/** What the scheduler counts for a pod. `bound` is `requests` or `limits`. */
+/**
+ * What the scheduler counts for a pod. `bound` is `requests` or `limits`.
+ * @type {(pod: ui.Pod, bound: "requests" | "limits", name: string) => number}
+ */
 function demandOf({ spec }, bound, name) {
+  /** @param {ui.Container | ui.PodSpec} one */
   const amount = (one) => quantity(one.resources?.[bound]?.[name]);
   // Init containers run one at a time, beside the sidecars that have started before them.
   let sidecars = 0;
@@ -27,11 +32,15 @@ function demandOf({ spec }, bound, name) {
   return total || bound === "requests" ? total + quantity(spec.overhead?.[name]) : 0;
 }
 
+/** @type {(status: ui.NodeStatus, pods: ui.Pod[]) => ui.View} */
 function allocation({ capacity = {}, allocatable = {} }, pods) {
+  /** @param {string} name */
   const row = (name) => {
     const format = name === "cpu" ? cores : /memory|storage|hugepages/.test(name) ? bytes : String;
     const available = quantity(allocatable[name]);
+    /** @param {number} used */
     const share = (used) => meter(format(used), used, available);
+    /** @param {"requests" | "limits"} bound */
     const sum = (bound) => pods.reduce((all, pod) => all + demandOf(pod, bound, name), 0);
     const isCount = name === "pods";
     return [name, format(quantity(capacity[name])), format(available), share(isCount ? pods.length : sum("requests")), !isCount && share(sum("limits"))];
@@ -40,13 +49,17 @@ function allocation({ capacity = {}, allocatable = {} }, pods) {
   return table(["Resource", "Capacity", "Allocatable", "Requests", "Limits"], names, row, ["Capacity", "Allocatable"]);
 }
 
+/** @type {ui.Describer<ui.Node>} */
 function node({ metadata, spec = {}, status = {} }, cx) {
-  const { nodeInfo: info = {} } = status;
+  /** @type {Partial<ui.NodeSystemInfo>} */
+  const info = status.nodeInfo || {};
   const pods = cx.list(POD, { fieldSelector: fieldSelector({ "spec.nodeName": metadata.name }) });
   const active = pods.all.filter((pod) => !["Succeeded", "Failed"].includes(pod.status.phase));
   const used = cx.usageOnNodes();
+  /** @param {ui.Pod} pod */
   const row = (pod) => {
-    const bounds = (name, format) => ["requests", "limits"].map((bound) => demandOf(pod, bound, name)).map((one) => (one ? format(one) : "–")).join(" / ");
+    /** @type {(name: string, format: (value: number) => string) => string} */
+    const bounds = (name, format) => [demandOf(pod, "requests", name), demandOf(pod, "limits", name)].map((one) => (one ? format(one) : "–")).join(" / ");
     return [
       podLink(pod, cx), pod.metadata.namespace, badge(podHealth(pod)), ...usageCells(used.get(usageKey(pod.metadata))),
       bounds("cpu", cores), bounds("memory", bytes), age(pod.metadata.creationTimestamp),
@@ -77,6 +90,7 @@ function node({ metadata, spec = {}, status = {} }, cx) {
   };
 }
 
+/** @type {(all: ui.ResourceQuota[], cx: ui.Context) => ui.View} */
 function quotas(all, cx) {
   const rows = all.flatMap(({ metadata, spec, status }) => Object.entries(status?.hard || spec.hard || {}).map(([name, hard]) => {
     const used = status?.used?.[name] ?? "0";
@@ -86,7 +100,9 @@ function quotas(all, cx) {
   return table(["Quota", "Resource", "Used"], rows, (row) => row);
 }
 
+/** @param {ui.LimitRange[]} all */
 function limitRanges(all) {
+  /** @type {Exclude<keyof ui.LimitRangeItem, "type">[]} */
   const fields = ["min", "max", "defaultRequest", "default", "maxLimitRequestRatio"];
   const rows = all.flatMap(({ spec }) => spec.limits || []).flatMap((limit) => {
     const names = new Set(fields.flatMap((field) => Object.keys(limit[field] || {})));
@@ -95,6 +111,7 @@ function limitRanges(all) {
   return table(["Type", "Resource", "Minimum", "Maximum", "Default request", "Default limit", "Maximum ratio"], rows, (row) => row);
 }
 
+/** @type {ui.Describer<ui.Namespace>} */
 const namespace = ({ metadata: { name } }, cx) => ({
   cards: [
     liveCard("Quotas", cx.list(QUOTA, {}, name), (all) => quotas(all, cx)),
@@ -102,6 +119,7 @@ const namespace = ({ metadata: { name } }, cx) => ({
   ],
 });
 
+/** @type {ui.Describer<ui.Event>} */
 const event = (object, cx) => ({ facts: [
   ["Object", reference(object.involvedObject, cx)],
   ["Type", object.type],
@@ -113,13 +131,19 @@ const event = (object, cx) => ({ facts: [
   ["Source", joined([object.source?.component || object.reportingComponent, object.source?.host])],
 ] });
 
-/** The bindings that the user may see and that `matches` accepts. */
+/**
+ * The bindings that the user may see and that `matches` accepts.
+ * @type {(cx: ui.Context, matches: (binding: ui.RoleBinding) => boolean) => ui.View}
+ */
 function bindings(cx, matches) {
+  /** @type {(kind: string) => (binding: ui.RoleBinding) => ui.View} */
   const link = (kind) => ({ metadata }) => reference({ kind, group: RBAC, namespace: metadata.namespace, name: metadata.name }, cx);
   return each([ROLE_BINDING, CLUSTER_ROLE_BINDING].flatMap((resource) => cx.list(resource).all.filter(matches).map(link(resource.kind))));
 }
 
+/** @type {ui.Describer<ui.Role>} */
 function role({ kind, metadata, rules }, cx) {
+  /** @param {ui.PolicyRule} rule */
   const row = ({ verbs, apiGroups = [], resources = [], resourceNames, nonResourceURLs }) => [
     (nonResourceURLs || apiGroups.flatMap((group) => resources.map((plural) => keyOf({ group, plural })))).join(", ")
       + (resourceNames?.length ? ` named ${resourceNames.join(", ")}` : ""),
@@ -131,11 +155,14 @@ function role({ kind, metadata, rules }, cx) {
   };
 }
 
+/** @type {ui.Describer<ui.RoleBinding>} */
 const binding = ({ roleRef, subjects }, cx) => ({
   facts: [["Role", reference(roleRef, cx)], ["Subjects", each(subjects, (one) => reference(one, cx)) || "None"]],
 });
 
+/** @type {ui.Describer<ui.ServiceAccount>} */
 function serviceAccount({ metadata, secrets, imagePullSecrets, automountServiceAccountToken }, cx) {
+  /** @param {ui.RoleBinding} one */
   const names = (one) => one.subjects?.some(({ kind, name, namespace: where = one.metadata.namespace }) =>
     kind === "ServiceAccount" && name === metadata.name && where === metadata.namespace);
   return { facts: [
@@ -146,7 +173,7 @@ function serviceAccount({ metadata, secrets, imagePullSecrets, automountServiceA
   ] };
 }
 
-/** @type {Record<string, import("./describe.js").Describer>} */
+/** @type {Record<string, ui.Describer>} */
 export const CLUSTER = {
   nodes: node,
   namespaces: namespace,

@@ -1,3 +1,4 @@
+// @ts-check
 // Where pods get their data from: ConfigMaps, Secrets and volumes.
 
 import { h } from "./dom.js";
@@ -9,8 +10,10 @@ import { button, card, message } from "./parts.js";
 
 const USERS_MAX = 20;
 
+/** @param {string} base64 */
 const decode = (base64) => Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0));
 
+/** @param {Uint8Array} data */
 function textOf(data) {
   try {
     return new TextDecoder("utf-8", { fatal: true }).decode(data);
@@ -19,10 +22,13 @@ function textOf(data) {
   }
 }
 
-/** The objects that a pod takes data from, as `kind/name`. */
+/**
+ * The objects that a pod takes data from, as `kind/name`.
+ * @param {ui.Pod} pod
+ */
 function sourcesOf({ metadata, spec }) {
   const containers = [...(spec.initContainers || []), ...spec.containers];
-  const volumes = (spec.volumes || []).flatMap((volume) => volume.projected?.sources || [volume]);
+  const volumes = (spec.volumes || []).flatMap(/** @returns {any[]} */ (volume) => volume.projected?.sources || [volume]);
   const variables = containers.flatMap(({ env = [], envFrom = [] }) => [...envFrom, ...env.map((one) => one.valueFrom || {})]);
 
   return [...volumes, ...variables, ...(spec.imagePullSecrets || []).map((secret) => ({ secret }))].map((source) => {
@@ -34,6 +40,7 @@ function sourcesOf({ metadata, spec }) {
   });
 }
 
+/** @type {(object: ui.Item, cx: ui.Context) => ui.View} */
 function usedBy({ kind, metadata }, cx) {
   const pods = cx.list(POD);
   if (!pods.isLoaded) return message(pods.error);
@@ -42,8 +49,12 @@ function usedBy({ kind, metadata }, cx) {
   return [each(users.slice(0, USERS_MAX), (pod) => podLink(pod, cx)), users.length > USERS_MAX && `and ${users.length - USERS_MAX} more`];
 }
 
-/** `entries` are keys with their bytes. The values of a Secret are not in the page until the user asks for them. */
+/**
+ * `entries` are keys with their bytes. The values of a Secret are not in the page until the user asks for them.
+ * @type {(entries: [string, Uint8Array][], cx: ui.Context, isSecret: boolean) => ui.View}
+ */
 function dataCard(entries, cx, isSecret) {
+  /** @param {[string, Uint8Array]} entry */
   const entry = ([key, data]) => {
     const text = textOf(data);
     const shown = cx.toggle(`data ${key}`);
@@ -55,9 +66,12 @@ function dataCard(entries, cx, isSecret) {
   return card("Data", entries.length ? entries.map(entry) : h("p", { className: "quiet" }, "None"));
 }
 
+/** @type {(map: ui.Strings) => [string, Uint8Array][]} */
 const decoded = (map) => Object.entries(map || {}).map(([key, value]) => [key, decode(value)]);
 
+/** @type {ui.Describer<ui.ConfigMap>} */
 function configMap(object, cx) {
+  /** @type {[string, Uint8Array][]} */
   const texts = Object.entries(object.data || {}).map(([key, value]) => [key, new TextEncoder().encode(value)]);
   return {
     facts: [["Immutable", object.immutable && "Yes"], ["Used by", usedBy(object, cx)]],
@@ -65,11 +79,13 @@ function configMap(object, cx) {
   };
 }
 
+/** @type {ui.Describer<ui.Secret>} */
 const secret = (object, cx) => ({
   facts: [["Type", object.type], ["Immutable", object.immutable && "Yes"], ["Used by", usedBy(object, cx)]],
   cards: dataCard(decoded(object.data), cx, true),
 });
 
+/** @type {ui.Describer<ui.PersistentVolumeClaim>} */
 function claim(object, cx) {
   const { spec, status = {} } = object;
   return { facts: [
@@ -85,8 +101,10 @@ function claim(object, cx) {
   ] };
 }
 
+/** @type {ui.Describer<ui.PersistentVolume>} */
 function volume({ spec, status = {} }, cx) {
   const { claimRef, storageClassName, capacity, accessModes, volumeMode, persistentVolumeReclaimPolicy, mountOptions, nodeAffinity, ...source } = spec;
+  /** @param {ui.NodeSelectorTerm} term */
   const term = ({ matchExpressions = [], matchFields = [] }) => selector({ matchExpressions: [...matchExpressions, ...matchFields] });
   return { facts: [
     ["Claim", claimRef && reference({ ...claimRef, kind: "PersistentVolumeClaim" }, cx)],
@@ -102,5 +120,5 @@ function volume({ spec, status = {} }, cx) {
   ] };
 }
 
-/** @type {Record<string, import("./describe.js").Describer>} */
+/** @type {Record<string, ui.Describer>} */
 export const DATA = { configmaps: configMap, secrets: secret, persistentvolumeclaims: claim, persistentvolumes: volume };

@@ -1,3 +1,4 @@
+// @ts-check
 // Services, Ingresses and NetworkPolicies.
 
 import { h } from "./dom.js";
@@ -7,11 +8,15 @@ import { ENDPOINT_SLICE, INGRESS } from "./kinds.js";
 import { badge, card, facts, shortName } from "./parts.js";
 import { podSelectorOf } from "./selector.js";
 
+/** @param {ui.Service | ui.Ingress} object */
 const addressesOf = ({ status }) => (status?.loadBalancer?.ingress || []).map((one) => one.ip || one.hostname).join(", ");
+/** @param {ui.Ingress} ingress */
 const pathsOf = ({ spec }) => (spec.rules || []).flatMap(({ host, http }) => (http?.paths || []).map((path) => ({ host, ...path })));
 
+/** @type {(slices: ui.EndpointSlice[], cx: ui.Context) => ui.View} */
 function endpoints(slices, cx) {
   const all = slices.flatMap((slice) => (slice.endpoints || []).map((endpoint) => ({ ...endpoint, ports: slice.ports || [] })));
+  /** @param {typeof all[0]} endpoint */
   const row = ({ addresses, ports, conditions, targetRef, nodeName }) => [
     addresses.join(", "), ports.map((one) => one.port).join(", "),
     badge(conditions?.ready === false ? { level: "busy", word: "Not ready" } : { level: "good", word: "Ready" }),
@@ -21,10 +26,13 @@ function endpoints(slices, cx) {
   return table(["Address", "Ports", "Status", "Target", "Node"], all, row);
 }
 
+/** @type {ui.Describer<ui.Service>} */
 function service(object, cx) {
   const { metadata, spec } = object;
+  /** @param {ui.Ingress} ingress */
   const backendsOf = (ingress) => [ingress.spec.defaultBackend, ...pathsOf(ingress).map((path) => path.backend)];
   const ingresses = cx.list(INGRESS).all.filter((one) => backendsOf(one).some((backend) => backend?.service?.name === metadata.name));
+  /** @param {ui.ServicePort} one */
   const port = (one) => [`${one.port}/${one.protocol} → ${one.targetPort}`, one.nodePort && `, node port ${one.nodePort}`, one.name && quiet(` ${one.name}`)];
   const slices = cx.list(ENDPOINT_SLICE, { labelSelector: `kubernetes.io/service-name=${metadata.name}` });
   const pods = podSelectorOf(object);
@@ -52,12 +60,16 @@ function service(object, cx) {
   };
 }
 
+/** @type {ui.Describer<ui.Ingress>} */
 function ingress(object, cx) {
   const { spec } = object;
+  /** @param {ui.IngressBackend} backend */
   const backend = ({ service: target, resource }) => (target
     ? cx.link("Service", target.name, { label: `${target.name}:${target.port?.name || target.port?.number}` })
     : reference(resource, cx));
+  /** @param {ui.IngressTLS} tls */
   const certificate = ({ hosts, secretName }) => [hosts?.join(", ") || "all hosts", secretName && [quiet(" from "), cx.link("Secret", secretName)]];
+  /** @param {ui.HTTPIngressPath & {host: string}} path */
   const rule = (path) => [path.host || "*", path.path, path.pathType, backend(path.backend)];
 
   return {
@@ -71,12 +83,16 @@ function ingress(object, cx) {
   };
 }
 
+/** @type {ui.Describer<ui.NetworkPolicy>} */
 function networkPolicy(object, cx) {
   const { spec } = object;
+  /** @param {ui.NetworkPolicyPeer} peer */
   const peer = ({ ipBlock, namespaceSelector, podSelector }) => (ipBlock
     ? [ipBlock.cidr, ipBlock.except && ` except ${ipBlock.except.join(", ")}`]
     : [selector(podSelector || {}, "all pods"), quiet(" in "), namespaceSelector ? selector(namespaceSelector, "all namespaces") : "this namespace"]);
+  /** @param {ui.NetworkPolicyPort} one */
   const port = (one) => `${one.port ?? "all"}${one.endPort ? `–${one.endPort}` : ""}/${one.protocol}`;
+  /** @type {(type: string, rules: (ui.NetworkPolicyIngressRule & ui.NetworkPolicyEgressRule)[], heading: string) => ui.View} */
   const direction = (type, rules, heading) => {
     if (!spec.policyTypes?.includes(type)) return "Not restricted by this policy";
     if (!rules?.length) return "Nothing is allowed";
@@ -96,7 +112,7 @@ function networkPolicy(object, cx) {
   };
 }
 
-/** @type {Record<string, import("./describe.js").Describer>} */
+/** @type {Record<string, ui.Describer>} */
 export const NETWORK = {
   "services": service,
   "ingresses.networking.k8s.io": ingress,

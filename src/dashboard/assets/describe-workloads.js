@@ -1,3 +1,4 @@
+// @ts-check
 // Workloads, and what scales and protects them.
 
 import { code, each, joined, labels, liveCard, newestFirst, ownedBy, reference, seconds, selector, table, tree, when, yesNo } from "./describe.js";
@@ -8,32 +9,45 @@ import { AUTOSCALER, JOB, REPLICA_SET } from "./kinds.js";
 import { badge, card, shortName } from "./parts.js";
 import { podSelectorOf } from "./selector.js";
 
+/** @param {ui.Item} object */
 const revisionOf = ({ metadata }) => metadata.annotations?.["deployment.kubernetes.io/revision"];
+/** @param {Record<string, number>} numbers */
 const counts = (numbers) => Object.entries(numbers).map(([word, number]) => `${number ?? 0} ${word}`).join(", ");
 
+/** @param {{type?: string, rollingUpdate?: ui.RollingUpdateDeployment & ui.RollingUpdateStatefulSetStrategy}} strategy */
 function strategy({ type, rollingUpdate: { maxSurge, maxUnavailable, partition } = {} } = {}) {
+  /** @type {(name: string, value: string | number) => ui.View} */
   const limit = (name, value) => value !== undefined && `${name} ${value}`;
   return joined([type, limit("max surge", maxSurge), limit("max unavailable", maxUnavailable), limit("partition", partition)]);
 }
 
-/** The current and the target value of each metric of an autoscaler. */
+/**
+ * The current and the target value of each metric of an autoscaler.
+ * @param {ui.Unreported<ui.HorizontalPodAutoscaler>} autoscaler
+ */
 function metricsOf({ spec, status }) {
+  /** @param {ui.MetricValueStatus} value */
   const amount = (value = {}) => (value.averageUtilization === undefined ? value.averageValue ?? value.value : `${value.averageUtilization} %`);
   return (spec.metrics || []).map(({ type, ...sources }, at) => {
-    const field = type[0].toLowerCase() + type.slice(1);
+    const field = /** @type {keyof typeof sources} */ (type[0].toLowerCase() + type.slice(1));
+    /** @type {Partial<ui.ContainerResourceMetricSource & ui.PodsMetricSource>} */
     const { name, metric, container, target } = sources[field];
     const current = amount(status?.currentMetrics?.[at]?.[field]?.current) ?? "unknown";
     return `${name || metric?.name}${container ? ` of ${container}` : ""} ${current}, target ${amount(target)}`;
   });
 }
 
+/** @type {(object: ui.Item, cx: ui.Context) => ui.View} */
 function autoscalerOf({ kind, metadata }, cx) {
   const found = cx.list(AUTOSCALER).all.find(({ spec: { scaleTargetRef: target } }) => target.kind === kind && target.name === metadata.name);
   const label = found && `${found.spec.minReplicas} to ${found.spec.maxReplicas} replicas`;
   return found && [cx.link(AUTOSCALER.kind, found.metadata.name, { label }), each(metricsOf(found))];
 }
 
-/** What all controllers of pods have, around the `facts` and `cards` of one kind. */
+/**
+ * What all controllers of pods have, around the `facts` and `cards` of one kind.
+ * @type {(object: ui.Item, cx: ui.Context, facts: ui.Fact[], cards?: ui.View) => ui.Description}
+ */
 function controller(object, cx, facts, cards) {
   const { template } = object.spec;
   return {
@@ -49,14 +63,17 @@ function controller(object, cx, facts, cards) {
   };
 }
 
+/** @type {ui.Describer<ui.Deployment>} */
 function deployment(object, cx) {
   const { spec, status = {} } = object;
+  /** @param {ui.ReplicaSet} set */
   const row = (set) => [
     revisionOf(set), cx.link("ReplicaSet", set.metadata.name, { label: shortName(set.metadata.name) }), badge(workloadHealth(set)),
     each(set.spec.template.spec.containers, (one) => one.image), age(set.metadata.creationTimestamp),
   ];
   const sets = cx.list(REPLICA_SET, { labelSelector: podSelectorOf(object) });
-  const revisions = (all) => all.filter(ownedBy(object)).sort((a, b) => revisionOf(b) - revisionOf(a));
+  /** @param {ui.ReplicaSet[]} all */
+  const revisions = (all) => all.filter(ownedBy(object)).sort((a, b) => Number(revisionOf(b)) - Number(revisionOf(a)));
 
   return controller(object, cx, [
     ["Replicas", counts({ desired: spec.replicas, updated: status.updatedReplicas, total: status.replicas, available: status.availableReplicas })],
@@ -67,8 +84,10 @@ function deployment(object, cx) {
   ], liveCard("Replica sets", sets, (all) => table(["Revision", "Name", "Ready", "Images", "Age"], revisions(all), row)));
 }
 
+/** @type {ui.Describer<ui.Unreported<ui.StatefulSet>>} */
 function statefulSet(object, cx) {
   const { spec, status = {} } = object;
+  /** @param {ui.PersistentVolumeClaim} template */
   const claim = ({ metadata, spec: wanted }) =>
     [metadata.name, cx.link("StorageClass", wanted.storageClassName) || "default", wanted.resources?.requests?.storage, wanted.accessModes?.join(", ")];
 
@@ -81,6 +100,7 @@ function statefulSet(object, cx) {
   ], spec.volumeClaimTemplates && card("Volume claim templates", table(["Name", "Class", "Size", "Access"], spec.volumeClaimTemplates, claim)));
 }
 
+/** @type {ui.Describer<ui.Unreported<ui.DaemonSet>>} */
 function daemonSet(object, cx) {
   const { spec, status = {} } = object;
   const nodes = {
@@ -90,11 +110,13 @@ function daemonSet(object, cx) {
   return controller(object, cx, [["Nodes", counts(nodes)], ["Strategy", strategy(spec.updateStrategy)]]);
 }
 
+/** @type {ui.Describer<ui.ReplicaSet>} */
 const replicaSet = (object, cx) => controller(object, cx, [
   ["Replicas", counts({ desired: object.spec.replicas, total: object.status?.replicas, ready: object.status?.readyReplicas })],
   ["Revision", revisionOf(object)],
 ]);
 
+/** @type {(spec: ui.JobSpec) => ui.Fact[]} */
 const jobSettings = (spec) => [
   ["Parallelism", spec.parallelism],
   ["Completions", joined([spec.completions?.toString(), spec.completionMode === "Indexed" && "indexed"])],
@@ -103,11 +125,13 @@ const jobSettings = (spec) => [
   ["Kept when finished", seconds(spec.ttlSecondsAfterFinished)],
 ];
 
+/** @param {ui.Job} job */
 function durationOf({ status = {} }) {
   const end = status.completionTime || status.conditions?.find((one) => one.type === "Failed" && one.status === "True")?.lastTransitionTime;
   return age(status.startTime, end ? Date.parse(end) : Date.now());
 }
 
+/** @type {ui.Describer<ui.Job>} */
 function job(object, cx) {
   const { spec, status = {} } = object;
   return controller(object, cx, [
@@ -121,12 +145,15 @@ function job(object, cx) {
   ]);
 }
 
+/** @type {ui.Describer<ui.CronJob>} */
 function cronJob(object, cx) {
   const { spec, status = {} } = object;
+  /** @param {ui.Job} one */
   const row = (one) => [
     cx.link("Job", one.metadata.name, { label: shortName(one.metadata.name) }), badge(jobHealth(one)),
     durationOf(one), age(one.metadata.creationTimestamp),
   ];
+  /** @param {ui.Job[]} all */
   const jobs = (all) => table(["Name", "Status", "Duration", "Age"], all.filter(ownedBy(object)).sort(newestFirst), row);
 
   return {
@@ -145,6 +172,7 @@ function cronJob(object, cx) {
   };
 }
 
+/** @type {ui.Describer<ui.Unreported<ui.HorizontalPodAutoscaler>>} */
 function autoscaler(object, cx) {
   const { spec, status = {} } = object;
   return { facts: [
@@ -157,6 +185,7 @@ function autoscaler(object, cx) {
   ] };
 }
 
+/** @type {ui.Describer<ui.Unreported<ui.PodDisruptionBudget>>} */
 function disruptionBudget(object, cx) {
   const { spec, status = {} } = object;
   return {
@@ -171,7 +200,7 @@ function disruptionBudget(object, cx) {
   };
 }
 
-/** @type {Record<string, import("./describe.js").Describer>} */
+/** @type {Record<string, ui.Describer>} */
 export const WORKLOADS = {
   "deployments.apps": deployment,
   "statefulsets.apps": statefulSet,

@@ -75,7 +75,7 @@ export function detail({ resources, resource, namespace, name, tab: firstTab }, 
     update();
   }
 
-  /** @type {import("./describe.js").Context} */
+  /** @type {ui.Context} */
   const cx = {
     link: linker(resources, namespace),
     list: (kind, selectors = {}, where = namespace) => {

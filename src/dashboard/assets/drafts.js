@@ -1,3 +1,4 @@
+// @ts-check
 // Text that was typed and not yet applied. It outlasts the views, and a session that expires.
 //
 // Drafts stay in memory only, as they may hold Secrets. So the browser asks before it closes or reloads the page.
@@ -5,6 +6,7 @@
 /** @type {Map<string, {stored?: string, text: string}>} by the path of the object */
 export const drafts = new Map();
 
+/** @type {string | null} */
 let author;
 
 /**

@@ -62,6 +62,7 @@ const JUDGES = new Map(Object.entries({
 /** The health of any object, if its kind has one. */
 export const healthOf = ({ group, kind }, object) => JUDGES.get(`${group}/${kind}`)?.(object);
 
+/** @type {[string, RegExp][]} */
 const WORDS = [
   [BAD, /error|fail|backoff|crash|notready|not ready|lost|evicted|unknown|invalid|oomkilled|unschedulable|warning|false/i],
   [BUSY, /pending|terminating|creating|initializing|init:|progressing|waiting|released|disabled|unbound/i],

@@ -1,3 +1,4 @@
+// @ts-check
 // Splits lines of YAML into keys, values and comments. It only chooses colours: the server parses the document.
 
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"|'(?:[^']|'')*'`;
@@ -11,11 +12,13 @@ const LINE_MAX = 2_000;
 
 /** @typedef {{text: string, kind: "" | "key" | "string" | "literal" | "comment" | "punctuation"}} Token */
 
+/** @type {(value: string) => Token["kind"]} */
 function kindOf(value) {
   if (LITERAL.test(value)) return "literal";
   return OPENS_BLOCK.test(value) || /^(?:\{\}|\[\]|---)\s*$/.test(value) ? "punctuation" : "string";
 }
 
+/** @param {string} line */
 function split(line) {
   const [prefix] = PREFIX.exec(line);
   const key = KEY.exec(line.slice(prefix.length, LINE_MAX))?.[1] ?? "";
@@ -33,6 +36,7 @@ function split(line) {
  * @returns {Token[][]}
  */
 export function highlight(lines, from, to) {
+  /** @type {Token[][]} */
   const all = [];
   // Whatever is indented further than the key of a scalar continues that scalar, even if it looks like YAML.
   let scalarIndent = Infinity;
@@ -49,6 +53,7 @@ export function highlight(lines, from, to) {
     scalarIndent = !isScalar ? Infinity : key ? prefix.length : Math.max(indent, prefix.lastIndexOf("-"));
     if (at < from) return;
 
+    /** @type {[string, Token["kind"]][]} */
     const tokens = [[prefix, "punctuation"], [key, "key"], [colon + space, "punctuation"], [value, kindOf(value)],
       [rest, /^\s*#/.test(rest) ? "comment" : ""]];
     all.push(tokens.filter(([text]) => text).map(([text, kind]) => ({ text, kind })));

@@ -1,3 +1,4 @@
+// @ts-check
 // Turns what the user types into what a terminal sends.
 //
 // Input methods, dead keys and the keyboards of phones report no keys, only text in a field. So all text is taken from a
@@ -5,10 +6,12 @@
 
 import { h } from "./dom.js";
 
+/** @type {ui.Strings} */
 const KEYS = {
   Enter: "\r", Backspace: "\x7f", Tab: "\t", Escape: "\x1b", Delete: "\x1b[3~", Insert: "\x1b[2~", PageUp: "\x1b[5~", PageDown: "\x1b[6~",
   F1: "\x1bOP", F2: "\x1bOQ", F3: "\x1bOR", F4: "\x1bOS", F5: "\x1b[15~", F6: "\x1b[17~", F7: "\x1b[18~", F8: "\x1b[19~", F9: "\x1b[20~", F10: "\x1b[21~",
 };
+/** @type {ui.Strings} */
 const ARROWS = { ArrowUp: "A", ArrowDown: "B", ArrowRight: "C", ArrowLeft: "D", Home: "H", End: "F" };
 /** The key code of every key that an input method handles. */
 const INPUT_METHOD = 229;
@@ -38,7 +41,10 @@ export function sequenceOf({ key, ctrlKey, altKey, metaKey, shiftKey }, sendsKey
   return altKey && !IS_APPLE ? `\x1b${key}` : null;
 }
 
-/** What turns one text into another at the end of a line. Phones correct words that they have already delivered. */
+/**
+ * What turns one text into another at the end of a line. Phones correct words that they have already delivered.
+ * @type {(before: string, after: string) => string}
+ */
 function keystrokes(before, after) {
   const old = [...before];
   const now = [...after];
@@ -52,7 +58,9 @@ function keystrokes(before, after) {
  * @param {{send: (text: string) => void, modes: () => {sendsKeypad: boolean, bracketsPaste: boolean}}} terminal
  */
 export function keyboard({ send, modes }) {
+  /** @type {HTMLTextAreaElement} */
   let area;
+  /** @type {Element} */
   let preview;
   let sent = FILLER;
 
@@ -72,13 +80,17 @@ export function keyboard({ send, modes }) {
     if (!sent.startsWith(FILLER) || sent.includes("\n")) reset();
   }
 
-  /** Sends a key that is not text. The cursor may move, so the field no longer mirrors the line. */
+  /**
+   * Sends a key that is not text. The cursor may move, so the field no longer mirrors the line.
+   * @param {string} sequence
+   */
   function press(sequence) {
     flush();
     reset();
     send(sequence);
   }
 
+  /** @param {KeyboardEvent} event */
   function onkeydown(event) {
     if (event.isComposing || event.keyCode === INPUT_METHOD) return;
     const isCopy = (event.ctrlKey || event.metaKey) && event.key.toLowerCase() === "c" && String(getSelection());
@@ -91,6 +103,7 @@ export function keyboard({ send, modes }) {
     press(sequence);
   }
 
+  /** @param {ClipboardEvent} event */
   function onpaste(event) {
     event.preventDefault();
     const text = event.clipboardData.getData("text").replace(/\r?\n/g, "\r");
@@ -98,6 +111,7 @@ export function keyboard({ send, modes }) {
     press(modes().bracketsPaste ? `\x1b[200~${text.replaceAll("\x1b", "")}\x1b[201~` : text);
   }
 
+  /** @param {{children: [Element, HTMLTextAreaElement]}} element */
   function mount(element) {
     [preview, area] = element.children;
     // These events have no `on…` properties.
@@ -114,7 +128,7 @@ export function keyboard({ send, modes }) {
       h("span"),
       h("textarea", {
         "aria-label": "Terminal", autocapitalize: "none", autocomplete: "off", autocorrect: "off", spellcheck: "false", wrap: "off",
-        oninput: (event) => event.isComposing || flush(),
+        oninput: (/** @type {InputEvent} */ event) => event.isComposing || flush(),
       })),
   };
 }

@@ -1,3 +1,4 @@
+// @ts-check
 // Follows the log of a container across its restarts and across broken connections, without repeating a line.
 
 import { lines, pathOf, request } from "./api.js";
@@ -11,15 +12,23 @@ const STAMPED = /^(\d{4}-\d\d-\d\dT\S+) (.*)$/s;
 
 /** @typedef {{id: number, time: string, text: string, isNote?: boolean, opensResponse?: boolean}} Line */
 
+/** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** A time as text that sorts in order. A Date would drop the nanoseconds, which tell lines apart. */
+/**
+ * A time as text that sorts in order. A Date would drop the nanoseconds, which tell lines apart.
+ * @param {string} time
+ */
 function sortable(time) {
   const [, whole, fraction = "", zone] = /^(.{19})(?:\.(\d+))?(.*)$/.exec(time);
   return `${new Date(whole + zone).toISOString().slice(0, 19)}.${fraction.padEnd(9, "0")}Z`;
 }
 
-/** Which run of a container the pod reports. */
+/**
+ * Which run of a container the pod reports.
+ * @param {ui.Pod} pod
+ * @param {string} container
+ */
 function runOf({ metadata, status = {} }, container) {
   const all = [status.containerStatuses, status.initContainerStatuses, status.ephemeralContainerStatuses].flat();
   const { restartCount = 0, state = {}, lastState = {} } = all.find((one) => one?.name === container) || {};
@@ -29,11 +38,13 @@ function runOf({ metadata, status = {} }, container) {
 
 export class LogStream {
   /**
-   * @param {{pod: object, container: string, isPrevious: boolean}} source
+   * @param {{pod: ui.Pod, container: string, isPrevious: boolean}} source
    * @param {() => void} update
    */
   constructor({ pod, container, isPrevious }, update) {
-    Object.assign(this, { container, isPrevious, update });
+    this.container = container;
+    this.isPrevious = isPrevious;
+    this.update = update;
     this.path = pathOf(POD, pod.metadata.namespace, pod.metadata.name, "log");
     this.run = runOf(pod, container);
     /** @type {Line[]} */
@@ -48,13 +59,19 @@ export class LogStream {
 
   stop() { this.abort.abort(); }
 
-  /** All that the API has of the run: the node serves only the file that it has not rotated yet. */
+  /**
+   * All that the API has of the run: the node serves only the file that it has not rotated yet.
+   * @param {{hasTimes: boolean}} options
+   */
   async whole({ hasTimes }) {
     const response = await this.get({ timestamps: hasTimes });
     return response.blob();
   }
 
-  /** Takes each new version of the pod, and marks where a new run begins. */
+  /**
+   * Takes each new version of the pod, and marks where a new run begins.
+   * @param {ui.Pod} pod
+   */
   observe(pod) {
     const before = this.run;
     const run = (this.run = runOf(pod, this.container));
@@ -68,8 +85,12 @@ export class LogStream {
     this.lines.splice(isAhead ? seam : this.lines.length, 0, { id: (this.count += 1), time: "", text, isNote: true });
   }
 
+  /**
+   * @param {object} parameters
+   * @returns {Promise<Response>}
+   */
   get(parameters) {
-    const query = new URLSearchParams({ container: this.container, timestamps: true, previous: this.isPrevious, ...parameters });
+    const query = new URLSearchParams({ container: this.container, timestamps: "true", previous: String(this.isPrevious), ...parameters });
     return request(`${this.path}?${query}`, { accept: "*/*", signal: this.abort.signal, raw: true });
   }
 

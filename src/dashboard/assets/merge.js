@@ -1,10 +1,11 @@
+// @ts-check
 // Carries the user's changes to a text over to a newer version of it, line by line.
 
 import { diff } from "./diff.js";
 
 /** @typedef {{from: number, to: number, lines: string[]}} Edit replaces the lines of the base from `from` up to `to` */
 
-/** @returns {Edit[]} */
+/** @type {(base: string, changed: string) => Edit[]} */
 function editsOf(base, changed) {
   const edits = [];
   let at = 0;
@@ -24,7 +25,9 @@ function editsOf(base, changed) {
     : [edit]));
 }
 
+/** @type {(a: Edit, b: Edit) => boolean} */
 const overlap = (a, b) => a.from < b.to && b.from < a.to;
+/** @type {(a: Edit, b: Edit) => boolean} */
 const isSame = (a, b) => a.from === b.from && a.to === b.to && a.lines.join("\n") === b.lines.join("\n");
 
 /**

@@ -8,6 +8,7 @@ export const linkTo = ({ group, version, plural, namespaced }, namespace, name, 
 export const linkToAll = (resource) => `#/r/${resource.group || "core"}/${resource.version}/${resource.plural}`;
 export const linkToLogs = (filters) => `#/logs?${new URLSearchParams(filters)}`;
 
+/** @param {{level?: string, word: string, why?: string}} health */
 export const badge = ({ level, word, why }) => h("span", { className: `badge ${level || ""}`, title: why || "" }, word);
 export const dot = (level) => h("i", { className: `dot ${level || ""}` });
 

@@ -1,3 +1,4 @@
+// @ts-check
 // The menu of a row in a list: the tabs and actions of its object.
 
 import { h, render } from "./dom.js";
@@ -11,13 +12,14 @@ const MARGIN_PX = 8;
 
 /**
  * @param {Element} anchor the menu opens beside it
- * @param {object} resource
+ * @param {ui.Resource} resource
  * @param {{namespace?: string, name: string}} metadata
  */
 export async function openRowMenu(anchor, resource, { namespace, name }) {
   const dialog = Object.assign(document.createElement("dialog"), { className: "menu", ariaLabel: name });
   const place = anchor.getBoundingClientRect();
 
+  /** @param {ui.View[]} content */
   function show(...content) {
     render(dialog, h("div", { role: "menu" }, content));
     dialog.style.right = `${Math.max(MARGIN_PX, document.documentElement.clientWidth - place.right)}px`;
@@ -25,14 +27,16 @@ export async function openRowMenu(anchor, resource, { namespace, name }) {
     dialog.querySelector("button")?.focus();
   }
 
+  /** @param {KeyboardEvent} event */
   function onkeydown(event) {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (!step) return;
     event.preventDefault();
     const items = [...dialog.querySelectorAll("button")];
-    items.at((items.indexOf(document.activeElement) + step) % items.length)?.focus();
+    items.at((items.findIndex((one) => one === document.activeElement) + step) % items.length)?.focus();
   }
 
+  /** @type {(label: string, run: () => unknown, danger?: boolean) => ui.View} */
   const item = (label, run, danger) => h("button", { type: "button", role: "menuitem", className: danger && "danger", onclick: async () => {
     try {
       await run();
@@ -41,6 +45,7 @@ export async function openRowMenu(anchor, resource, { namespace, name }) {
       show(message(error));
     }
   } }, label);
+  /** @type {(label: string, id: string) => ui.View} */
   const tab = (label, id) => item(label, () => { location.hash = linkTo(resource, namespace, name, id); });
 
   dialog.addEventListener("keydown", onkeydown);

@@ -1,3 +1,4 @@
+// @ts-check
 // What `skiff status` shows: the servers, nodes, snapshots, certificates and disk, and each problem with its remedy.
 
 import { h } from "./dom.js";
@@ -9,20 +10,30 @@ import { badge, card, dot, facts, grid, linkTo, linkToAll, message, meter, short
 
 const PATH = "/v1-skiff/status";
 const EVERY_MS = 10_000;
+/** @type {ui.Strings} */
 const LEVELS = { up: GOOD, down: BAD, Valid: GOOD, Expired: BAD, NotYetValid: BAD, Unreadable: BAD };
 
+/** @param {string} word */
 const stateBadge = (word) => badge({ level: LEVELS[word] || BUSY, word });
+/** @param {string} name */
 const nodeLink = (name) => h("a", { href: linkTo(NODE, "", name) }, shortName(name));
 
-/** The server puts commands in backticks. */
+/**
+ * The server puts commands in backticks.
+ * @param {string} text
+ */
 const withCommands = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", null, part) : part));
 
-/** Measured by the server's clock: the browser's may differ. */
+/**
+ * Measured by the server's clock: the browser's may differ.
+ * @type {(time: string, now: string) => ui.View}
+ */
 function relative(time, now) {
   const text = Date.parse(time) > Date.parse(now) ? `in ${age(now, Date.parse(time))}` : `${age(time, Date.parse(now))} ago`;
   return h("time", { datetime: time, title: new Date(time).toLocaleString() }, text);
 }
 
+/** @param {ui.Report["problems"][0]} found */
 function problem({ severity, subject, message: text, remedy }) {
   const node = /^node\/(.+)/.exec(subject)?.[1];
   return h("li", null,
@@ -31,7 +42,9 @@ function problem({ severity, subject, message: text, remedy }) {
     node && nodeLink(node));
 }
 
+/** @param {ui.Report["nodes"]} nodes */
 function nodesCard({ total, ready, items }) {
+  /** @param {typeof items[0]} one */
   const health = (one) => (!one.ready ? { level: BAD, word: "Not ready" } : one.cordoned ? { level: BUSY, word: "Cordoned" } : { level: GOOD, word: "Ready" });
   const rows = items.map((one) => [nodeLink(one.name), badge(health(one)), one.address, one.version]);
   return card(["Nodes ", h("small", { className: "quiet" }, `${ready} of ${total} ready`)],
@@ -39,8 +52,11 @@ function nodesCard({ total, ready, items }) {
     total > items.length && h("p", null, h("a", { href: linkToAll(NODE) }, `All ${count(total, "node")}`)));
 }
 
+/** @param {ui.Report} found */
 function report({ version, time, machine, api, datastore, servers, nodes, snapshots, certificates, disk, problems }) {
+  /** @param {typeof servers[0]} one */
   const server = (one) => [shortName(one.name), stateBadge(one.state), one.role, one.address, one.version];
+  /** @param {typeof certificates[0]} one */
   const certificate = (one) => [shortName(one.name), stateBadge(one.status), one.expires && relative(one.expires, time)];
 
   return h("div", { className: "stack", key: "report" },
@@ -68,6 +84,7 @@ function report({ version, time, machine, api, datastore, servers, nodes, snapsh
 
 /** @param {() => void} update */
 export function status(update) {
+  /** @type {{found?: ui.Report, error?: import("./api.js").ApiError}} */
   let state = { found: null, error: null };
 
   async function read() {
@@ -79,6 +96,7 @@ export function status(update) {
   const failure = () => (state.error?.code === 403
     ? h("p", { className: "notice", role: "alert" }, `You may not see the status. It needs the verb get on the non-resource URL ${PATH}.`)
     : message(state.error));
+  /** @param {ui.Report} found */
   const verdict = ({ healthy }) => badge(healthy ? { level: GOOD, word: "Healthy" } : { level: BAD, word: "Unhealthy" });
 
   const timer = setInterval(() => document.hidden || read(), EVERY_MS);

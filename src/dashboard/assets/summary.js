@@ -1,3 +1,4 @@
+// @ts-check
 // The first tab of an object: its metadata, conditions and events around the description of its kind.
 
 import { h } from "./dom.js";
@@ -12,59 +13,74 @@ import { EVENT, keyOf } from "./kinds.js";
 import { badge, card, facts } from "./parts.js";
 import { fieldSelector } from "./selector.js";
 
+/** @type {Map<string, ui.Describer>} */
 const DESCRIBERS = new Map(Object.entries({ ...PODS, ...WORKLOADS, ...NETWORK, ...DATA, ...CLUSTER }));
 /** It repeats the object, and so the values of a Secret. */
 const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
 
+/** @type {(object: object, ...fields: string[]) => Record<string, any>} */
 const without = (object, ...fields) => Object.fromEntries(Object.entries(object).filter(([field]) => !fields.includes(field)));
 
-/** The status of a custom resource may have any shape. */
+/**
+ * The status of a custom resource may have any shape.
+ * @type {(object: ui.Item) => ui.Condition[] | null}
+ */
 function conditionsOf({ status }) {
   const all = status?.conditions;
   return Array.isArray(all) && all.every((one) => typeof one?.type === "string" && typeof one.status === "string") ? all : null;
 }
 
-/** @type {import("./describe.js").Describer} */
+/** @type {ui.Describer} */
 function anything(object, cx) {
   const rest = without(object, "apiVersion", "kind", "metadata", "spec", "status");
   const status = conditionsOf(object) ? without(object.status, "conditions") : object.status;
+  /** @type {(title: string, value: unknown) => ui.View} */
   const part = (title, value) => value !== undefined && JSON.stringify(value) !== "{}" && card(title, tree(value, cx));
   return { facts: [["API version", object.apiVersion]], cards: [part("Fields", rest), part("Spec", object.spec), part("Status", status)] };
 }
 
-/** Most conditions are good when true; those that name a trouble are not. */
+/**
+ * Most conditions are good when true; those that name a trouble are not.
+ * @param {ui.Condition} condition
+ */
 function conditionLevel({ type, status }) {
   const isTrouble = /pressure|failure|failed|unavailable|suspended|disruptiontarget|limited|degraded|stalled|conflicted|denied/i.test(type);
   if (status === "Unknown") return "busy";
   return (status === "True") !== isTrouble ? "good" : isTrouble ? "bad" : "busy";
 }
 
+/** @param {ui.Condition} one */
 const condition = (one) => h("li", { key: one.type },
   badge({ level: conditionLevel(one), word: one.status === "True" ? one.type : `${one.type}: ${one.status}` }),
   h("small", { className: "quiet" }, when(one.lastTransitionTime)),
   h("span", { className: "quiet below" }, [one.reason, one.message].filter(Boolean).join(": ")));
 
+/** @type {(object: ui.Item, cx: ui.Context) => object} */
 function events({ kind, metadata }, cx) {
   const all = cx.list(EVENT, { fieldSelector: fieldSelector({ "involvedObject.kind": kind, "involvedObject.name": metadata.name }) });
   // Not those of an earlier object of this name. Kubelets give the name of their node as its UID.
+  /** @param {ui.Event} event */
   const isOwn = ({ involvedObject: { uid } }) => !uid || uid === metadata.uid || uid === metadata.name;
+  /** @param {ui.Event} event */
   const row = (event) => [
     badge({ level: event.type === "Warning" ? "bad" : "", word: event.reason }), event.message, age(timeOfEvent(event)),
     event.series?.count ?? event.count ?? 1, quiet(event.source?.component || event.reportingComponent),
   ];
+  /** @param {ui.Event[]} found */
   const sorted = (found) => found.filter(isOwn).sort((a, b) => timeOfEvent(b).localeCompare(timeOfEvent(a)));
   return liveCard("Events", all, (found) => table(["Reason", "Message", "Age", "Count", "From"], sorted(found), row, ["Age", "Count"]));
 }
 
 /**
- * @param {object} resource
- * @param {object} object
- * @param {import("./describe.js").Context} cx
+ * @param {ui.Resource} resource
+ * @param {ui.Item} object
+ * @param {ui.Context} cx
  */
 export function summary(resource, object, cx) {
   const { metadata } = object;
   const description = (DESCRIBERS.get(keyOf(resource)) || anything)(object, cx);
   const annotations = Object.entries(without(metadata.annotations || {}, LAST_APPLIED));
+  /** @param {[string, string]} entry */
   const annotation = ([key, value]) => h("div", { className: "annotation" }, quiet(`${key}: `), longText(value));
   const conditions = conditionsOf(object);
   const tags = [["Labels", labels(metadata.labels)], ["Annotations", annotations.map(annotation)], ["Finalizers", each(metadata.finalizers)]];

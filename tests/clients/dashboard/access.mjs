@@ -1,8 +1,10 @@
+// @ts-check
 // Users with rights in one namespace.
 
 import assert from "node:assert/strict";
 import { deployment, object } from "./common.mjs";
 
+/** @param {browser.Tools} tools */
 export async function access({ check, kubectl, own, create, page, at, signIn }) {
   const text = () => page.locator("main").innerText();
 

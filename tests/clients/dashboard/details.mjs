@@ -1,3 +1,4 @@
+// @ts-check
 // What the page of an object shows and links to, and the actions of a row.
 
 import assert from "node:assert/strict";
@@ -7,10 +8,14 @@ import { DESKTOP, PHONE, deployment, object, pod, podSpec } from "./common.mjs";
 const NETWORKING = "networking.k8s.io/v1";
 const RBAC = "rbac.authorization.k8s.io/v1";
 const job = { template: { spec: podSpec({ restartPolicy: "Never" }) } };
+/** @param {string} app */
 const controller = (app) => ({ selector: { matchLabels: { app } }, template: { metadata: { labels: { app } }, spec: podSpec() } });
 const storage = { accessModes: ["ReadWriteOnce"], storageClassName: "" };
 
-/** One of each kind that has a description, with as few fields as the server accepts, and a text that its page must show. */
+/**
+ * One of each kind that has a description, with as few fields as the server accepts, and a text that its page must show.
+ * @type {[resource: string, object: ui.Item, text: string][]}
+ */
 const SPARSE = [
   ["apps/v1/statefulsets", object("apps/v1", "StatefulSet", "sparse", { spec: controller("set") }), "OrderedReady"],
   ["apps/v1/daemonsets", object("apps/v1", "DaemonSet", "sparse", { spec: controller("daemon") }), "misscheduled"],
@@ -35,6 +40,7 @@ const SPARSE = [
   [`${RBAC}/rolebindings`, object(RBAC, "RoleBinding", "sparse", { roleRef: { kind: "Role", name: "sparse" } }), "Role sparse"],
   ["coordination.k8s.io/v1/leases", object("coordination.k8s.io/v1", "Lease", "sparse", { spec: { holderIdentity: "me" } }), "Holder Identity"],
 ];
+/** @type {typeof SPARSE} */
 const SPARSE_IN_CLUSTER = [
   ["core/v1/nodes", object("v1", "Node", "sparse"), "Allocated resources"],
   ["core/v1/namespaces", object("v1", "Namespace", "sparse"), "Quotas"],
@@ -43,8 +49,11 @@ const SPARSE_IN_CLUSTER = [
   }), "/srv/data"],
 ];
 
+/** @param {browser.Tools} tools */
 export async function details({ check, own, create, page, at, signIn }) {
+  /** @type {(name: string, value: string) => Promise<unknown>} */
   const fact = (name, value) => page.waitForSelector(`dt:text-is('${name}') + dd:has-text('${value}')`);
+  /** @param {string} title */
   const card = (title) => page.locator(`.card:has(> h2:text-is('${title}'))`);
   await signIn();
 
@@ -91,7 +100,7 @@ export async function details({ check, own, create, page, at, signIn }) {
 
   await check("objects with few fields are described, within the width of a phone", async () => {
     await page.setViewportSize(PHONE);
-    for (const [namespace, kinds] of [["details", SPARSE], ["-", SPARSE_IN_CLUSTER]]) {
+    for (const [namespace, kinds] of Object.entries({ "details": SPARSE, "-": SPARSE_IN_CLUSTER })) {
       create(...kinds.map(([, sparse]) => sparse));
       for (const [resource, , text] of kinds) {
         await at(`#/o/${resource}/${namespace}/sparse`);
@@ -115,6 +124,7 @@ export async function details({ check, own, create, page, at, signIn }) {
   });
 
   await check("events are listed by their object, the most recent occurrence first", async () => {
+    /** @type {(name: string, minutes: number) => ui.Item} */
     const event = (name, minutes) => object("v1", "Event", `${name}.1`, {
       reason: "Repeated", lastTimestamp: new Date(Date.now() - minutes * 60_000).toISOString(), involvedObject: { kind: "Pod", namespace: "details", name },
     });
@@ -127,6 +137,7 @@ export async function details({ check, own, create, page, at, signIn }) {
   });
 
   await check("a row's menu scales and deletes without leaving the list", async () => {
+    /** @param {string} label */
     const choose = async (label) => {
       await page.click("[aria-label='Actions for picky']");
       await page.click(`[role=menuitem]:text-is('${label}')`);

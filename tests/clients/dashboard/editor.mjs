@@ -1,17 +1,25 @@
+// @ts-check
 // The editor keeps the user's work, and shows YAML with colours and line numbers.
 
 import assert from "node:assert/strict";
 import { until } from "../browser.mjs";
 import { DESKTOP, PHONE, object } from "./common.mjs";
 
+/** @param {browser.Tools} tools */
 export async function editor({ check, own, create, page, at, signIn }) {
   const field = page.locator(".editor textarea");
+  /** @param {string} text */
   const holds = (text) => until(`${text} in the editor`, async () => (await field.inputValue()).includes(text));
+  /** @type {(from: string | RegExp, to: string) => Promise<void>} */
   const edit = async (from, to) => field.fill((await field.inputValue()).replace(from, to));
+  /** @param {string} label */
   const press = (label) => page.click(`button:text-is('${label}')`);
+  /** @type {(name: string) => ui.Strings} */
   const stored = (name) => JSON.parse(own(["get", "configmap", name, "-o", "json"])).data;
+  /** @type {(name: string, data: ui.Strings) => string} */
   const changeElsewhere = (name, data) => own(["patch", "configmap", name, "-p", JSON.stringify({ data })]);
 
+  /** @type {(name: string, data?: ui.Strings) => Promise<void>} */
   async function open(name, data = { first: "a", second: "b" }) {
     create(object("v1", "ConfigMap", name, { data }));
     await at(`#/o/core/v1/configmaps/editor/${name}/yaml`);
@@ -94,6 +102,7 @@ export async function editor({ check, own, create, page, at, signIn }) {
   });
 
   await check("Review and Apply stay in sight with a long object, also on a phone", async () => {
+    /** @param {string} label */
     async function assertInSight(label) {
       await page.waitForSelector(`button:text-is('${label}'):enabled`);
       for (const top of [0, 1e6]) {

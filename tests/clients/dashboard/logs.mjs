@@ -1,3 +1,4 @@
+// @ts-check
 // The log of a container. The server has no node, so the test answers for the kubelet and writes the pod's status.
 
 import assert from "node:assert/strict";
@@ -6,20 +7,27 @@ import { until } from "../browser.mjs";
 import { pod } from "./common.mjs";
 
 const START = Date.parse("2026-01-01T00:00:00Z");
+/** @param {number} seconds */
 const timeAt = (seconds) => new Date(START + seconds * 1000).toISOString();
 
-/** What a kubelet answers when a log holds these lines. */
+/**
+ * What a kubelet answers when a log holds these lines.
+ * @type {(lines: {time: string, text: string}[], query: URLSearchParams) => string}
+ */
 function answer(lines, query) {
   const since = lines.filter(({ time }) => !query.has("sinceTime") || Date.parse(time) >= Date.parse(query.get("sinceTime")));
   const tail = query.has("tailLines") ? since.slice(-query.get("tailLines")) : since;
   return tail.map(({ time, text }) => `${query.get("timestamps") === "true" ? `${time} ` : ""}${text}\n`).join("");
 }
 
+/** @param {browser.Tools} tools */
 export async function logs({ check, own, create, page, at, signIn }) {
+  /** @type {{time: string, text: string}[]} */
   let lines = [];
   await page.route(/\/pods\/\w+\/log\?/, (route) => route.fulfill({ body: answer(lines, new URL(route.request().url()).searchParams) }));
 
   const shown = () => page.locator(".logs .screen > div").allTextContents();
+  /** @type {(name: string, fields: Partial<ui.ContainerStatus>) => void} */
   const report = (name, fields) => {
     const containerStatuses = [{ name: "main", image: "app:1", imageID: "", ready: true, restartCount: 0, ...fields }];
     own(["patch", "pod", name, "--subresource=status", "--type=merge", "-p", JSON.stringify({ status: { phase: "Running", containerStatuses } })]);

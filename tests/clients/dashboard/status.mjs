@@ -1,14 +1,17 @@
+// @ts-check
 // The status page, with the server's own report, and with reports of troubles that a single test server does not have.
 
 import assert from "node:assert/strict";
 
 const version = "v1.36.2+skiff0.2.0";
+/** @type {ui.Report} */
 const BARE = {
   version, time: "2026-01-01T12:00:00Z", healthy: true,
   machine: { name: "n1", role: "server", dataDir: "/var/lib/skiff", running: true },
   api: { url: "https://192.0.2.1:6443", reachable: true },
   datastore: null, servers: [], nodes: null, snapshots: null, certificates: [], disk: null, problems: [],
 };
+/** @type {ui.Report} */
 const TROUBLED = {
   ...BARE, healthy: false, datastore: "embedded",
   servers: [{ name: "n1", address: "192.0.2.1:6443", version, role: "leader", state: "up" }],
@@ -19,7 +22,9 @@ const TROUBLED = {
   problems: [{ severity: "error", reason: "NodeNotReady", subject: "node/n2", message: "node n2 is <b>not</b> Ready", remedy: "Run `skiff status` on n2." }],
 };
 
+/** @param {browser.Tools} tools */
 export async function status({ check, page, signIn }) {
+  /** @param {(route: browser.Route) => unknown} answer */
   async function show(answer) {
     await page.route("**/v1-skiff/status", answer);
     await signIn();

@@ -1,3 +1,4 @@
+// @ts-check
 // Typing into a terminal. The server has no node, so the test is the other end of the WebSocket.
 
 import assert from "node:assert/strict";
@@ -7,21 +8,31 @@ import { PHONE, pod } from "./common.mjs";
 const STDIN = 0;
 const STDOUT = 1;
 
+/** @param {browser.Tools} tools */
 export async function terminal({ check, create, page, at, signIn }) {
+  /** @type {browser.WebSocketRoute[]} */
   const shells = [];
   let received = "";
   await page.routeWebSocket(/\/exec\?/, (shell) => {
     shells.push(shell);
-    shell.onMessage((frame) => { if (frame[0] === STDIN) received += frame.subarray(1).toString(); });
+    shell.onMessage((frame) => { if (frame[0] === STDIN) received += Buffer.from(frame).subarray(1).toString(); });
   });
+  /** @param {string} text */
   const write = (text) => shells.at(-1).send(Buffer.concat([Buffer.of(STDOUT), Buffer.from(text)]));
 
   const browser = await page.context().newCDPSession(page);
+  /** @param {string} text */
   const compose = (text) => browser.send("Input.imeSetComposition", { text, selectionStart: text.length, selectionEnd: text.length });
-  /** A key that an input method takes for itself. Phones report every key like this. */
+  /**
+   * A key that an input method takes for itself. Phones report every key like this.
+   * @param {string} key
+   */
   const swallowedKey = (key) => browser.send("Input.dispatchKeyEvent", { type: "rawKeyDown", key, windowsVirtualKeyCode: 229 });
 
-  /** What the shell gets from `type`. */
+  /**
+   * What the shell gets from `type`.
+   * @param {() => Promise<void>} type
+   */
   async function sentBy(type) {
     received = "";
     await type();

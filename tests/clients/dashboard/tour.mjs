@@ -1,9 +1,11 @@
+// @ts-check
 // A first visit: signing in, lists, search, creating and changing objects.
 
 import { pods, until } from "../browser.mjs";
 
 const MARKUP = "<img src=x onerror=\"document.title='injected'\">";
 
+/** @param {browser.Tools} tools */
 export async function tour({ check, kubectl, page, at, url }) {
   kubectl(["apply", "-f", "-"], JSON.stringify({
     apiVersion: "v1", kind: "ConfigMap", metadata: { name: "notes", annotations: { about: MARKUP }, labels: { team: "red" } }, data: { text: MARKUP, "key-1": "one" },
@@ -63,8 +65,11 @@ export async function tour({ check, kubectl, page, at, url }) {
     await page.waitForSelector("h1:has-text('later')");
   });
   await check("a Deployment is created, scaled and rolled back", async () => {
+    /** @param {string} path */
     const get = (path) => kubectl(["get", "deployment", "web", "-n", "shop", "-o", `jsonpath={${path}}`]);
+    /** @param {string} line */
     const yaml = (line) => kubectl(`create ${line} --dry-run=client -o yaml`.split(" "));
+    /** @type {(label: string, text?: string) => Promise<void>} */
     const act = async (label, text) => {
       await page.click(`#app button:text-is('${label}')`);
       if (text) await page.fill("dialog :is(input, textarea)", text);

@@ -1,3 +1,4 @@
+// @ts-check
 // Usage in lists and charts. The server has no node, so the test answers for the metrics API.
 
 import assert from "node:assert/strict";
@@ -8,6 +9,7 @@ const END_SECONDS = Date.parse("2026-01-01T12:07:00Z") / 1000;
 /** An hour that peaks at 730 millicores and 357 MiB. */
 const HISTORY = Array.from({ length: 240 }, (_, at) => [END_SECONDS - (239 - at) * 15, 491 + at, (118 + at) * 1024]);
 
+/** @param {browser.Tools} tools */
 export async function usage({ check, create, page, at, signIn }) {
   const items = Object.entries(USED).map(([name, used]) => ({ metadata: { namespace: "usage", name }, containers: [{ usage: used }] }));
   await page.route(/\/apis\/metrics\.k8s\.io\//, (route) => route.fulfill({ json: route.request().url().includes("history") ? [HISTORY] : { items } }));
@@ -16,6 +18,7 @@ export async function usage({ check, create, page, at, signIn }) {
   await signIn();
 
   await check("a chart has a header, a legend, and ticks at round values and times", async () => {
+    /** @type {(title: string, part: string) => Promise<string[]>} */
     const texts = (title, part) => page.locator(`.card:has(> h2:has-text('${title}')) ${part}`).allTextContents();
     await page.waitForSelector(".chart svg");
     assert.deepEqual(await texts("CPU", ".axis span"), ["800m", "600m", "400m", "200m", "0"]);
