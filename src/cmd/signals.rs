@@ -35,7 +35,7 @@ impl Signals {
 
     /// After a signal. Pods keep running if only this process stops.
     pub async fn stop_pods_with_the_machine(&mut self, node: &Shutdown) -> Result<()> {
-        if !self.is_losing_power && !shutdown::is_machine_stopping().await {
+        if !self.is_losing_power && !shutdown::init::is_machine_stopping().await {
             return Ok(());
         }
         notify::extend_timeout(node.delay());

@@ -3,11 +3,11 @@
 //! Their objects stay, and they start again after the next boot as they do after a power cut. Only a pod that must not run
 //! twice fails. Nothing here waits for the API server, which may be down already.
 
+pub mod init;
 pub mod interrupted;
 pub mod logind;
 pub mod periods;
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -27,7 +27,6 @@ use skiff_base::service::Scope;
 
 /// Upstream's message in the node's condition.
 const SHUTTING_DOWN: &str = "node is shutting down";
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Shutdown {
     periods: Periods,
@@ -91,18 +90,6 @@ impl Shutdown {
             self.obstacle.send_replace(None);
         }
     }
-}
-
-/// Whether the service manager stops skiff because the machine goes down.
-pub async fn is_machine_stopping() -> bool {
-    if !Path::new("/run/systemd/system").is_dir() {
-        let runlevel = std::fs::read_to_string("/run/openrc/softlevel").unwrap_or_default();
-        return matches!(runlevel.trim(), "shutdown" | "reboot");
-    }
-    // systemctl does not need the system bus, which may have stopped already.
-    let state = tokio::process::Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
-    let state = tokio::time::timeout(SYSTEMCTL_TIMEOUT, state).await;
-    matches!(state, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
 }
 
 async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
