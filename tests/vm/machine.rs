@@ -35,7 +35,7 @@ impl Machine {
         Some(machine)
     }
 
-    /// Boots the machines up to this number that are not running.
+    /// Boots the machines up to this number that are not running, each with a new disk.
     pub fn boot_up_to(&self, number: u8) {
         self.script(&["up", &number.to_string()]);
     }

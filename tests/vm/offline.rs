@@ -59,6 +59,11 @@ pub fn uninstall(server: &Machine) {
     agent.run("skiff-uninstall.sh");
     agent.run("tar -xf offline/skiff-bundle-* runtime && ln -s /root/runtime/bin/nft /usr/sbin");
     nothing_is_left(&agent);
+
+    // These machines lack packages that later steps need. `boot_up_to` gives them new disks.
+    for number in 1..=3 {
+        server.other(number).cut_power();
+    }
 }
 
 fn install_bundle(m: &Machine, files: &Path, variables: &str) {

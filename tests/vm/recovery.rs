@@ -61,8 +61,6 @@ pub fn lost_server(server: &Machine) {
     std::fs::write(&saved, archive).unwrap();
 
     server.cut_power();
-    // Also gives the emulator time to release the disk.
-    server.other(2).wait("! ping -c 1 -W 3 10.77.0.1");
     server.boot_up_to(1);
     server.run("test ! -e /var/lib/skiff");
     server.put(&[&saved], "/root");
@@ -77,4 +75,7 @@ pub fn lost_server(server: &Machine) {
     server.wait(&format!("{kubectl} exec kept -- true"));
     assert_eq!(server.run(CONTAINER), before);
     server.wait("kubectl get node vm1 | grep ' Ready '");
+
+    // The next steps need one machine, and an emulated agent would take a core from them.
+    server.other(2).cut_power();
 }
