@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::machine::Machine;
-use super::steps::{IMAGE, nothing_is_left};
+use super::steps::{IMAGE, binary, nothing_is_left};
 use super::{cluster, image, release};
 
 /// Makes a bundle with the container runtime of this machine, and keeps the files that an offline installation needs.
@@ -33,6 +33,9 @@ plugins:
     defaults: {enforce: baseline}' >admission.yaml
 "#;
 
+/// The guide asks for these, because `protect-kernel-defaults` keeps the kubelet from setting them.
+const K3S_KERNEL_PARAMETERS: &str = "sysctl -w vm.overcommit_memory=1 kernel.panic=10 kernel.panic_on_oops=1";
+
 pub fn install(server: &Machine) {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("images")).unwrap();
@@ -42,6 +45,10 @@ pub fn install(server: &Machine) {
 
     server.boot_up_to(3);
     server.run(K3S_CONFIG);
+    server.run("sysctl -w vm.overcommit_memory=0");
+    server.put(&[&binary()], "/root/check");
+    server.run("/root/check/* check server --protect-kernel-defaults | grep '^warning.*vm.overcommit_memory=1'");
+    server.run(K3S_KERNEL_PARAMETERS);
     install_bundle(server, &files, "");
     server.run("kubectl get nodes -l from=k3s | grep ' Ready '");
     server.run(&format!("kubectl run root --image={IMAGE} --privileged 2>&1 | grep 'violates PodSecurity'"));

@@ -23,7 +23,7 @@ use skiff_config::check::CheckFlags;
 use skiff_config::{self as config, NodeConfig, Task};
 use skiff_kubelet::config::Paths;
 use skiff_kubelet::containerd::runtimes::RUNC;
-use skiff_kubelet::node::host;
+use skiff_kubelet::node::{host, kernel};
 use skiff_kubelet::usage::disk::Disk;
 use skiff_network::firewall;
 use skiff_object::Timestamp;
@@ -101,6 +101,10 @@ fn common(data_dir: &Path, log: &LogSettings) -> Vec<Finding> {
 fn node(config: &NodeConfig) -> Vec<Finding> {
     let mut findings = vec![ports::check((Ipv4Addr::UNSPECIFIED, config.kubelet_port).into(), "--kubelet-port")];
     findings.extend(machine::kernel(Path::new("/")));
+    if config.kubelet.protects_kernel_defaults {
+        let problem = kernel::protection_problem(Path::new(kernel::ROOT));
+        findings.extend(problem.map(|why| Finding::Warning(format!("the node will start no pods because of {why}"))));
+    }
     findings.push(machine::program("nft", "nftables"));
     if config.runtime_endpoint.is_none() {
         findings.extend(["containerd", "runc"].map(|name| machine::program(name, name)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Obstacle;
 use crate::config::{Config, DEFAULT_DATA_DIR};
 
-const ROOT: &str = "/proc/sys";
+pub const ROOT: &str = "/proc/sys";
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 const PARAMETERS: [(&str, u64); 6] = [
@@ -32,16 +32,21 @@ pub async fn prepare(config: &Config, obstacle: &Obstacle) {
         return;
     }
 
-    while let wrong @ [_, ..] = differing(root).as_slice() {
-        let settings: Vec<String> = wrong.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let why =
-            format!("--protect-kernel-defaults: set these in /etc/sysctl.d and apply them: {}", settings.join(" "));
+    while let Some(why) = protection_problem(root) {
         if obstacle.send_replace(Some(why.clone())).as_ref() != Some(&why) {
             tracing::error!("the node starts no pods because of {why}");
         }
         tokio::time::sleep(CHECK_PERIOD).await;
     }
     obstacle.send_replace(None);
+}
+
+/// What keeps pods from starting under `--protect-kernel-defaults`, with its remedy.
+pub fn protection_problem(root: &Path) -> Option<String> {
+    let settings: Vec<String> = differing(root).iter().map(|(name, value)| format!("{name}={value}")).collect();
+    (!settings.is_empty()).then(|| {
+        format!("--protect-kernel-defaults: set these in /etc/sysctl.d and apply them: {}", settings.join(" "))
+    })
 }
 
 fn set(root: &Path) {
@@ -74,7 +79,8 @@ mod tests {
         }
 
         assert_eq!(differing(root.path()), [("vm.overcommit_memory", 1)]);
+        assert!(protection_problem(root.path()).unwrap().ends_with("apply them: vm.overcommit_memory=1"));
         set(root.path());
-        assert_eq!(differing(root.path()), []);
+        assert_eq!(protection_problem(root.path()), None);
     }
 }
