@@ -22,7 +22,7 @@ use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
 use skiff_config::{self as config, NodeConfig, Task};
 use skiff_kubelet::config::Paths;
-use skiff_kubelet::containerd::runtimes::RUNC;
+use skiff_kubelet::containerd::{runtimes::RUNC, selinux};
 use skiff_kubelet::node::{host, kernel};
 use skiff_kubelet::usage::disk::Disk;
 use skiff_network::firewall;
@@ -109,6 +109,7 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
     if config.runtime_endpoint.is_none() {
         findings.extend(["containerd", "runc"].map(|name| machine::program(name, name)));
         findings.extend((config.default_runtime != RUNC).then(|| machine::default_runtime(config.default_runtime)));
+        findings.extend(selinux::problem().map(Finding::Warning));
     }
     findings
 }
@@ -116,8 +117,9 @@ fn node(config: &NodeConfig) -> Vec<Finding> {
 /// What a running node has found, and what can be told without one.
 async fn host(data_dir: &Path, pod_networks: &[IpNet]) -> Vec<Finding> {
     let mut problems = Problems::read(&Paths::of(data_dir).run);
-    // The findings about the kernel have it already.
+    // The findings about the node have these already.
     problems.remove(host::CGROUPS_MISSING);
+    problems.remove(selinux::CONFINES_CONTAINERD);
 
     let mut problems: Vec<String> = problems.into_values().collect();
     if problems.is_empty() {

@@ -12,6 +12,7 @@ pub mod image;
 pub mod oci;
 pub mod pause;
 pub mod runtimes;
+pub mod selinux;
 pub mod store;
 pub mod unpack;
 pub mod view;
@@ -41,6 +42,9 @@ use skiff_cri::paths::search_path;
 
 /// How often to check an adopted containerd, which is not a child process.
 const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// A containerd that exits sooner has failed to start.
+const START_LIMIT: Duration = Duration::from_secs(15);
 
 /// Time between SIGTERM and giving up.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -165,6 +169,11 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let pid = child.id().unwrap_or_default();
     write_error(&pid_file(paths), fs::write(pid_file(paths), pid.to_string()))?;
     tracing::info!(pid, "started containerd");
+
+    // The policy may have been extended for skiff, so only a failure shows that it is in the way.
+    let has_failed = tokio::time::timeout(START_LIMIT, child.wait()).await.is_ok();
+    config.problems.set(selinux::CONFINES_CONTAINERD, has_failed.then(selinux::problem).flatten());
+
     let status = match child.wait().await {
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
