@@ -5,7 +5,7 @@
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
-#   tests/run.sh vm                the installation on emulated Debian machines, which takes about half an hour
+#   tests/run.sh vm                the installation on emulated Debian machines, which takes about an hour and a half
 #   tests/run.sh checks [GROUP]... the acceptance checks in ../shared/checks
 #
 # SKIFF_BINARY names a binary for the last three, instead of building one.
