@@ -179,6 +179,9 @@ build_container_tests() {
 }
 containers() { count "$container_tests"; }
 
+# Chromium aborts its requests when an interface of the machine changes, and the container tests add and remove some.
+in_own_network() { unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"; }
+
 clients() {
   if curl --version 2>/dev/null | grep -q HTTP2; then
     one env TRAIN_PERCENT=10 sh tests/bench/train.sh "$SKIFF_BINARY"
@@ -199,7 +202,7 @@ clients() {
   fi
 
   if install_browser; then
-    count node tests/clients/dashboard.mjs target/browser
+    count in_own_network node tests/clients/dashboard.mjs target/browser
   else
     skip "tests/clients/dashboard.mjs needs node, npm and Chromium"
   fi
