@@ -82,7 +82,7 @@ fn run(cx: &Context) -> Result<()> {
     Ok(())
 }
 
-pub fn sort(events: &mut [Tree]) {
+fn sort(events: &mut [Tree]) {
     let time = |event: &Tree| {
         ["series.lastObservedTime", "lastTimestamp", "eventTime"]
             .iter()

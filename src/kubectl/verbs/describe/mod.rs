@@ -6,10 +6,11 @@ mod related;
 mod signing_request;
 
 use super::events;
-use crate::fields::go_value;
+use crate::fields::{self, go_value};
 use crate::output;
 use crate::prelude::*;
 use crate::print::columns;
+use skiff_object::Timestamp;
 
 pub use related::{percent, rule_rows};
 
@@ -95,7 +96,7 @@ fn event_table(cx: &Context, object: &Tree) -> Result<String> {
     // The kubelet uses a node's name as its UID, and a static pod's own UID for its mirror.
     let uids = [object.text("metadata.uid"), object.name(), object.annotation("kubernetes.io/config.mirror")];
     found.retain(|event| uids.contains(&event.text("involvedObject.uid")));
-    events::sort(&mut found);
+    sort_events(&mut found);
     for event in &mut found {
         event["age"] = events::interval(event).into();
         event["from"] = or(event.text("source.component"), event.text("reportingComponent")).into();
@@ -105,6 +106,13 @@ fn event_table(cx: &Context, object: &Tree) -> Result<String> {
         };
     }
     Ok(layout::render("events", &json!({"items": found})))
+}
+
+/// As the stock kubectl does, this ignores `eventTime`. The scheduler's events have only that, and its microseconds would
+/// put them after the kubelet's events of the same second.
+fn sort_events(events: &mut [Tree]) {
+    let time = |event: &Tree| Timestamp::parse(event.text("lastTimestamp"));
+    fields::sort(events, &|a, b| time(a).cmp(&time(b)));
 }
 
 fn all_fields(value: &Tree, indent: &str, text: &mut String) {
@@ -150,4 +158,20 @@ fn label(key: &str) -> String {
         }
     }
     words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_is_scheduled_before_it_starts_in_the_same_second() {
+        let mut events = [
+            json!({"reason": "Started", "lastTimestamp": "2026-01-01T00:00:01Z"}),
+            json!({"reason": "Pulled", "lastTimestamp": "2026-01-01T00:00:00Z"}),
+            json!({"reason": "Scheduled", "eventTime": "2026-01-01T00:00:00.100000Z"}),
+        ];
+        sort_events(&mut events);
+        assert_eq!(events.each_ref().map(|event| event.text("reason")), ["Scheduled", "Pulled", "Started"]);
+    }
 }
