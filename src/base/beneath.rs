@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::fs::{self, File, FileType, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -63,6 +63,32 @@ impl Dir {
         let read =
             |entry: io::Result<fs::DirEntry>| entry.and_then(|entry| Ok((entry.file_name(), entry.file_type()?)));
         fs::read_dir(self.handle())?.map(read).collect()
+    }
+
+    /// Calls `visit` for everything below this directory, with the directory that has it.
+    ///
+    /// What is moved or removed meanwhile may be left out, and so is what this process may not read. After any other
+    /// error the walk goes on, and returns the first at its end. Uses constant stack and handles for trees of any depth.
+    pub fn walk(&self, visit: &mut Visitor) -> io::Result<()> {
+        let mut walk = Walk { levels: Vec::new(), error: None };
+        let mut here = self.enter("")?;
+        walk.read(&here, OsString::new(), visit)?;
+
+        while let Some(level) = walk.levels.last_mut() {
+            match level.left.pop() {
+                Some(name) => match here.enter(&name).and_then(|dir| walk.read(&dir, name, visit).map(|()| dir)) {
+                    Ok(below) => here = below,
+                    Err(error) => walk.note(error),
+                },
+                None => here = walk.ascend(self, &here)?,
+            }
+        }
+        walk.error.map_or(Ok(()), Err)
+    }
+
+    /// Device and inode.
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        self.0.metadata().map(|meta| (meta.dev(), meta.ino()))
     }
 
     /// Removes a file, a link, or a directory with its contents. Succeeds if `name` does not exist.
@@ -136,13 +162,111 @@ impl AsFd for Dir {
     }
 }
 
+pub type Visitor<'a> = dyn FnMut(&Dir, &fs::DirEntry) -> io::Result<Visit> + 'a;
+
+/// What [`Dir::walk`] does with an entry after its visit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visit {
+    Descend,
+    Done,
+}
+
+struct Walk {
+    /// From the root to the current directory. Only these two are open.
+    levels: Vec<Level>,
+    error: Option<io::Error>,
+}
+
+struct Level {
+    name: OsString,
+    identity: (u64, u64),
+    /// The directories in it that are still to be entered.
+    left: Vec<OsString>,
+}
+
+impl Walk {
+    /// Visits the entries of `dir`, and makes it the current level.
+    fn read(&mut self, dir: &Dir, name: OsString, visit: &mut Visitor) -> io::Result<()> {
+        let mut level = Level { name, identity: dir.identity()?, left: Vec::new() };
+        for entry in fs::read_dir(dir.handle())? {
+            let entry = entry?;
+            match visit(dir, &entry) {
+                Ok(Visit::Descend) => level.left.push(entry.file_name()),
+                Ok(Visit::Done) => (),
+                Err(error) => self.note(error),
+            }
+        }
+        self.levels.push(level);
+        Ok(())
+    }
+
+    /// Leaves the current level, and opens the one to go on with.
+    fn ascend(&mut self, root: &Dir, here: &Dir) -> io::Result<Dir> {
+        self.levels.pop();
+        if let Some(level) = self.levels.last()
+            && let Ok(parent) = Dir::open(&here.handle().join(".."))
+            && parent.identity()? == level.identity
+        {
+            return Ok(parent);
+        }
+
+        // If `here` was moved up, counting `..` would lead above the root. Go down again, as far as the names lead.
+        let mut dir = root.enter("")?;
+        let mut reached = 1;
+        for level in self.levels.iter().skip(1) {
+            let Ok(below) = dir.enter(&level.name) else { break };
+            dir = below;
+            reached += 1;
+        }
+        self.levels.truncate(reached);
+        Ok(dir)
+    }
+
+    fn note(&mut self, error: io::Error) {
+        use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+        if !matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) {
+            self.error.get_or_insert(error);
+        }
+    }
+}
+
 /// A handle to a file system object that stays valid when its name changes.
 #[derive(Debug)]
 pub struct Pinned(File);
 
 impl Pinned {
+    /// Pins the object at `path` below `root`. Fails if it is a link, or behind one.
+    ///
+    /// Unlike [`Dir::enter`], it needs no permission to read the directories, which root may lack on NFS.
+    pub fn below(root: &Path, path: &Path) -> io::Result<Self> {
+        let mut here = Self::unless_link(root)?;
+        for step in path.components().filter(|step| *step != Component::CurDir) {
+            let Component::Normal(name) = step else { return Err(not_a_name(path)) };
+            here = Self::unless_link(&here.path().join(name))?;
+        }
+        Ok(here)
+    }
+
+    fn unless_link(path: &Path) -> io::Result<Self> {
+        // Only asking for a directory triggers an automount.
+        let pinned = match Self::open(path, OFlag::O_DIRECTORY) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Self::new(path)?,
+            directory => directory?,
+        };
+
+        // With `O_PATH`, `O_NOFOLLOW` does not refuse a link: it opens the link itself.
+        if pinned.metadata()?.is_symlink() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has a symbolic link"));
+        }
+        Ok(pinned)
+    }
+
     fn new(path: &Path) -> io::Result<Self> {
-        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
+        Self::open(path, OFlag::empty())
+    }
+
+    fn open(path: &Path, more: OFlag) -> io::Result<Self> {
+        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | more;
         OpenOptions::new().read(true).custom_flags(flags.bits()).open(path).map(Self)
     }
 
@@ -195,6 +319,20 @@ mod tests {
 
     use super::*;
 
+    /// The names below `dir`. `meanwhile` runs after each was looked at.
+    fn walked(dir: &Dir, mut meanwhile: impl FnMut(&fs::DirEntry)) -> Vec<OsString> {
+        let mut names = Vec::new();
+        dir.walk(&mut |_, entry| {
+            let next = if entry.file_type()?.is_dir() { Visit::Descend } else { Visit::Done };
+            names.push(entry.file_name());
+            meanwhile(entry);
+            Ok(next)
+        })
+        .unwrap();
+        names.sort();
+        names
+    }
+
     #[test]
     fn symbolic_links_are_refused_in_every_component() {
         let outside = tempfile::tempdir().unwrap();
@@ -207,6 +345,9 @@ mod tests {
         assert!(dir.enter("link").is_err() && dir.enter("link/d").is_err() && dir.open_file("link/d/f").is_err());
         assert!(dir.open_file("file").is_err() && dir.create_file("file").is_err());
         assert!(dir.enter("..").is_err() && dir.at("a/b").is_err() && dir.at("/etc").is_err());
+        for path in ["link", "link/d", "file", "..", "/"] {
+            assert!(Pinned::below(root.path(), path.as_ref()).is_err(), "{path}");
+        }
         dir.remove("link").unwrap();
         dir.remove("link").unwrap();
         assert!(outside.path().join("d/f").exists());
@@ -226,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_directory_trees_are_removed() {
+    fn deep_directory_trees_are_walked_and_removed() {
         let root = tempfile::tempdir().unwrap();
         let dir = Dir::open(root.path()).unwrap();
         let mut here = dir.create_dir("deep").unwrap();
@@ -234,6 +375,7 @@ mod tests {
             here.create_file("f").unwrap();
             here = here.create_dir("d").unwrap();
         }
+        assert_eq!(walked(&dir, |_| ()).len(), 40_001);
         dir.remove("deep").unwrap();
         assert_eq!(dir.entries().unwrap().len(), 0);
     }
@@ -247,5 +389,35 @@ mod tests {
         symlink(outside.path(), root.path().join("d")).unwrap();
         dir.create_file("f").unwrap();
         assert!(root.path().join("moved/f").exists() && !outside.path().join("f").exists());
+    }
+
+    #[test]
+    fn a_walk_does_not_enter_a_directory_that_has_become_a_link() {
+        let top = tempfile::tempdir().unwrap();
+        fs::create_dir_all(top.path().join("root/d")).unwrap();
+
+        let names = walked(&Dir::open(&top.path().join("root")).unwrap(), |entry| {
+            if fs::remove_dir(entry.path()).is_ok() {
+                symlink(top.path(), entry.path()).unwrap();
+            }
+        });
+        assert!(!names.is_empty() && names.iter().all(|name| name == "d"), "{names:?}");
+    }
+
+    #[test]
+    fn a_walk_stays_below_its_root_when_its_directory_is_moved_up() {
+        let top = tempfile::tempdir().unwrap();
+        for path in ["root/a/d/last", "root/b/d/last", "a/outside", "b/outside"] {
+            fs::create_dir_all(top.path().join(path)).unwrap();
+        }
+
+        let mut places = ["root/1", "root/2"].into_iter();
+        let names = walked(&Dir::open(&top.path().join("root")).unwrap(), |entry| {
+            if entry.file_name() == "last" {
+                let current = entry.path().parent().unwrap().canonicalize().unwrap();
+                fs::rename(current, top.path().join(places.next().unwrap())).unwrap();
+            }
+        });
+        assert_eq!(names, ["a", "b", "d", "d", "last", "last"]);
     }
 }

@@ -5,34 +5,29 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 
-use nix::fcntl::{OFlag, open, openat};
-use nix::sys::stat::Mode;
-
 use super::mounts;
-use skiff_base::beneath::Dir;
+use skiff_base::beneath::{Dir, Pinned};
 
 /// Bind-mounts `sub_path` of `volume` on `target`. Creates a missing directory.
 pub fn prepare(volume: &Path, sub_path: &str, target: &Path) -> io::Result<PathBuf> {
     let root = volume.canonicalize()?;
     let pinned = find_or_make(&root, Path::new(sub_path))?;
-    let source = PathBuf::from(format!("/proc/self/fd/{}", pinned.as_raw_fd()));
 
     mounts::unmount_all(target)?;
     let _ = fs::remove_file(target);
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
     }
-    if fs::metadata(&source)?.is_dir() {
+    if pinned.metadata()?.is_dir() {
         fs::create_dir_all(target)?;
     } else {
         let _ = fs::remove_dir(target);
         File::create(target)?;
     }
-    mounts::bind(&source, target, mounts::Flags::empty())?;
+    mounts::bind(&pinned.path(), target, mounts::Flags::empty())?;
     Ok(target.to_owned())
 }
 
@@ -46,7 +41,7 @@ pub fn open_file(volume: &Path, path: &str) -> io::Result<File> {
 /// Opens `sub_path`. Missing directories are created with the mode of the volume.
 ///
 /// Links within the volume are allowed. They are resolved first; then the result is opened without following links.
-fn find_or_make(root: &Path, sub_path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn find_or_make(root: &Path, sub_path: &Path) -> io::Result<Pinned> {
     if !sub_path.components().all(|step| matches!(step, Component::Normal(_) | Component::CurDir)) {
         return Err(leaves(sub_path));
     }
@@ -57,17 +52,23 @@ fn find_or_make(root: &Path, sub_path: &Path) -> io::Result<OwnedFd> {
         .ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
     let inside = resolved.strip_prefix(root).map_err(|_| leaves(sub_path))?;
     let missing = sub_path.strip_prefix(present).unwrap_or(Path::new(""));
-    if missing.as_os_str().is_empty() {
-        return walk(root, inside);
+    if !missing.as_os_str().is_empty() {
+        make_dirs(&Dir::open(root)?, inside, missing)?;
     }
-    let volume = Dir::open(root)?;
+    Pinned::below(root, &inside.join(missing))
+}
+
+fn make_dirs(volume: &Dir, present: &Path, missing: &Path) -> io::Result<()> {
     let meta = volume.as_file().metadata()?;
-    let mut here = volume.enter(inside)?;
-    for step in missing.components() {
+    let mut here = volume.enter(present)?;
+    for step in missing.components().filter(|step| *step != Component::CurDir) {
         here = match here.create_dir(step) {
             Ok(made) => {
-                fchown(&made, Some(meta.uid()), Some(meta.gid()))?;
-                made.as_file().set_permissions(Permissions::from_mode(meta.mode() & 0o7777))?;
+                // The mode first, and the owner only if possible: with root_squash, root cannot give files away.
+                if made.as_file().metadata()?.mode() != meta.mode() {
+                    made.as_file().set_permissions(Permissions::from_mode(meta.mode() & 0o7777))?;
+                }
+                let _ = fchown(&made, Some(meta.uid()), Some(meta.gid()));
                 made
             }
             // It was created concurrently, or is a dangling link.
@@ -75,20 +76,11 @@ fn find_or_make(root: &Path, sub_path: &Path) -> io::Result<OwnedFd> {
             Err(error) => return Err(error),
         };
     }
-    here.as_fd().try_clone_to_owned()
+    Ok(())
 }
 
 fn leaves(sub_path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, format!("subPath {sub_path:?} leaves its volume"))
-}
-
-fn walk(root: &Path, inside: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut here = open(root, flags, Mode::empty())?;
-    for step in inside.components() {
-        here = openat(&here, step.as_os_str(), flags, Mode::empty())?;
-    }
-    Ok(here)
 }
 
 #[cfg(test)]
@@ -98,17 +90,18 @@ mod tests {
     use super::*;
 
     fn found(root: &Path, sub_path: &str) -> io::Result<PathBuf> {
-        let fd = find_or_make(&root.canonicalize()?, Path::new(sub_path))?;
-        fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()))
+        let pinned = find_or_make(&root.canonicalize()?, Path::new(sub_path))?;
+        fs::read_link(pinned.path())
     }
 
     #[test]
     fn missing_directories_are_made_and_links_stay_inside() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
-        fs::set_permissions(&root, Permissions::from_mode(0o770)).unwrap();
+        fs::set_permissions(&root, Permissions::from_mode(0o3770)).unwrap();
         assert_eq!(found(&root, "a/b").unwrap(), root.join("a/b"));
-        assert_eq!(fs::metadata(root.join("a")).unwrap().mode() & 0o777, 0o770);
+        assert_eq!(fs::metadata(root.join("a")).unwrap().mode() & 0o7777, 0o3770);
+        assert_eq!(found(&root, "./new/").unwrap(), root.join("new"));
         symlink("a", root.join("inner")).unwrap();
         assert_eq!(found(&root, "inner/c").unwrap(), root.join("a/c"));
         fs::write(root.join("a/file"), "").unwrap();
