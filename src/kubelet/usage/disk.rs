@@ -1,8 +1,11 @@
 //! Usage of file systems and directories.
 
+use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use skiff_base::beneath::{Dir, Visit};
 
 /// One file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,19 +48,23 @@ pub struct Size {
 pub fn size_of(dir: &Path) -> Size {
     let Ok(root) = fs::symlink_metadata(dir) else { return Size::default() };
     let mut size = Size { bytes: root.blocks() * 512, inodes: 1 };
-    let mut left = vec![dir.to_owned()];
-    while let Some(dir) = left.pop() {
-        for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
-            let Ok(meta) = entry.metadata() else { continue };
-            if meta.dev() != root.dev() {
-                continue;
+    let mut linked = HashSet::new();
+
+    let walked = Dir::open(dir).and_then(|dir| {
+        dir.walk(&mut |_, entry| {
+            let meta = entry.metadata()?;
+            let has_other_names = !meta.is_dir() && meta.nlink() > 1;
+            if meta.dev() != root.dev() || (has_other_names && !linked.insert(meta.ino())) {
+                return Ok(Visit::Done);
             }
             size.bytes += meta.blocks() * 512;
             size.inodes += 1;
-            if meta.is_dir() {
-                left.push(entry.path());
-            }
-        }
+            Ok(if meta.is_dir() { Visit::Descend } else { Visit::Done })
+        })
+    });
+    // What was counted is a lower bound, by which no pod is evicted wrongly.
+    if let Err(error) = walked {
+        tracing::debug!(dir = %dir.display(), %error, "cannot measure all of a directory");
     }
     size
 }
@@ -81,5 +88,18 @@ mod tests {
     fn blocks_reserved_for_root_are_not_counted() {
         let disk = Disk { capacity_bytes: 100, available_bytes: 40, used_bytes: 40, ..Disk::default() };
         assert_eq!(disk.used_percent(), 50);
+    }
+
+    #[test]
+    fn a_file_counts_once_however_long_and_many_its_paths() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut deep = Dir::open(dir.path()).unwrap();
+        for _ in 0..20 {
+            deep = deep.create_dir("d".repeat(250)).unwrap();
+        }
+        deep.create_file("file").unwrap();
+        fs::hard_link(deep.at("file").unwrap(), deep.at("same").unwrap()).unwrap();
+
+        assert_eq!(size_of(dir.path()).inodes, 22);
     }
 }

@@ -146,13 +146,14 @@ fn is_same(dir: &Dir, below: &Path, files: &BTreeMap<PathBuf, &File>, group: Opt
 }
 
 fn is_file_same(dir: &Dir, name: &OsStr, file: &File, group: Option<u32>) -> io::Result<bool> {
-    let mut present = dir.open_file(name)?;
+    let present = dir.open_file(name)?;
     let meta = present.metadata()?;
     if meta.mode() & 0o7777 != mode_of(file, group) || meta.len() != file.content.len() as u64 {
         return Ok(false);
     }
     let mut content = Vec::with_capacity(file.content.len());
-    present.read_to_end(&mut content)?;
+    // The file may grow meanwhile.
+    present.take(meta.len() + 1).read_to_end(&mut content)?;
     Ok(content == file.content)
 }
 

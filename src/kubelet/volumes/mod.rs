@@ -21,6 +21,8 @@ pub mod payload;
 pub(crate) mod persistent;
 pub mod provision;
 mod quota;
+#[cfg(test)]
+mod race_tests;
 mod remote;
 pub mod subpath;
 pub mod tokens;

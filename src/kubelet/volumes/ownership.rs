@@ -2,9 +2,10 @@
 
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
 
-use skiff_base::beneath::Dir;
+use skiff_base::beneath::{Dir, Visit};
 
 /// Mode bits for files and directories. Directories get the setgid bit.
 const FILE_MODE: u32 = 0o660;
@@ -19,46 +20,51 @@ pub struct Owner {
 }
 
 /// Changes group and mode of everything in `root`, and of `root` last. Does not follow links.
+///
+/// What cannot be changed is logged and left as it is: NFS with root_squash, FAT and read-only snapshots refuse, and the
+/// pod may well be able to use them.
 pub fn give(root: &Dir, owner: Owner) -> io::Result<()> {
     if owner.only_on_root_mismatch && is_given(root, owner.group)? {
         return Ok(());
     }
-    let mut dirs = vec![(root.enter("")?, entries(root)?)];
-    while let Some((dir, left)) = dirs.last_mut() {
-        let Some(entry) = left.next() else {
-            let meta = dir.as_file().metadata()?;
-            fchown(&*dir, None, Some(owner.group))?;
-            dir.as_file().set_permissions(Permissions::from_mode(meta.mode() & 0o7777 | DIR_MODE))?;
-            dirs.pop();
-            continue;
-        };
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            let below = dir.enter(entry.file_name())?;
-            let names = entries(&below)?;
-            dirs.push((below, names));
-        } else {
-            give_file(dir, &entry.file_name(), owner.group)?;
+
+    let mut refused = 0_u64;
+    let mut first = None;
+    let mut try_to_give = |handle: &Path, meta: &fs::Metadata| {
+        if let Err(error) = give_one(handle, meta, owner.group) {
+            refused += 1;
+            first.get_or_insert_with(|| (fs::read_link(handle).unwrap_or_else(|_| handle.to_owned()), error));
         }
+    };
+    root.walk(&mut |dir, entry| {
+        let pinned = dir.pin(entry.file_name())?;
+        let meta = pinned.metadata()?;
+        try_to_give(&pinned.path(), &meta);
+        Ok(if meta.is_dir() { Visit::Descend } else { Visit::Done })
+    })?;
+    try_to_give(&root.handle(), &root.as_file().metadata()?);
+
+    if let Some((first, error)) = first {
+        tracing::warn!(
+            group = owner.group, files = refused, ?first, %error,
+            "cannot apply fsGroup to some files: if the pod needs them, grant access on their server or with mountOptions"
+        );
     }
     Ok(())
 }
 
-fn entries(dir: &Dir) -> io::Result<fs::ReadDir> {
-    fs::read_dir(dir.handle())
-}
-
-fn give_file(dir: &Dir, name: &std::ffi::OsStr, group: u32) -> io::Result<()> {
-    let file = match dir.pin(name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file?,
-    };
-    let meta = file.metadata()?;
-    chown(file.path(), None, Some(group))?;
-    if meta.file_type().is_symlink() {
+/// Tries the mode also if the group is refused. Writes nothing if both are right.
+fn give_one(handle: &Path, meta: &fs::Metadata, group: u32) -> io::Result<()> {
+    let bits = if meta.is_dir() { DIR_MODE } else { FILE_MODE };
+    if meta.gid() == group && meta.mode() & bits == bits {
         return Ok(());
     }
-    fs::set_permissions(file.path(), Permissions::from_mode(meta.mode() & 0o7777 | FILE_MODE))
+
+    let owned = chown(handle, None, Some(group));
+    if meta.is_symlink() {
+        return owned;
+    }
+    owned.and(fs::set_permissions(handle, Permissions::from_mode(meta.mode() & 0o7777 | bits)))
 }
 
 fn is_given(root: &Dir, group: u32) -> io::Result<bool> {
@@ -99,5 +105,15 @@ mod tests {
         assert_eq!(mode("a/b/script"), 0o600, "the root has the right group, so its contents are skipped");
         give(&root, Owner { only_on_root_mismatch: false, ..owner }).unwrap();
         assert_eq!(mode("a/b/script"), 0o660);
+    }
+
+    #[test]
+    fn files_that_cannot_be_changed_are_no_error() {
+        // Not even root may change the modes here. They belong to this thread alone.
+        let root = Dir::open(Path::new("/proc/thread-self/fdinfo")).unwrap();
+        let meta = root.as_file().metadata().unwrap();
+        assert!(give_one(&root.handle(), &meta, meta.gid()).is_err());
+
+        give(&root, Owner { group: meta.gid(), only_on_root_mismatch: false }).unwrap();
     }
 }
