@@ -39,6 +39,7 @@ pub struct Directory<'a> {
     /// Contains the directories of all pods.
     pub pods: &'a Path,
     pub mount_options: &'a [String],
+    pub read_only: bool,
     /// `None` for read-only volumes.
     pub owner: Option<Owner>,
 }
@@ -66,10 +67,15 @@ pub fn set_up(wanted: &Directory) -> Result<Ready, LocalError> {
     if !stat_path(path)?.is_dir() {
         return Err(LocalError::NoDirectory { path: path.to_owned() });
     }
-    let flags = mounts::flags(wanted.mount_options)?;
-    // Containers get the path itself where they can, with what is mounted below it.
-    let shown = if flags.is_empty() { path } else { wanted.entry }.to_owned();
     let failed = |source| LocalError::Io { path: path.to_owned(), source };
+    let mut flags = mounts::flags(wanted.mount_options)?;
+
+    // Containers get the path itself where they can, with what is mounted below it. Readers get the read-only entry if it
+    // shows the same, so that no subPath is created for them.
+    let shows_entry = !flags.is_empty() || (wanted.read_only && !mounts::has_mounts_below(path).map_err(failed)?);
+    let shown = if shows_entry { wanted.entry } else { path }.to_owned();
+    flags.set(mounts::Flags::MS_RDONLY, wanted.read_only);
+
     let _alone = SetupLock::with(path);
     if mounts::is_mounted(wanted.entry).map_err(failed)? {
         return Ok(Ready { path: shown, other_group: None });

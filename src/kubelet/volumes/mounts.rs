@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 pub use nix::mount::MsFlags as Flags;
 use nix::mount::{MntFlags, mount, umount2};
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 use skiff_base::beneath::Dir;
 use skiff_base::escape;
@@ -67,12 +68,44 @@ pub fn bind(from: &Path, to: &Path, flags: Flags) -> io::Result<()> {
     // Later mounts of the host propagate to `to`, but not in reverse.
     let changed = change(Flags::MS_SLAVE).and_then(|()| change(Flags::MS_SHARED)).and_then(|()| match flags {
         flags if flags.is_empty() => Ok(()),
-        flags => change(Flags::MS_BIND | Flags::MS_REMOUNT | flags),
+        flags => change(Flags::MS_BIND | Flags::MS_REMOUNT | flags | restrictions(to)?),
     });
     if changed.is_err() {
         let _ = umount2(to, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
     }
     Ok(changed?)
+}
+
+/// The flags of a mount that a remount would lift unless it repeats them.
+fn restrictions(point: &Path) -> nix::Result<Flags> {
+    let present = statvfs(point)?.flags();
+    let all = [
+        (FsFlags::ST_RDONLY, Flags::MS_RDONLY),
+        (FsFlags::ST_NOSUID, Flags::MS_NOSUID),
+        (FsFlags::ST_NODEV, Flags::MS_NODEV),
+        (FsFlags::ST_NOEXEC, Flags::MS_NOEXEC),
+    ];
+    Ok(all.into_iter().filter(|(reported, _)| present.contains(*reported)).map(|(_, flag)| flag).collect())
+}
+
+/// Whether `dir` was mounted with `ro`. Not so a file system that the kernel has made read-only after an error.
+pub(super) fn is_mounted_read_only(dir: &Path) -> io::Result<bool> {
+    let Some(dir) = real(dir)? else { return Ok(false) };
+    Ok(has_read_only_mount(&mount_table()?, &dir))
+}
+
+fn has_read_only_mount(table: &str, dir: &Path) -> bool {
+    let options = table.lines().rev().find_map(|line| {
+        let mut fields = line.split(' ').skip(4);
+        let point = unescape(fields.next()?);
+        fields.next().filter(|_| Path::new(&point) == dir)
+    });
+    options.is_some_and(|options| options.split(',').any(|option| option == "ro"))
+}
+
+pub(super) fn has_mounts_below(dir: &Path) -> io::Result<bool> {
+    let dir = dir.canonicalize()?;
+    Ok(mount_points()?.iter().any(|point| point.starts_with(&dir) && *point != dir))
 }
 
 pub fn is_mounted(dir: &Path) -> io::Result<bool> {
@@ -86,15 +119,30 @@ pub fn mounted_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(mount_points()?.into_iter().filter(|point| point.starts_with(&dir)).collect())
 }
 
-/// Unmounts everything in `dir`, the deepest mount first. Does not wait for a server that is gone.
+/// Unmounts everything in `dir`. Does not wait for a server that is gone.
 pub fn unmount_all(dir: &Path) -> io::Result<()> {
-    for point in mounted_in(dir)?.iter().rev() {
-        let _ = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+    let mut points = mounted_in(dir)?;
+    while !points.is_empty() {
+        // Inner mounts go with the outer one. Their paths lead through a volume, where another pod could put a link.
+        for point in outermost(&points) {
+            let _ = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+        }
+
+        // That may have uncovered others.
+        let left = mounted_in(dir)?;
+        if let Some(point) = left.last().filter(|_| left.len() >= points.len()) {
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, format!("{} stays mounted", point.display())));
+        }
+        points = left;
     }
-    match mounted_in(dir)?.last() {
-        None => Ok(()),
-        Some(left) => Err(io::Error::new(io::ErrorKind::ResourceBusy, format!("{} stays mounted", left.display()))),
-    }
+    Ok(())
+}
+
+fn outermost(points: &[PathBuf]) -> Vec<&Path> {
+    let mut outer: Vec<&Path> = points.iter().map(PathBuf::as_path).collect();
+    outer.sort();
+    outer.dedup_by(|next, kept| next.starts_with(*kept));
+    outer
 }
 
 /// Writes the data of a file system and unmounts it. Fails while it is in use.
@@ -189,5 +237,18 @@ mod tests {
         let table = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 8:2 / /var/my\\040lib rw shared:7 - ext4 /dev/b rw\n";
         assert_eq!(private_mount_of(table, Path::new("/var/my lib/kubelet")), None);
         assert_eq!(private_mount_of(table, Path::new("/var/lib")), Some("/".into()));
+    }
+
+    #[test]
+    fn no_path_through_a_volume_is_unmounted() {
+        let points = ["/p/v/a/b", "/p/v-2", "/p/v", "/p/v", "/p/v/c"].map(PathBuf::from);
+        assert_eq!(outermost(&points), ["/p/v", "/p/v-2"].map(Path::new));
+    }
+
+    #[test]
+    fn a_failed_file_system_is_not_taken_for_a_read_only_mount() {
+        let table = "1 0 8:1 / /failed rw,relatime - ext4 /dev/a ro\n2 0 8:2 / /read ro,relatime - ext4 /dev/b ro\n";
+        let found = ["/failed", "/read", "/none"].map(|dir| has_read_only_mount(table, dir.as_ref()));
+        assert_eq!(found, [false, true, false]);
     }
 }

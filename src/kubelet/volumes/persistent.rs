@@ -20,6 +20,21 @@ pub async fn set_up(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<Mounted
         Scope::blocking(move || exclusive::acquire(&pods, &uid, &name)).await?;
     }
 
+    // A pod that names a claim twice has one mount of it. Then only the mounts of its containers differ.
+    if wanted.read_only && is_also_written(pod, wanted) {
+        let mounted = by_type(ctx, pod, &Wanted { read_only: false, ..wanted.clone() }).await?;
+        return Ok(MountedVolume { read_only: true, ..mounted });
+    }
+    by_type(ctx, pod, wanted).await
+}
+
+fn is_also_written(pod: &Pod, wanted: &Wanted) -> bool {
+    let is_writable = !wanted.source.is_read_only() && !super::mounts::is_read_only(&wanted.mount_options);
+    let mut claims = super::used(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    is_writable && claims.any(|claim| !claim.read_only && wanted.claim.as_ref() == Some(&claim.claim_name))
+}
+
+async fn by_type(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
     match &wanted.source {
         Source::HostPath { .. } if !wanted.mount_options.is_empty() => {
             Err(VolumeError::MountOptions(wanted.name.clone()))
@@ -61,8 +76,16 @@ async fn local_volume(
     let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
     let pods = ctx.paths.pods();
     let options = wanted.mount_options.clone();
+    let read_only = wanted.read_only;
     let ready = Scope::blocking(move || {
-        local::set_up(&local::Directory { path: &path, entry: &entry, pods: &pods, mount_options: &options, owner })
+        local::set_up(&local::Directory {
+            path: &path,
+            entry: &entry,
+            pods: &pods,
+            mount_options: &options,
+            read_only,
+            owner,
+        })
     })
     .await?;
 

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::tools::{self, ToolError};
@@ -11,6 +12,7 @@ use crate::volumes::mounts;
 const DEFAULT_TYPE: &str = "ext4";
 /// Signatures of the usual file systems are within this.
 const HEAD_BYTES: u64 = 1 << 20;
+const DOS_TABLE: std::ops::Range<usize> = 446..510;
 /// Exit codes of blkid and e2fsck.
 const NOTHING_FOUND: i32 = 2;
 const ERRORS_LEFT: i32 = 4;
@@ -27,6 +29,18 @@ pub enum DeviceError {
     Occupied { device: PathBuf, wanted: String, found: String },
     #[error("{} has no file system, and a read-only volume is not formatted", .0.display())]
     ReadOnly(PathBuf),
+    #[error("{} is mounted read-only, and other nodes may use it: end the pods that read it on this node", .0.display())]
+    HasReaders(PathBuf),
+}
+
+/// Who else uses a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Users {
+    Nobody,
+    /// Pods of this node, which has the disk to itself.
+    ThisNode,
+    /// Pods of this node, and perhaps of others.
+    AnyNode,
 }
 
 pub struct Filesystem {
@@ -78,19 +92,44 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
     Ok(tools::run("mount", &args, None).map(drop)?)
 }
 
+/// Prepares [`mount`] for a writer, if the device was mounted for readers. Returns whether it was.
+pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<bool, DeviceError> {
+    let failed = |source| DeviceError::Io { path: dir.to_owned(), source };
+    if !mounts::is_mounted_read_only(dir).map_err(failed)? || is_write_protected(device) {
+        return Ok(false);
+    }
+
+    match users {
+        Users::Nobody => unmount(dir)?,
+        // The bind mounts of the readers stay read-only.
+        Users::ThisNode => drop(tools::run("mount", &["-o".as_ref(), "remount,rw".as_ref(), dir.as_os_str()], None)?),
+        // If another node has written meanwhile, writing from this one's cache would destroy the file system.
+        Users::AnyNode => return Err(DeviceError::HasReaders(device.to_owned())),
+    }
+    Ok(true)
+}
+
+/// mount(8) mounts such a device read-only, whatever it is asked.
+fn is_write_protected(device: &Path) -> bool {
+    let Ok(number) = fs::metadata(device).map(|meta| meta.rdev()) else { return false };
+    let flag = format!("/sys/dev/block/{}:{}/ro", rustix::fs::major(number), rustix::fs::minor(number));
+    fs::read_to_string(flag).is_ok_and(|text| text.trim() == "1")
+}
+
 fn is_compatible(found: &str, wanted: &str) -> bool {
     found == wanted || (found.starts_with("ext") && wanted == "ext4")
 }
 
 fn probe(device: &Path) -> Result<Content, DeviceError> {
     // blkid also finds nothing on a device that it cannot read.
-    let read = File::open(device).and_then(|file| io::copy(&mut file.take(HEAD_BYTES), &mut io::sink()));
+    let mut head = Vec::new();
+    let read = File::open(device).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     let read = read.and_then(|bytes| if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) });
     read.map_err(|source| DeviceError::Io { path: device.to_owned(), source })?;
 
     let args: [&OsStr; 4] = ["-p".as_ref(), "-o".as_ref(), "export".as_ref(), device.as_ref()];
     match tools::run("blkid", &args, None) {
-        Ok(output) => Ok(content_of(&output)),
+        Ok(output) => Ok(content_of(&output, &head)),
         Err(ToolError::Failed { status, output, .. }) if status.code() == Some(NOTHING_FOUND) && output.is_empty() => {
             Ok(Content::Nothing)
         }
@@ -99,14 +138,24 @@ fn probe(device: &Path) -> Result<Content, DeviceError> {
 }
 
 /// What blkid has printed. Success never means that there is nothing: BusyBox's version succeeds without looking.
-fn content_of(output: &str) -> Content {
+fn content_of(output: &str, head: &[u8]) -> Content {
     let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     match (field("TYPE"), field("PTTYPE")) {
-        (Some(kind), _) if field("USAGE") == Some("filesystem") => Content::Filesystem(kind.to_owned()),
-        (Some(kind), _) => Content::Other(kind.to_owned()),
-        (None, Some(table)) => Content::Other(format!("a {table} partition table")),
+        // Their boot sector ends like a DOS table, and blkid may report it as one.
+        (Some(kind @ ("vfat" | "exfat" | "ntfs")), Some("dos")) if !has_dos_partition(head) => {
+            Content::Filesystem(kind.to_owned())
+        }
+        // Partitioning leaves the superblock of an earlier file system, which would overwrite the partitions.
+        (_, Some(table)) => Content::Other(format!("a {table} partition table")),
+        (Some(kind), None) if field("USAGE") == Some("filesystem") => Content::Filesystem(kind.to_owned()),
+        (Some(kind), None) => Content::Other(kind.to_owned()),
         (None, None) => Content::Other("something that blkid does not name (is it the one of util-linux?)".into()),
     }
+}
+
+/// Whether one of the four entries starts behind sector 0. One that starts there is the file system itself.
+fn has_dos_partition(head: &[u8]) -> bool {
+    head.get(DOS_TABLE).is_none_or(|table| table.chunks_exact(16).any(|entry| entry[8..12] != [0; 4]))
 }
 
 fn format(device: &Path, kind: &str) -> Result<(), ToolError> {
@@ -139,9 +188,9 @@ mod tests {
 
     #[test]
     fn only_a_file_system_is_mounted() {
-        assert_eq!(content_of("DEVNAME=/dev/a\nTYPE=xfs\nUSAGE=filesystem"), Content::Filesystem("xfs".into()));
+        assert_eq!(content_of("DEVNAME=/dev/a\nTYPE=xfs\nUSAGE=filesystem", &[]), Content::Filesystem("xfs".into()));
         for output in ["TYPE=crypto_LUKS\nUSAGE=crypto", "TYPE=LVM2_member\nUSAGE=raid", "PTTYPE=gpt", ""] {
-            assert!(matches!(content_of(output), Content::Other(_)), "{output}");
+            assert!(matches!(content_of(output, &[]), Content::Other(_)), "{output}");
         }
     }
 
@@ -165,5 +214,21 @@ mod tests {
 
         format(&image, "ext4").unwrap();
         assert!(mount_as("xfs", false).contains("already contains ext4"));
+
+        let mut bytes = fs::read(&image).unwrap();
+        bytes[DOS_TABLE][..16].copy_from_slice(&[0, 0, 0, 0, 0x83, 0, 0, 0, 0, 16, 0, 0, 0, 16, 0, 0]);
+        bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
+        fs::write(&image, bytes).unwrap();
+        assert!(mount_as("xfs", false).contains("already contains a dos partition table"));
+    }
+
+    #[test]
+    fn a_boot_sector_without_partitions_is_no_table() {
+        let output = "TYPE=exfat\nUSAGE=filesystem\nPTTYPE=dos";
+        let mut sector = [0; 512];
+        assert_eq!(content_of(output, &sector), Content::Filesystem("exfat".into()));
+
+        sector[DOS_TABLE][9] = 8;
+        assert_eq!(content_of(output, &sector), Content::Other("a dos partition table".into()));
     }
 }

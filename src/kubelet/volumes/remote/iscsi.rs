@@ -3,12 +3,14 @@
 //! The sessions have an interface of their own, so that a logout never ends one of the host. Targets are not discovered:
 //! a volume names all that a login needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -36,11 +38,17 @@ const CHAP_KEYS: [&str; 4] = [
     "node.session.auth.password_in",
 ];
 
+/// Each is `HOST:PORT`, as given to iscsiadm.
+pub type Portals = BTreeSet<String>;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lun {
     pub iqn: String,
     pub interface: String,
     pub number: u32,
+    /// Empty in the records of older releases.
+    #[serde(default)]
+    pub portals: Portals,
 }
 
 impl Lun {
@@ -60,7 +68,9 @@ impl Lun {
         {
             return Err(RemoteError::Name { field, value: value.clone() });
         }
-        Ok(Self { iqn: source.iqn.clone(), interface, number: source.lun })
+
+        let portals = source.portals.iter().chain([&source.target_portal]).map(|portal| with_port(portal)).collect();
+        Ok(Self { iqn: source.iqn.clone(), interface, number: source.lun, portals })
     }
 
     /// Logs in at all portals, of which one has to answer. Returns the device. Idempotent.
@@ -80,6 +90,10 @@ impl Lun {
             let name = multipath_device(&disks)
                 .or_else(|| disks.first().filter(|_| may_use_path)?.file_name().map(Into::into));
             if let Some(device) = name.map(|name| Path::new("/dev").join(name)).filter(|device| device.exists()) {
+                // It may be one disk under two names, and two mounts would destroy its file system.
+                if self.twins(Path::new(SESSIONS)).iter().any(|twin| is_busy(twin)) {
+                    return Err(RemoteError::SameWwid(self.iqn.clone()));
+                }
                 return Ok(device);
             }
             std::thread::sleep(POLL_PAUSE);
@@ -132,13 +146,16 @@ impl Lun {
         Ok(())
     }
 
-    /// Ends the sessions of the target, and removes their records with the passwords. Idempotent.
-    pub fn log_out(&self) -> Result<(), ToolError> {
-        let has_session = !self.sessions(Path::new(SESSIONS)).is_empty();
+    /// Ends the target's session at `portal`, or all, and removes their records with the passwords. Idempotent.
+    pub fn log_out(&self, portal: Option<&str>) -> Result<(), ToolError> {
+        let at: Vec<&str> = portal.into_iter().flat_map(|portal| ["-p", portal]).collect();
+        let run = |args: &[&str]| self.on_node(&[at.as_slice(), args].concat());
+
+        let has_session = self.connected_portals().iter().any(|it| portal.is_none_or(|portal| portal == it));
         if has_session {
-            self.on_node(&["--logout"])?;
+            run(&["--logout"])?;
         }
-        match self.on_node(&["-o", "delete"]) {
+        match run(&["-o", "delete"]) {
             Err(error) if has_session && error.exit_code() != Some(NO_RECORD) => Err(error),
             // Without a session, the program may never have been there.
             _ => Ok(()),
@@ -147,6 +164,22 @@ impl Lun {
 
     fn on_node(&self, args: &[&str]) -> Result<String, ToolError> {
         iscsiadm(&[&["-m", "node", "-T", &self.iqn, "-I", &self.interface], args].concat())
+    }
+
+    /// Where the interface has a session with a target of this name, on whichever server.
+    pub fn connected_portals(&self) -> Portals {
+        self.sessions(Path::new(SESSIONS)).iter().filter_map(|session| portal_of(session)).collect()
+    }
+
+    /// The devices that look like this LUN, but are reached through other portals.
+    fn twins(&self, all: &Path) -> Vec<PathBuf> {
+        let wwid = |disk: &PathBuf| fs::read(disk.join("device/wwid")).ok();
+        let Some(own) = self.disks(all).iter().find_map(wwid) else { return Vec::new() };
+
+        let connected: Portals = self.sessions(all).iter().filter_map(|session| portal_of(session)).collect();
+        let others = Self { portals: &connected - &self.portals, ..self.clone() }.disks(all);
+        let twins = others.iter().filter(|disk| wwid(disk).as_ref() == Some(&own));
+        twins.map(|disk| Path::new("/dev").join(name_of(disk))).collect()
     }
 
     fn sessions(&self, all: &Path) -> Vec<PathBuf> {
@@ -161,6 +194,7 @@ impl Lun {
         let suffix = format!(":{}", self.number);
         let sessions = self.sessions(all).into_iter();
         let targets = sessions
+            .filter(|session| portal_of(session).is_some_and(|portal| self.portals.contains(&portal)))
             .flat_map(|session| entries(&session.join("device")))
             .filter(|it| name_of(it).starts_with("target"));
         let luns = targets.flat_map(|target| entries(&target)).filter(|lun| name_of(lun).ends_with(&suffix));
@@ -170,6 +204,22 @@ impl Lun {
 
 fn iscsiadm(args: &[&str]) -> Result<String, ToolError> {
     tools::run("iscsiadm", args, Some(TIMEOUT))
+}
+
+/// The portal of the login. The current address differs from it for a host name, and after a redirection.
+fn portal_of(session: &Path) -> Option<String> {
+    let connection = entries(&session.join("device")).find_map(|it| entries(&it.join("iscsi_connection")).next())?;
+    let address = fs::read_to_string(connection.join("persistent_address")).ok()?;
+    let port = fs::read_to_string(connection.join("persistent_port")).ok()?;
+    match address.trim() {
+        address if address.contains(':') => Some(format!("[{address}]:{}", port.trim())),
+        address => Some(format!("{address}:{}", port.trim())),
+    }
+}
+
+/// Whether the device is mounted, or a part of another.
+fn is_busy(device: &Path) -> bool {
+    rustix::fs::open(device, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()).err() == Some(Errno::BUSY)
 }
 
 fn with_port(portal: &str) -> String {
@@ -200,20 +250,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_found_by_target_interface_and_number() {
+    fn a_disk_is_found_by_portal_target_interface_and_number() {
         let sys = tempfile::tempdir().unwrap();
-        for (session, interface, lun, disk) in
-            [(1, "default", 1, "sda"), (2, "skiff", 11, "sdb"), (2, "skiff", 1, "sdc")]
-        {
-            let dir = sys.path().join(format!("session{session}"));
-            fs::create_dir_all(dir.join(format!("device/target2:0:0/2:0:0:{lun}/block/{disk}"))).unwrap();
-            fs::write(dir.join("targetname"), "iqn.2026-01.test:a\n").unwrap();
-            fs::write(dir.join("ifacename"), format!("{interface}\n")).unwrap();
+        for (session, address, interface, lun, disk, wwid) in [
+            (1, "nas", "default", 1, "sda", "naa.1"),
+            (2, "nas", "skiff", 11, "sdb", "naa.2"),
+            (2, "nas", "skiff", 1, "sdc", "naa.1"),
+            (3, "other", "skiff", 1, "sdd", "naa.3"),
+            (4, "fd00::1", "skiff", 1, "sde", "naa.1"),
+        ] {
+            let write = |path: &str, text: &str| {
+                let path = sys.path().join(format!("session{session}/{path}"));
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, format!("{text}\n")).unwrap();
+            };
+            write(&format!("device/target2:0:0/2:0:0:{lun}/block/{disk}/device/wwid"), wwid);
+            write("device/connection2:0/iscsi_connection/connection2:0/persistent_address", address);
+            write("device/connection2:0/iscsi_connection/connection2:0/persistent_port", "3260");
+            write("targetname", "iqn.2026-01.test:a");
+            write("ifacename", interface);
         }
 
-        let source = IscsiSource { iqn: "iqn.2026-01.test:a".into(), lun: 1, ..IscsiSource::default() };
-        let disks = Lun::of(&source).unwrap().disks(sys.path());
-        assert_eq!(disks.iter().map(|disk| name_of(disk)).collect::<Vec<_>>(), ["sdc"]);
+        let at = |portal: &str| {
+            let iqn = "iqn.2026-01.test:a".into();
+            Lun::of(&IscsiSource { iqn, target_portal: portal.into(), lun: 1, ..IscsiSource::default() }).unwrap()
+        };
+        let names = |disks: Vec<PathBuf>| disks.iter().map(|disk| name_of(disk)).collect::<Vec<_>>().join(" ");
+        let portals = ["nas", "other:3260", "fd00::1", "nas:3261"];
+        assert_eq!(portals.map(|portal| names(at(portal).disks(sys.path()))), ["sdc", "sdd", "sde", ""]);
+        assert_eq!(portals.map(|portal| names(at(portal).twins(sys.path()))), ["sde", "", "sdc", ""]);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 pub mod device;
 pub mod iscsi;
 pub mod nfs;
+mod sharing;
 mod tools;
 
 use std::fs;
@@ -14,11 +15,12 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use self::device::{DeviceError, Filesystem};
+use self::device::{DeviceError, Filesystem, Users};
 use self::iscsi::Lun;
+use self::sharing::Disk;
 use self::tools::ToolError;
 use super::holds::{Backing, Held, Progress};
-use super::wanted::Wanted;
+use super::wanted::{Source, Wanted};
 use super::{MountedVolume, VolumeError, blocking, in_use, local, mounts};
 use crate::context::Context;
 use crate::spec::Pod;
@@ -40,8 +42,15 @@ pub enum RemoteError {
     NotMounted(String),
     #[error("initiatorName cannot be combined with iscsiInterface: set the name in that interface")]
     Initiator,
-    #[error("target {iqn} has no LUN {lun} for this node")]
+    #[error("target {iqn} has no LUN {lun} for this node, or another volume names its portal differently")]
     NoLun { iqn: String, lun: u32 },
+    #[error(
+        "a disk of target {0} with the same WWID is in use through another portal: name one server alike in all volumes, \
+         and give different servers different IQNs"
+    )]
+    SameWwid(String),
+    #[error("waiting until the pods that an older skiff has connected to target {0} are adopted or have ended")]
+    UnknownPortal(String),
 }
 
 /// Whether a program would take it for a host or a name, not for an option or a path.
@@ -77,13 +86,15 @@ pub async fn iscsi(
     source: &IscsiSource,
 ) -> Result<MountedVolume, VolumeError> {
     let lun = Lun::of(source)?;
-    let name = hex(&Sha256::digest(format!("{} {} {}", lun.interface, lun.iqn, lun.number))[..16]);
-    let mount = ctx.paths.kubelet.join("plugins/kubernetes.io/iscsi").join(name);
-    let mut held =
-        open(ctx, pod, wanted, iscsi::PLUGIN, Backing::Iscsi { lun: lun.clone(), mount: mount.clone() }).await?;
+    let name = format!("{} {} {} {}", lun.interface, lun.iqn, lun.number, source.target_portal);
+    let mount = ctx.paths.kubelet.join("plugins/kubernetes.io/iscsi").join(hex(&Sha256::digest(name)[..16]));
+    let disk = Disk { lun, mount };
+    let mut held = open(ctx, pod, wanted, iscsi::PLUGIN, disk.clone().into()).await?;
     if held.is_ready {
+        sharing::record_portals(&mut held).await?;
         return Ok(wanted.mounted_at(held.hold.target));
     }
+    let Disk { lun, mount } = sharing::join(&mut held, disk).await?;
 
     tools::require("iscsiadm").map_err(RemoteError::from)?;
     if wanted.claim.is_some() {
@@ -127,34 +138,42 @@ async fn mount_disk(
     mount: PathBuf,
     fs_type: &str,
 ) -> Result<MountedVolume, VolumeError> {
-    // Not by the pod's claim: the next pod may want to write.
-    let is_for_readers =
-        !wanted.access_modes.is_empty() && wanted.access_modes.iter().all(|mode| mode == "ReadOnlyMany");
-    let filesystem = Filesystem {
-        kind: fs_type.to_owned(),
-        options: wanted.mount_options.clone(),
-        read_only: wanted.source.is_read_only() || mounts::is_read_only(&wanted.mount_options) || is_for_readers,
-    };
+    let filesystem =
+        Filesystem { kind: fs_type.to_owned(), options: wanted.mount_options.clone(), read_only: only_reads(wanted) };
     let is_writable = !filesystem.read_only;
+    let users = if held.is_mounted_for_others().await? { possible_users(wanted) } else { Users::Nobody };
 
     let target = held.hold.target.clone();
     let entry = target.clone();
-    held.run(move || {
-        device::mount(&device, &mount, &filesystem)?;
-        let bind = || {
-            mounts::unmount_all(&entry)?;
-            fs::create_dir_all(&entry)?;
-            mounts::bind(&mount, &entry, mounts::Flags::empty())
-        };
-        bind().map_err(|source| RemoteError::Io { path: entry.clone(), source })
-    })
-    .await?;
+    let set_up = move || {
+        let failed = |source| RemoteError::Io { path: entry.clone(), source };
+        mounts::unmount_all(&entry).and_then(|()| fs::create_dir_all(&entry)).map_err(failed)?;
 
-    if is_writable && !held.is_mounted_for_others().await? {
+        let follows_readers = is_writable && device::admit_writer(&device, &mount, users)?;
+        device::mount(&device, &mount, &filesystem)?;
+        let flags = if is_writable { mounts::Flags::empty() } else { mounts::Flags::MS_RDONLY };
+        mounts::bind(&mount, &entry, flags).map_err(failed)?;
+        Ok::<_, RemoteError>(follows_readers)
+    };
+    let follows_readers = held.run(set_up).await?;
+
+    // Only the first writer sets the group.
+    if is_writable && (users == Users::Nobody || follows_readers) {
         wanted.give_to_group(pod, &target).await?;
     }
     held.advance(Progress::Ready).await?;
     Ok(wanted.mounted_at(target))
+}
+
+fn only_reads(wanted: &Wanted) -> bool {
+    let modes = &wanted.access_modes;
+    wanted.read_only || (!modes.is_empty() && modes.iter().all(|mode| mode == "ReadOnlyMany"))
+}
+
+/// Of a disk that another pod of this node has mounted.
+fn possible_users(wanted: &Wanted) -> Users {
+    let is_attached_once = wanted.claim.is_some() && !wanted.access_modes.iter().any(|mode| mode.ends_with("Many"));
+    if is_attached_once || matches!(wanted.source, Source::Local { .. }) { Users::ThisNode } else { Users::AnyNode }
 }
 
 /// Unmounts the volume for the pod, and for the node if no other pod needs it.
@@ -170,15 +189,36 @@ pub async fn tear_down(held: &Held) -> Result<(), VolumeError> {
         Backing::Device { mount } => Ok(device::unmount(&mount)?),
         Backing::Iscsi { lun, mount } => {
             device::unmount(&mount)?;
-            lun.remove_disks()?;
-            let shares_session =
-                |other: &Backing| matches!(other, Backing::Iscsi { lun: it, .. } if it.interface == lun.interface);
-            if !others.iter().any(|other| other.is_staged && shares_session(&other.backing)) {
-                lun.log_out()?;
-            }
-            Ok::<_, RemoteError>(())
+            sharing::leave(&lun, &others)
         }
         Backing::Nfs | Backing::Csi(_) => Ok(()),
     };
     Ok(held.run(undo).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(modes: &[&str]) -> Wanted {
+        Wanted {
+            claim: Some("data".into()),
+            access_modes: modes.iter().map(ToString::to_string).collect(),
+            ..Wanted::inline("pv", Source::Iscsi(IscsiSource::default()), false)
+        }
+    }
+
+    #[test]
+    fn a_disk_is_not_written_for_a_read_only_claim() {
+        assert!(only_reads(&Wanted { read_only: true, ..claim(&["ReadWriteOnce"]) }));
+        assert!(only_reads(&claim(&["ReadOnlyMany"])));
+        assert!(!only_reads(&claim(&["ReadWriteOnce", "ReadOnlyMany"])));
+    }
+
+    #[test]
+    fn a_writer_joins_readers_only_on_a_disk_that_no_other_node_can_have() {
+        assert_eq!(possible_users(&claim(&["ReadWriteOnce"])), Users::ThisNode);
+        assert_eq!(possible_users(&claim(&["ReadWriteOnce", "ReadOnlyMany"])), Users::AnyNode);
+        assert_eq!(possible_users(&Wanted { claim: None, ..claim(&[]) }), Users::AnyNode);
+    }
 }
