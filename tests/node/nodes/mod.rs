@@ -5,6 +5,7 @@ mod csi;
 mod csi_driver;
 mod device_plugin;
 mod devices;
+mod disks;
 mod dra;
 mod dra_driver;
 mod grpc;
