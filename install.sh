@@ -964,25 +964,56 @@ done
 # Removes a tree, but nothing that is mounted in it. Not `rm --one-file-system`, which enters bind mounts.
 remove_tree() {
     if [ ! -L "$1" ] && mount_points | below=$1/ awk 'index($0, ENVIRON["below"]) == 1 { found = 1 } END { exit !found }'; then
-        for entry in "$1"/* "$1"/.[!.]* "$1"/..?*; do
-            if mount_points | grep -qxF -- "$entry"; then
-                echo "[skiff] kept $entry: a file system is mounted there"
-            else
-                remove_tree "$entry"
-            fi
-        done
+        remove_entries "$1"/* "$1"/.[!.]* "$1"/..?*
     else
         rm -rf "$1"
     fi
+}
+remove_entries() {
+    for entry; do
+        if is_mounted "$entry"; then echo "[skiff] kept $entry: a file system is mounted there"; else remove_tree "$entry"; fi
+    done
+}
+is_mounted() { mount_points | grep -qxF -- "$1"; }
+has_any() {
+    for entry; do [ ! -e "$entry" ] || return 0; done
+    return 1
+}
+
+# A data directory other than the default may be a disk with other uses. Removes only the names that skiff gives.
+remove_own_data() {
+    # An agent makes no `server`, and a server without a node no `agent`.
+    if has_any "$1/server/db" "$1/server/tls" "$1/server/token" "$1/server/manifests"; then remove_entries "$1/server"; fi
+    if has_any "$1/agent/kubelet" "$1/agent/containerd" "$1/agent/images" "$1/agent/node-password"; then remove_entries "$1/agent"; fi
+    if has_any "$1/crashes/running"; then remove_entries "$1/crashes"; fi
+    remove_entries "$1/server.migrating"
+    for file in reserve process.json process.lock skiff.yaml; do
+        [ -d "$1/$file" ] || rm -f "$1/$file" "$1/$file".[0-9]*.new
+    done
+    if [ -d "$1/storage" ] && [ ! -L "$1/storage" ] && ! is_mounted "$1/storage"; then remove_volumes "$1/storage"; fi
+
+    rmdir "$1/server" "$1/agent" "$data_dir" 2>/dev/null
+    [ -z "$(ls -A "$1/" 2>/dev/null)" ] || echo "[skiff] kept $data_dir: what is left there may not be skiff's"
+}
+remove_volumes() {
+    remove_entries "$1"/pvc-????????-????-*
+    [ -L "$1/.snapshots" ] || is_mounted "$1/.snapshots" || remove_entries "$1"/.snapshots/snapcontent-*
+    # The hidden entries are unfinished copies and erasures, unless the directory has another use.
+    for other in "$1"/* "$1"/.snapshots/*; do [ ! -e "$other" ] || is_mounted "$other" || return 0; done
+    remove_tree "$1"
 }
 mount_points() { awk '{ print $2 }' /proc/self/mounts | sed 's/\\/\\0/g' | while read -r point; do printf '%b\n' "$point"; done; }
 [ -r /proc/self/mounts ] || { echo "cannot read /proc/self/mounts, so $data_dir stays" >&2; exit 1; }
 if [ "$data_dir" = /var/lib/skiff ] && [ -L /var/lib/kubelet ]; then
     case $(readlink /var/lib/kubelet) in skiff/agent/kubelet | "$data_dir/agent/kubelet") rm -f /var/lib/kubelet ;; esac
 fi
-# The mount table has no links in its paths.
-if parent=$(cd "$(dirname "$data_dir")" 2>/dev/null && pwd -P); then remove_tree "${parent%/}/$(basename "$data_dir")"; fi
 rm -f "$kubeconfig"
+# The mount table has no links in its paths.
+if [ "$data_dir" = /var/lib/skiff ]; then
+    if real=$(cd /var/lib && pwd -P); then remove_tree "$real/skiff"; fi
+elif real=$(cd "$data_dir" 2>/dev/null && pwd -P); then
+    remove_own_data "${real%/}"
+fi
 if [ "$data_dir" = /var/lib/skiff ]; then rm -rf "$etc_dir" /var/log/pods /var/log/containers; fi
 rmdir "$etc_dir" /opt/containerd/bin /opt/containerd/lib /opt/containerd 2>/dev/null
 for link in $links; do

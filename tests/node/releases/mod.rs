@@ -268,3 +268,14 @@ fn the_uninstaller_knows_the_data_directory_of_the_configuration_file() {
     );
     m.run("unset SKIFF_DATA_DIR; program v1; install v1; bin/skiff-uninstall.sh; test ! -e disk");
 }
+
+#[test]
+fn the_uninstaller_keeps_the_other_files_of_a_data_directory() {
+    let m = Machine::start();
+    let foreign = ".hidden/a photos/a reserve/a server/world storage/.snapshots/1/a storage/films/a";
+    let own = "agent/kubelet/a crashes/running process.lock storage/.snapshots/snapcontent-1/a storage/pvc-01234567-89ab-c_default_db/a";
+    m.run(&format!("for file in {foreign} {own}; do mkdir -p $(dirname data/$file); touch data/$file; done"));
+
+    m.run("program v1; install v1; bare bin/skiff-uninstall.sh | grep 'kept .*/data'");
+    assert_eq!(m.run("find data -type f | cut -d/ -f2- | LC_ALL=C sort | xargs").trim(), foreign);
+}
