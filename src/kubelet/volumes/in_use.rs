@@ -41,6 +41,7 @@ pub async fn withdraw(ctx: &Context, held: &mut Held) -> Result<(), VolumeError>
 
 /// Reports releases, which must not wait for the API server, and everything to a Node that was created anew.
 pub async fn run(ctx: &Context) {
+    let mut nodes = ctx.cache.subscribe(&[&NODE]);
     let mut failures = 0;
     loop {
         let (reported, names) = match report(ctx).await {
@@ -56,14 +57,20 @@ pub async fn run(ctx: &Context) {
         };
 
         failures = 0;
-        let differs = ctx.cache.until(|snap| {
-            let node = snap.find::<Node>("", &ctx.config.node_name)?;
-            (node.object().revision() > reported && node.status.volumes_in_use != names).then_some(())
-        });
+        let is_outdated = || {
+            let node = ctx.cache.snapshot().find::<Node>("", &ctx.config.node_name);
+            node.is_some_and(|node| node.object().revision() > reported && node.status.volumes_in_use != names)
+        };
+        let differs = async {
+            while !is_outdated() {
+                nodes.next().await;
+            }
+        };
         tokio::select! {
-            () = ctx.volumes_changed.notified() => (),
-            () = differs, if !names.is_empty() => (),
-        }
+                    () = ctx.volumes_changed.notified() => (),
+                    // Also without volumes: a restored Node may list some, which would then never be detached.
+        () = differs => (),
+                }
     }
 }
 
