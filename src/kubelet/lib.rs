@@ -178,6 +178,7 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
     scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(ctx)));
     scope.supervise_with("resource slices", ctx.clone(), |ctx| Box::pin(dra::slices::run(ctx)));
     scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(ctx)));
+    scope.supervise_with("volume operations", ctx.clone(), |ctx| Box::pin(volumes::operations::run(ctx)));
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     shutdown.attach(scope, ctx.clone(), pods.clone());

@@ -8,6 +8,12 @@ use skiff_object::{Kind, ObjectRef, Tree, TreePath};
 
 pub const PROVISIONER: &str = "rancher.io/local-path";
 
+/// In a path that is sent to a kubelet, ends the configured directory. No link is followed after it. For kubelets that
+/// do not know the mark, it is the same path.
+pub const BASE_END: &str = "/./";
+/// The kubelet's endpoint that answers a JSON list of directories with one of the directories in them.
+pub const LIST_PATH: &str = "/localVolumes/list";
+
 const GROUP: &str = "snapshot.storage.k8s.io";
 pub static VOLUME_SNAPSHOT: Kind = Kind::fixed(GROUP, "v1", "VolumeSnapshot", "volumesnapshots", true);
 pub static SNAPSHOT_CONTENT: Kind = Kind::fixed(GROUP, "v1", "VolumeSnapshotContent", "volumesnapshotcontents", false);
@@ -52,15 +58,14 @@ impl std::fmt::Display for SnapshotHandle {
 }
 
 impl Source {
-    /// Finds the data source of a claim in `namespace`.
+    /// Finds the data source of a claim in `namespace`. One that is being deleted counts: it waits for the claim.
     pub fn find(snap: &Snapshot, namespace: &str, wanted: &DataSource) -> Result<Self, SourceError> {
         match (wanted.api_group.as_str(), wanted.kind.as_str()) {
             ("", "PersistentVolumeClaim") => volume_of(snap, namespace, &wanted.name).map(Self::Volume),
             (GROUP, "VolumeSnapshot") => {
                 let snapshot =
                     snap.object(&VOLUME_SNAPSHOT.key(namespace, &wanted.name)).ok_or(SourceError::Missing)?;
-                let content = bound_content(snap, snapshot).filter(|_| !snapshot.meta().is_deleting());
-                Self::of_content(&content.ok_or(SourceError::NotReady)?)
+                Self::of_content(&bound_content(snap, snapshot).ok_or(SourceError::NotReady)?)
             }
             _ => Err(SourceError::UnknownKind),
         }

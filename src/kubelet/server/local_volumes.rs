@@ -1,5 +1,8 @@
-//! `/localVolumes`: creates, copies, resizes and removes local volume directories. Requires the permission to run
+//! `/localVolumes`: creates, copies, resizes, removes and lists local volume directories. Requires the permission to run
 //! commands in every container of the node.
+
+use std::path::PathBuf;
+use std::time::Duration;
 
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -7,23 +10,51 @@ use hyper::body::Incoming;
 
 use super::answer::{Answer, Failure, json};
 use crate::context::Context;
-use crate::volumes::provision;
+use crate::volumes::operations;
+use crate::volumes::provision::{self, ProvisionError};
 use skiff_base::service::Scope;
-use skiff_object::local_volume::LocalVolume;
+use skiff_client::volumes::local::LIST_PATH;
+use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::to_tree;
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
+/// An erasure that takes longer goes on without its request.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, Failure> {
     if request.method() != Method::POST {
         return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "want POST"));
     }
+    let is_list = request.uri().path().trim_end_matches('/') == LIST_PATH;
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| Failure::bad_request(error.to_string()))?.to_bytes();
-    let volume: LocalVolume = serde_json::from_slice(&body).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let invalid = |error: serde_json::Error| Failure::bad_request(error.to_string());
+
+    let answer = if is_list {
+        let dirs: Vec<PathBuf> = serde_json::from_slice(&body).map_err(invalid)?;
+        Scope::blocking(move || provision::list(&dirs)).await.map(|paths| to_tree(&paths))
+    } else {
+        execute(ctx, serde_json::from_slice(&body).map_err(invalid)?).await.map(|done| to_tree(&done))
+    };
+    Ok(json(&answer.map_err(|error| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?))
+}
+
+async fn execute(ctx: &Context, volume: LocalVolume) -> Result<Done, ProvisionError> {
+    let action = volume.action;
     let state = ctx.paths.kubelet.clone();
     let copies = ctx.volume_copies.clone();
-    let done = Scope::blocking(move || provision::execute(&volume, &state, &copies)).await;
-    let done = done.map_err(|error| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
-    Ok(json(&to_tree(&done)))
+    let work = async {
+        let lock = operations::lock(ctx, volume.path.as_ref()).await;
+        Scope::blocking(move || {
+            let _alone = lock;
+            provision::execute(&volume, &state, &copies)
+        })
+        .await
+    };
+
+    if action != Action::Delete {
+        return work.await;
+    }
+    let in_progress = Done { is_in_progress: true, ..Done::default() };
+    tokio::time::timeout(ANSWER_WITHIN, work).await.unwrap_or(Ok(in_progress))
 }

@@ -59,7 +59,7 @@ impl Route {
             ["metrics", "cadvisor"] => Self::GroupMetrics,
             ["metrics", "probes"] => Self::ProbeMetrics,
             ["metrics", "slis"] => Self::HealthMetrics,
-            ["localVolumes"] => Self::LocalVolumes,
+            ["localVolumes"] | ["localVolumes", "list"] => Self::LocalVolumes,
             ["logSearch"] => Self::LogSearch,
             ["containerLogs", namespace, pod, container] => Self::Logs(place(namespace, pod, container)),
             // The UID before the container name is optional.

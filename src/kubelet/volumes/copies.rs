@@ -2,17 +2,16 @@
 //!
 //! A copy can take hours, so the provisioner repeats its request until it is done. It grows under another name and gets
 //! its own with the last request: a directory at that path is complete, also after a crash. One that nobody asks for any
-//! more is removed.
+//! more stops, and `operations` removes it.
 
 use std::collections::HashMap;
-use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::copy::copy_tree;
+use super::volume_dir::VolumeDir;
 use crate::usage::disk::Disk;
 use skiff_base::beneath::Dir;
 use skiff_base::service::Scope;
@@ -31,11 +30,18 @@ pub struct Copies {
     changed: Condvar,
 }
 
+/// It stays for as long as its thread runs, so that no two threads work on one draft.
 struct Job {
     source: PathBuf,
-    asked_at: Instant,
-    /// Whether it has reflinks, once it has ended.
-    result: Option<io::Result<bool>>,
+    /// `None` once it is cancelled.
+    asked_at: Option<Instant>,
+    result: Option<io::Result<Draft>>,
+}
+
+/// A complete copy that does not have its name yet.
+struct Draft {
+    dir: Dir,
+    has_reflinks: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -45,17 +51,23 @@ pub enum Progress {
 }
 
 impl Copies {
-    /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist and be writable only for root.
+    /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist.
     pub fn advance(self: &Arc<Self>, source: &Path, path: &Path) -> io::Result<Progress> {
+        let target = VolumeDir::at(path)?;
+        if target.exists()? {
+            // The process that renamed it may not have got to this.
+            return target.sync().map(|()| Progress::Done { has_reflinks: false });
+        }
+
         let mut jobs = self.lock();
         if !jobs.contains_key(path) {
-            if path.exists() {
-                return Ok(Progress::Done { has_reflinks: false });
-            }
             if jobs.values().filter(|job| job.result.is_none()).count() >= RUNNING_MAX {
                 return Ok(Progress::Running);
             }
-            jobs.insert(path.to_owned(), Job { source: source.to_owned(), asked_at: Instant::now(), result: None });
+            jobs.insert(
+                path.to_owned(),
+                Job { source: source.to_owned(), asked_at: Some(Instant::now()), result: None },
+            );
             let copies = self.clone();
             let source = source.to_owned();
             let path = path.to_owned();
@@ -66,71 +78,78 @@ impl Copies {
         (jobs, _) =
             self.changed.wait_timeout_while(jobs, ANSWER_WITHIN, is_running).unwrap_or_else(PoisonError::into_inner);
         let Some(job) = jobs.get_mut(path) else { return Ok(Progress::Running) };
-        job.asked_at = Instant::now();
+        job.asked_at = Some(Instant::now());
         let Some(result) = job.result.take() else { return Ok(Progress::Running) };
 
         jobs.remove(path);
-        self.changed.notify_all();
-        let has_reflinks = result?;
-        fs::rename(draft_of(path), path)?;
-        fs::File::open(path.parent().unwrap_or(path))?.sync_all()?;
+        drop(jobs);
+        let Draft { dir, has_reflinks } = result?;
+        target.commit(&dir)?;
         Ok(Progress::Done { has_reflinks })
     }
 
     /// Prepares the removal of `path`. Returns `false` while it is being copied, or a copy to it is still stopping.
     pub fn release(&self, path: &Path) -> io::Result<bool> {
+        let is_read = self.lock().values().any(|job| job.result.is_none() && job.source.starts_with(path));
+        if is_read || !self.cancel(path) {
+            return Ok(false);
+        }
+        VolumeDir::find(path)?.map_or(Ok(()), |volume| volume.erase_leftovers()).map(|()| true)
+    }
+
+    /// Stops the copy to `path`, if any. Returns whether it has stopped.
+    pub(super) fn cancel(&self, path: &Path) -> bool {
         let mut jobs = self.lock();
-        if jobs.values().any(|job| job.result.is_none() && job.source.starts_with(path)) {
-            return Ok(false);
+        if let Some(job) = jobs.get_mut(path).filter(|job| job.result.is_none()) {
+            job.asked_at = None;
+            return false;
         }
-        if jobs.remove(path).is_some_and(|job| job.result.is_none()) {
-            return Ok(false);
-        }
-        self.changed.notify_all();
-        drop(jobs);
-        remove(&draft_of(path)).map(|()| true)
+        jobs.remove(path);
+        true
+    }
+
+    /// Whether the provisioner still asks for a copy to `path`.
+    pub(super) fn is_awaited(&self, path: &Path) -> bool {
+        self.lock().get(path).and_then(|job| job.asked_at).is_some_and(|at| at.elapsed() < ABANDONED_AFTER)
     }
 
     fn run(&self, source: &Path, path: &Path) {
-        let draft = draft_of(path);
-        let result = self.copy(source, path, &draft);
+        let result = self.copy(source, path);
         if result.is_err() {
-            // The error is that of the copy. The next attempt removes what is left.
-            let _ = remove(&draft);
+            // The error is that of the copy. Its record stays until nothing is left.
+            let _ = VolumeDir::at(path).and_then(|target| target.erase_leftovers());
         }
 
-        let mut jobs = self.lock();
-        if let Some(job) = jobs.get_mut(path) {
+        if let Some(job) = self.lock().get_mut(path) {
             job.result = Some(result);
-            self.changed.notify_all();
         }
-        let is_waiting = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_some());
-        let waited;
-        (jobs, waited) =
-            self.changed.wait_timeout_while(jobs, ABANDONED_AFTER, is_waiting).unwrap_or_else(PoisonError::into_inner);
-        if waited.timed_out() {
-            jobs.remove(path);
-            drop(jobs);
-            let _ = remove(&draft);
-        }
+        self.changed.notify_all();
     }
 
-    fn copy(&self, source: &Path, path: &Path, draft: &Path) -> io::Result<bool> {
-        remove(draft)?;
-        fs::DirBuilder::new().mode(0o700).create(draft)?;
+    fn copy(&self, source: &Path, path: &Path) -> io::Result<Draft> {
+        if path.starts_with(source) {
+            return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
+        }
+        let source = VolumeDir::at(source)?;
+        let from = source.open()?;
+        let draft = VolumeDir::at(path)?.new_draft()?;
 
         let go_on = |bytes: u64| {
-            if self.lock().get(path).is_none_or(|job| job.asked_at.elapsed() > ABANDONED_AFTER) {
+            if !self.is_awaited(path) {
                 return Err(io::Error::other("the copy was cancelled"));
             }
             let is_full = |disk: Disk| disk.available_bytes < bytes + disk.capacity_bytes / 100 * FREE_PERCENT_MIN;
-            if bytes > 0 && Disk::of(draft).is_some_and(is_full) {
+            if bytes > 0 && Disk::of(&draft.handle()).is_some_and(is_full) {
                 let why = format!("less than {FREE_PERCENT_MIN} % of the file system would stay free");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
             Ok(())
         };
-        copy_tree(&Dir::open(source)?, draft, &go_on)
+        let has_reflinks = copy_tree(&from, &draft, &go_on)?;
+
+        // To the copy, an erasure looks like a pod that removes its files.
+        source.confirm(&from)?;
+        Ok(Draft { dir: draft, has_reflinks })
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PathBuf, Job>> {
@@ -138,28 +157,16 @@ impl Copies {
     }
 }
 
-/// Not longer than the name of a volume can be.
-fn draft_of(path: &Path) -> PathBuf {
-    use sha2::{Digest, Sha256};
-    path.with_file_name(format!(
-        ".copy-{}",
-        skiff_base::hex::hex(&Sha256::digest(path.as_os_str().as_encoded_bytes())[..8])
-    ))
-}
-
-/// Removes a directory with its files. Succeeds if it does not exist.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
-    match parent.canonicalize().and_then(|parent| Dir::open(&parent)) {
-        Ok(parent) => parent.remove(name),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::volumes::volume_dir::id_of;
+
+    fn draft_of(path: &Path) -> PathBuf {
+        path.with_file_name(format!(".copy-{}", id_of(path)))
+    }
 
     fn finish(copies: &Arc<Copies>, source: &Path, path: &Path) -> io::Result<()> {
         while copies.advance(source, path)? == Progress::Running {}
@@ -191,12 +198,18 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_not_removed_during_its_copy() {
+    fn neither_side_is_removed_while_the_copy_runs() {
         let copies = Copies::default();
-        copies
-            .lock()
-            .insert("/absent/copy".into(), Job { source: "/absent/a".into(), asked_at: Instant::now(), result: None });
+        copies.lock().insert(
+            "/absent/copy".into(),
+            Job { source: "/absent/a".into(), asked_at: Some(Instant::now()), result: None },
+        );
         assert!(!copies.release(Path::new("/absent/a")).unwrap());
         assert!(copies.release(Path::new("/absent/b")).unwrap());
+
+        for _ in 0..2 {
+            assert!(!copies.release(Path::new("/absent/copy")).unwrap());
+        }
+        assert!(!copies.is_awaited(Path::new("/absent/copy")));
     }
 }

@@ -1,7 +1,7 @@
 //! Copies the tree of a volume that a pod may be changing. Blocks.
 //!
 //! It follows no link and enters no other file system. It keeps owners, modes, times, extended attributes, hard links and
-//! holes, and leaves out sockets and devices.
+//! holes, and leaves out sockets and devices. A Btrfs subvolume becomes a plain directory.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -9,37 +9,44 @@ use std::fs::{self, File, FileTimes, Metadata, Permissions};
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown, lchown, symlink};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::{SeekFrom, XattrFlags, fgetxattr, flistxattr, fsetxattr, ioctl_ficlone, seek};
 use rustix::io::Errno;
 
-use skiff_base::beneath::Dir;
+use super::volume_dir::{if_exists, mount_id};
+use skiff_base::beneath::{Dir, Pinned};
 
-/// Each level takes three file descriptors and a stack frame.
+/// Each level takes four file descriptors and a stack frame.
 const DEPTH_MAX: usize = 128;
 /// Between two questions whether to go on.
 const CHUNK_BYTES: u64 = 16 << 20;
 /// The kernel's limit for a value, and for the list of names.
 const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 
-struct Copier<'a> {
+/// Inode numbers repeat in each subvolume, and after a file was removed.
+#[derive(PartialEq, Eq, Hash)]
+struct FileId {
     device: u64,
-    root: &'a Path,
-    /// The copies of files with several names, by inode.
-    linked: HashMap<u64, PathBuf>,
+    inode: u64,
+    created: Option<SystemTime>,
+}
+
+struct Copier<'a> {
+    root: &'a Dir,
+    /// The copies of files with several names.
+    linked: HashMap<FileId, PathBuf>,
     has_reflinks: bool,
     go_on: &'a dyn Fn(u64) -> io::Result<()>,
 }
 
-/// Copies into the empty directory `to`, which nothing else may write. Returns whether all files are reflinks.
+/// Copies into the empty directory `to`. Returns whether all files are reflinks.
 ///
 /// `go_on` is asked before each step, with the bytes that it will write.
-pub fn copy_tree(from: &Dir, to: &Path, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
-    let device = from.as_file().metadata()?.dev();
-    let mut copier = Copier { device, root: to, linked: HashMap::new(), has_reflinks: true, go_on };
-    let target = Dir::open(to)?;
-    copier.dir(from, &target, Path::new(""))?;
-    rustix::fs::syncfs(&target)?;
+pub fn copy_tree(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
+    let mut copier = Copier { root: to, linked: HashMap::new(), has_reflinks: true, go_on };
+    copier.dir(from, to, Path::new(""))?;
+    rustix::fs::syncfs(to)?;
     Ok(copier.has_reflinks)
 }
 
@@ -51,39 +58,47 @@ impl Copier<'_> {
         for entry in fs::read_dir(from.handle())? {
             (self.go_on)(0)?;
             let name = entry?.file_name();
-            match self.entry(from, to, &name, &path.join(&name)) {
-                // The pod has removed it.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => (),
-                other => other?,
+            // The pod may have removed it.
+            if let Some(pinned) = if_exists(from.pin(&name))? {
+                self.entry(from, &pinned, to, &path.join(&name))?;
             }
         }
         copy_metadata(from.as_file(), to.as_file())
     }
 
-    fn entry(&mut self, from: &Dir, to: &Dir, name: &OsStr, path: &Path) -> io::Result<()> {
-        let pinned = from.pin(name)?;
+    /// Reads through `pinned`, since the name may belong to something else by now.
+    fn entry(&mut self, from: &Dir, pinned: &Pinned, to: &Dir, path: &Path) -> io::Result<()> {
+        let name = path.file_name().unwrap_or_default();
         let meta = pinned.metadata()?;
+        let id = FileId { device: meta.dev(), inode: meta.ino(), created: meta.created().ok() };
         let target = to.at(name)?;
 
+        // A name that the pod has created again may be listed twice.
+        if if_exists(fs::symlink_metadata(&target))?.is_some() {
+            return Ok(());
+        }
+
         if meta.is_dir() {
+            let Some(source) = if_exists(Dir::open(&pinned.path().join(".")))? else { return Ok(()) };
             let below = to.create_dir(name)?;
-            if meta.dev() == self.device {
-                self.dir(&from.enter(name)?, &below, path)?;
+            if meta.dev() == from.as_file().metadata()?.dev() || mount_id(&source)? == mount_id(from)? {
+                self.dir(&source, &below, path)?;
+            } else {
+                let mount = fs::read_link(source.handle())?;
+                tracing::warn!(?mount, "the copy of a volume leaves out a file system that is mounted in it");
             }
-        } else if let Some(first) = self.linked.get(&meta.ino()) {
-            fs::hard_link(self.root.join(first), target)?;
+        } else if let Some(first) = self.linked.get(&id) {
+            let dir = self.root.enter(first.parent().unwrap_or(first))?;
+            fs::hard_link(dir.at(first.file_name().unwrap_or_default())?, target)?;
         } else if meta.is_file() {
             self.file(&File::open(pinned.path())?, &to.create_file(name)?, &meta)?;
             if meta.nlink() > 1 {
-                self.linked.insert(meta.ino(), path.to_owned());
+                self.linked.insert(id, path.to_owned());
             }
         } else if meta.is_symlink() {
-            symlink(fs::read_link(from.at(name)?)?, &target)?;
-            lchown(target, Some(meta.uid()), Some(meta.gid()))?;
+            copy_link(&from.at(name)?, &target, &meta)?;
         } else if meta.file_type().is_fifo() {
-            nix::unistd::mkfifo(&target, nix::sys::stat::Mode::empty())?;
-            lchown(&target, Some(meta.uid()), Some(meta.gid()))?;
-            fs::set_permissions(target, meta.permissions())?;
+            create_fifo(to, name, &meta)?;
         }
         Ok(())
     }
@@ -101,7 +116,12 @@ impl Copier<'_> {
                 Err(Errno::NXIO) => break,
                 start => start?,
             };
-            let length = seek(from, SeekFrom::Hole(start))?.min(meta.len()).saturating_sub(start).min(CHUNK_BYTES);
+            let end = match seek(from, SeekFrom::Hole(start)) {
+                // The pod has truncated it.
+                Err(Errno::NXIO) => break,
+                end => end?,
+            };
+            let length = end.min(meta.len()).saturating_sub(start).min(CHUNK_BYTES);
             (self.go_on)(length)?;
 
             from.seek(io::SeekFrom::Start(start))?;
@@ -112,6 +132,23 @@ impl Copier<'_> {
         to.set_len(meta.len())?;
         copy_metadata(from, to)
     }
+}
+
+fn copy_link(from: &Path, to: &Path, meta: &Metadata) -> io::Result<()> {
+    match fs::read_link(from) {
+        // The pod has removed or replaced it.
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => Ok(()),
+        text => symlink(text?, to).and_then(|()| lchown(to, Some(meta.uid()), Some(meta.gid()))),
+    }
+}
+
+fn create_fifo(dir: &Dir, name: &OsStr, meta: &Metadata) -> io::Result<()> {
+    let path = dir.at(name)?;
+    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::empty())?;
+    lchown(&path, Some(meta.uid()), Some(meta.gid()))?;
+    // By name, this would follow a link.
+    let pinned = dir.pin(name)?;
+    fs::set_permissions(pinned.path(), meta.permissions())
 }
 
 /// In this order, since a new owner clears set-ID bits and capabilities.
@@ -144,7 +181,7 @@ mod tests {
 
     fn copied(from: &Path) -> io::Result<tempfile::TempDir> {
         let to = tempfile::tempdir().unwrap();
-        copy_tree(&Dir::open(from)?, to.path(), &|_| Ok(())).map(|_| to)
+        copy_tree(&Dir::open(from)?, &Dir::open(to.path())?, &|_| Ok(())).map(|_| to)
     }
 
     #[test]
@@ -176,5 +213,28 @@ mod tests {
         let from = tempfile::tempdir().unwrap();
         fs::create_dir_all(from.path().join("d/".repeat(DEPTH_MAX + 2))).unwrap();
         assert!(copied(from.path()).unwrap_err().to_string().contains("nested"));
+    }
+
+    #[test]
+    fn a_directory_that_is_swapped_with_a_link_meanwhile_leads_nowhere_else() {
+        use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        for dir in ["volume/a/own", "host/foreign"] {
+            fs::create_dir_all(at(dir)).unwrap();
+        }
+        symlink(at("host"), at("volume/b")).unwrap();
+        let from = Dir::open(&at("volume")).unwrap();
+        let to = Dir::open(root.path()).unwrap().create_dir("copy").unwrap();
+        let mut copier = Copier { root: &to, linked: HashMap::new(), has_reflinks: true, go_on: &|_| Ok(()) };
+
+        let pinned = ["a", "b"].map(|name| (name, from.pin(name).unwrap()));
+        renameat_with(CWD, at("volume/a"), CWD, at("volume/b"), RenameFlags::EXCHANGE).unwrap();
+        for (name, pinned) in &pinned {
+            copier.entry(&from, pinned, &to, name.as_ref()).unwrap();
+        }
+
+        assert!(at("copy/a/own").exists() && !at("copy/a/foreign").exists());
     }
 }

@@ -16,6 +16,7 @@ pub mod in_use;
 mod local;
 pub mod metrics;
 pub mod mounts;
+pub(crate) mod operations;
 mod ownership;
 pub mod payload;
 pub(crate) mod persistent;
@@ -26,6 +27,7 @@ mod race_tests;
 mod remote;
 pub mod subpath;
 pub mod tokens;
+pub(crate) mod volume_dir;
 pub mod wanted;
 
 use std::collections::BTreeMap;

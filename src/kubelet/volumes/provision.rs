@@ -10,11 +10,15 @@ use std::sync::Arc;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::copies::{self, Copies, Progress};
+use super::copies::{Copies, Progress};
+use super::operations;
 use super::quota::{self, Projects};
+use super::volume_dir::{VolumeDir, base_of, if_exists};
 use skiff_base::beneath::Dir;
 use skiff_object::Quantity;
 use skiff_object::local_volume::{Action, Done, LocalVolume};
+
+const LISTED_MAX: usize = 20_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProvisionError {
@@ -32,10 +36,13 @@ pub enum ProvisionError {
     Io { what: &'static str, path: PathBuf, source: io::Error },
 }
 
-/// Executes the request. Idempotent and blocking. `state` is the directory that stores the quota project IDs.
+/// Executes the request. Idempotent and blocking. `state` is the directory that stores the quota project IDs and
+/// the records of operations.
 pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Result<Done, ProvisionError> {
     // Never delete a top-level directory such as `/home`.
     let path = checked(&request.path, 2)?;
+    // Unlike `path`, this says where the base ends.
+    let marked = Path::new(&request.path);
     let projects = Projects::in_dir(state);
     let in_progress = Done { is_in_progress: true, ..Done::default() };
 
@@ -43,22 +50,35 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
     match request.action {
         Action::Create => create_volume(&prepare_base(request, &path)?, &path, request)?,
         Action::Copy => {
-            let source = checked(&request.source, 2)?;
-            create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path))?;
-            let progress = copies.advance(&source, &path);
-            match progress.map_err(|error| ProvisionError::Io { what: "copy", path: source, source: error })? {
+            let from = checked(&request.source, 2)?;
+            let failed = |source| ProvisionError::Io { what: "copy", path: from.clone(), source };
+            create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path), request)?;
+
+            operations::begin(state, marked).map_err(failed)?;
+            match copies.advance(request.source.as_ref(), marked).map_err(failed)? {
                 Progress::Running => return Ok(in_progress),
                 Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
             }
+            operations::end(state, marked).map_err(failed)?;
         }
-        Action::Expand => check_space(&path, request.bytes)?,
+        Action::Expand => {
+            // The tool that sets the quota would follow a link on the way.
+            VolumeDir::at(marked).map_err(|source| ProvisionError::Io { what: "open", path: path.clone(), source })?;
+            check_space(&path, request.bytes)?;
+        }
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
-            if !copies.release(&path).map_err(failed)? {
+            // A full disk must not prevent an erasure. The volume's object stays until the end, and is a record too.
+            let _ = operations::begin(state, marked);
+            if !copies.release(marked).map_err(failed)? {
                 return Ok(in_progress);
             }
-            copies::remove(&path).map_err(failed)?;
+
+            if let Some(volume) = VolumeDir::find(marked).map_err(failed)? {
+                volume.erase().map_err(failed)?;
+            }
             quota::release(&path, &projects);
+            operations::end(state, marked).map_err(failed)?;
             return Ok(done);
         }
     }
@@ -72,8 +92,25 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
     Ok(done)
 }
 
+/// The directories in those of `dirs` that exist. Blocks.
+pub(crate) fn list(dirs: &[PathBuf]) -> Result<Vec<String>, ProvisionError> {
+    let mut paths = Vec::new();
+    for dir in dirs {
+        let failed = |source| ProvisionError::Io { what: "list", path: dir.clone(), source };
+        for entry in if_exists(fs::read_dir(dir)).map_err(failed)?.into_iter().flatten().take(LISTED_MAX - paths.len())
+        {
+            let entry = entry.map_err(failed)?;
+            if entry.file_type().map_err(failed)?.is_dir() {
+                paths.push(entry.path().display().to_string());
+            }
+        }
+    }
+    Ok(paths)
+}
+
 fn prepare_base(request: &LocalVolume, path: &Path) -> Result<PathBuf, ProvisionError> {
-    let base = checked(&request.base, 1)?;
+    // The base in the request for a snapshot is beside its volume, which may be far below the configured directory.
+    let base = checked(base_of(request.path.as_ref()).and_then(Path::to_str).unwrap_or(&request.base), 1)?;
     if !path.starts_with(&base) || path == base {
         return Err(ProvisionError::Path { path: request.path.clone() });
     }
@@ -97,8 +134,11 @@ fn create_base(base: &Path) -> Result<(), ProvisionError> {
     if base.is_dir() {
         return Ok(());
     }
+    let missing = base.ancestors().take_while(|dir| !dir.exists()).count();
+    let sync = |()| base.ancestors().skip(1).take(missing).try_for_each(|dir| fs::File::open(dir)?.sync_all());
+
     let created = base.parent().map_or(Ok(()), fs::create_dir_all);
-    match created.and_then(|()| fs::DirBuilder::new().mode(0o700).create(base)) {
+    match created.and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(base)).and_then(sync) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             Err(ProvisionError::ReadOnly { base: base.to_owned() })
@@ -148,7 +188,7 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
             .map_err(|_| ProvisionError::Number { name: "permissions", value: text.to_owned() })?,
     };
 
-    let dir = create_dirs(base, path)?;
+    let dir = create_dirs(base, path, request)?;
     // An existing directory with data keeps its owner and permissions.
     if fs::read_dir(dir.handle()).map_err(failed("read"))?.next().is_some() {
         return Ok(());
@@ -157,10 +197,11 @@ fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), 
     if user.is_some() || group.is_some() {
         fchown(&dir, user, group).map_err(failed("set the owner of"))?;
     }
-    Ok(())
+    dir.as_file().sync_all().map_err(failed("sync"))
 }
 
-fn create_dirs(base: &Path, path: &Path) -> Result<Dir, ProvisionError> {
+/// Durably: the PersistentVolume that names the directory survives a power cut too.
+fn create_dirs(base: &Path, path: &Path, request: &LocalVolume) -> Result<Dir, ProvisionError> {
     let failed = |what| move |source| ProvisionError::Io { what, path: path.to_owned(), source };
 
     // No link below the base is followed: with a pathPattern, the path may lead through a volume that a pod wrote.
@@ -172,7 +213,11 @@ fn create_dirs(base: &Path, path: &Path) -> Result<Dir, ProvisionError> {
         if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) {
             return Err(ProvisionError::NoDirectory { path: reached });
         }
-        dir = fs::create_dir_all(&entry).and_then(|()| dir.enter(step)).map_err(failed("create"))?;
+
+        let mode = if reached == Path::new(&request.base) { 0o700 } else { 0o777 };
+        fs::DirBuilder::new().recursive(true).mode(mode).create(&entry).map_err(failed("create"))?;
+        dir.as_file().sync_all().map_err(failed("sync"))?;
+        dir = dir.enter(step).map_err(failed("create"))?;
     }
     Ok(dir)
 }
