@@ -4,12 +4,12 @@
 
 use tonic::Code;
 
+use super::operation::Operation;
 use super::proto::{CapacityRange, ExpandRequest};
 use super::publish::{Publication, text};
 use super::request::Request;
 use super::{CsiError, Driver};
 use crate::context::Context;
-use crate::plugins::connection::Empty;
 use crate::volumes::VolumeError;
 use crate::volumes::holds::Held;
 use skiff_client::ObjectEvent;
@@ -64,7 +64,7 @@ pub async fn if_needed(
         volume_capability: Some(request.capability()),
         secrets: wanted.secret(ctx, pod, request.source.node_expand_secret_ref.as_ref()).await?,
     };
-    let result = driver.call::<_, Empty>("/csi.v1.Node/NodeExpandVolume", message).await.map(drop);
+    let result = Operation::Expand.run(ctx, driver, publication, message).await;
     report(ctx, request, Reference::to(&PERSISTENT_VOLUME_CLAIM, &object), &result);
 
     if is_shared && result.is_ok() {

@@ -3,11 +3,13 @@
 pub mod allocatable;
 mod expand;
 pub mod node_info;
+mod operation;
 pub mod proto;
 pub mod publish;
 mod request;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -34,7 +36,11 @@ pub struct Registered {
 }
 
 /// A connection to a driver.
-pub struct Driver(Connection);
+#[derive(Clone)]
+pub struct Driver {
+    connection: Arc<Connection>,
+    endpoint: PathBuf,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum CsiError {
@@ -49,6 +55,12 @@ pub enum CsiError {
         "volume mode {mode:?} not supported by driver {driver}: its CSIDriver must list it in volumeLifecycleModes"
     )]
     LifecycleMode { driver: String, mode: &'static str },
+    #[error(
+        "the driver has not answered an earlier call for this volume: if this lasts, see the log of its pod on this node"
+    )]
+    Pending,
+    #[error("cannot record the call in {}: {source}", path.display())]
+    Record { path: PathBuf, source: std::io::Error },
 }
 
 impl Drivers {
@@ -100,7 +112,9 @@ impl Driver {
     pub async fn connect(ctx: &Context, name: &str) -> Result<Self, CsiError> {
         let missing = || CsiError::NotRegistered { driver: name.to_owned(), registry: ctx.plugin_root.join(REGISTRY) };
         let endpoint = ctx.csi_drivers.endpoint(name).ok_or_else(missing)?;
-        Connection::open(&endpoint).await.map(Self).map_err(|source| CsiError::Call { method: "connect", source })
+        let connection =
+            Connection::open(&endpoint).await.map_err(|source| CsiError::Call { method: "connect", source })?;
+        Ok(Self { connection: Arc::new(connection), endpoint })
     }
 
     pub async fn capabilities(&self) -> Result<Capabilities, CsiError> {
@@ -113,7 +127,7 @@ impl Driver {
         R: prost::Message + Default + 'static,
     {
         let method = path.rsplit('/').next().unwrap_or(path);
-        self.0.call(path, request, TIMEOUT).await.map_err(|source| CsiError::Call { method, source })
+        self.connection.call(path, request, TIMEOUT).await.map_err(|source| CsiError::Call { method, source })
     }
 }
 
@@ -121,11 +135,15 @@ impl CsiError {
     fn code(&self) -> Option<tonic::Code> {
         match self {
             Self::Call { source, .. } => Some(source.code),
-            Self::NotRegistered { .. } | Self::LifecycleMode { .. } => None,
+            Self::NotRegistered { .. } | Self::LifecycleMode { .. } | Self::Pending | Self::Record { .. } => None,
         }
     }
 
     fn is_final(&self) -> bool {
-        !matches!(self, Self::Call { source, .. } if !source.is_final())
+        match self {
+            Self::Call { source, .. } => source.is_final(),
+            Self::NotRegistered { .. } | Self::LifecycleMode { .. } => true,
+            Self::Pending | Self::Record { .. } => false,
+        }
     }
 }

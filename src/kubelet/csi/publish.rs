@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::operation::Operation;
 use super::proto::{Map, PublishRequest, StageRequest, VolumeAt};
 use super::request::Request;
 use super::{CsiError, Driver, allocatable, expand};
 use crate::context::Context;
-use crate::plugins::connection::Empty;
 use crate::spec::Pod;
 use crate::spec::volume::CsiSource;
 use crate::volumes::holds::{Backing, Held, Progress};
@@ -207,10 +207,11 @@ async fn stage(
     })
     .await?;
 
-    match driver.call::<_, Empty>("/csi.v1.Node/NodeStageVolume", message).await {
-        Ok(_) => held.advance(Progress::Staged).await,
+    match Operation::Stage.run(ctx, driver, publication, message).await {
+        Ok(()) => held.advance(Progress::Staged).await,
         Err(error) => {
-            if error.is_final() {
+            // An earlier call may have succeeded without its caller.
+            if error.is_final() && !blocking(&publication.staging_path, mounts::is_mounted).await? {
                 held.retract(Progress::Staging, Progress::Claimed).await?;
             }
             Err(error.into())
@@ -256,11 +257,11 @@ async fn publish(
     })
     .await?;
 
-    let published = driver.call::<_, Empty>("/csi.v1.Node/NodePublishVolume", message).await;
+    let published = Operation::Publish.run(ctx, driver, publication, message).await;
     if published.as_ref().is_err_and(CsiError::is_final) {
         held.retract(Progress::Publishing, before).await?;
     }
-    Ok(published.map(drop)?)
+    Ok(published?)
 }
 
 /// Some drivers read this file to find their volumes after a restart.
@@ -275,13 +276,20 @@ pub async fn tear_down(ctx: &Context, publication: &Publication, held: &mut Held
 
     if held.hold.progress >= Progress::Publishing {
         let driver = Driver::connect(ctx, &publication.driver).await?;
-        driver.call::<_, Empty>("/csi.v1.Node/NodeUnpublishVolume", publication.at(target_path)).await?;
+        // From now on the mount may go at any moment, even if this is cancelled.
+        held.retract(Progress::Ready, Progress::Publishing).await?;
+        Operation::Unpublish.run(ctx, &driver, publication, publication.at(target_path)).await?;
         blocking(target_path, mounts::unmount_all).await?;
         held.set_unpublished().await?;
     }
     if held.hold.progress >= Progress::Staging && !held.is_staged_for_others().await? {
         let driver = Driver::connect(ctx, &publication.driver).await?;
-        driver.call::<_, Empty>("/csi.v1.Node/NodeUnstageVolume", publication.at(staging_path)).await?;
+        Operation::Unstage.run(ctx, &driver, publication, publication.at(staging_path)).await?;
+
+        // The disk is detached next. A driver that has got a call twice may have mounted it twice.
+        let path = staging_path.clone();
+        let unmounted = held.run(move || mounts::unmount_now(&path).and_then(|()| mounts::unmount_all(&path))).await;
+        unmounted.map_err(|source| VolumeError::Io { path: staging_path.clone(), source })?;
     }
 
     let is_last = held.others().await?.is_empty();

@@ -271,14 +271,17 @@ fn a_failing_driver_delays_only_its_own_pods_and_loses_no_data() {
     wait_for_event(site, "typo", "absent.test not found in the list of registered CSI drivers");
     wait_for_event(site, "ceph", "skiff does not support volumes of type cephfs");
 
+    site.wait("the call that hangs", |_| !storage.driver.state().hanging.is_empty());
+
     // Only an operation that may have had an effect is undone.
     site.kubectl("delete pod hangs refused typo ceph --timeout=60s");
-    assert_eq!([storage.history("hangs"), storage.history("refused")], ["Unstage", ""]);
+    assert_eq!([storage.history("hangs"), storage.history("refused")], ["", ""]);
+    a_call_is_not_overtaken_even_after_a_restart(&mut storage);
 
     every_code_is_reported(&storage);
     a_failing_unstage_keeps_the_volume_but_not_the_pod(&storage);
 
-    site.exec("fine", "echo precious >/v/file");
+    storage.site.exec("fine", "echo precious >/v/file");
     storage.driver.crash();
     let site = &storage.site;
     site.kubectl("delete pod fine --wait=false");
@@ -292,6 +295,20 @@ fn a_failing_driver_delays_only_its_own_pods_and_loses_no_data() {
 
     a_pod_fails_if_the_node_has_no_room_for_its_volume(&storage);
     a_driver_may_stop_requiring_attachments(&storage);
+}
+
+fn a_call_is_not_overtaken_even_after_a_restart(storage: &mut Storage) {
+    storage.site.kill(NODE);
+    storage.driver.state().is_registered = false;
+    storage.site.launch(NODE);
+    storage.site.wait("the driver's registration", |_| storage.driver.state().is_registered);
+    inline_volumes_are_not_staged(storage);
+
+    let is_in_use = |site: &Site| field(site, "node/n2", ".status.volumesInUse").contains("^hangs");
+    assert!(is_in_use(&storage.site));
+    storage.set_fault("NodeStageVolume hangs", None);
+    storage.site.wait("the volume to be unstaged", |site| !is_in_use(site));
+    assert_eq!(storage.history("hangs"), "Stage Unstage");
 }
 
 fn a_failing_unstage_keeps_the_volume_but_not_the_pod(storage: &Storage) {

@@ -35,6 +35,8 @@ pub struct State {
     pub calls: Vec<String>,
     /// For these calls.
     pub faults: BTreeMap<String, Fault>,
+    /// The calls that have met [`Fault::Hang`].
+    pub hanging: Vec<String>,
     pub staged: Vec<StageRequest>,
     pub published: Vec<PublishRequest>,
     pub expanded: Vec<ExpandRequest>,
@@ -43,6 +45,7 @@ pub struct State {
 #[derive(Clone, Copy)]
 pub enum Fault {
     Code(u8),
+    /// Until the fault is removed.
     Hang,
 }
 
@@ -76,16 +79,22 @@ impl Driver {
         let _ = fs::remove_file(&self.socket);
 
         let state = self.state.clone();
-        let answer = move |method: &str, message: &[u8]| answer(&mut state.lock().unwrap(), method, message);
+        let answer = move |method: &str, message: &[u8]| answer(&state, method, message);
         self.runtime = Some(grpc::serve_fallible(&self.socket, answer));
     }
 }
 
-fn answer(state: &mut State, method: &str, message: &[u8]) -> Reply {
+fn answer(shared: &Arc<Mutex<State>>, method: &str, message: &[u8]) -> Reply {
     // Every request about a volume begins with its ID.
     let call = format!("{method} {}", VolumeId::decode(message).unwrap_or_default().id);
+    let mut state = shared.lock().unwrap();
     match state.faults.get(&call) {
-        Some(Fault::Hang) => Ok(stream::pending().boxed()),
+        Some(Fault::Hang) => {
+            state.hanging.push(call.clone());
+            // As with a real driver, the work goes on without its caller.
+            let work = tokio::spawn(finish_later(shared.clone(), call, message.to_vec()));
+            Ok(stream::once(work).map(Result::unwrap_or_default).boxed())
+        }
         Some(&Fault::Code(code)) => Err((code, format!("fault-{code}."))),
         None => {
             let reply = state.execute(method, message);
@@ -93,6 +102,16 @@ fn answer(state: &mut State, method: &str, message: &[u8]) -> Reply {
             Ok(grpc::one(reply))
         }
     }
+}
+
+async fn finish_later(state: Arc<Mutex<State>>, call: String, message: Vec<u8>) -> Vec<u8> {
+    while state.lock().unwrap().faults.contains_key(&call) {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    let mut state = state.lock().unwrap();
+    let reply = state.execute(call.split(' ').next().unwrap(), &message);
+    state.calls.push(call);
+    reply
 }
 
 #[derive(Message)]
