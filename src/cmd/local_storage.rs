@@ -8,6 +8,7 @@ use http::Method;
 use skiff_apiserver::Api;
 use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_base::service::Scope;
+use skiff_client::volumes::local::LIST_PATH;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_config::ServerConfig;
 use skiff_config::components::LOCAL_STORAGE;
@@ -40,6 +41,14 @@ impl Nodes for Kubelets {
         Box::pin(async move {
             let body = serde_json::to_vec(volume).map_err(Status::internal)?;
             let answer = ask_kubelet(&self.0, node, Method::POST, PATH, body.into()).await?;
+            serde_json::from_slice(&answer).map_err(Status::internal)
+        })
+    }
+
+    fn list<'a>(&'a self, node: &'a str, dirs: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, Status>> {
+        Box::pin(async move {
+            let body = serde_json::to_vec(dirs).map_err(Status::internal)?;
+            let answer = ask_kubelet(&self.0, node, Method::POST, LIST_PATH, body.into()).await?;
             serde_json::from_slice(&answer).map_err(Status::internal)
         })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use skiff_client::volumes::local::BASE_END;
 use skiff_object::{Tree, TreePath};
 
 /// The entry for nodes that have none of their own.
@@ -134,6 +135,32 @@ impl Config {
         Ok(Base { path: path.clone(), is_shared: false })
     }
 
+    /// The base directories of all classes on a node.
+    pub fn bases(&self, node: &str) -> Vec<Base> {
+        let mut bases = Vec::new();
+        for places in self.by_class.values().chain([&self.all]) {
+            match places {
+                VolumePaths::Shared(path) => bases.push(Base { path: path.clone(), is_shared: true }),
+                VolumePaths::OnNodes(nodes) => {
+                    let paths = nodes.get(node).or_else(|| nodes.get(OTHER_NODES)).into_iter().flatten();
+                    bases.extend(paths.map(|path| Base { path: path.clone(), is_shared: false }));
+                }
+            }
+        }
+        bases
+    }
+
+    /// The path with [`BASE_END`] after its base directory, if that is still configured.
+    pub fn mark_base(&self, node: &str, path: &str) -> String {
+        let bases = self.bases(node);
+        let splits =
+            bases.iter().filter_map(|base| Some((&base.path, path.strip_prefix(&base.path)?.strip_prefix('/')?)));
+        match splits.max_by_key(|(base, _)| base.len()) {
+            Some((base, below)) => format!("{base}{BASE_END}{below}"),
+            None => path.to_owned(),
+        }
+    }
+
     fn places(&self, class: &str) -> Result<&VolumePaths, String> {
         match self.by_class.is_empty() {
             true => Ok(&self.all),
@@ -243,5 +270,11 @@ mod tests {
         assert_eq!(Config::read(&map).unwrap().1, [""; 0]);
         map["data"]["teardown"] = "mv \"$VOL_DIR\" /archive".into();
         assert!(Config::read(&map).unwrap().1[0].contains("teardown is not run; it contains \"mv"));
+    }
+
+    #[test]
+    fn the_end_of_the_base_is_marked_for_the_kubelet() {
+        let marked = ["/srv/shop/data", "/srv2/data", ""].map(|path| Config::usual("/srv").mark_base("n1", path));
+        assert_eq!(marked, ["/srv/./shop/data", "/srv2/data", ""]);
     }
 }

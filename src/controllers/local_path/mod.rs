@@ -5,10 +5,12 @@
 //! selected. This file does the IO; [`volume`], [`reclaim`], [`snapshot`], [`config`] and [`pattern`] decide.
 
 mod config;
+mod orphans;
 mod pattern;
-mod reclaim;
+pub(crate) mod reclaim;
 mod snapshot;
 mod snapshotter;
+pub(crate) mod sources;
 mod volume;
 
 use std::collections::HashMap;
@@ -21,20 +23,25 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
 use self::config::Config;
+use crate::volumes::reclaim::PROTECTION as VOLUME_PROTECTION;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::volumes::local::{self, PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
 use skiff_client::volumes::{SELECTED_NODE, matching};
-use skiff_client::{Cache, Client, DeleteOptions, EventRecorder, EventType, ObjectEvent, ObjectView, Snapshot};
-use skiff_object::kind::{CONFIG_MAP, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
+use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, EventType, ObjectEvent, ObjectView, Snapshot};
+use skiff_object::kind::{CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
 use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::{Tree, json};
-use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, Reference, StorageClass};
+use skiff_object::view::{Node, PersistentVolume, PersistentVolumeClaim, Reference, StorageClass};
 use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Status, User, View};
 
 const ACCOUNT: &str = "local-path-provisioner-service-account";
 const CONFIG: (&str, &str) = ("kube-system", "local-path-config");
+/// The finalizer of a claim that may have a directory, but no PersistentVolume yet.
+const PROVISIONING: &str = "local.path.provisioner/provisioning";
+/// A node that hangs must not take up the turns of others for good.
+const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 const PARALLEL_KEYS_MAX: usize = 8;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 /// How often to ask for the end of a copy.
@@ -45,6 +52,11 @@ const REFUSED: u16 = 422;
 /// A client for kubelets.
 pub trait Nodes: Send + Sync + 'static {
     fn ask<'a>(&'a self, node: &'a str, volume: &'a LocalVolume) -> BoxFuture<'a, Result<Done, Status>>;
+
+    /// The directories in `dirs`. Without it, those that have no object are not reported.
+    fn list<'a>(&'a self, _node: &'a str, _dirs: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, Status>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 }
 
 struct Provisioner {
@@ -61,7 +73,7 @@ struct Provisioner {
 enum Failure {
     /// Users have been told, if it concerns them.
     Error(String),
-    /// The node is still copying.
+    /// The node is still copying or erasing.
     InProgress,
 }
 
@@ -90,6 +102,11 @@ pub fn start(
         config: Mutex::new(Arc::new(usual.clone())),
         usual,
     });
+    let reporter = provisioner.clone();
+    scope.supervise("local-path orphans", move || {
+        let reporter = reporter.clone();
+        async move { reporter.report_orphans().await }
+    });
     scope.supervise("local-path", move || {
         let provisioner = provisioner.clone();
         async move { provisioner.run().await }
@@ -101,6 +118,7 @@ impl Provisioner {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[
             &CONFIG_MAP,
+            &NODE,
             &STORAGE_CLASS,
             &PERSISTENT_VOLUME_CLAIM,
             &PERSISTENT_VOLUME,
@@ -122,9 +140,20 @@ impl Provisioner {
                 changes = changes.next() => {
                     let snap = self.cache.snapshot();
                     for (key, change) in &changes {
-                        if change.after.is_none() {
+                        if NODE.is(key.resource()) {
+                            // What has failed may have waited for this node.
+                            if change.after.is_none() || has_become_ready(change) {
+                                failures.keys().for_each(|key| queue.add(key.clone()));
+                            }
+                            continue;
+                        }
+                        if is_deletion(change) {
                             failures.remove(key);
                         }
+                        // A deleted snapshot waits for the claims that are filled from it.
+                        let sources = change.states().filter_map(sources::source_of);
+                        sources.filter(|key| VOLUME_SNAPSHOT.is(key.resource())).for_each(|key| queue.add(key));
+
                         let AffectedKeys { keys, is_news } = self.woken_by(&snap, key, change.latest());
                         for key in keys {
                             // A failed key waits for its backoff, unless a dependency changed.
@@ -211,8 +240,11 @@ impl Provisioner {
     async fn turn(&self, key: Key) -> (Key, Result<(), Failure>) {
         let snap = self.cache.snapshot();
         let result = match (snap.get::<PersistentVolumeClaim>(&key), snap.get::<PersistentVolume>(&key)) {
-            (Some(claim), _) if claim.is_deleting() => Ok(()),
+            (Some(claim), _) if claim.is_deleting() => self.end_provisioning(&snap, &claim).await,
             (Some(claim), _) if claim.spec.volume_name.is_empty() => self.provision(&snap, &claim).await,
+            (Some(claim), _) if has_finalizer(claim.object(), PROVISIONING) && claim.status.phase != "Pending" => {
+                self.end_provisioning(&snap, &claim).await
+            }
             (Some(claim), _) => self.expand(&snap, &claim).await,
             (_, Some(volume)) => self.reclaim(&snap, &volume).await,
             _ if VOLUME_SNAPSHOT.is(key.resource()) => self.execute(snapshot::next_for_snapshot(&snap, &key)).await,
@@ -247,7 +279,14 @@ impl Provisioner {
             Ok(None) => return Ok(()),
             Err(why) => return Err(failed(&why)),
         };
-        let done = match self.nodes.ask(&new.node, &new.request).await {
+
+        if !has_finalizer(claim.object(), PROVISIONING) {
+            let body = json!({"metadata": {"uid": claim.uid(), "finalizers": [PROVISIONING]}});
+            let patched =
+                self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "", PatchKind::Strategic, &body).await;
+            patched.map_err(|status| failed(&status.message))?;
+        }
+        let done = match self.ask_node(&new.node, &new.request).await {
             Ok(done) if done.is_in_progress => return Err(Failure::InProgress),
             Ok(done) => done,
             Err(status) => {
@@ -286,6 +325,44 @@ impl Provisioner {
         Ok(())
     }
 
+    /// Leaves the directory of a bound or deleted claim to a PersistentVolume. So no deletion waits for a node.
+    async fn end_provisioning(
+        &self,
+        snap: &Snapshot,
+        claim: &ObjectView<PersistentVolumeClaim>,
+    ) -> Result<(), Failure> {
+        if !has_finalizer(claim.object(), PROVISIONING) {
+            return Ok(());
+        }
+        if claim.spec.volume_name.is_empty()
+            && let Some(volume) = volume::abandoned(snap, claim, &self.config())
+            && let Err(status) = self.client.create(&PERSISTENT_VOLUME, volume).await
+            // A policy that refuses the volume must not keep the claim. The directory is then reported as an orphan.
+            && ![Reason::AlreadyExists, Reason::Forbidden, Reason::Invalid, Reason::BadRequest].into_iter().any(|reason| status.is(reason))
+        {
+            return Err(status.into());
+        }
+        Ok(self.remove_finalizer(&PERSISTENT_VOLUME_CLAIM, claim.object(), PROVISIONING).await?)
+    }
+
+    async fn remove_finalizer(&self, kind: &Kind, object: &ObjectRef, name: &str) -> Result<(), Status> {
+        let body = json!({"metadata": {"uid": object.meta().uid(), "$deleteFromPrimitiveList/finalizers": [name]}});
+        match self.client.patch(kind, object.key(), "", PatchKind::Strategic, &body).await {
+            Err(status) if !status.is(Reason::NotFound) => Err(status),
+            _ => Ok(()),
+        }
+    }
+
+    async fn ask_node(&self, node: &str, request: &LocalVolume) -> Result<Done, Status> {
+        let config = self.config();
+        let path = config.mark_base(node, &request.path);
+        let source = config.mark_base(node, &request.source);
+        let request = LocalVolume { path, source, ..request.clone() };
+
+        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
+        tokio::time::timeout(NODE_TIMEOUT, self.nodes.ask(node, &request)).await.map_err(late)?
+    }
+
     /// Lets the scheduler select another node for the claim's pod.
     async fn choose_another_node(&self, claim: &ObjectView<PersistentVolumeClaim>) {
         let mut annotations = json!({});
@@ -322,7 +399,7 @@ impl Provisioner {
             let Some((node, request)) = volume::expansion(snap, &volume, wanted) else {
                 return Err(failed(format!("the node of volume {} is gone", volume.name())));
             };
-            let resized = self.nodes.ask(&node, &request).await;
+            let resized = self.ask_node(&node, &request).await;
             resized
                 .map_err(|status| failed(format!("resize volume {} on {node}: {}", volume.name(), status.message)))?;
             let body = json!({"spec": {"capacity": {"storage": size}}});
@@ -345,6 +422,11 @@ impl Provisioner {
 
     /// Deletes a released volume, unless its reclaim policy is `Retain`.
     async fn reclaim(&self, snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> Result<(), Failure> {
+        if volume.status.phase == "Released" && reclaim::is_imported(snap, volume) {
+            let message =
+                "its claim was in another cluster, so its files are kept: remove spec.claimRef.uid to bind it";
+            self.record_event(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "DirectoryKept", message.into());
+        }
         if !matches!(volume.status.phase.as_str(), "Released" | "Failed") || !reclaim::is_unwanted(snap, volume) {
             return Ok(());
         }
@@ -365,13 +447,16 @@ impl Provisioner {
                 let message = format!("{} is not erased: volume {} has data in it", request.path, other.name());
                 self.record_event(&PERSISTENT_VOLUME, volume.object(), EventType::Warning, "DirectoryKept", message);
             } else {
-                let removed = self.nodes.ask(&node, &request).await;
+                let removed = self.ask_node(&node, &request).await;
                 if removed.map_err(|status| failed(format!("node {node}: {}", status.message)))?.is_in_progress {
                     return Err(Failure::InProgress);
                 }
             }
         }
 
+        // Until now, this has kept the volume as the record of its erasure.
+        let unprotected = self.remove_finalizer(&PERSISTENT_VOLUME, volume.object(), VOLUME_PROTECTION).await;
+        unprotected.map_err(|status| failed(status.message))?;
         match self.client.delete(&PERSISTENT_VOLUME, volume.key(), &DeleteOptions::of_uid(volume.uid())).await {
             Err(status) if !status.is(Reason::NotFound) => Err(failed(status.message)),
             _ => Ok(()),
@@ -394,6 +479,21 @@ impl Provisioner {
     fn record_event(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
         self.recorder.record(ObjectEvent::new(Reference::to(kind, object), note, reason, message));
     }
+}
+
+fn has_finalizer(object: &ObjectRef, finalizer: &str) -> bool {
+    object.meta().finalizers.iter().any(|name| name == finalizer)
+}
+
+/// Whether the deletion of the object has begun or ended.
+fn is_deletion(change: &Change) -> bool {
+    let was_deleting = change.before.as_ref().is_some_and(|object| object.meta().is_deleting());
+    change.after.as_ref().is_none_or(|object| object.meta().is_deleting() && !was_deleting)
+}
+
+fn has_become_ready(change: &Change) -> bool {
+    let is_ready = |node: &ObjectRef| node.view::<Node>().is_ready();
+    change.after.as_ref().is_some_and(is_ready) && !change.before.as_ref().is_some_and(is_ready)
 }
 
 /// Claims without a volume.

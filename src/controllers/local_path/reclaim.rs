@@ -4,9 +4,37 @@
 
 use std::path::Path;
 
-use skiff_client::volumes::local::{is_provisioned, path_of};
+use super::snapshot::handle_of;
+use skiff_client::volumes::local::{SNAPSHOT_CONTENT, SnapshotHandle, is_provisioned, path_of};
 use skiff_client::{ObjectView, Snapshot};
+use skiff_object::kind::NAMESPACE;
 use skiff_object::view::{Node, PersistentVolume, PersistentVolumeClaim};
+
+/// The annotation with the [`cluster_id`] under which a volume was provisioned.
+pub const CLUSTER: &str = "local.path.provisioner/cluster";
+
+/// A restore keeps it, and a new installation does not.
+pub fn cluster_id(snap: &Snapshot) -> Option<&str> {
+    snap.object(&NAMESPACE.key("", "kube-system")).map(|namespace| namespace.meta().uid())
+}
+
+/// Whether the volume still names the claim for which another cluster made it. Nobody has deleted that claim here.
+pub fn is_imported(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bool {
+    let is_foreign = volume.meta().annotation(CLUSTER).is_some_and(|id| Some(id) != cluster_id(snap));
+    is_foreign && volume.name().strip_prefix("pvc-") == Some(volume.claim_uid())
+}
+
+/// Whether a deleted volume has to stay as the record of its erasure. The annotation tells it from a volume of k3s's
+/// provisioner, which has the same name and would never let it go.
+pub fn awaits_erasure(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bool {
+    volume.meta().annotation(CLUSTER).is_some() && is_unwanted(snap, volume)
+}
+
+/// Where the snapshots are whose contents are not being deleted.
+pub fn kept_snapshots(snap: &Snapshot) -> Vec<SnapshotHandle> {
+    let prefix = SNAPSHOT_CONTENT.resource().prefix();
+    snap.range(&prefix).filter(|content| !content.meta().is_deleting()).filter_map(handle_of).collect()
+}
 
 /// Whether the volume is to be deleted: its policy says so, and the claim that it was bound to is gone.
 ///
@@ -18,7 +46,10 @@ pub fn is_unwanted(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bo
     let claim = snap.find::<PersistentVolumeClaim>(&reference.namespace, &reference.name);
     let has_claim = claim.is_some_and(|claim| claim.uid() == reference.uid);
 
-    is_provisioned(volume) && volume.spec.persistent_volume_reclaim_policy == "Delete" && !has_claim
+    is_provisioned(volume)
+        && volume.spec.persistent_volume_reclaim_policy == "Delete"
+        && !has_claim
+        && !is_imported(snap, volume)
 }
 
 /// A volume whose data would be lost if `path` were erased on `node`.
@@ -90,5 +121,20 @@ mod tests {
         assert!(about_to_erase(&snap, "n1", "/srv/shop/data/part").is_some());
         assert!(about_to_erase(&snap, "n1", "/srv/shop/other").is_none());
         assert!(about_to_erase(&snap, "n2", "/srv/shop/data").is_none());
+    }
+
+    #[test]
+    fn an_exported_volume_is_not_erased_until_it_has_had_a_claim_here() {
+        for (is_own, claim, is_erased) in [(true, "gone", true), (false, "gone", false), (false, "later", true)] {
+            let cluster = if is_own { "here" } else { "other" };
+            let annotations =
+                format!(r#"{{"pv.kubernetes.io/provisioned-by":"rancher.io/local-path","{CLUSTER}":"{cluster}"}}"#);
+            let volume = format!(
+                "{} metadata.annotations={annotations} spec.claimRef.uid={claim}",
+                OLD.replace("pv old", "pv pvc-gone")
+            );
+            let snap = snapshot(&format!("namespace kube-system metadata.uid=here\n {volume}"));
+            assert_eq!(awaits_erasure(&snap, &snap.find("", "pvc-gone").unwrap()), is_erased, "{volume}");
+        }
     }
 }

@@ -3,10 +3,13 @@
 //! A snapshot is a copy in the directory `.snapshots` beside its volume. The content is created first and says where, so
 //! that no copy exists without an object. The names, and the finalizer of the content, are those of upstream's snapshot
 //! controller, which may run too.
+//!
+//! A content is deleted only for a snapshot that is seen being deleted. One whose snapshot is merely absent may have been
+//! exported from another cluster.
 
 use std::path::Path;
 
-use super::volume;
+use super::{has_finalizer, reclaim, sources, volume};
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{
@@ -18,14 +21,26 @@ use skiff_object::view::{Node, PersistentVolume};
 use skiff_object::{Key, ObjectRef, Quantity, Timestamp, Tree, TreePath};
 
 const FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
+/// Keeps a deleted snapshot until its restores are complete and its content is being deleted.
+pub const SNAPSHOT_FINALIZER: &str = "local.path.provisioner/snapshot-protection";
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
 /// The handle that the content will have.
 const LOCATION: &str = "local.path.provisioner/snapshot-handle";
-const DIR: &str = ".snapshots";
+pub const DIR: &str = ".snapshots";
 
 #[derive(Debug)]
 pub enum Step {
     Nothing,
+    /// Adds [`SNAPSHOT_FINALIZER`].
+    Protect(ObjectRef),
+    /// Removes it, if the API server confirms that no content is left to delete.
+    Unprotect(ObjectRef),
+    /// Waits, with an Event.
+    Warn {
+        object: ObjectRef,
+        reason: &'static str,
+        message: String,
+    },
     CreateContent(Tree),
     UpdateContent(Tree),
     /// Merges this into the status of a snapshot or content.
@@ -40,9 +55,8 @@ pub enum Step {
         status: Tree,
         is_live: bool,
     },
-    /// Deletes the content, if the API server confirms that its snapshot is gone.
     DeleteContent(ObjectRef),
-    /// Erases the copy, if any, and then updates the content, again after that confirmation.
+    /// Erases the copy, if any, and then updates the content, if the API server confirms that its snapshot is gone.
     Release {
         content: ObjectRef,
         erase: Option<(String, LocalVolume)>,
@@ -82,9 +96,11 @@ pub fn describe(done: &Done, is_live: bool) -> &'static str {
 }
 
 pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
-    let Some(snapshot) = snap.object(key).filter(|snapshot| !snapshot.meta().is_deleting()) else {
-        return Step::Nothing;
-    };
+    let Some(snapshot) = snap.object(key) else { return Step::Nothing };
+    let is_protected = has_finalizer(snapshot, SNAPSHOT_FINALIZER);
+    if snapshot.meta().is_deleting() {
+        return finalize(snap, snapshot);
+    }
     let tree = snapshot.tree();
     let name = local::content_name(snapshot);
 
@@ -98,6 +114,7 @@ pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
     }
 
     match content.text("spec.volumeSnapshotRef.uid") {
+        uid if !is_protected && (uid.is_empty() || uid == snapshot.meta().uid()) => Step::Protect(snapshot.clone()),
         "" => {
             content.set("spec.volumeSnapshotRef.uid", snapshot.meta().uid());
             Step::UpdateContent(content)
@@ -105,6 +122,31 @@ pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
         uid if uid == snapshot.meta().uid() => report(snapshot, &tree, &content),
         _ => Step::Nothing,
     }
+}
+
+fn finalize(snap: &Snapshot, snapshot: &ObjectRef) -> Step {
+    if !has_finalizer(snapshot, SNAPSHOT_FINALIZER) {
+        return Step::Nothing;
+    }
+    let is_ready = snapshot.tree().flag("status.readyToUse") == Some(true);
+    if let Some(claim) = sources::pending_claim(snap, snapshot.key()).filter(|_| is_ready) {
+        let message =
+            format!("the snapshot stays until claim {:?} has been filled from it, or is deleted", claim.name());
+        return Step::Warn { object: snapshot.clone(), reason: "SnapshotDeletePending", message };
+    }
+
+    match snap.object(&SNAPSHOT_CONTENT.key("", &local::content_name(snapshot))) {
+        Some(content) if is_to_delete_with(content, snapshot) => Step::DeleteContent(content.clone()),
+        _ => Step::Unprotect(snapshot.clone()),
+    }
+}
+
+pub fn is_to_delete_with(content: &ObjectRef, snapshot: &ObjectRef) -> bool {
+    let tree = content.tree();
+    tree.text("spec.driver") == PROVISIONER
+        && tree.text("spec.volumeSnapshotRef.uid") == snapshot.meta().uid()
+        && tree.text("spec.deletionPolicy") == "Delete"
+        && !content.meta().is_deleting()
 }
 
 fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
@@ -132,6 +174,9 @@ fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
     let Some(handle) = location(snap, &volume, &name) else {
         return fail(format!("the node of volume {} is gone", volume.name()));
     };
+    if !has_finalizer(snapshot, SNAPSHOT_FINALIZER) {
+        return Step::Protect(snapshot.clone());
+    }
 
     let mut spec = json!({
         "driver": PROVISIONER,
@@ -188,20 +233,22 @@ pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
     if tree.text("spec.driver") != PROVISIONER {
         return Step::Nothing;
     }
-    let given = Some(tree.text("spec.source.snapshotHandle")).filter(|handle| !handle.is_empty());
-    let handle = given.or(content.meta().annotation(LOCATION)).and_then(SnapshotHandle::parse);
-    // Nothing else is ever erased, whatever a handle says.
-    let handle = handle.filter(|handle| Path::new(&handle.path).parent().is_some_and(|dir| dir.ends_with(DIR)));
+    let handle = handle_of(content);
 
     let uid = tree.text("spec.volumeSnapshotRef.uid");
     let has_snapshot = snap.object(&snapshot_key(&tree)).is_some_and(|it| it.meta().uid() == uid);
-    let is_protected = content.meta().finalizers.iter().any(|name| name == FINALIZER);
+    let is_protected = has_finalizer(content, FINALIZER);
     if content.meta().is_deleting() {
         return if is_protected && !is_wanted(snap, &tree) { release(snap, content, handle) } else { Step::Nothing };
     }
     if !uid.is_empty() && !has_snapshot {
-        let is_deleted = tree.text("spec.deletionPolicy") == "Delete";
-        return if is_deleted { Step::DeleteContent(content.clone()) } else { Step::Nothing };
+        let is_unexpected = tree.text("spec.deletionPolicy") == "Delete" && sources::is_cached(snap, &VOLUME_SNAPSHOT);
+        let Some(handle) = handle.filter(|_| is_unexpected) else { return Step::Nothing };
+        let message = format!(
+            "its VolumeSnapshot does not exist or has another UID, and the files are kept. To use them, create a content \
+             with the snapshotHandle {handle}. To erase them, delete this one"
+        );
+        return Step::Warn { object: content.clone(), reason: "SnapshotMissing", message };
     }
     if !is_protected {
         let finalizers = content.meta().finalizers.iter().map(|name| name.to_string()).chain([FINALIZER.to_owned()]);
@@ -219,7 +266,17 @@ pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
         "snapshotHandle": handle.to_string(), "readyToUse": true, "error": null,
         "creationTime": i64::try_from(snap.now().as_nanos()).unwrap_or_default(),
     });
-    if given.is_some() { Step::SetStatus(content.clone(), status) } else { copy(snap, content, &handle, status) }
+    let is_given = !tree.text("spec.source.snapshotHandle").is_empty();
+    if is_given { Step::SetStatus(content.clone(), status) } else { copy(snap, content, &handle, status) }
+}
+
+/// Where the copy of a content is or will be.
+pub fn handle_of(content: &ObjectRef) -> Option<SnapshotHandle> {
+    let tree = content.tree();
+    let given = Some(tree.text("spec.source.snapshotHandle")).filter(|handle| !handle.is_empty());
+    let handle = given.or(content.meta().annotation(LOCATION)).and_then(SnapshotHandle::parse);
+    // Nothing else is ever erased, whatever a handle says.
+    handle.filter(|handle| Path::new(&handle.path).parent().is_some_and(|dir| dir.ends_with(DIR)))
 }
 
 /// Whether the content's snapshot exists and stays.
@@ -229,7 +286,8 @@ fn is_wanted(snap: &Snapshot, content: &Tree) -> bool {
 
 /// Upstream's controller holds a deleted snapshot until its content is gone.
 pub fn keeps(snapshot: &ObjectRef, content: &Tree) -> bool {
-    snapshot.meta().uid() == content.text("spec.volumeSnapshotRef.uid") && !snapshot.meta().is_deleting()
+    let is_needed = !snapshot.meta().is_deleting() || has_finalizer(snapshot, SNAPSHOT_FINALIZER);
+    snapshot.meta().uid() == content.text("spec.volumeSnapshotRef.uid") && is_needed
 }
 
 fn node_for(snap: &Snapshot, handle: &SnapshotHandle) -> Option<String> {
@@ -257,6 +315,9 @@ fn release(snap: &Snapshot, content: &ObjectRef, handle: Option<SnapshotHandle>)
     let mut released = content.tree();
     let erase = match handle.filter(|_| released.text("spec.deletionPolicy") == "Delete") {
         None => None,
+        // An administrator has given the files to another content, or to a volume.
+        Some(handle) if reclaim::kept_snapshots(snap).iter().any(|other| other.path == handle.path) => None,
+        Some(handle) if reclaim::kept_in(snap, &handle.node, &handle.path).is_some() => None,
         Some(handle) => match node_for(snap, &handle) {
             Some(node) => Some((node, LocalVolume::new(Action::Delete, handle.path))),
             None if handle.node.is_empty() => return Step::Fail(content.clone(), "no node is ready".into()),
@@ -286,14 +347,18 @@ mod tests {
     }
 
     fn snapshot() -> Tree {
-        json!({"metadata": {"uid": "s1"}, "spec": {"source": {"persistentVolumeClaimName": "data"}}})
+        json!({"metadata": {"uid": "s1", "finalizers": [SNAPSHOT_FINALIZER]}, "spec": {"source": {"persistentVolumeClaimName": "data"}}})
     }
 
     fn cluster(snapshot: Option<&Tree>, content: Option<&Tree>) -> Snapshot {
+        cluster_with("", snapshot, content)
+    }
+
+    fn cluster_with(more: &str, snapshot: Option<&Tree>, content: Option<&Tree>) -> Snapshot {
         let custom = [(snapshot_key(), snapshot), (SNAPSHOT_CONTENT.key("", "snapcontent-s1"), content)];
         let custom =
             custom.into_iter().filter_map(|(key, tree)| Some(Object::new(key, Revision(9), tree?.to_string().into())));
-        Snapshot::of(situation(VOLUME).into_iter().chain(custom), Timestamp::UNIX_EPOCH)
+        Snapshot::of(situation(&format!("{VOLUME}\n {more}")).into_iter().chain(custom), Timestamp::UNIX_EPOCH)
     }
 
     fn content() -> Tree {
@@ -324,7 +389,7 @@ mod tests {
     #[test]
     fn a_copy_is_erased_only_without_its_snapshot_and_by_its_policy() {
         let mut content = content();
-        assert!(matches!(next(None, &content), Step::DeleteContent(_)));
+        assert!(matches!(next(None, &content), Step::Warn { reason: "SnapshotMissing", .. }));
 
         content.set("metadata.deletionTimestamp", "2026-01-01T00:00:00Z");
         assert!(matches!(next(Some(&snapshot()), &content), Step::Nothing));
@@ -334,6 +399,55 @@ mod tests {
             let mut other = content.clone();
             other.set(field, value);
             assert!(matches!(next(None, &other), Step::Release { erase: None, .. }), "{field}");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_protected_before_it_is_taken_and_after_an_upgrade() {
+        let mut bare = snapshot();
+        bare.unset("metadata.finalizers");
+        for content in [None, Some(&content())] {
+            assert!(matches!(next_for_snapshot(&cluster(Some(&bare), content), &snapshot_key()), Step::Protect(_)));
+        }
+    }
+
+    #[test]
+    fn a_deleted_snapshot_waits_for_its_restores_and_takes_only_its_own_content_along() {
+        const RESTORE: &str = concat!(
+            "storageclass c .provisioner=rancher.io/local-path\n pvc new spec.storageClassName=c ",
+            r#"spec.dataSource={"apiGroup":"snapshot.storage.k8s.io","kind":"VolumeSnapshot","name":"monday"}"#,
+        );
+        let mut deleted = snapshot();
+        deleted.set("metadata.deletionTimestamp", "2026-01-01T00:00:00Z");
+        deleted.set("status.readyToUse", true);
+        let step = |more: &str, content: &Tree| {
+            next_for_snapshot(&cluster_with(more, Some(&deleted), Some(content)), &snapshot_key())
+        };
+
+        assert!(matches!(step(RESTORE, &content()), Step::Warn { .. }));
+        assert!(matches!(step(&format!("{RESTORE} spec.volumeName=b"), &content()), Step::DeleteContent(_)));
+        assert!(keeps(&Object::new(snapshot_key(), Revision(9), deleted.to_string().into()), &content()));
+
+        for (field, value) in [("spec.deletionPolicy", "Retain"), ("spec.volumeSnapshotRef.uid", "exported")] {
+            let mut other = content();
+            other.set(field, value);
+            assert!(matches!(step("", &other), Step::Unprotect(_)), "{field}");
+        }
+    }
+
+    #[test]
+    fn a_claim_is_needed_until_its_snapshot_is_taken_or_refused() {
+        let claim = skiff_object::kind::PERSISTENT_VOLUME_CLAIM.key("default", "data");
+        for (status, content, is_needed) in [
+            (json!({}), None, true),
+            (json!({"error": {"message": "disk full"}}), Some(content()), true),
+            (json!({"error": {"message": "no such class"}}), None, false),
+            (json!({"creationTime": "2026-01-01T00:00:00Z"}), Some(content()), false),
+        ] {
+            let mut snapshot = snapshot();
+            snapshot.set("status", status);
+            let snap = cluster(Some(&snapshot), content.as_ref());
+            assert_eq!(sources::pending_snapshot(&snap, &claim).is_some(), is_needed, "{snapshot}");
         }
     }
 }

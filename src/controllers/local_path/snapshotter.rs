@@ -1,9 +1,9 @@
 //! Executes the steps of [`super::snapshot`].
 
-use super::snapshot::{self, Step};
+use super::snapshot::{self, SNAPSHOT_FINALIZER, Step};
 use super::{Failure, Provisioner};
-use skiff_client::volumes::local::{SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
-use skiff_client::{DeleteOptions, EventRecorder, ObjectEvent};
+use skiff_client::volumes::local::{self, SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
+use skiff_client::{DeleteOptions, EventRecorder, EventType, ObjectEvent};
 use skiff_object::local_volume::{Done, LocalVolume};
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
@@ -19,6 +19,14 @@ impl Provisioner {
     pub(super) async fn execute(&self, step: Step) -> Result<(), Failure> {
         match step {
             Step::Nothing => (),
+            Step::Protect(snapshot) => {
+                let finalizers = snapshot.meta().finalizers.iter().map(String::as_str).chain([SNAPSHOT_FINALIZER]);
+                self.set_finalizers(&snapshot, finalizers.collect()).await?;
+            }
+            Step::Unprotect(snapshot) => self.unprotect(&snapshot).await?,
+            Step::Warn { object, reason, message } => {
+                self.record_event(kind_of(&object), &object, EventType::Warning, reason, message);
+            }
             Step::CreateContent(content) => drop(self.client.create(&SNAPSHOT_CONTENT, content).await?),
             Step::UpdateContent(content) => drop(self.client.update(&SNAPSHOT_CONTENT, content).await?),
             Step::SetStatus(object, status) => self.set_status(&object, status).await?,
@@ -29,7 +37,6 @@ impl Provisioner {
                 report_taken(&self.recorder, &content.tree(), snapshot::describe(&done, is_live));
             }
             Step::DeleteContent(content) => {
-                self.confirm_no_snapshot(&content).await?;
                 let version = Some(content.revision().to_string());
                 let options = DeleteOptions { resource_version: version, ..DeleteOptions::default() };
                 self.client.delete(&SNAPSHOT_CONTENT, content.key(), &options).await?;
@@ -45,8 +52,24 @@ impl Provisioner {
         Ok(())
     }
 
+    async fn unprotect(&self, snapshot: &ObjectRef) -> Result<(), Failure> {
+        let content = self.client.find(&SNAPSHOT_CONTENT, "", &local::content_name(snapshot)).await?;
+        if content.is_some_and(|content| snapshot::is_to_delete_with(&content, snapshot)) {
+            return Err(Failure::Error("the cache is stale".into()));
+        }
+        let kept = snapshot.meta().finalizers.iter().map(String::as_str).filter(|name| *name != SNAPSHOT_FINALIZER);
+        let kept = kept.collect();
+        Ok(self.set_finalizers(snapshot, kept).await?)
+    }
+
+    /// Custom resources take no strategic patch, so the version guards the finalizers of others.
+    async fn set_finalizers(&self, snapshot: &ObjectRef, finalizers: Vec<&str>) -> Result<(), Status> {
+        let body = json!({"metadata": {"resourceVersion": snapshot.revision().to_string(), "finalizers": finalizers}});
+        self.client.patch(&VOLUME_SNAPSHOT, snapshot.key(), "", PatchKind::Merge, &body).await.map(drop)
+    }
+
     async fn ask(&self, content: &ObjectRef, node: &str, request: &LocalVolume) -> Result<Done, Failure> {
-        match self.nodes.ask(node, request).await {
+        match self.ask_node(node, request).await {
             Ok(done) if done.is_in_progress => Err(Failure::InProgress),
             Ok(done) => Ok(done),
             Err(status) => Err(self.fail(content, format!("node {node}: {}", status.message)).await),

@@ -47,7 +47,23 @@ pub fn new(
 ) -> Result<Option<NewVolume>, String> {
     // Before a node is selected, so that a claim without a pod gets the event too.
     let source = source_path(snap, claim)?;
+    filled_from(source, snap, claim, class, config)
+}
 
+/// The volume for a claim that was deleted while it was provisioned. It is released at once, and then reclaimed like any
+/// other. `None` if files at its path could be those of an earlier claim.
+pub fn abandoned(snap: &Snapshot, claim: &Claim, config: &Config) -> Option<Tree> {
+    let new = filled_from(None, snap, claim, &class_of(snap, claim)?, config).ok()??;
+    new.request.path.contains(claim.uid()).then_some(new.volume)
+}
+
+fn filled_from(
+    source: Option<String>,
+    snap: &Snapshot,
+    claim: &Claim,
+    class: &ObjectView<StorageClass>,
+    config: &Config,
+) -> Result<Option<NewVolume>, String> {
     let is_shared = config.is_shared(class.name());
     let node = match claim.selected_node() {
         Some(node) => node.to_owned(),
@@ -128,6 +144,9 @@ pub fn new(
     let mut annotations = json!({});
     annotations[PROVISIONED_BY] = PROVISIONER.into();
     annotations[NODE] = node.as_str().into();
+    if let Some(id) = reclaim::cluster_id(snap) {
+        annotations[reclaim::CLUSTER] = id.into();
+    }
     let volume = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
     Ok(Some(NewVolume { node, request, volume }))
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use super::protection::{deleted_claims_of_pod, release_claim};
 use super::{BINDER, BINDER_COMPONENT};
+use crate::local_path::sources::deleted_source_claims;
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
+use skiff_client::volumes::local::VOLUME_SNAPSHOT;
 use skiff_client::volumes::matching::{self, mismatch};
 use skiff_client::volumes::{BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, Volume};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
@@ -22,6 +24,8 @@ pub static CONTROLLER: Controller = Controller {
         Wake::By(&PERSISTENT_VOLUME, claims_of_volume),
         Wake::By(&STORAGE_CLASS, open_claims_of_class),
         Wake::BySpecialPod(deleted_claims_of_pod),
+        Wake::By(&PERSISTENT_VOLUME_CLAIM, deleted_source_claims),
+        Wake::By(&VOLUME_SNAPSHOT, deleted_source_claims),
     ],
     reconcile,
 };

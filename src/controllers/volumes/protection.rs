@@ -1,14 +1,19 @@
 //! The finalizers that keep a deleted object while it is in use.
 
+use std::time::Duration;
+
+use crate::local_path::sources;
 use crate::runtime::Plan;
 use crate::runtime::plan::Step;
-use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_client::volumes::local::{self, VOLUME_SNAPSHOT};
+use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::POD;
 use skiff_object::tree::json;
 use skiff_object::view::{PersistentVolumeClaim, Pod};
 use skiff_object::{Key, TreePath, View};
 
 pub(super) const PROTECTION: &str = "kubernetes.io/pvc-protection";
+const CACHE_PAUSE: Duration = Duration::from_secs(2);
 
 /// A deleted claim waits for the last pod that uses it.
 pub(super) fn deleted_claims_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key> {
@@ -22,12 +27,14 @@ pub(super) fn deleted_claims_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key
     keys
 }
 
-/// Removes the claim's protection finalizer once no pod uses it.
+/// Removes the claim's protection finalizer once no pod uses it, and no copy needs it.
 pub(super) fn release_claim(snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>, plan: &mut Plan) {
     if !claim.meta().finalizers.iter().any(|name| name == PROTECTION) {
         return;
     }
-    if snap.pods_with_claim(claim.namespace(), claim.name()).iter().any(|pod| uses(pod, claim)) {
+    if snap.pods_with_claim(claim.namespace(), claim.name()).iter().any(|pod| uses(pod, claim))
+        || waits_for_copy(snap, claim, plan)
+    {
         return;
     }
 
@@ -40,6 +47,26 @@ pub(super) fn release_claim(snap: &Snapshot, claim: &ObjectView<PersistentVolume
         seen: pods.iter().map(|pod| (pod.key().clone(), pod.object().revision())).collect(),
     });
     unprotect(claim, PROTECTION, plan);
+}
+
+/// Only local volumes do. The sidecars of CSI drivers have their own finalizers.
+fn waits_for_copy(snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>, plan: &mut Plan) -> bool {
+    if !claim.volume(snap).is_some_and(|volume| local::is_provisioned(&volume)) {
+        return false;
+    }
+
+    let until = if let Some(clone) = sources::pending_claim(snap, claim.key()) {
+        format!("claim {:?} has been filled from it, or is deleted", clone.name())
+    } else if let Some(name) = sources::pending_snapshot(snap, claim.key()) {
+        format!("VolumeSnapshot {name:?} has been taken, or is deleted")
+    } else if !sources::is_cached(snap, &VOLUME_SNAPSHOT) {
+        plan.again_after(CACHE_PAUSE);
+        "VolumeSnapshots can be listed: if this lasts, check their CustomResourceDefinition".to_owned()
+    } else {
+        return false;
+    };
+    plan.event(claim, EventType::Normal, "ClaimDeletePending", format!("the claim stays until {until}"));
+    true
 }
 
 /// Whether the pod may have the claim's volume mounted.

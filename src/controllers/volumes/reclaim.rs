@@ -4,6 +4,7 @@
 
 use super::protection::unprotect;
 use super::{BINDER, BINDER_COMPONENT};
+use crate::local_path::reclaim::awaits_erasure;
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
 use skiff_client::volumes::{BOUND_BY_CONTROLLER, PROVISIONED_BY, Volume};
@@ -20,7 +21,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-const PROTECTION: &str = "kubernetes.io/pv-protection";
+pub(crate) const PROTECTION: &str = "kubernetes.io/pv-protection";
 const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
 
 fn volumes_of_claim(snap: &Snapshot, change: &Change) -> Vec<Key> {
@@ -30,7 +31,7 @@ fn volumes_of_claim(snap: &Snapshot, change: &Change) -> Vec<Key> {
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(volume) = snap.get::<PersistentVolume>(key) else { return };
-    if volume.is_deleting() && volume.status.phase != "Bound" {
+    if volume.is_deleting() && volume.status.phase != "Bound" && !awaits_erasure(snap, &volume) {
         return unprotect(&volume, PROTECTION, plan);
     }
     let Some(reference) = volume.spec.claim_ref.as_ref().filter(|reference| !reference.uid.is_empty()) else {

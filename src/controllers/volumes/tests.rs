@@ -201,6 +201,25 @@ fn a_deleted_claim_stays_while_a_pod_may_have_it_mounted() {
     }
 }
 
+#[test]
+fn a_deleted_local_claim_stays_until_it_has_been_copied() {
+    const VOLUME: &str =
+        "pv a spec.claimRef.uid=pvc-old annotations=pv.kubernetes.io/provisioned-by:rancher.io/local-path";
+    const CLONE: &str = concat!(
+        "storageclass c .provisioner=rancher.io/local-path\n pvc new spec.storageClassName=c ",
+        r#"spec.dataSource={"kind":"PersistentVolumeClaim","name":"old"}"#,
+    );
+    for (change, stays) in
+        [("", true), ("spec.volumeName=b", false), ("deleting", false), ("spec.dataSource.name=x", false)]
+    {
+        let situation =
+            format!("{VOLUME}\n pvc old spec.volumeName=a deleting finalizer={PROTECTION}\n {CLONE} {change}");
+        let plan = claim_plan("old", &situation);
+        assert_eq!(plan.contains("ClaimDeletePending"), stays, "{plan}");
+        assert_eq!(plan.contains("abort if cache of pods"), !stays, "{plan}");
+    }
+}
+
 const FITS: &str = r#"spec.capacity={"storage":"2Gi"} spec.accessModes=["ReadWriteOnce"]"#;
 
 #[test]

@@ -1,8 +1,10 @@
 //! Clones and snapshots of local volumes.
 
 use std::fs;
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use skiff::kubelet::volumes::mounts;
 
 use super::csi::{claimed, field, pod, wait_for_event, wait_for_pod};
 use super::site::Site;
@@ -36,6 +38,8 @@ fn add(site: &Site, name: &str, node: Option<&str>, source: Value) {
 #[test]
 fn a_local_volume_is_cloned_and_restored_on_its_node() {
     let storage = tempfile::tempdir().unwrap();
+    let orphan = storage.path().join("pvc-lost_default_db");
+    fs::create_dir(&orphan).unwrap();
     let site = Site::start(1, &["--default-local-storage-path", storage.path().to_str().unwrap()]);
     define(&site, "VolumeSnapshot", "volumesnapshots", "Namespaced");
     define(&site, "VolumeSnapshotContent", "volumesnapshotcontents", "Cluster");
@@ -66,10 +70,23 @@ fn a_local_volume_is_cloned_and_restored_on_its_node() {
     }
     assert_eq!(site.exec("data", "cat /v/file"), "tuesday");
 
+    wait_for_event(&site, "n2", "pvc-lost_default_db");
+    fs::remove_dir(orphan).unwrap();
+
+    // A volume stays, even if it is deleted, until its erasure has succeeded.
+    let volume = field(&site, "pvc/clone", ".spec.volumeName");
+    let obstacle = PathBuf::from(field(&site, &format!("pv/{volume}"), ".spec.local.path")).join("mounted");
+    site.kubectl("delete pods --all");
+    fs::create_dir(&obstacle).unwrap();
+    mounts::tmpfs(&obstacle, 1 << 20, None).unwrap();
+    site.kubectl("delete pv,pvc --all --wait=false");
+    wait_for_event(&site, &volume, "cannot remove");
+    mounts::unmount_all(storage.path()).unwrap();
+    site.wait("the volumes to be deleted", |site| site.kubectl("get pv -o name").is_empty());
+
     // The snapshot outlives its volume.
     let count = |dir: &str| fs::read_dir(storage.path().join(dir)).unwrap().count();
-    site.kubectl("delete pods,pvc --all");
-    site.wait("the volumes to be erased", |_| count("") == 1);
+    assert_eq!(count(""), 1);
     assert_eq!(count(".snapshots"), 1);
     site.kubectl("delete volumesnapshot monday");
     site.wait("its content to be deleted", |site| site.kubectl("get volumesnapshotcontents -o name").is_empty());
