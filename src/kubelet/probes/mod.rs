@@ -231,7 +231,9 @@ impl Task {
 
     /// Stores a result. Returns whether the probe is finished.
     fn set_result(&self, success: bool) -> bool {
-        let before = *self.results.lock();
+        // Locked throughout: the result of another probe must not overwrite a failure, which is never repeated.
+        let mut health = self.results.lock();
+        let before = *health;
         let mut after = before;
         let grace = self.probe.termination_grace_period_seconds;
         let is_done = match (self.purpose, success) {
@@ -254,7 +256,7 @@ impl Task {
             }
         };
         if after != before {
-            *self.results.lock() = after;
+            *health = after;
             self.results.started.send_replace(after.is_started);
             self.changed.notify_one();
         }
