@@ -143,6 +143,7 @@ const PURE: &[&str] = &[
     "src/ingress/table.rs",
     "src/ingress/template.rs",
     "src/ingress/translate/",
+    "src/kubelet/pods/worker/state/",
     "src/scheduler/plugins/",
     "src/scheduler/cycle.rs",
     "src/network/proxy/model.rs",

@@ -3,8 +3,13 @@
 //! `kubepods` has the limits of Node Allocatable. It contains guaranteed pods (`pod<uid>`), and `burstable` and
 //! `besteffort` with the pods of these classes. The container runtime creates the cgroups of containers.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::path::{Path, PathBuf};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::amounts::{CgroupFeatures, ResourceConfig, SHARES_MIN};
 use super::driver::{self, CgroupDriver};
@@ -12,6 +17,8 @@ use super::hierarchy::Hierarchy;
 use super::qos::QosClass;
 use super::systemd::{self, SystemdError};
 use crate::metrics::CGROUP_SECONDS;
+
+const CLASSES: [QosClass; 3] = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
 
 #[derive(Debug, thiserror::Error)]
 pub enum CgroupError {
@@ -148,7 +155,7 @@ impl Cgroups {
     /// Removes the cgroup of a pod, in whatever QoS cgroup it is, unless it contains processes.
     pub async fn remove_pod(&self, uid: &str) {
         let _timer = CGROUP_SECONDS.timer(&["destroy"]);
-        for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
+        for class in CLASSES {
             let path = self.new_pod_path(uid, class);
             let exists = || self.hierarchy.dir("memory", &path).is_some_and(|dir| dir.exists());
             if is_slice(&path)
@@ -162,6 +169,45 @@ impl Cgroups {
         }
     }
 
+    /// UIDs of the pods that have a cgroup.
+    pub(crate) fn pods(&self) -> BTreeSet<String> {
+        let dirs = self.pod_dirs("");
+        let children = dirs.iter().filter_map(|dir| dir.parent()).flat_map(children);
+        children.filter_map(|dir| pod_uid(dir.file_name()?.to_str()?)).collect()
+    }
+
+    pub(crate) fn processes_of(&self, uid: &str) -> BTreeSet<i32> {
+        let mut dirs = Vec::from_iter(self.pod_dirs(uid));
+        let mut pids = BTreeSet::new();
+        while let Some(dir) = dirs.pop() {
+            let Ok(list) = fs::read_to_string(dir.join("cgroup.procs")) else { continue };
+            pids.extend(list.lines().filter_map(|pid| pid.parse::<i32>().ok()));
+            dirs.extend(children(&dir));
+        }
+        pids
+    }
+
+    /// Kills what is left in the cgroup of a pod that has stopped according to the runtime.
+    pub(crate) fn kill_pod(&self, uid: &str) {
+        // A process of another PID namespace is listed as 0, which would mean this process group.
+        for pid in self.processes_of(uid).into_iter().filter(|pid| *pid > 1) {
+            if kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok() {
+                tracing::info!(uid, pid, "killed a process that a pod has left behind");
+            }
+        }
+    }
+
+    /// Wherever the pod's cgroup may be.
+    fn pod_dirs(&self, uid: &str) -> BTreeSet<PathBuf> {
+        let paths =
+            CLASSES.into_iter().flat_map(|class| [self.new_pod_path(uid, class), self.plain_pod_path(uid, class)]);
+        // With cgroup v1, either controller may be missing.
+        paths
+            .flat_map(|path| ["cpu", "memory"].map(|controller| self.hierarchy.dir(controller, &path)))
+            .flatten()
+            .collect()
+    }
+
     /// Moves processes from the delegated cgroup into the one of this process: a cgroup whose children have controllers
     /// may not contain processes.
     fn leave_base(&self) {
@@ -173,6 +219,19 @@ impl Cgroups {
         for pid in fs::read_to_string(base).unwrap_or_default().lines() {
             let _ = fs::write(&own, pid);
         }
+    }
+}
+
+fn children(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
+}
+
+/// The UID in the name of a pod's cgroup or slice.
+fn pod_uid(name: &str) -> Option<String> {
+    match name.strip_suffix(".slice") {
+        Some(slice) => Some(slice.rsplit_once("-pod")?.1.replace('_', "-")),
+        None => name.strip_prefix("pod").map(str::to_owned),
     }
 }
 
@@ -206,6 +265,21 @@ mod tests {
             own: String::new(),
             base: String::new(),
             root: "kubepods".into(),
+        }
+    }
+
+    #[test]
+    fn pods_and_their_processes_are_found_with_either_driver() {
+        for driver in CgroupDriver::ALL {
+            let mount = tempfile::tempdir().unwrap();
+            let cgroups = cgroups(driver, mount.path());
+            let pod = cgroups.hierarchy.dir("", &cgroups.pod_path("1-2", QosClass::Burstable)).unwrap();
+            fs::create_dir_all(pod.join("container")).unwrap();
+            fs::write(pod.join("cgroup.procs"), "").unwrap();
+            fs::write(pod.join("container/cgroup.procs"), "7\n").unwrap();
+
+            assert_eq!(cgroups.pods(), ["1-2".to_owned()].into());
+            assert_eq!(cgroups.processes_of("1-2"), [7].into());
         }
     }
 

@@ -107,6 +107,8 @@ fn message(pod: &Pod, role: Role, spec: &Container, why: Option<KillReason>) -> 
         Some(KillReason::DeviceChanged) => format!("{kind} {name} has a device that was unplugged or changed"),
         Some(KillReason::Resized) => format!("{kind} {name} resize requires restart"),
         Some(KillReason::RestartAllContainers) => return format!("{kind} {name} is stopped to restart all containers"),
+        Some(KillReason::StateUnknown) => format!("{kind} {name} is in an unknown state"),
+        Some(KillReason::Superseded) => return format!("Stopping an earlier run of container {name}"),
         Some(KillReason::SpecChanged) => format!("{kind} {name} definition changed"),
     };
     let restarts = spec.own_restart_policy().unwrap_or_else(|| pod.restart_policy()).restarts(1);

@@ -1,64 +1,192 @@
-//! Writes pod statuses to the API when they change.
+//! Keeps the status of a pod in the API equal to the kubelet's.
+//!
+//! A write is due whenever the two differ. That a status was sent proves nothing: the node controller overwrites it, and
+//! a restore takes it back.
+
+use std::time::Duration;
 
 use super::status::{BY_KUBELET, OWNED};
 use crate::context::Context;
 use crate::spec::Pod;
+use skiff_base::backoff::Backoff;
 use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::POD;
-use skiff_object::{Reason, Status, Tree, TreePath};
+use skiff_object::patch::merge;
+use skiff_object::{ObjectRef, PatchKind, Reason, Status, Tree, TreePath};
 
-/// Maximum retries after conflicts. The next status change retries too.
+/// Maximum attempts of one write that meets conflicts.
 const ATTEMPTS_MAX: usize = 5;
+const FAILURE_RETRY: Duration = Duration::from_secs(5);
+/// Between writes of the same status: the cache needs time to show the last one, and another writer may insist.
+const REPEAT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// Fields of the status that other components write.
+const FOREIGN: [&str; 4] = [
+    "nominatedNodeName",
+    "resourceClaimStatuses",
+    "extendedResourceClaimStatus",
+    "nodeAllocatableResourceClaimStatuses",
+];
 
-/// The last status sent for a pod.
+/// The kubelet's status of a pod, and how far the API has it.
 #[derive(Default)]
 pub struct Report {
-    sent: Option<Tree>,
-    /// Of the object that has it. A static pod may get another mirror pod.
-    uid: String,
+    latest: Option<Tree>,
+    /// What a server has made of `latest`, if that differs: a webhook may change it, and an older version drops fields.
+    stored_as: Option<Tree>,
+    /// Accepted writes of `latest` that the API has not shown yet.
+    writes: u32,
+    /// Monotonic time before which `latest` is not written again.
+    quiet_until: Duration,
+    retry_at: Option<Duration>,
     /// The last write failed.
     pub is_behind: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    /// Needs no answer, which saves traffic.
+    First,
+    /// The first has had no visible effect. The answer tells what the server stores.
+    Repeated,
+}
+
 impl Report {
-    /// The previous status: the last one sent, with the current conditions of other controllers.
+    /// The previous status: the kubelet's latest, with what others have written to the API.
     pub fn base(&self, api: &Tree) -> Tree {
-        self.sent.as_ref().map_or_else(|| api.clone(), |sent| with_others(sent, api))
+        let Some(latest) = &self.latest else { return api.clone() };
+        let mut base = with_others(latest, api);
+        if has_other_end(api, latest) {
+            copy_fields(api, &mut base, &["phase", "reason", "message"]);
+        }
+        base
     }
 
-    /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it has changed. Deleted pods are ignored.
+    /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it differs. Deleted pods are ignored.
     pub async fn send(&mut self, ctx: &Context, pod: &Pod, uid: &str, api: &Tree, status: Tree) -> Result<(), Status> {
-        // The node controller makes the pods of an unreachable node not ready, and only the kubelet takes that back.
-        let is_sent = self.uid == uid && self.sent.as_ref() == Some(&status) && is_ready(api) == is_ready(&status);
-        if is_sent || (self.sent.is_none() && *api == status) {
-            return Ok(());
+        self.set(status);
+        let due = self.compare(api, ctx.clock.elapsed());
+        let Some((kind, status)) = due.zip(self.latest.as_ref()) else { return Ok(()) };
+
+        let written = write(ctx, pod, uid, status, kind).await;
+        let now = ctx.clock.elapsed();
+        written.map(|stored| self.record_success(stored, now)).inspect_err(|_| self.record_failure(now))
+    }
+
+    pub(super) fn latest(&self) -> Option<&Tree> {
+        self.latest.as_ref()
+    }
+
+    /// When to compare again, on the monotonic clock.
+    pub(super) fn retry_at(&self) -> Option<Duration> {
+        self.retry_at
+    }
+
+    pub(super) fn set(&mut self, status: Tree) {
+        if self.latest.as_ref() != Some(&status) {
+            *self = Self { latest: Some(status), is_behind: self.is_behind, ..Self::default() };
         }
-        let client = &ctx.client;
-        let cached = ctx.cache.snapshot().object(&POD.key(pod.namespace(), pod.name())).cloned();
-        let mut cached = cached.filter(|cached| cached.meta().uid() == uid);
-        for _ in 0..ATTEMPTS_MAX {
-            let found = match cached.take() {
-                Some(cached) => Some(cached),
-                None => client.find(&POD, pod.namespace(), pod.name()).await?,
-            };
-            let Some(object) = found else { return Ok(()) };
-            if object.meta().uid() != uid {
-                return Ok(());
-            }
-            let mut tree = object.tree();
-            let merged = with_others(&status, tree.at("status").unwrap_or(&Tree::Null));
-            tree.set("status", merged);
-            match client.change_status(&POD, &object, &tree).await {
-                Ok(()) => {
-                    *self = Self { sent: Some(status), uid: uid.to_owned(), ..*self };
-                    return Ok(());
-                }
-                Err(conflict) if conflict.is(Reason::Conflict) => (),
-                Err(gone) if gone.is(Reason::NotFound) => return Ok(()),
-                Err(status) => return Err(status),
-            }
+    }
+
+    /// The write that is due if the API has the status `api`.
+    pub(super) fn compare(&mut self, api: &Tree, now: Duration) -> Option<Write> {
+        if is_equivalent(&with_others(self.latest.as_ref()?, api), api) || self.stored_as.as_ref() == Some(api) {
+            self.settle();
+            return None;
         }
-        Err(Status::new(Reason::Conflict, "the pod keeps changing while its status is written"))
+        if now < self.quiet_until {
+            self.retry_at = Some(self.quiet_until);
+            return None;
+        }
+        Some(if self.writes == 0 { Write::First } else { Write::Repeated })
+    }
+
+    /// There is nothing to write.
+    pub(super) fn settle(&mut self) {
+        self.writes = 0;
+        self.retry_at = None;
+        self.is_behind = false;
+    }
+
+    pub(super) fn record_success(&mut self, stored_as: Option<Tree>, now: Duration) {
+        self.stored_as = stored_as;
+        self.writes = self.writes.saturating_add(1);
+        self.quiet_until = now + REPEAT.delay(self.writes);
+        self.retry_at = Some(self.quiet_until);
+        self.is_behind = false;
+    }
+
+    pub(super) fn record_failure(&mut self, now: Duration) {
+        self.retry_at = Some(now + FAILURE_RETRY);
+        self.is_behind = true;
+    }
+}
+
+/// Returns the stored status after a [`Write::Repeated`].
+async fn write(ctx: &Context, pod: &Pod, uid: &str, status: &Tree, kind: Write) -> Result<Option<Tree>, Status> {
+    let cached = ctx.cache.snapshot().object(&POD.key(pod.namespace(), pod.name())).cloned();
+    let mut cached = cached.filter(|cached| cached.meta().uid() == uid);
+    for _ in 0..ATTEMPTS_MAX {
+        let found = match cached.take() {
+            Some(cached) => Some(cached),
+            None => ctx.client.find(&POD, pod.namespace(), pod.name()).await?,
+        };
+        let Some(object) = found.filter(|object| object.meta().uid() == uid) else { return Ok(None) };
+        let mut tree = object.tree();
+        let merged = with_others(status, &tree["status"]);
+        // The worker has yet to see this object.
+        if is_equivalent(&merged, &tree["status"]) || (!pod.is_static && has_other_end(&tree["status"], status)) {
+            return Ok(None);
+        }
+
+        tree.set("status", merged);
+        let written = match kind {
+            Write::First => ctx.client.change_status(&POD, &object, &tree).await.map(|()| None),
+            Write::Repeated => write_and_read(&ctx.client, &object, &tree).await.map(Some),
+        };
+        match written {
+            Err(conflict) if conflict.is(Reason::Conflict) => (),
+            Err(gone) if gone.is(Reason::NotFound) => return Ok(None),
+            other => return other,
+        }
+    }
+    Err(Status::new(Reason::Conflict, "the pod keeps changing while its status is written"))
+}
+
+async fn write_and_read(client: &Client, old: &ObjectRef, new: &Tree) -> Result<Tree, Status> {
+    let mut patch = merge::difference(&old.tree(), new);
+    tracing::debug!(pod = %old.key(), %patch, "writing a status again");
+    patch.set("metadata.resourceVersion", old.revision().to_string());
+    Ok(client.patch(&POD, old.key(), "status", PatchKind::Merge, &patch).await?.tree()["status"].take())
+}
+
+pub(super) fn is_terminal(status: &Tree) -> bool {
+    matches!(status.text("phase"), "Succeeded" | "Failed")
+}
+
+/// A terminal phase is final, whoever has set it: controllers may have replaced the pod.
+fn has_other_end(api: &Tree, status: &Tree) -> bool {
+    is_terminal(api) && api.text("phase") != status.text("phase")
+}
+
+/// Equal but for the empty fields that a server adds or drops.
+fn is_equivalent(a: &Tree, b: &Tree) -> bool {
+    match (a, b) {
+        (Tree::Object(one), Tree::Object(other)) => {
+            let mut names = one.keys().chain(other.keys().filter(|name| !one.contains_key(*name)));
+            names.all(|name| is_equivalent(&a[&**name], &b[&**name]))
+        }
+        (Tree::Array(a), Tree::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_equivalent(a, b)),
+        (Tree::Null, value) | (value, Tree::Null) => value.is_null() || value.as_i64() == Some(0),
+        _ => a == b,
+    }
+}
+
+fn copy_fields(from: &Tree, to: &mut Tree, names: &[&str]) {
+    for name in names {
+        match from.at(name) {
+            Some(value) => _ = to.set(name, value.clone()),
+            None => _ = to.unset(name),
+        }
     }
 }
 
@@ -66,7 +194,7 @@ pub fn is_ready(status: &Tree) -> bool {
     status.items("conditions").iter().any(|one| one.text("type") == "Ready" && one.text("status") == "True")
 }
 
-/// Merges the conditions of other controllers into `status`.
+/// Merges the conditions and fields of other controllers into `status`.
 fn with_others(status: &Tree, api: &Tree) -> Tree {
     let is_ours = |one: &&Tree| OWNED.contains(&one.text("type")) || one.text("reason") == BY_KUBELET;
     let mut conditions: Vec<Tree> = api.items("conditions").iter().filter(|one| !is_ours(one)).cloned().collect();
@@ -79,6 +207,7 @@ fn with_others(status: &Tree, api: &Tree) -> Tree {
     if !conditions.is_empty() {
         merged.set("conditions", conditions);
     }
+    copy_fields(api, &mut merged, &FOREIGN);
     merged
 }
 
@@ -88,5 +217,35 @@ pub async fn delete(client: &Client, pod: &Pod) -> Result<(), Status> {
     match client.delete(&POD, &POD.key(pod.namespace(), pod.name()), &options).await {
         Err(status) if status.is(Reason::NotFound) || status.is(Reason::Conflict) => Ok(()),
         other => other.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::tree::json;
+
+    #[test]
+    fn a_status_that_the_server_changes_is_written_twice_and_no_more() {
+        let stored = json!({"phase": "Running", "message": "from a webhook"});
+        let at = Duration::from_secs;
+        let mut report = Report::default();
+        report.set(json!({"phase": "Running"}));
+
+        assert_eq!(report.compare(&json!({}), at(0)), Some(Write::First));
+        report.record_success(None, at(0));
+        assert_eq!(report.compare(&stored, at(0)), None);
+        assert_eq!(report.compare(&stored, at(1)), Some(Write::Repeated));
+        report.record_success(Some(stored.clone()), at(1));
+        assert_eq!(report.compare(&stored, at(100)), None);
+        assert_eq!(report.compare(&json!({"phase": "Pending"}), at(100)), Some(Write::First));
+    }
+
+    #[test]
+    fn a_terminal_phase_and_the_fields_of_others_are_not_taken_back() {
+        let mut report = Report::default();
+        report.set(json!({"phase": "Running"}));
+        let api = json!({"phase": "Failed", "reason": "NodeLost", "resourceClaimStatuses": [{"name": "gpu"}]});
+        assert_eq!(report.base(&api), api);
     }
 }

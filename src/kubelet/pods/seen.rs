@@ -101,8 +101,7 @@ impl Seen {
 
     /// Whether all sandboxes and containers have stopped.
     pub fn is_quiet(&self) -> bool {
-        !self.sandboxes.iter().any(|sandbox| sandbox.is_ready)
-            && !self.instances.iter().any(|instance| matches!(instance.state, State::Running { .. } | State::Unknown))
+        !self.sandboxes.iter().any(|sandbox| sandbox.is_ready) && !self.instances.iter().any(Instance::may_run)
     }
 
     pub fn sort(&mut self) {
@@ -114,6 +113,11 @@ impl Seen {
 impl Instance {
     pub fn is_running(&self) -> bool {
         matches!(self.state, State::Running { .. })
+    }
+
+    /// Whether it may have processes.
+    pub(crate) fn may_run(&self) -> bool {
+        matches!(self.state, State::Running { .. } | State::Unknown)
     }
 
     pub fn exit(&self) -> Option<&Exit> {

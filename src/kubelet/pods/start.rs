@@ -287,8 +287,11 @@ fn link_log(ctx: &Context, pod: &Pod, container: &Container, attempt: u32, id: &
         .paths
         .pod_log_dir(pod.namespace(), pod.name(), pod.uid())
         .join(make::container::log_path(&container.name, attempt));
-    let name = format!("{}_{}_{}-{id}.log", pod.name(), pod.namespace(), container.name);
-    let link = ctx.paths.container_logs.join(name);
+    let link = log_link(ctx, pod, &container.name, id);
     let _ = fs::create_dir_all(&ctx.paths.container_logs);
     let _ = std::os::unix::fs::symlink(log, link);
+}
+
+pub(super) fn log_link(ctx: &Context, pod: &Pod, container: &str, id: &str) -> std::path::PathBuf {
+    ctx.paths.container_logs.join(format!("{}_{}_{container}-{id}.log", pod.name(), pod.namespace()))
 }

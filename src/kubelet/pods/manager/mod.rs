@@ -1,7 +1,9 @@
 //! Manages pod workers: follows the pods of this node and container events.
 
+mod addresses;
 mod admission;
 mod pause;
+mod predecessors;
 mod statics;
 mod sweep;
 
@@ -49,6 +51,9 @@ pub struct Pods {
     workers: Mutex<HashMap<String, WorkerEntry>>,
     /// Notified when pods of this node have changed.
     changed: Notify,
+    /// Notified when a pod of the API may lack a worker.
+    resync_due: Notify,
+    sweep_due: Notify,
     /// Set while the machine shuts down.
     pauses_new: AtomicBool,
     knows_static_pods: CancellationToken,
@@ -76,6 +81,8 @@ impl Pods {
             scope: scope.child("pods"),
             workers: Mutex::default(),
             changed: Notify::new(),
+            resync_due: Notify::new(),
+            sweep_due: Notify::new(),
             pauses_new: AtomicBool::new(false),
             knows_static_pods: CancellationToken::new(),
             static_pod_ended: Notify::new(),
@@ -94,19 +101,21 @@ impl Pods {
     /// Finds a pod and its state in the runtime.
     pub fn find(&self, namespace: &str, name: &str) -> Option<(Arc<Pod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
-        let worker = workers.values().find(|worker| {
+        let named = workers.values().filter(|worker| {
             let pod = &worker.handle.updates.borrow().pod;
             pod.namespace() == namespace && pod.name() == name
-        })?;
+        });
+        // A predecessor of the same name may still be terminating.
+        let worker = named.min_by_key(|worker| worker.handle.updates.borrow().is_gone)?;
         let pod = worker.handle.updates.borrow().pod.clone();
         Some((pod, worker.handle.signals.seen()))
     }
 
-    /// All pods with a worker.
+    /// All pods with a worker, but for orphans of which only a directory is left.
     pub fn all(&self) -> Vec<(Arc<Pod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
         let read = |worker: &WorkerEntry| (worker.handle.updates.borrow().pod.clone(), worker.handle.signals.seen());
-        workers.values().map(read).collect()
+        workers.values().map(read).filter(|(pod, _)| !pod.name().is_empty()).collect()
     }
 
     /// Pods that can be evicted.
@@ -134,6 +143,7 @@ impl Pods {
         self.ctx.cache.synced().await;
         let mut subscription = self.ctx.cache.subscribe(&[&POD, &CONFIG_MAP, &SECRET]);
         self.end_deleted();
+        self.reread_sources();
 
         // An agent may not list them, and watches those of its pods one by one.
         let has_all_sources = self.ctx.cache.snapshot().kinds().any(|kind| *kind == SECRET);
@@ -141,8 +151,15 @@ impl Pods {
         let mut reread = tokio::time::interval(REREAD_PERIOD);
         loop {
             let misses_sources = !has_all_sources && sources.watch(&self.sources()).is_err();
-            let mut changes = tokio::select! {
+            let changes = tokio::select! {
                 changes = subscription.next() => changes,
+                () = self.resync_due.notified() => {
+                    // They go first, since they may be older than a snapshot.
+                    let pending = subscription.take();
+                    self.apply(pending).await;
+                    self.end_deleted();
+                    self.without_worker()
+                }
                 keys = sources.changed() => {
                     keys.iter().for_each(|key| self.source_changed(key));
                     continue;
@@ -152,20 +169,32 @@ impl Pods {
                     continue;
                 }
             };
-            // Admit older pods first.
-            changes.sort_by_key(|(_, change)| created(change.latest()));
-            for (key, change) in &changes {
-                match key.resource() {
-                    "pods" => {
-                        quarantine::guard(COMPONENT, || change.after.clone(), pin!(self.pod_changed(key, change)))
-                            .await;
-                    }
-                    _ => self.source_changed(key),
-                }
-            }
-            self.allocate_deferred();
-            self.changed.notify_one();
+            self.apply(changes).await;
         }
+    }
+
+    async fn apply(self: &Arc<Self>, mut changes: Vec<(Key, Change)>) {
+        // Pods that are gone make room. Then older pods are admitted first.
+        changes.sort_by_key(|(_, change)| (change.after.is_some(), created(change.latest())));
+        for (key, change) in &changes {
+            match key.resource() {
+                "pods" => {
+                    quarantine::guard(COMPONENT, || change.after.clone(), pin!(self.pod_changed(key, change))).await;
+                }
+                _ => self.source_changed(key),
+            }
+        }
+        self.allocate_deferred();
+        self.changed.notify_one();
+    }
+
+    /// The pods of the API that have no worker, as if they were new.
+    fn without_worker(&self) -> Vec<(Key, Change)> {
+        let snap = self.ctx.cache.snapshot();
+        let mut pods = snap.pods_on_node(&self.ctx.config.node_name);
+        pods.retain(|pod| !self.lock().contains_key(pod.uid()));
+        let objects = pods.iter().map(|pod| pod.object()).filter(|object| !mirror::is_mirror(object));
+        objects.map(|object| (object.key().clone(), Change { before: None, after: Some(object.clone()) })).collect()
     }
 
     /// Keeps the CPU shares of the burstable QoS cgroup equal to its pods' requests.
@@ -266,6 +295,11 @@ impl Pods {
     fn allocate(&self, workers: &HashMap<String, WorkerEntry>, uid: &str) {
         let Some(worker) = workers.get(uid) else { return };
         let before = worker.handle.updates.borrow().clone();
+        if before.is_restored_as(&worker.desired) {
+            worker.handle.updates.send_if_modified(|update| !std::mem::replace(&mut update.is_gone, true));
+            return;
+        }
+
         let others: Vec<Arc<Pod>> = workers
             .iter()
             .filter(|(other, _)| *other != uid)
@@ -312,7 +346,8 @@ impl Pods {
         update: PodUpdate,
     ) {
         let update = PodUpdate { is_paused: self.pauses_new.load(Ordering::Relaxed), ..update };
-        let (worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
+        let (mut worker, handle) = Worker::new(self.ctx.clone(), self.images.clone(), &self.scope, update);
+        worker.set_manager(Arc::downgrade(self));
         self.scope.supervise_with(
             "pod",
             (worker, self.clone(), key.clone(), uid.to_owned()),
@@ -324,9 +359,13 @@ impl Pods {
     /// A pod that has to be skipped only loses its worker. While the API has it, nothing removes its containers or volumes.
     async fn run_worker(&self, worker: &mut Worker, key: &Key, uid: &str) {
         let object = || self.ctx.cache.snapshot().object(key).filter(|pod| pod.meta().uid() == uid).cloned();
-        quarantine::guard(COMPONENT, object, pin!(worker.run())).await;
+        let has_finished = quarantine::guard(COMPONENT, object, pin!(worker.run())).await.is_some();
         if self.lock().remove(uid).is_some_and(|worker| worker.desired.is_static) {
             self.static_pod_ended.notify_one();
+        }
+        // A restore has brought the pod back while it was being removed.
+        if has_finished && object().is_some() {
+            self.resync_due.notify_one();
         }
     }
 
@@ -339,7 +378,7 @@ impl Pods {
         }
     }
 
-    /// Terminates the pods that were deleted while nothing followed them, after a panic.
+    /// Terminates the pods whose deletion was missed, as after a panic.
     fn end_deleted(&self) {
         let live = self.live_uids();
         for (_, worker) in self.lock().iter().filter(|(uid, worker)| !live.contains(*uid) && !worker.desired.is_static)

@@ -1,88 +1,108 @@
-//! Finds what is left of pods that no longer exist: containers in the runtime, and directories.
+//! The slow sweep: finds what belongs to no pod, and pods without a worker.
+//!
+//! It only reads local state until it finds something. It lists the machine before the pods, so that a pod which starts
+//! meanwhile is not taken for an orphan. Persistent volumes are outside of all that it looks at, and are only unmounted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Pods;
-use crate::cri::CriResult;
+use super::addresses::{AddressError, Suspects};
+use crate::context::Context;
+use crate::cri::{CriError, CriResult};
 use crate::pods::make::names;
 use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
 use crate::spec::Pod;
-use crate::volumes;
+use skiff_base::backoff::Backoff;
+use skiff_base::service::Scope;
+use skiff_client::offline::is_outage;
 use skiff_object::kind::POD;
-use skiff_object::{Options, StringMap};
+use skiff_object::{Options, Status, StringMap};
 
-const SWEEP_PERIOD: Duration = Duration::from_secs(120);
+const SWEEP_PERIOD: Duration = Duration::from_secs(60);
+/// After a sweep that has left something undone.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(30));
+
+#[derive(Debug, thiserror::Error)]
+enum SweepError {
+    #[error("cannot list what the container runtime has: {0}")]
+    Runtime(#[from] CriError),
+    #[error("cannot list the pods of this node: {0}")]
+    Api(#[from] Status),
+    #[error(transparent)]
+    Address(#[from] AddressError),
+}
 
 impl Pods {
-    /// Terminates orphaned pods and removes orphaned directories.
     pub(super) async fn sweep(self: &Arc<Self>) {
         self.static_pods_known().await;
         self.ctx.cache.synced().await;
-        let mut drivers = self.ctx.csi_drivers.subscribe();
+        let mut suspects = Suspects::default();
+        let mut unfinished = 0;
         loop {
-            if let Err(error) = self.remove_orphans().await {
-                tracing::debug!(error, "cannot look for orphaned pods");
+            let results = [
+                self.adopt_orphans().await,
+                self.remove_log_links().await,
+                self.release_addresses(&mut suspects).await.map_err(SweepError::from),
+            ];
+            self.remove_cgroups().await;
+
+            let error = results.into_iter().find_map(Result::err);
+            unfinished = if error.is_some() || !suspects.is_empty() { unfinished + 1 } else { 0 };
+            match error {
+                Some(SweepError::Api(status)) if is_outage(&status) => (),
+                // Once, and not for a restart of the runtime.
+                Some(error) if unfinished == 3 => {
+                    tracing::warn!(%error, "cannot clean up after old pods; trying again")
+                }
+                _ => (),
             }
-            // A driver may be what an orphaned volume has been waiting for.
-            let _ = tokio::time::timeout(SWEEP_PERIOD, drivers.changed()).await;
+
+            let pause = if unfinished == 0 { SWEEP_PERIOD } else { RETRY.delay(unfinished) };
+            let _ = tokio::time::timeout(pause, self.sweep_due.notified()).await;
+            self.resync_due.notify_one();
         }
     }
 
-    /// The pods that have a sandbox, by UID. They have nothing but their names.
+    /// The pods that have a sandbox or a container, by UID. They have nothing but their names.
     pub(super) async fn in_runtime(&self) -> CriResult<BTreeMap<String, Pod>> {
-        let mut found = BTreeMap::new();
-        for sandbox in self.ctx.cri.sandboxes(&StringMap::new()).await? {
-            let label = |name: &str| sandbox.labels.get(name).cloned().unwrap_or_default();
-            let uid = label(names::POD_UID);
-            if uid.is_empty() {
-                continue;
-            }
-            let mut pod = Pod::default();
-            pod.metadata.uid = uid.clone();
-            pod.metadata.name = label(names::POD_NAME);
-            pod.metadata.namespace = label(names::POD_NAMESPACE);
-            found.insert(uid, pod);
-        }
-        Ok(found)
+        let sandboxes = self.ctx.cri.sandboxes(&StringMap::new()).await?;
+        let containers = self.ctx.cri.containers(&StringMap::new()).await?;
+        let labels = sandboxes.iter().map(|one| &one.labels).chain(containers.iter().map(|one| &one.labels));
+        Ok(labels.filter_map(pod_of).map(|pod| (pod.uid().to_owned(), pod)).collect())
     }
 
-    async fn remove_orphans(self: &Arc<Self>) -> Result<(), String> {
-        let mut found = self.in_runtime().await.map_err(|error| error.to_string())?;
-        let dirs = std::fs::read_dir(self.ctx.paths.pods()).into_iter().flatten().flatten();
-        let mut dirs: Vec<String> = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    /// UIDs of the pods that the API has on this node.
+    pub fn live_uids(&self) -> HashSet<String> {
+        let snap = self.ctx.cache.snapshot();
+        snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
+    }
+
+    /// Gives each pod that exists only on this machine a worker, which removes it like any deleted pod.
+    async fn adopt_orphans(self: &Arc<Self>) -> Result<(), SweepError> {
+        let ctx = self.ctx.clone();
+        let mut found = Scope::blocking(move || on_disk(&ctx)).await;
+        found.extend(self.in_runtime().await?);
         let live = self.live_uids();
-        let is_unknown = |uid: &String| !live.contains(uid) && !self.lock().contains_key(uid);
-        found.retain(|uid, _| is_unknown(uid));
-        dirs.retain(is_unknown);
-        if found.is_empty() && dirs.is_empty() {
+        found.retain(|uid, _| !live.contains(uid) && !self.lock().contains_key(uid));
+        if found.is_empty() {
             return Ok(());
         }
 
         // The cache may have what the node knew before an outage. A list with a limit comes from a server.
         let field_selector = format!("spec.nodeName={}", self.ctx.config.node_name);
         let options = Options { field_selector, limit: Some(i64::from(i32::MAX)), ..Options::default() };
-        let bound = self.ctx.client.list(&POD, "", options).await.map_err(|status| status.message)?.items;
-        let is_gone = |uid: &String| bound.iter().all(|pod| pod.meta().uid() != uid);
-        found.retain(|uid, _| is_gone(uid));
-        dirs.retain(is_gone);
+        for bound in self.ctx.client.list(&POD, "", options).await?.items {
+            found.remove(bound.meta().uid());
+        }
 
-        self.adopt_orphans(found);
-        // Only now is it known which directories have no containers.
-        self.remove_orphan_dirs(dirs).await;
-        Ok(())
-    }
-
-    /// Starts workers that terminate pods which exist only in the runtime.
-    fn adopt_orphans(self: &Arc<Self>, found: BTreeMap<String, Pod>) {
         let live = self.live_uids();
         let mut workers = self.lock();
+        found.retain(|uid, _| !live.contains(uid) && !workers.contains_key(uid));
         for (uid, mut pod) in found {
-            if workers.contains_key(&uid) || live.contains(&uid) {
-                continue;
-            }
             tracing::info!(pod = %pod.display(), "terminating an orphaned pod");
             let key = POD.key(pod.namespace(), pod.name());
             pod.spec.termination_grace_period_seconds = Some(1);
@@ -90,28 +110,87 @@ impl Pods {
             let update = PodUpdate { is_gone: true, ..PodUpdate::of(desired.clone()) };
             self.spawn(&mut workers, &uid, &key, Wanted::default(), desired, update);
         }
+        Ok(())
     }
 
-    /// UIDs of the pods that the API has on this node.
-    pub fn live_uids(&self) -> std::collections::HashSet<String> {
-        let snap = self.ctx.cache.snapshot();
-        snap.pods_on_node(&self.ctx.config.node_name).iter().map(|pod| pod.uid().to_owned()).collect()
+    /// Only empty ones: processes of which skiff has no other trace may be those of another kubelet.
+    async fn remove_cgroups(&self) {
+        let Some(cgroups) = &self.ctx.cgroups else { return };
+        for uid in cgroups.pods() {
+            let may_start = self.lock().get(&uid).is_some_and(|worker| !worker.desired.is_terminal());
+            if !may_start && cgroups.processes_of(&uid).is_empty() {
+                cgroups.remove_pod(&uid).await;
+            }
+        }
     }
 
-    async fn remove_orphan_dirs(&self, uids: Vec<String>) {
-        let orphans = uids.into_iter().filter(|uid| !self.lock().contains_key(uid) && !self.live_uids().contains(uid));
+    async fn remove_log_links(&self) -> Result<(), SweepError> {
+        let dir = self.ctx.paths.container_logs.clone();
+        let mut links = Scope::blocking(move || dangling_links(&dir)).await;
+        if links.is_empty() {
+            return Ok(());
+        }
 
-        // Side by side, and not for ever: a volume may be on a dead mount.
-        let removals = orphans.map(|uid| async move {
-            // Its record is in the directory.
-            if let Err(error) = crate::dra::claims::unprepare(&self.ctx, &uid).await {
-                return tracing::warn!(uid, %error, "cannot unprepare the ResourceClaims of an orphaned pod");
-            }
-            let removed = tokio::time::timeout(SWEEP_PERIOD, volumes::tear_down(&self.ctx, &uid)).await;
-            if let Ok(Err(error)) = removed {
-                tracing::warn!(uid, %error, "cannot remove the directory of an orphaned pod");
-            }
-        });
-        futures_util::future::join_all(removals).await;
+        // The link of a container dangles while its log is rotated.
+        let containers = self.ctx.cri.containers(&StringMap::new()).await?;
+        links.retain(|link| containers.iter().all(|one| !link.to_string_lossy().contains(&one.id)));
+        for link in links {
+            let _ = std::fs::remove_file(link); // or else by the next sweep
+        }
+        Ok(())
+    }
+}
+
+/// The pod of a sandbox or a container, with nothing but its names.
+pub(super) fn pod_of(labels: &HashMap<String, String>) -> Option<Pod> {
+    let label = |name: &str| labels.get(name).map_or("", String::as_str);
+    let uid = label(names::POD_UID);
+    is_file_name(uid).then(|| named(label(names::POD_NAMESPACE), label(names::POD_NAME), uid))
+}
+
+fn named(namespace: &str, name: &str, uid: &str) -> Pod {
+    let mut pod = Pod::default();
+    pod.metadata.namespace = namespace.to_owned();
+    pod.metadata.name = name.to_owned();
+    pod.metadata.uid = uid.to_owned();
+    pod
+}
+
+/// The pods that have a directory, in which all their mounts are, or logs. Only the logs tell their names.
+fn on_disk(ctx: &Context) -> BTreeMap<String, Pod> {
+    let entries = std::fs::read_dir(ctx.paths.pods()).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let uids = dirs.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut found: BTreeMap<_, _> = uids.map(|uid| (uid.clone(), named("", "", &uid))).collect();
+
+    // Another kubelet may have left its logs in /var/log/pods.
+    let owns_all_logs = ctx.paths.pod_logs.starts_with(&ctx.config.data_dir);
+    for id in ctx.log_history.files.current_pods() {
+        let is_own = owns_all_logs || found.contains_key(&id.uid) || ctx.paths.pod_logs.join(id.history_dir()).exists();
+        if is_own && !id.name.is_empty() && is_file_name(&id.uid) {
+            found.insert(id.uid.clone(), named(&id.namespace, &id.name, &id.uid));
+        }
+    }
+    found
+}
+
+/// A UID names the directory that is removed with its pod.
+fn is_file_name(uid: &str) -> bool {
+    Path::new(uid).file_name().is_some_and(|name| name == uid)
+}
+
+fn dangling_links(dir: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| matches!(path.try_exists(), Ok(false))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uid_that_would_name_another_directory_is_no_pod() {
+        let is_pod = |uid: &str| pod_of(&HashMap::from([(names::POD_UID.to_owned(), uid.to_owned())])).is_some();
+        assert_eq!(["1-2", "", ".", "..", "../a", "/"].map(is_pod), [true, false, false, false, false, false]);
     }
 }

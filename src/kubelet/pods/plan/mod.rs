@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::backoff::{self, BackOff};
 use super::seen::{Instance, Sandbox, Seen, State};
 use crate::spec::{Container, Pod, RestartPolicy, Role};
-use skiff_object::Timestamp;
+use skiff_object::{Timestamp, Tree, TreePath};
 
 /// An action of the pod worker.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +50,10 @@ pub enum KillReason {
     DeviceChanged,
     /// A `RestartAllContainers` rule of another container matched.
     RestartAllContainers,
+    /// The runtime does not know whether it runs.
+    StateUnknown,
+    /// It runs although there is a newer container or sandbox.
+    Superseded,
 }
 
 /// Why the pod is terminated.
@@ -271,7 +275,18 @@ impl<'a> Planner<'a> {
     }
 
     fn ended(&self, container: &Container) -> Option<i32> {
-        Some(self.seen.newest(&container.name)?.exit()?.code)
+        match self.seen.newest(&container.name) {
+            Some(instance) => Some(instance.exit()?.code),
+            None if restart::has_begun(self.pod) => None,
+            // Work that is done is not repeated because its container was removed.
+            None => self.reported(container)?.int("state.terminated.exitCode")?.try_into().ok(),
+        }
+    }
+
+    fn reported(&self, container: &Container) -> Option<&'a Tree> {
+        let status = &self.pod.status;
+        let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
+        lists.into_iter().flat_map(|list| status.items(list)).find(|one| one.text("name") == container.name)
     }
 
     /// Whether a container that exited with `code` is restarted.
@@ -294,6 +309,7 @@ impl<'a> Planner<'a> {
     }
 
     fn containers(&mut self, sandbox: &Sandbox) {
+        self.kill_strays(sandbox);
         let main_began =
             self.pod.spec.containers.iter().any(|container| self.seen.newest_in(&container.name, sandbox).is_some());
         let init = if main_began { self.keep_sidecars(sandbox) } else { self.init_containers(sandbox) };
@@ -302,6 +318,19 @@ impl<'a> Planner<'a> {
             Init::Failed => self.finish(),
             Init::Busy => (),
             Init::Done => self.main_containers(sandbox),
+        }
+    }
+
+    /// Stops what could make a container run twice.
+    fn kill_strays(&mut self, sandbox: &Sandbox) {
+        let seen = self.seen;
+        for instance in &seen.instances {
+            let is_current = seen.newest_in(&instance.name, sandbox).is_some_and(|newest| newest.id == instance.id);
+            match instance.state {
+                State::Unknown => self.kill(instance, KillReason::StateUnknown, None),
+                State::Running { .. } if !is_current => self.kill(instance, KillReason::Superseded, None),
+                _ => (),
+            }
         }
     }
 
@@ -410,8 +439,11 @@ impl<'a> Planner<'a> {
         self.start(container, role);
     }
 
-    /// Starts a container, unless its last start failed recently.
+    /// Starts a container, unless its last start failed recently or an earlier run has yet to be stopped.
     fn start(&mut self, container: &Container, role: Role) {
+        if self.seen.instances.iter().any(|one| one.name == container.name && one.may_run()) {
+            return;
+        }
         if let Some(failure) = self.memory.failures.get(&container.name)
             && self.now < failure.retry_at
         {
@@ -431,9 +463,7 @@ impl<'a> Planner<'a> {
         if let Some(last) = self.seen.newest(&container.name) {
             return last.attempt + 1;
         }
-        let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
-        let mut statuses = lists.iter().filter_map(|list| self.pod.status.get(list)?.as_array()).flatten();
-        let Some(status) = statuses.find(|status| status["name"] == container.name.as_str()) else { return 0 };
+        let Some(status) = self.reported(container) else { return 0 };
         let ran = status["containerID"].as_str().is_some_and(|id| !id.is_empty());
         let count = status["restartCount"].as_u64().unwrap_or_default() as u32;
         if ran { count + 1 } else { count }

@@ -45,6 +45,7 @@ fn seen(pod: &Pod, sandbox: &str, instances: &str) -> Seen {
     for (attempt, (name, state)) in instances.split_whitespace().filter_map(|one| one.split_once('=')).enumerate() {
         let state = match state {
             "running" => State::Running { started_at: at(0) },
+            "unknown" => State::Unknown,
             "created" => State::Created,
             code => State::Exited(Exit {
                 code: code.parse().unwrap(),
@@ -208,6 +209,13 @@ fn a_container_that_fails_its_probe_is_killed() {
     let failed = Some((KillReason::LivenessFailed, None));
     memory.health.insert("c1-id".into(), Health { is_started: true, is_ready: true, failed });
     check_with("Always", "c1", "ready", "c1=running", None, memory, expect!["kill c1-id: LivenessFailed"]);
+}
+
+#[test]
+fn a_container_that_may_still_run_is_stopped_before_it_starts_again() {
+    check("Always", "c1 c2", "ready", "c1=unknown c2=1", expect!["kill c1-id: StateUnknown\nstart c2"]);
+    check("Always", "i1 c1", "ready", "i1=unknown", expect!["kill i1-id: StateUnknown"]);
+    check("Always", "s1 c1", "ready", "s1=unknown c1=running", expect!["kill s1-id: StateUnknown"]);
 }
 
 #[test]

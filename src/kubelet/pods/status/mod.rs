@@ -12,7 +12,7 @@ pub use phase::Phase;
 
 use super::allocate::Pending;
 use super::plan::{Ending, Memory, Steps, Waiting, restart};
-use super::seen::Seen;
+use super::seen::{Instance, Seen};
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
 use crate::spec::{Pod, Role};
@@ -47,8 +47,7 @@ pub fn status_of(facts: &Facts) -> Tree {
     if is_over && !old_phase.is_some_and(Phase::is_terminal) {
         containers::close(&mut statuses);
     }
-    let phase =
-        settle(phase::phase_of(pod, &statuses, is_over, restart::is_due(pod, facts.seen)), old_phase, facts, &statuses);
+    let phase = settle(phase::phase_of(pod, &statuses, is_over, restart::is_due(pod, facts.seen)), old_phase, facts);
     let has_sandbox = facts.seen.sandboxes.first().is_some_and(|sandbox| sandbox.is_ready);
 
     let mut status = json!({
@@ -84,11 +83,11 @@ fn resources(status: &mut Tree, facts: &Facts, phase: Phase) {
 }
 
 /// Terminal phases are final. A pod is not terminal while containers run, or while it has devices of ResourceClaims.
-fn settle(phase: Phase, old: Option<Phase>, facts: &Facts, statuses: &[ReportedContainer]) -> Phase {
+fn settle(phase: Phase, old: Option<Phase>, facts: &Facts) -> Phase {
     if let Some(old) = old.filter(|old| old.is_terminal()) {
         return old;
     }
-    let something_runs = statuses.iter().any(ReportedContainer::is_running);
+    let something_runs = facts.seen.instances.iter().any(Instance::may_run);
     let is_over = facts.steps.is_over && facts.ending.is_some();
     let fails = failure(facts.ending).is_some() || (is_over && !phase.is_terminal());
     let phase = if fails { Phase::Failed } else { phase };

@@ -60,7 +60,7 @@ pub fn phase_of(pod: &Pod, statuses: &[ReportedContainer], is_over: bool, is_res
     let never_ran = |one: &ReportedContainer| matches!(one.now, Shown::Waiting(_)) && one.before.is_none();
     let init_pending = init().any(|one| one.is_running() || never_ran(one))
         || (!main_began && sidecars().any(|one| never_ran(one) || (one.is_running() && !one.is_started)));
-    if init_pending || main().chain(sidecars()).any(never_ran) {
+    if init_pending || main().any(never_ran) {
         return Phase::Pending;
     }
     if main().chain(sidecars()).any(ReportedContainer::is_running) {

@@ -1,80 +1,110 @@
-//! Cleans up terminated pods.
+//! The actions that clean up.
 
-use super::{FAILURE_PAUSE, PodUpdate, Worker};
+use super::act::Executor;
+use super::state::{Garbage, Outcome};
 use crate::logs::history;
-use crate::pods::seen::Seen;
-use crate::pods::{report, user_namespace};
+use crate::pods::seen::{Instance, Seen};
+use crate::pods::{report, start, user_namespace};
 use crate::spec::Pod;
-use crate::volumes::{self, mounts};
+use crate::volumes::{self, mounts, persistent};
 use skiff_base::service::Scope;
 use skiff_client::offline::log_failure;
 use skiff_object::kind::POD;
 
-impl Worker {
-    /// Has the drivers unprepare the ResourceClaims of a terminated pod. Returns whether it succeeded.
-    pub(super) async fn unprepare(&self, pod: &Pod) -> bool {
-        let Err(error) = Box::pin(crate::dra::claims::unprepare(&self.ctx, pod.uid())).await else { return true };
-        let message = format!("Failed to unprepare dynamic resources: {error}");
-        self.ctx.record_event(pod, None, true, "FailedUnprepareDynamicResources", message);
-        false
+impl Executor {
+    /// One failure does not keep the rest.
+    pub(super) async fn collect(&mut self, pod: &Pod, garbage: &Garbage, seen: &Seen) -> Outcome {
+        let cri = &self.ctx.cri;
+        let mut errors = Vec::new();
+        for id in &garbage.sandboxes_to_stop {
+            errors.extend(cri.stop_sandbox(id).await.err());
+        }
+        for id in &garbage.containers {
+            // First, since nothing leads to the logs of a container that is gone.
+            if let Some(instance) = seen.instance(id) {
+                self.retire_logs(pod, instance).await;
+            }
+            errors.extend(cri.remove_container(id).await.err());
+        }
+        for id in &garbage.sandboxes {
+            errors.extend(cri.remove_sandbox(id).await.err());
+        }
+
+        match errors.iter().find(|error| !error.is_not_found()) {
+            Some(error) => self.failed(pod, "cannot clean up an old container or sandbox", error),
+            None => Outcome::Done,
+        }
     }
 
-    /// Frees the devices and user IDs, unmounts the volumes and removes the cgroup of a terminated pod. Returns whether it succeeded.
-    pub(super) async fn clean(&self, update: &PodUpdate, failures: u32) -> bool {
-        let pod = &update.pod;
+    async fn retire_logs(&self, pod: &Pod, instance: &Instance) {
+        let name = instance.name.clone();
+        let restart = instance.attempt;
+        let _ = std::fs::remove_file(start::log_link(&self.ctx, pod, &name, &instance.id)); // or else by the sweep
+        history::retire(&self.ctx, history::id_of(pod), move |file| file.container == name && file.restart == restart)
+            .await;
+    }
+
+    pub(super) async fn unprepare(&mut self, pod: &Pod) -> Outcome {
+        let Err(error) = crate::dra::claims::unprepare(&self.ctx, pod.uid()).await else { return Outcome::Done };
+        self.warn(pod, "FailedUnprepareDynamicResources", format!("Failed to unprepare dynamic resources: {error}"));
+        self.failed(pod, "cannot unprepare the ResourceClaims of a pod", &error)
+    }
+
+    pub(super) async fn release(&mut self, pod: &Pod) -> Outcome {
+        if let Some(cgroups) = &self.ctx.cgroups {
+            cgroups.kill_pod(pod.uid());
+        }
+
         // Before the volumes, whose driver may hang.
         if std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(crate::devices::records::FILE)).is_ok() {
             self.ctx.cpus_changed.notify_one();
         }
         let _ = std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(user_namespace::FILE));
 
-        self.volumes.lock().await.mounted.clear();
+        self.volumes = Default::default();
         self.ctx.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {
-            if failures == 0 {
-                tracing::warn!(pod = %pod.display(), %error, "cannot unmount a pod's volumes; trying again");
-            }
-            self.ctx.record_event(pod, None, true, "FailedUnMount", format!("UnmountVolume.TearDown failed: {error}"));
-            return false;
+            self.warn(pod, "FailedUnMount", format!("UnmountVolume.TearDown failed: {error}"));
+            let failed = self.failed(pod, "cannot unmount a pod's volumes", &error);
+            return if persistent::is_only_staged(&self.ctx, pod.uid()).await { Outcome::OnlyStaged } else { failed };
         }
         if let Some(cgroups) = &self.ctx.cgroups {
             cgroups.remove_pod(pod.uid()).await;
         }
-        true
+        Outcome::Done
     }
 
-    pub(super) async fn delete(&self, update: &PodUpdate, seen: &Seen) {
-        let pod = &update.pod;
-        self.remove_remains(seen).await;
-        if let Err(error) = report::delete(&self.ctx.client, pod).await {
-            log_failure(&error, format_args!("cannot delete pod {}, which has ended", pod.display()));
-            tokio::time::sleep(FAILURE_PAUSE).await;
-        }
+    pub(super) async fn delete(&self, pod: &Pod) -> Outcome {
+        let Err(error) = report::delete(&self.ctx.client, pod).await else { return Outcome::Done };
+        log_failure(&error, format_args!("cannot delete pod {}, which has ended", pod.display()));
+        Outcome::Failed
     }
 
-    pub(super) async fn remove_remains(&self, seen: &Seen) {
-        for instance in &seen.instances {
-            let _ = self.ctx.cri.remove_container(&instance.id).await;
-        }
-        for sandbox in &seen.sandboxes {
-            let _ = self.ctx.cri.remove_sandbox(&sandbox.id).await;
-        }
-    }
-
-    /// Removes all data of a deleted pod.
-    pub(super) async fn forget(&self, pod: &Pod, seen: &Seen) {
-        self.remove_remains(seen).await;
+    pub(super) async fn forget(&mut self, pod: &Pod) -> Outcome {
         self.images.forget_pod(pod.uid());
-        self.ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), None);
-        self.ctx.probe_counts.forget(&[pod.name(), pod.namespace()]);
-        if let Err(error) = volumes::tear_down(&self.ctx, pod.uid()).await {
-            tracing::warn!(pod = %pod.display(), %error, "cannot remove a pod's directory");
-        }
         if !pod.name().is_empty() {
+            self.ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), None);
+            self.ctx.probe_counts.forget(&[pod.name(), pod.namespace()]);
+
             history::retire(&self.ctx, history::id_of(pod), |_| true).await;
             let logs = self.ctx.paths.pod_log_dir(pod.namespace(), pod.name(), pod.uid());
-            let _ = Scope::blocking(move || mounts::remove_all(&logs)).await;
+            if let Err(error) = Scope::blocking(move || mounts::remove_all(&logs)).await {
+                return self.failed(pod, "cannot remove a pod's logs", &error);
+            }
             remove_log_links(&self.ctx.paths.container_logs, pod);
+        }
+
+        // Last: by its directory, the next process finds a pod whose removal was cut off.
+        match volumes::tear_down(&self.ctx, pod.uid()).await {
+            Ok(()) => Outcome::Done,
+            Err(error) => self.failed(pod, "cannot remove a pod's directory", &error),
+        }
+    }
+
+    /// Records an event, unless the pod is an orphan of which only the UID is known.
+    fn warn(&self, pod: &Pod, reason: &str, message: String) {
+        if !pod.name().is_empty() {
+            self.ctx.record_event(pod, None, true, reason, message);
         }
     }
 }

@@ -1,125 +1,111 @@
-//! Mounts a pod's volumes before its first container, and updates them when their sources change.
+//! Sets up a pod's volumes, and notices when something else changes the files that came from the API.
 
-use std::sync::Arc;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{RETRY_FIRST, Worker, lock};
-use crate::pods::plan::{Eviction, Steps};
+use super::act::Executor;
+use super::state::SetUp;
+use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use crate::spec::Pod;
 use crate::volumes::{self, Mounted, VolumeError, tokens::Tokens};
-use skiff_object::Timestamp;
+use skiff_base::service::Scope;
 
-const RETRY_LONGEST: Duration = Duration::from_secs(15);
 /// How often CSI volumes are published again if their driver requires it, and their claims read for an expansion.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
+/// Minimum time between two looks at the files.
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
+const CHECKED_ENTRIES_MAX: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct Volumes {
     pub mounted: Mounted,
-    pub tokens: Tokens,
-    failures: u32,
-    retry_at: Option<Timestamp>,
-    refresh_at: Option<Timestamp>,
-    /// The pod at the last setup, to notice changed labels and annotations.
-    set_up_for: Option<Arc<Pod>>,
+    tokens: Tokens,
+    /// Of the files after the last set-up that ran to its end.
+    fingerprint: Option<u64>,
+    checked_at: Duration,
 }
 
-impl Volumes {
-    /// When a token or a driver needs the next setup.
-    pub fn due_at(&self) -> Option<Timestamp> {
-        self.tokens.renew_at().into_iter().chain(self.refresh_at).min()
-    }
-
-    /// An ephemeral container may use a volume that was not mounted before.
-    fn has_all(&self, pod: &Pod) -> bool {
-        volumes::used(pod).all(|volume| self.mounted.contains_key(&volume.name))
-    }
-}
-
-impl Worker {
-    /// Mounts the volumes if necessary, or `again`. Returns whether it succeeded.
-    pub(super) async fn volumes_ready(&self, pod: &Pod, seen: &Seen, again: bool) -> bool {
-        let mut volumes = self.volumes.lock().await;
-        let volumes = &mut *volumes;
-        if self.signals.volumes_released.swap(false, std::sync::atomic::Ordering::Relaxed) {
-            volumes.mounted.clear();
-        }
-        if volumes.has_all(pod) && !again {
-            return true;
-        }
-        if let Some(at) = volumes.retry_at
-            && self.ctx.now() < at
-        {
-            tokio::time::sleep(at.since(self.ctx.now())).await;
-        }
+impl Executor {
+    pub(super) async fn set_up_volumes(&mut self, pod: &Pod, seen: &Seen) -> SetUp {
         let ips = seen.sandboxes.first().map(|sandbox| sandbox.ips.clone()).unwrap_or_default();
         let on_node = self.ctx.on_node(&ips);
+        let volumes = &mut self.volumes;
+        volumes.fingerprint = None;
         let errors = volumes::set_up(&self.ctx, pod, &on_node, &mut volumes.tokens, &mut volumes.mounted).await;
-
-        let needs_refresh = volumes.mounted.values().any(|volume| volume.needs_refresh);
-        volumes.refresh_at = needs_refresh.then(|| self.ctx.now() + REFRESH_PERIOD);
-        if errors.is_empty() {
-            volumes.failures = 0;
-            volumes.retry_at = None;
-            return true;
-        }
-
-        for error in errors {
-            // Its controller can then make a pod on another node.
-            if matches!(error.source, VolumeError::AttachLimit) && seen.instances.is_empty() {
-                let reason = "VolumeAttachmentLimitExceeded";
-                let failure = Eviction { reason, message: error.to_string(), is_disruption: false, grace_seconds: 0 };
-                lock(&self.memory).given_up = Some(failure);
-            }
+        for error in &errors {
             self.ctx.record_event(pod, None, true, "FailedMount", error.to_string());
         }
-        let delay = RETRY_FIRST * 2u32.saturating_pow(volumes.failures.min(10));
-        volumes.failures += 1;
-        volumes.retry_at = Some(self.ctx.now() + delay.min(RETRY_LONGEST));
-        false
+        self.volumes.fingerprint = Some(self.read_fingerprint(pod).await);
+
+        // Its controller can then make a pod on another node.
+        let over_limit = errors.iter().find(|error| matches!(error.source, VolumeError::AttachLimit));
+        let given_up = over_limit.map(|error| Eviction {
+            reason: "VolumeAttachmentLimitExceeded",
+            message: error.to_string(),
+            is_disruption: false,
+            grace_seconds: 0,
+        });
+
+        let needs_refresh = self.volumes.mounted.values().any(|volume| volume.needs_refresh);
+        let refresh_at = needs_refresh.then(|| self.ctx.now() + REFRESH_PERIOD);
+        SetUp {
+            mounted: self.volumes.mounted.keys().cloned().collect(),
+            has_failed: !errors.is_empty(),
+            renew_at: self.volumes.tokens.renew_at().into_iter().chain(refresh_at).min(),
+            given_up,
+        }
     }
 
-    /// Whether a referenced ConfigMap or Secret has changed. Failed starts are then retried immediately.
-    pub(super) fn sources_changed(&self) -> bool {
-        let changed = self.signals.sources_changed.swap(false, std::sync::atomic::Ordering::Relaxed);
-        if changed {
-            let now = self.ctx.now();
-            lock(&self.memory).failures.values_mut().for_each(|failure| failure.retry_at = failure.retry_at.min(now));
-        }
-        changed
+    /// Whether files were changed, removed or unmounted since they were written. Asks no server.
+    pub(super) async fn are_files_damaged(&mut self, pod: &Pod) -> bool {
+        let is_due = self.ctx.clock.elapsed() >= self.volumes.checked_at + CHECK_PERIOD;
+        let Some(written) = self.volumes.fingerprint.filter(|_| is_due) else { return false };
+        self.read_fingerprint(pod).await != written
     }
 
-    /// Updates mounted volumes from their sources.
-    pub(super) async fn refresh_volumes(&self, pod: &Arc<Pod>, seen: &Seen, steps: &Steps, changed: bool) {
-        if steps.is_over || seen.running().next().is_none() {
-            return;
-        }
-        let is_due = {
-            let mut volumes = self.volumes.lock().await;
-            let now = self.ctx.now();
-            let is_stale = volumes.due_at().is_some_and(|at| at <= now);
-            let same = |old: &Arc<Pod>| {
-                old.metadata.labels == pod.metadata.labels && old.metadata.annotations == pod.metadata.annotations
-            };
-            let pod_changed = !volumes.set_up_for.as_ref().is_some_and(same);
-            volumes.set_up_for = Some(pod.clone());
-            changed || is_stale || pod_changed || !volumes.has_all(pod)
-        };
-        if !is_due || pod.spec.volumes.is_empty() {
-            return;
-        }
+    async fn read_fingerprint(&mut self, pod: &Pod) -> u64 {
+        self.volumes.checked_at = self.ctx.clock.elapsed();
+        let of_api = pod.spec.volumes.iter().filter(|volume| volume.shows_api_data());
+        let dirs = of_api.filter_map(|volume| Some(self.volumes.mounted.get(&volume.name)?.path.clone())).collect();
+        Scope::blocking(move || fingerprint(dirs)).await
+    }
+}
 
-        // A driver that hangs must not delay the end of the pod, or the restart of a container.
-        let mut updates = self.updates.clone();
-        let ends = async { drop(updates.wait_for(|update| self.ending(update).is_some()).await) };
-        tokio::select! {
-            biased;
-            _ = self.volumes_ready(pod, seen, true) => return,
-            () = ends => (),
-            () = self.signals.until_container_ends() => (),
+/// A hash of the names, sizes and times of the files below `dirs`. What cannot be read counts as missing.
+fn fingerprint(mut dirs: Vec<PathBuf>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let mut left = CHECKED_ENTRIES_MAX;
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten().take(left) {
+            left -= 1;
+            match entry.metadata() {
+                Ok(meta) if meta.is_dir() => dirs.push(entry.path()),
+                Ok(meta) => (entry.file_name(), meta.len(), meta.modified().ok()).hash(&mut hasher),
+                Err(_) => (),
+            }
         }
-        self.volumes.lock().await.set_up_for = None;
-        self.signals.wake.notify_one();
+    }
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changing_a_file_changes_the_fingerprint_and_reading_it_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("data/key");
+        let read = || fingerprint(vec![dir.path().into()]);
+        std::fs::create_dir(dir.path().join("data")).unwrap();
+        std::fs::write(&file, "good").unwrap();
+        let written = read();
+
+        std::fs::read(&file).unwrap();
+        assert_eq!(read(), written);
+        std::fs::write(&file, "").unwrap();
+        assert_ne!(read(), written);
     }
 }

@@ -1,0 +1,115 @@
+//! What the pod manager and a worker share.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+
+use crate::pods::allocate::Pending;
+use crate::pods::plan::{Eviction, Waiting};
+use crate::pods::seen::Seen;
+use crate::spec::Pod;
+
+/// The desired state of a pod.
+#[derive(Clone)]
+pub struct PodUpdate {
+    pub pod: Arc<Pod>,
+    /// The pod was deleted from the API.
+    pub is_gone: bool,
+    /// Set if pod admission failed.
+    pub rejected: Option<Waiting>,
+    /// Set if the pod is evicted.
+    pub evicted: Option<Eviction>,
+    /// Set if a resize is pending.
+    pub pending: Option<Pending>,
+    /// When it began to be, on the monotonic clock.
+    pub pending_since: Option<Duration>,
+    /// The worker only reports: the machine is shutting down.
+    pub is_paused: bool,
+}
+
+impl PodUpdate {
+    pub fn of(pod: Arc<Pod>) -> Self {
+        Self {
+            pod,
+            is_gone: false,
+            rejected: None,
+            evicted: None,
+            pending: None,
+            pending_since: None,
+            is_paused: false,
+        }
+    }
+
+    /// A pod that disappears while it terminates was deleted by force. The update that says so may have been skipped.
+    pub fn mark_gone(&mut self) {
+        self.is_gone = true;
+        if self.pod.metadata.is_deleting() {
+            Arc::make_mut(&mut self.pod).metadata.deletion_grace_period_seconds = Some(0);
+        }
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.is_gone || self.pod.metadata.is_deleting()
+    }
+
+    /// Whether a restore has brought the pod back as `desired`. A deletion cannot be taken back halfway, so the worker
+    /// completes it as for a pod that is gone, and another one starts the pod again.
+    pub(crate) fn is_restored_as(&self, desired: &Pod) -> bool {
+        self.is_gone || (self.pod.metadata.is_deleting() && !desired.metadata.is_deleting())
+    }
+
+    /// Whether the pod counts as active.
+    pub fn takes_room(&self) -> bool {
+        !self.is_gone && self.rejected.is_none() && !self.pod.is_terminal()
+    }
+}
+
+/// A handle to a worker.
+pub struct Handle {
+    pub updates: watch::Sender<PodUpdate>,
+    pub signals: Arc<Signals>,
+}
+
+/// Notifications for a worker.
+#[derive(Default)]
+pub struct Signals {
+    pub wake: Arc<Notify>,
+    /// IDs of exited containers that CRI may still report as running.
+    pub(super) ended: Mutex<HashSet<String>>,
+    pub(super) sources_version: AtomicU64,
+    pub(super) seen: Mutex<Arc<Seen>>,
+    /// Locked during calls to the runtime that must not be cancelled.
+    pub calls: tokio::sync::Mutex<()>,
+    /// The pod's volumes were unmounted without the worker.
+    pub volumes_released: AtomicBool,
+}
+
+impl Signals {
+    pub fn container_ended(&self, id: &str) {
+        lock(&self.ended).insert(id.to_owned());
+        self.wake.notify_one();
+    }
+
+    pub fn knows(&self, id: &str) -> bool {
+        let seen = self.seen();
+        seen.instance(id).is_some() || seen.sandboxes.iter().any(|sandbox| sandbox.id == id)
+    }
+
+    /// A referenced ConfigMap or Secret has changed.
+    pub fn source_changed(&self) {
+        self.sources_version.fetch_add(1, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    /// The last known state in the runtime.
+    pub fn seen(&self) -> Arc<Seen> {
+        lock(&self.seen).clone()
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

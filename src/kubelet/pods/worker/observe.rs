@@ -1,0 +1,234 @@
+//! Tells the state machine what the API and the machine have, and the API what the state machine makes of it.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::handle::{PodUpdate, Signals, lock};
+use super::state::{Action, BUSY_PERIOD, Begun, Now, Observation, PodState};
+use crate::context::ContextRef;
+use crate::cri::CriResult;
+use crate::logs::files::PodRecord;
+use crate::logs::history;
+use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
+use crate::pods::plan::{Health, KillReason};
+use crate::pods::seen::{Instance, Seen};
+use crate::pods::{offline, report, runtime};
+use crate::probes::Probes;
+use crate::shutdown::interrupted;
+use crate::static_pods::mirror;
+use crate::volumes::persistent;
+use crate::{devices, dra};
+use skiff_base::service::Scope;
+use skiff_client::offline::log_failure;
+use skiff_object::Tree;
+use skiff_object::kind::POD;
+
+/// How long to wait until CRI reports the state of an event.
+const LAG_MAX: Duration = Duration::from_secs(2);
+const LAG_STEP: Duration = Duration::from_millis(15);
+const LAG_STEP_MAX: Duration = Duration::from_millis(240);
+/// Poll interval while CRI does not report the state of an event.
+const LAG_PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) struct Observer {
+    ctx: ContextRef,
+    updates: watch::Receiver<PodUpdate>,
+    signals: Arc<Signals>,
+    probes: Probes,
+    log_record: PodRecord,
+    /// Until a new pod has its first container.
+    starting_since: Option<Duration>,
+}
+
+impl Observer {
+    pub fn new(ctx: ContextRef, scope: &Scope, updates: watch::Receiver<PodUpdate>, signals: Arc<Signals>) -> Self {
+        let probes = Probes::new(ctx.clone(), scope, signals.wake.clone());
+        let starting_since = updates.borrow().pod.start_time().is_none().then(|| ctx.clock.elapsed());
+        Self { ctx, updates, signals, probes, log_record: PodRecord::default(), starting_since }
+    }
+
+    pub fn now(&self) -> Now {
+        Now { wall: self.ctx.now(), elapsed: self.ctx.clock.elapsed() }
+    }
+
+    /// Whether the worker's handle was dropped.
+    pub fn is_abandoned(&self) -> bool {
+        self.updates.has_changed().is_err()
+    }
+
+    /// The first half of a pass: brings `state` and the status in the API up to date.
+    pub async fn observe(&mut self, state: &mut PodState) -> CriResult<()> {
+        let update = self.updates.borrow_and_update().clone();
+        if !update.is_gone && update.rejected.is_none() {
+            history::record(&self.ctx, &update.pod, &mut self.log_record).await;
+        }
+        let seen = self.look(update.pod.uid()).await?;
+        self.feed(state, update, seen);
+        self.publish(state).await;
+        Ok(())
+    }
+
+    /// Goes on observing during an action, and returns if that has to end. Cancel-safe.
+    pub async fn until_interrupted(&mut self, state: &mut PodState, action: &Action, begun: &Begun) {
+        let began = self.ctx.clock.elapsed();
+        let mut is_look_due = false;
+        loop {
+            let update = self.updates.borrow_and_update().clone();
+            if state.is_obsolete(action, begun, &update, self.now()) {
+                return;
+            }
+
+            // The next pass reports a runtime that does not answer.
+            if is_look_due && let Ok(mut seen) = self.look(begun.pod.uid()).await {
+                action.hide_unfinished(&mut seen);
+                self.feed(state, update, seen);
+                self.publish(state).await;
+            }
+            if state.is_in_the_way(action, self.ctx.clock.elapsed() - began) {
+                return;
+            }
+
+            is_look_due = tokio::select! {
+                // At first, that is the echo of the status which this pass has written.
+                Ok(()) = self.updates.changed() => self.ctx.clock.elapsed() - began >= BUSY_PERIOD,
+                () = self.signals.wake.notified() => true,
+                () = tokio::time::sleep(BUSY_PERIOD) => true,
+            };
+        }
+    }
+
+    /// Waits for an update or a signal, at most for `limit`.
+    pub async fn wait(&mut self, mut limit: Duration) {
+        if !lock(&self.signals.ended).is_empty() {
+            limit = limit.min(LAG_PERIOD);
+        }
+        tokio::select! {
+            _ = self.updates.changed() => (),
+            () = self.signals.wake.notified() => (),
+            () = tokio::time::sleep(limit) => (),
+        }
+    }
+
+    fn feed(&mut self, state: &mut PodState, update: PodUpdate, seen: Arc<Seen>) {
+        let pod = update.pod.clone();
+        if let Some(since) = self.starting_since.take_if(|_| !seen.instances.is_empty()) {
+            POD_START_SECONDS.with(&[]).observe(self.ctx.clock.elapsed() - since);
+        }
+        if update.is_deleted() && seen.is_quiet() {
+            self.probes.stop();
+        }
+        self.probes.follow(&pod, &seen);
+        let mut health = self.probes.health();
+        let device_health = self.check_devices(&seen, &mut health);
+
+        let backed_off: Vec<String> = state.backing_off().cloned().collect();
+        state.observe(Observation {
+            update,
+            seen,
+            sources_version: self.signals.sources_version.load(Ordering::Relaxed),
+            health,
+            device_health,
+            has_prepared_claims: dra::claims::has_any(&self.ctx, pod.uid()),
+            host_ips: &self.ctx.config.node_ips(),
+            runtime: &self.ctx.runtime_name,
+            now: self.now(),
+        });
+
+        for name in state.backing_off().filter(|name| !backed_off.contains(name)) {
+            let message = format!("Back-off restarting failed container {name} in pod {}", pod.display());
+            self.ctx.record_event(&pod, Some(name), true, "BackOff", message);
+        }
+    }
+
+    /// Returns the health of devices by container. A container whose devices are outdated has failed.
+    fn check_devices(&self, seen: &Seen, health: &mut HashMap<String, Health>) -> HashMap<String, Vec<Tree>> {
+        let resources = self.ctx.devices.borrow();
+        let mut by_container = HashMap::new();
+        for instance in seen.running().filter(|instance| !instance.devices.is_empty()) {
+            let mut of_devices = devices::health(&resources, &instance.devices);
+            of_devices.extend(dra::usage::health(&self.ctx.dra_drivers, &instance.devices.claimed));
+            by_container.insert(instance.id.clone(), of_devices);
+            if devices::is_outdated(&resources, &instance.devices)
+                && let Some(health) = health.get_mut(&instance.id)
+            {
+                health.failed = Some((KillReason::DeviceChanged, None));
+            }
+        }
+        by_container
+    }
+
+    /// Reads the pod's state, and repeats it until the state reflects all events or a timeout expires.
+    async fn look(&self, uid: &str) -> CriResult<Arc<Seen>> {
+        let before = &*self.signals.seen();
+        let began = self.ctx.clock.elapsed();
+        let mut pause = LAG_STEP;
+        loop {
+            let hints: HashSet<String> = lock(&self.signals.ended).clone();
+            let timer = RELIST_SECONDS.timer(&[]);
+            let mut seen = runtime::look(&self.ctx.cri, uid, before).await?;
+            drop(timer);
+            interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
+            let live: HashSet<&String> = seen.live_ids().collect();
+            let lags = hints.iter().any(|id| live.contains(id));
+            if lags && self.ctx.clock.elapsed() - began < LAG_MAX {
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(LAG_STEP_MAX);
+                continue;
+            }
+            lock(&self.signals.ended).retain(|id| !hints.contains(id) || live.contains(id));
+            self.count_ends(before, &seen);
+            let seen = Arc::new(seen);
+            *lock(&self.signals.seen) = seen.clone();
+            return Ok(seen);
+        }
+    }
+
+    /// Updates the metrics of exited containers.
+    fn count_ends(&self, before: &Seen, now: &Seen) {
+        let pod = &self.updates.borrow().pod;
+        // A short container has ended when it is first seen. Those of the very first look ended before this process began.
+        let is_later_look = !before.sandboxes.is_empty();
+        let ran = |one: &&Instance| before.instance(&one.id).map_or(is_later_look, |old| old.exit().is_none());
+        for instance in now.instances.iter().filter(ran) {
+            let Some(exit) = instance.exit() else { continue };
+            let kind = pod.container(&instance.name).map_or("container", |(role, _)| role.counted_as());
+            self.ctx.counts.add(&TERMINATED_CONTAINERS, &[kind, &exit.code.to_string(), &exit.reason]);
+        }
+    }
+
+    async fn publish(&self, state: &mut PodState) {
+        let ctx = &self.ctx;
+        let pod = state.pod().clone();
+        let Some(status) = state.status().cloned() else { return };
+        let is_ready = report::is_ready(&status);
+        let has_ended = report::is_terminal(&status);
+
+        // Before the status tells that the pod has ended: a successor gets its `fsGroup` only on an unused volume.
+        if state.has_idle_volumes() && !pod.is_terminal() {
+            let _ = persistent::leave_directories(ctx, pod.uid()).await; // `Action::Release` reports a failure
+        }
+
+        let report = &mut state.report;
+        let was_behind = report.is_behind;
+        let sent = if pod.is_static {
+            let Some(mirror) = mirror::of(&ctx.cache.snapshot(), &pod).cloned() else { return report.settle() };
+            report.send(ctx, &pod, mirror.meta().uid(), &mirror.tree()["status"], status).await
+        } else {
+            report.send(ctx, &pod, pod.uid(), &pod.status, status).await
+        };
+
+        // Also at the first success after a failure: the controllers have yet to update the endpoints.
+        let assumed = (was_behind || report.is_behind).then_some(is_ready);
+        ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), assumed);
+        if let Err(error) = sent {
+            log_failure(&error, format_args!("cannot write the status of pod {}", pod.display()));
+            if has_ended {
+                offline::note_end(ctx, &pod);
+            }
+        }
+    }
+}

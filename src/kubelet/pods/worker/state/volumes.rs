@@ -1,0 +1,91 @@
+//! Whether a pod's volumes are mounted, and show what the API has.
+
+use std::time::Duration;
+
+use super::Now;
+use super::retry::Retry;
+use crate::pods::plan::Eviction;
+use crate::spec::{Container, Pod, Role};
+use crate::volumes;
+use skiff_base::backoff::Backoff;
+use skiff_object::Timestamp;
+
+#[derive(Default)]
+pub struct VolumeState {
+    mounted: Vec<String>,
+    /// Counts the changes of what the volumes should show. A set-up settles only those from before it began.
+    version: u64,
+    applied_version: Option<u64>,
+    renew_at: Option<Timestamp>,
+    retry: Retry,
+}
+
+/// The result of setting up all volumes.
+#[derive(Debug, Default)]
+pub struct SetUp {
+    /// Also those that could not be updated.
+    pub mounted: Vec<String>,
+    pub has_failed: bool,
+    /// When a token or a driver needs the next one.
+    pub renew_at: Option<Timestamp>,
+    /// The pod cannot get its volumes on this node.
+    pub given_up: Option<Eviction>,
+}
+
+impl VolumeState {
+    /// The files may differ from their sources.
+    pub fn invalidate(&mut self) {
+        self.version += 1;
+        self.retry = Retry::default();
+    }
+
+    /// The volumes may have been unmounted.
+    pub fn forget(&mut self) {
+        self.mounted.clear();
+        self.invalidate();
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(super) fn are_mounted(&self, pod: &Pod) -> bool {
+        volumes::used(pod).all(|volume| self.mounted.contains(&volume.name))
+    }
+
+    /// The time until the next set-up; `None` if only a change needs one.
+    pub(super) fn due_in(&self, pod: &Pod, backoff: Backoff, now: Now) -> Option<Duration> {
+        volumes::used(pod).next()?;
+        if self.applied_version == Some(self.version) {
+            return self.renew_at.map(|at| at.since(now.wall));
+        }
+        Some(self.retry.remaining(backoff, now))
+    }
+
+    pub(super) fn record(&mut self, version: u64, set_up: SetUp, now: Now) {
+        self.mounted = set_up.mounted;
+        self.renew_at = set_up.renew_at;
+
+        // A token that could not be renewed stays in its volume, and is overdue.
+        if set_up.has_failed || set_up.renew_at.is_some_and(|at| at <= now.wall) {
+            self.record_failure(now);
+        } else {
+            self.applied_version = Some(version);
+            self.retry = Retry::default();
+        }
+    }
+
+    pub(super) fn record_failure(&mut self, now: Now) {
+        self.applied_version = None;
+        self.retry.tried(now);
+    }
+}
+
+/// Whether the downward API has the same values, and no ephemeral container was added, which may use another volume.
+pub fn shows_the_same(old: &Pod, new: &Pod) -> bool {
+    let resources = |(_, container): (Role, &Container)| container.resources.clone();
+    old.metadata.labels == new.metadata.labels
+        && old.metadata.annotations == new.metadata.annotations
+        && old.spec.resources == new.spec.resources
+        && old.all_containers().map(resources).eq(new.all_containers().map(resources))
+}
