@@ -9,6 +9,7 @@ mod drop_ins;
 mod environment;
 pub mod events;
 pub mod image;
+mod log;
 pub mod oci;
 pub mod pause;
 pub mod runtimes;
@@ -90,6 +91,8 @@ pub enum StartError {
 ///
 /// The returned token is cancelled once the socket no longer leads to a containerd that is about to be replaced.
 pub fn supervise(scope: &Scope, config: &Config) -> CancellationToken {
+    scope.supervise_with("containerd log", log::path(&config.paths()), |path| Box::pin(log::keep_small(path)));
+
     let settled = CancellationToken::new();
     let waiting = settled.clone();
     let config = config.clone();
@@ -106,7 +109,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     runtimes::require(config.default_runtime)?;
     let config_path = paths.run.join("containerd/config.toml");
-    let log = paths.containerd.join("containerd.log");
+    let log = log::path(paths);
 
     let for_probe = paths.clone();
     let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
@@ -147,7 +150,6 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     }
     // It may contain credentials.
     write_atomic(&config_path, rendered.as_bytes(), 0o600)?;
-    rotate_log(&log);
     cni_cache::remove_damaged(Path::new(cni_cache::DIR));
     let output = match fs::OpenOptions::new().create(true).append(true).open(&log) {
         // Only a running containerd can remove images.
@@ -201,7 +203,7 @@ async fn watch_adopted(paths: &Paths, config_path: &Path) -> Result<(), StartErr
     while running(paths, config_path).is_some() {
         tokio::time::sleep(ADOPTED_CHECK_PERIOD).await;
     }
-    Err(StartError::Ended { status: "not our child".into(), log: paths.containerd.join("containerd.log") })
+    Err(StartError::Ended { status: "not our child".into(), log: log::path(paths) })
 }
 
 async fn stop(pid: i32) -> Result<(), StartError> {
@@ -213,14 +215,6 @@ async fn stop(pid: i32) -> Result<(), StartError> {
         }
     };
     tokio::time::timeout(STOP_LIMIT, ended).await.map_err(|_| StartError::Stuck { pid })
-}
-
-/// Keeps one old log file.
-fn rotate_log(log: &Path) {
-    const LOG_BYTES_MAX: u64 = 10 << 20;
-    if fs::metadata(log).is_ok_and(|meta| meta.len() > LOG_BYTES_MAX) {
-        let _ = fs::rename(log, log.with_extension("log.1"));
-    }
 }
 
 fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver) -> Machine {
