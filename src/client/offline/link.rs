@@ -82,10 +82,14 @@ impl Link {
 
 /// For an outage that does not end by itself.
 fn advice(status: &Status) -> &'static str {
-    match status.is(Reason::Unauthorized) || status.message.to_lowercase().contains("certificate") {
-        true => {
-            "; to rejoin, set this machine's clock, and if its certificates have expired, restart it with a valid --token"
-        }
-        false => "",
+    let message = status.message.to_lowercase();
+    if message.contains("--tls-san") {
+        "; to reconnect, it needs a server whose certificate has the address in --server"
+    } else if message.contains("unknownissuer") || message.contains("badsignature") {
+        "; the server has another CA: check --server, or restart this agent with the --token of that cluster"
+    } else if status.is(Reason::Unauthorized) || message.contains("certificate") {
+        "; to rejoin, set this machine's clock, and if its certificates have expired, restart it with a valid --token"
+    } else {
+        ""
     }
 }

@@ -12,6 +12,7 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
+use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -50,7 +51,17 @@ impl Connector {
         let stream = resolver::connect(host, *port).await?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-        Ok(TlsIo(TokioIo::new(TlsConnector::from(self.tls).connect(name, stream).await?), closed))
+        let stream = TlsConnector::from(self.tls).connect(name, stream).await;
+        Ok(TlsIo(TokioIo::new(stream.map_err(|error| with_remedy(error, host))?), closed))
+    }
+}
+
+fn with_remedy(error: io::Error, host: &str) -> io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+            io::Error::new(error.kind(), format!("{error}; start the server with --tls-san {host}"))
+        }
+        _ => error,
     }
 }
 
@@ -98,5 +109,17 @@ impl Write for TlsIo {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_name_calls_for_tls_san() {
+        let message = |why| with_remedy(io::Error::other(rustls::Error::InvalidCertificate(why)), "k.test").to_string();
+        assert!(message(NotValidForName).ends_with("--tls-san k.test"));
+        assert!(!message(rustls::CertificateError::Expired).contains("--tls-san"));
     }
 }
