@@ -14,6 +14,7 @@ use super::needs::{Needs, own_pods};
 use skiff_base::service::Scope;
 use skiff_object::kind::{NODE, SECRET};
 use skiff_object::node_sync::differs_for_others;
+use skiff_object::view::Pod;
 use skiff_object::{Key, ObjectRef, Revision};
 
 /// Changes within this time are written together.
@@ -29,6 +30,7 @@ pub struct Copy {
     /// `None` if the copy is only in memory. Locked from taking changes until they are written, which keeps their order.
     journal: Option<Arc<tokio::sync::Mutex<Journal>>>,
     changed: Notify,
+    needs_changed: Notify,
 }
 
 #[derive(Default)]
@@ -61,6 +63,7 @@ impl Copy {
             content: Mutex::new(Content { collections: collections.unwrap_or_default(), ..Content::default() }),
             journal: journal.map(|journal| Arc::new(journal.into())),
             changed: Notify::new(),
+            needs_changed: Notify::new(),
         })
     }
 
@@ -78,6 +81,20 @@ impl Copy {
 
     pub fn object(&self, name: &str, key: &Key) -> Option<ObjectRef> {
         self.lock().collections.get(name)?.objects.get(key).cloned()
+    }
+
+    /// The objects that pods need to start again, and of which the copy knows nothing.
+    pub fn missing(&self) -> Vec<Key> {
+        let content = self.lock();
+        let pods = content.collections.get(&self.own_pods).into_iter().flat_map(|pods| pods.objects.values());
+        let pods = pods.filter(|pod| !pod.meta().is_deleting() && !pod.view::<Pod>().is_terminal());
+        let needs = Needs::of(pods, |key| content.collections.get(key.as_str())?.objects.get(key));
+        needs.into_keys().filter(|key| !content.collections.contains_key(key.as_str())).collect()
+    }
+
+    /// Waits for a change of the node's pods.
+    pub async fn needs_changed(&self) {
+        self.needs_changed.notified().await;
     }
 
     pub fn watch(self: &Arc<Self>, name: String) -> Watching {
@@ -109,7 +126,7 @@ impl Copy {
             content.note(name, key, old.objects.get(key), new.objects.get(key), delay);
         }
         content.needs_sweep |= self.is_of_own_pods(name);
-        self.changed.notify_one();
+        self.notify(name);
     }
 
     /// Applies an event; `None` removes the object.
@@ -123,7 +140,14 @@ impl Copy {
         };
         content.note(name, key, old.as_ref(), object, WRITE_DELAY);
         content.needs_sweep |= object.is_none() && self.is_of_own_pods(name);
+        self.notify(name);
+    }
+
+    fn notify(&self, name: &str) {
         self.changed.notify_one();
+        if self.is_of_own_pods(name) {
+            self.needs_changed.notify_one();
+        }
     }
 
     /// Writes and drops collections until the scope stops.

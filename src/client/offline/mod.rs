@@ -8,6 +8,7 @@ mod copy;
 mod journal;
 mod link;
 mod needs;
+mod prefetch;
 #[cfg(test)]
 mod tests;
 mod uplink;

@@ -9,7 +9,7 @@ use skiff_object::pod_references::{CONFIG_MAPS, SECRETS, claims, resource_claims
 use skiff_object::{Body, Call, Key, Kind, ObjectRef, TreePath, Verb};
 
 /// What the kubelet reads by name to start a pod. Pods are not among them: reading one proves that a server answers.
-static READ_BY_NAME: [&Kind; 7] = [
+pub static READ_BY_NAME: [&Kind; 7] = [
     &SECRET,
     &CONFIG_MAP,
     &PERSISTENT_VOLUME_CLAIM,
@@ -84,6 +84,11 @@ impl Needs {
             needs.pod_uids.insert(object.meta().uid().to_owned());
         }
         needs
+    }
+
+    /// The objects that are read by name.
+    pub fn into_keys(self) -> impl Iterator<Item = Key> {
+        self.keys.into_iter().filter(|key| !key.name().is_empty())
     }
 
     pub fn contains(&self, name: &str) -> bool {

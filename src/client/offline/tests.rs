@@ -13,9 +13,9 @@ use super::*;
 use crate::{Backend, Cache, Client, WatchSelector, WatchStream};
 use skiff_base::clock::ManualClock;
 use skiff_base::service::Scope;
-use skiff_object::kind::{POD, SECRET};
+use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, RUNTIME_CLASS, SECRET};
 use skiff_object::tree::{TreePath, json};
-use skiff_object::{Answer, Call, Event, Key, List, Object, ObjectRef, Reply, Revision, User};
+use skiff_object::{Answer, Call, Event, Key, List, Object, ObjectRef, Reply, Revision, User, Verb};
 
 /// The real server is a crate below this one. This one knows nothing of the node protocol, as version 0.1.0.
 struct Server {
@@ -28,10 +28,11 @@ impl Backend for Server {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
         let answer = self.objects.lock().unwrap().clone().map(|mut items| {
             items.retain(|object| object.key().resource() == call.target.resource);
-            Answer {
-                reply: Reply::List(List { items, revision: Revision(10), ..List::default() }),
-                warnings: Vec::new(),
-            }
+            let reply = match items.first().filter(|_| call.verb == Verb::Get) {
+                Some(object) => Reply::Object { object: object.clone(), created: false },
+                None => Reply::List(List { items, revision: Revision(10), ..List::default() }),
+            };
+            Answer { reply, warnings: Vec::new() }
         });
         Box::pin(async { answer.ok_or_else(|| Status::new(Reason::ServiceUnavailable, "down")) })
     }
@@ -156,4 +157,24 @@ async fn an_interrupted_write_is_ignored_and_any_damage_discards_the_copy() {
         flipped[at] ^= 1;
         assert_eq!((count_with(&flipped), count_with(&whole[..at])), (0, 0), "at {at}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_gets_what_a_pod_needs_although_nobody_reads_it() {
+    let volumes = json!([{"secret": {"secretName": "web"}}, {"persistentVolumeClaim": {"claimName": "data"}}]);
+    let specs = [
+        (POD.key("a", "web"), json!({"nodeName": "n", "runtimeClassName": "gvisor", "volumes": volumes})),
+        (PERSISTENT_VOLUME_CLAIM.key("a", "data"), json!({"volumeName": "disk"})),
+        (PERSISTENT_VOLUME.key("", "disk"), json!({})),
+        (RUNTIME_CLASS.key("", "gvisor"), json!({})),
+        (SECRET.key("a", "web"), json!({})),
+    ];
+    let objects = specs.map(|(key, spec)| Object::new(key, Revision(3), json!({"spec": spec}).to_string().into()));
+
+    let dir = tempfile::tempdir().unwrap();
+    let scope = Scope::root("test");
+    let _cache = start(&scope, dir.path(), &server(Some(objects.to_vec())));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(saved(dir.path()).len(), objects.len(), "{:?}", saved(dir.path()));
+    scope.cancel();
 }

@@ -11,8 +11,8 @@ use super::collection::Collection;
 use super::copy::{Copy, Watching};
 use super::journal::Storage;
 use super::link::Link;
-use super::{is_outage, needs};
-use crate::{Backend, WatchStream, target};
+use super::{is_outage, needs, prefetch};
+use crate::{Backend, Client, WatchStream, target};
 use skiff_base::service::Scope;
 use skiff_object::kind::{CONFIG_MAP, NODE, SECRET};
 use skiff_object::node_sync::{QUIET, SYNC};
@@ -62,7 +62,14 @@ impl Uplink {
 
         let options = Options { other: vec![(QUIET.into(), "1".into())], ..Options::default() };
         let target = target(&NODE, "", &node, "");
-        let probe = Call { user, verb: Verb::Get, target, options, body: Body::None, user_agent: "skiff-agent".into() };
+        let probe = Call {
+            user: user.clone(),
+            verb: Verb::Get,
+            target,
+            options,
+            body: Body::None,
+            user_agent: "skiff-agent".into(),
+        };
         let pause_max = PROBE_PAUSE_MAX.max(heartbeat_interval / 2);
         scope.supervise_with(
             "uplink",
@@ -75,7 +82,12 @@ impl Uplink {
         );
 
         let absent_pause = 5 * heartbeat_interval.saturating_sub(PROBE_PAUSE_MAX);
-        Arc::new(Self { servers, link, copy, listed: Mutex::default(), absent_pause })
+        let uplink = Arc::new(Self { servers, link, copy, listed: Mutex::default(), absent_pause });
+        let client = Client::new(uplink.clone(), user, "skiff-agent");
+        scope.supervise_with("offline prefetch", (uplink.clone(), client), |(uplink, client)| {
+            Box::pin(prefetch::run(&uplink.copy, &uplink.link, client))
+        });
+        uplink
     }
 
     async fn ask(&self, call: Call) -> Result<Answer, Status> {
