@@ -1,6 +1,7 @@
 //! The agent's side of joining a cluster.
 
 pub mod probe;
+mod repair;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -49,6 +50,9 @@ const JOINED: &str = "joined.json";
 /// The servers of the cluster.
 const SERVERS: &str = "servers.json";
 const AUTHORITY: &str = "server-ca.crt";
+const PASSWORD: &str = "node-password";
+/// Replaces a damaged password once a server has accepted it.
+const NEXT_PASSWORD: &str = "node-password.next";
 const OFFLINE_COPY: &str = "offline-copy";
 const OFFLINE_KEY: &str = "offline-key";
 const KEY_BYTES: std::ops::Range<usize> = 16..4_096;
@@ -104,7 +108,8 @@ impl AgentCredentials {
 pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
     let files = AgentFiles(config.data_dir.join("agent"));
     fs::private_dir(&files.0)?;
-    let mut saved = files.answer().ok().flatten();
+    files.repair()?;
+    let mut saved = files.answer()?.filter(|answer| files.is_usable(answer));
     if let Some(answer) = saved.take_if(|_| files.at(OFFLINE_COPY).exists()) {
         if !is_any_listening(&files.candidates(&config.server)).await {
             tracing::info!("cannot reach a server; starting with the saved join response");
@@ -124,13 +129,25 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                 return joined(config, &files, answer);
             }
             Err(JoinError::Final(error)) => {
+                if files.has_damaged_password()? {
+                    let advice = format!(
+                        "{} is empty or damaged: put it back from a backup, or run `kubectl delete node {}` and restart \
+                         this agent with a valid --token",
+                        files.at(PASSWORD).display(),
+                        config.node.name
+                    );
+                    let Some(answer) = saved else { return Err(error.context(advice)) };
+                    tracing::error!("{advice}. Until then, this node cannot renew its certificates");
+                    return joined(config, &files, answer).map(JoinedNode::offline);
+                }
+
                 // A node that was off for long is still the cluster's. One that was deleted is not.
                 let Some(answer) = saved.filter(|answer| files.has_expired(answer)) else { return Err(error) };
                 tracing::error!("{error:#}. This node's certificates have expired: restart it with a valid --token");
                 return joined(config, &files, answer).map(JoinedNode::offline);
             }
             Err(JoinError::Unreachable(status)) => {
-                if let Some(answer) = files.answer()? {
+                if let Some(answer) = saved.take() {
                     tracing::warn!(%status, "cannot reach a server; starting with the saved join response");
                     return joined(config, &files, answer).map(JoinedNode::offline);
                 }
@@ -258,6 +275,13 @@ impl AgentFiles {
         text.map(|text| serde_json::from_str(&text).context("joined.json is damaged")).transpose()
     }
 
+    /// Whether the node can start with it. A key may have been replaced since.
+    fn is_usable(&self, answer: &JoinResponse) -> bool {
+        let certificates = [(KUBELET, &answer.kubelet), (PROXY, &answer.proxy), (SERVING, &answer.serving)];
+        let mut identities = certificates.into_iter().map(|(name, certificate)| self.identity(name, certificate));
+        self.at(AUTHORITY).exists() && identities.all(|it| it.is_ok_and(|it| DynamicCertificate::new(it).is_ok()))
+    }
+
     fn has_expired(&self, answer: &JoinResponse) -> bool {
         let now_secs = Timestamp::from_nanos(SystemClock::shared().wall_nanos()).as_secs();
         let certificate = self.identity(KUBELET, &answer.kubelet).ok().and_then(|it| DynamicCertificate::new(it).ok());
@@ -324,6 +348,13 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     // A node of a migrated cluster proves its name with what its former distribution gave it.
     let root = Path::new("/");
     let client_identity = client_identity.or_else(|| predecessor::identity(root, &config.node.name));
+    if token.is_none() && client_identity.is_none() {
+        let key = files.at(KUBELET).with_extension("key");
+        let lost =
+            anyhow::anyhow!("{} is not the key of this node's certificate: set --token to join again", key.display());
+        return Err(JoinError::Final(lost));
+    }
+    let password_file = if files.has_damaged_password()? { NEXT_PASSWORD } else { PASSWORD };
     let first_password = || Ok(predecessor::password(root).unwrap_or_else(|| hex(&random_bytes::<16>())));
 
     let servers = files.candidates(&config.server);
@@ -332,7 +363,7 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     let request = JoinRequest {
         node_name: name.clone(),
         addresses: config.node.ips.clone(),
-        password: files.ensure("node-password", first_password)?,
+        password: files.ensure(password_file, first_password)?,
         kubelet: ca::request(&files.key(KUBELET)?)?,
         proxy: ca::request(&files.key(PROXY)?)?,
         serving: ca::request(&files.key(SERVING)?)?,
@@ -343,6 +374,10 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
         let asking = ask_as((token.as_ref(), client_identity.as_ref()), server, &trusted, NODE, body.clone());
         match tokio::time::timeout(limit, asking).await {
             Ok(Ok(answer)) => {
+                if password_file == NEXT_PASSWORD {
+                    fs::write_atomic(&files.at(PASSWORD), request.password.as_bytes(), 0o600)?;
+                    fs::remove_if_exists(&files.at(NEXT_PASSWORD))?;
+                }
                 return Ok(serde_json::from_slice(&answer).context("unexpected response from the server")?);
             }
             Ok(Err(JoinError::Final(error))) => return Err(JoinError::Final(error)),
@@ -400,7 +435,7 @@ async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) 
 fn saved_authority(token: Option<&JoinToken>, file: &Path) -> Result<Option<String>> {
     let folder = file.parent().unwrap_or(file);
     let is_former = token.map_or(Ok(false), |token| token.is_of_former_authority(folder))?;
-    let known = fs::read_if_exists(file)?;
+    let known = fs::read_if_exists(file)?.filter(|known| repair::is_authority(known));
     Ok(known.filter(|known| token.is_none_or(|token| is_former || token.accepts_authority(known))))
 }
 

@@ -99,7 +99,7 @@ impl Refusal {
             Self::OfServer => format!("the node name {name:?} belongs to a server: choose another --node-name"),
             Self::OfOtherMachine => format!(
                 "the node name {name:?} belongs to another machine: choose another --node-name, or free it with \
-                 `kubectl delete node {name}`"
+                 `kubectl delete node {name}`. If it is this machine's, its file agent/node-password is lost or damaged"
             ),
             Self::Unproven => format!(
                 "the node {name:?} exists and has no password: join once with the server token, or free the name with \

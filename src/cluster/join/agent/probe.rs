@@ -17,6 +17,7 @@ use skiff_base::fs;
 use skiff_client::remote::{Endpoint, RemoteBackend, read};
 use skiff_config::AgentConfig;
 use skiff_object::{Reason, Status};
+use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::JoinToken;
 use skiff_security::{Identity, tls};
 
@@ -43,7 +44,7 @@ pub async fn try_agent(config: &AgentConfig) -> Result<Endpoint, JoinError> {
     let files = AgentFiles(config.data_dir.join("agent"));
     let token = config.token.as_ref().map(|token| JoinToken::parse(&token.0));
     // An agent replaces damaged files by joining again.
-    let own = identity(&files).ok().flatten();
+    let own = identity(&files).ok().flatten().filter(|own| DynamicCertificate::new(own.clone()).is_ok());
     if token.is_none() && own.is_none() {
         return Err(JoinError::Final(anyhow!("give --token or --token-file: `skiff token` prints it on a server")));
     }
