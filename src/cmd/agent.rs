@@ -58,6 +58,7 @@ pub async fn run(config: AgentConfig) -> Result<()> {
 async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>> {
     let clock = SystemClock::shared();
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
+    addresses::remember(root, &config.node, &config.data_dir.join("agent"));
     let joined = join::agent::join(config).await?;
     let pool = joined.credentials.backend.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);

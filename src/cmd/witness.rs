@@ -1,6 +1,5 @@
 //! `skiff server --witness`: a Raft witness, which votes and stores the log for two servers on other machines.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,8 +48,9 @@ pub async fn run(config: ServerConfig) -> Result<()> {
 
 async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     super::data_dir::prepare(&config.data_dir, "server")?;
-    let listener = server::bind(SocketAddr::new(config.bind_address, config.port))?;
+    let listener = server::bind(&config)?;
     super::full_disk::manage_reserve(root, &config.data_dir);
+    skiff_config::addresses::remember(root, &config.node, &config.data_dir.join("server"));
     let server_dir = config.data_dir.join("server");
     let cluster::Prepared { config, joins, members } = cluster::prepare(config).await?;
     if !joins {

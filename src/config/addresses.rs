@@ -1,6 +1,7 @@
 //! Detects the node's IP addresses and follows their changes.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::path::Path;
 
 use ipnet::IpNet;
 use nix::ifaddrs::getifaddrs;
@@ -9,8 +10,13 @@ use nix::sys::socket::SockaddrStorage;
 use tokio::sync::watch;
 
 use crate::NodeConfig;
+use skiff_base::error::ErrorChain;
+use skiff_base::fs::write_atomic;
 use skiff_base::service::Scope;
 use skiff_network::netlink::monitor;
+
+/// The last addresses of `--flannel-iface`, one on each line.
+const REMEMBERED: &str = "iface-addresses";
 
 /// Detects one address of each family, IPv4 first: of the given interface, that of the default route, or the first one.
 pub fn detect(iface: Option<&str>) -> Option<Vec<IpAddr>> {
@@ -75,6 +81,32 @@ fn of_interface(name: &str) -> Vec<IpAddr> {
 /// The address of a machine without a network.
 pub fn fallback() -> Vec<IpAddr> {
     vec![Ipv4Addr::LOCALHOST.into()]
+}
+
+/// Keeps the addresses of `--flannel-iface` in `dir`, for a start while the interface is down.
+pub fn remember(scope: &Scope, node: &NodeConfig, dir: &Path) {
+    let Some(iface) = node.iface.clone().filter(|_| !node.has_fixed_ips) else { return };
+    let state = (iface, dir.join(REMEMBERED), monitor::start(scope));
+    scope.supervise_with("interface addresses", state, |(iface, file, changes)| {
+        Box::pin(save_changes(iface, file, changes))
+    });
+}
+
+async fn save_changes(iface: &str, file: &Path, changes: &mut watch::Receiver<u64>) {
+    let mut saved = Vec::new();
+    while changes.changed().await.is_ok() {
+        let Some(ips) = detect(Some(iface)).filter(|ips| *ips != saved) else { continue };
+        let lines: Vec<String> = ips.iter().map(IpAddr::to_string).collect();
+        match write_atomic(file, lines.join("\n").as_bytes(), 0o600) {
+            Ok(()) => saved = ips,
+            Err(error) => tracing::warn!(error = %ErrorChain(&error), "cannot save the addresses of --flannel-iface"),
+        }
+    }
+}
+
+pub(crate) fn remembered(dir: &Path) -> Option<Vec<IpAddr>> {
+    let text = std::fs::read_to_string(dir.join(REMEMBERED)).ok()?;
+    text.lines().map(|line| line.parse().ok()).collect::<Option<Vec<IpAddr>>>().filter(|ips| !ips.is_empty())
 }
 
 /// The node's addresses, updated when they change. Addresses from `--node-ip` are constant.

@@ -296,7 +296,7 @@ fn server(flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>) -> 
             bail!("invalid value '{service}' for '--service-cidr': it overlaps --cluster-cidr {pods}");
         }
     }
-    let mut node = node(flags.node, &mut warnings)?;
+    let mut node = node(flags.node, &data_dir.join("server"), &mut warnings)?;
     if !flags.components.disable_agent && !flags.components.safe_mode && !flags.cluster.witness {
         check_labels(&node, &[node_restriction::SERVER_LABEL])?;
     }
@@ -450,20 +450,29 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
 }
 
 fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<AgentConfig> {
-    let node = node(flags.node, &mut warnings)?;
+    let data_dir = data_dir(&flags.common)?;
+    let node = node(flags.node, &data_dir.join("agent"), &mut warnings)?;
     check_labels(&node, &[])?;
+    let token = match token("--token-file", flags.join.token, flags.join.token_file.as_deref()) {
+        Err(error) if data_dir.join("agent/joined.json").exists() => {
+            warnings.push(format!("{error:#}; this node has joined before, and uses its certificate"));
+            None
+        }
+        token => token?,
+    };
     Ok(AgentConfig {
-        data_dir: data_dir(&flags.common)?,
+        data_dir,
         log: log(flags.common, warnings),
         given,
         server: flags.join.server,
-        token: token("--token-file", flags.join.token, flags.join.token_file.as_deref())?,
+        token,
         node,
         offline: flags.offline.read()?,
     })
 }
 
-fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
+/// `own_dir` is the part of the data directory for this role.
+fn node(flags: NodeFlags, own_dir: &Path, warnings: &mut Vec<String>) -> Result<NodeConfig> {
     let mut resources = resources::read(&flags.resources);
     let kubelet = flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     Ok(NodeConfig {
@@ -474,7 +483,7 @@ fn node(flags: NodeFlags, warnings: &mut Vec<String>) -> Result<NodeConfig> {
         cloud: flags.cloud.read(&flags.node_ip),
         has_fixed_ips: !flags.node_ip.is_empty(),
         ips: match flags.node_ip.is_empty() {
-            true => node_ips(flags.flannel_iface.as_deref())?,
+            true => node_ips(flags.flannel_iface.as_deref(), own_dir, warnings)?,
             false => flags.node_ip,
         },
         iface: flags.flannel_iface,
@@ -568,15 +577,22 @@ fn host_name() -> Result<String> {
     }
 }
 
-fn node_ips(iface: Option<&str>) -> Result<Vec<IpAddr>> {
-    match (addresses::detect(iface), iface) {
-        (Some(ips), _) => Ok(ips),
-        (None, None) => Ok(addresses::fallback()),
-        (None, Some(iface)) => bail!(
-            "invalid value '{iface}' for '--flannel-iface': this machine has no such interface, or it has no address; \
-             `ip address` lists them"
-        ),
+fn node_ips(iface: Option<&str>, own_dir: &Path, warnings: &mut Vec<String>) -> Result<Vec<IpAddr>> {
+    const DOWN: &str = "this machine has no such interface, or it has no address; `ip address` lists them";
+
+    if let Some(ips) = addresses::detect(iface) {
+        return Ok(ips);
     }
+    let Some(iface) = iface else { return Ok(addresses::fallback()) };
+
+    // A VPN may come up later. Only on a new machine is a typing error more likely. An agent needs no address to start,
+    // but a server would advertise a wrong one.
+    let of_agent = || own_dir.join("joined.json").exists().then(addresses::fallback);
+    let Some(ips) = addresses::remembered(own_dir).or_else(of_agent) else {
+        bail!("invalid value '{iface}' for '--flannel-iface': {DOWN}");
+    };
+    warnings.push(format!("--flannel-iface {iface}: {DOWN}. Until it is up, the node has the addresses {ips:?}"));
+    Ok(ips)
 }
 
 #[cfg(test)]

@@ -77,6 +77,17 @@ fn errors_name_the_flag_the_value_and_the_expected_form() {
 }
 
 #[test]
+fn an_interface_that_is_down_has_its_last_addresses() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("server")).unwrap();
+    std::fs::write(dir.path().join("server/iface-addresses"), "192.0.2.7").unwrap();
+
+    let config = server_of(&format!("--flannel-iface no-such0 --data-dir {}", dir.path().display())).unwrap();
+    assert_eq!(config.advertise_address.to_string(), "192.0.2.7");
+    assert!(config.log.warnings.iter().any(|warning| warning.contains("no-such0")));
+}
+
+#[test]
 fn network_flags_are_those_of_k3s() {
     let config = server_of("").unwrap();
     assert_eq!((config.network.backend, config.network.has_policies), (Backend::Vxlan, true));

@@ -8,11 +8,13 @@ mod serving;
 mod state;
 mod welcome;
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::backend::InProcessBackend;
@@ -135,9 +137,10 @@ struct Server {
 
 async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<Stages> {
     super::data_dir::prepare(&config.data_dir, "server")?;
-    let listener = bind(SocketAddr::new(config.bind_address, config.port))?;
+    let listener = bind(&config)?;
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
     full_disk::manage_reserve(root, &config.data_dir);
+    skiff_config::addresses::remember(root, &config.node, &config.data_dir.join("server"));
 
     let _running = quarantine::open(root, &config.data_dir.join(super::data_dir::CRASHES));
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
@@ -179,14 +182,27 @@ pub(super) fn authn(config: &ServerConfig, pki: &Pki, store: &Store, clock: Cloc
 }
 
 /// Binds the port before anything is written, so that a port in use has no effect on the data directory.
-pub(super) fn bind(address: SocketAddr) -> Result<TcpListener> {
+pub(super) fn bind(config: &ServerConfig) -> Result<TcpListener> {
     // After a restart all agents connect at once, and those that find the backlog full wait for ever longer.
     const BACKLOG: u32 = 16_384;
 
+    let address = SocketAddr::new(config.bind_address, config.port);
+    let has_run_before = config.data_dir.join("server/tls").exists();
     let listen = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
+        match socket.bind(address) {
+            // A running server would also outlast the loss of its address.
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable && has_run_before => {
+                tracing::warn!(
+                    "no interface has --bind-address {}: the API is unreachable until one has",
+                    address.ip()
+                );
+                setsockopt(&socket, sockopt::IpFreebind, &true)?;
+                socket.bind(address)?;
+            }
+            bound => bound?,
+        }
         socket.listen(BACKLOG)
     };
     listen().with_context(|| {
