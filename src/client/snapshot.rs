@@ -209,7 +209,7 @@ impl Snapshot {
         Self { state, now }
     }
 
-    /// A snapshot of these objects, for tests. Every built-in resource counts as synced.
+    /// A snapshot of these objects. Every built-in resource counts as synced.
     pub fn of(objects: impl IntoIterator<Item = ObjectRef>, now: Timestamp) -> Self {
         let mut state = State::default();
         for kind in skiff_object::kind::BUILT_IN {

@@ -1,7 +1,8 @@
 //! The node of this process: kubelet, pod network and service proxy.
 //!
 //! The kubelet registers the node first. The pod network is set up when the cluster has assigned a pod CIDR; until then
-//! the node is not ready, with the reason in its condition.
+//! the node is not ready, with the reason in its condition. It is set up again when the Node has other pod CIDRs, as after
+//! a restore or a new registration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use crate::{ingress, kubelet, network, proxy, security, upgrade};
+use skiff_base::backoff::Backoff;
 use skiff_base::child::{self, Children};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
@@ -24,17 +26,21 @@ use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
+use skiff_kubelet::node::readdress;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::{PodNetwork, firewall, overlay, policy};
 use skiff_object::User;
+use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 const NETWORK_RETRY: Duration = Duration::from_secs(2);
 /// Time without a pod CIDR after which the node reports a problem.
 const POD_CIDR_PATIENCE: Duration = Duration::from_secs(10);
+/// Pauses between searches for sandboxes of a former pod CIDR. Some may still be starting when it changes.
+const STRAY_SWEEP: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(120));
 
 /// Dependencies and configuration of a node.
 pub struct Setup {
@@ -120,7 +126,13 @@ impl Setup {
                 backend: self.network.backend,
             });
             let table = format!("{}-policy", plan.table);
-            let config = policy::Config { node: self.node.name.clone(), table, socket, ingress };
+            let config = policy::Config {
+                node: self.node.name.clone(),
+                table,
+                socket,
+                state_dir: plan.state_dir.clone(),
+                ingress,
+            };
             policy::start(scope, self.policies, config, plan.nftables.clone());
         }
         scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure), |state| {
@@ -218,6 +230,7 @@ struct NetworkPlan {
     proxies_services: bool,
     node_port_addresses: Vec<proxy::model::NodePortAddress>,
     paths: Paths,
+    runtime_socket: PathBuf,
     state_dir: PathBuf,
     overlay: overlay::Config,
     problems: Problems,
@@ -227,6 +240,7 @@ struct NetworkPlan {
 impl NetworkPlan {
     fn of(setup: &Setup, problems: Problems, nftables: nft::monitor::Changes) -> Self {
         let suffix = suffix(&setup.data_dir);
+        let paths = Paths::of(&setup.data_dir);
         Self {
             network: setup.network.clone(),
             dns: ClusterDns { ips: setup.network.cluster_dns.clone(), is_own: setup.components.has(&COREDNS) },
@@ -237,7 +251,11 @@ impl NetworkPlan {
             table: if suffix.is_empty() { "skiff".into() } else { format!("skiff-{suffix}") },
             proxies_services: setup.components.has(&KUBE_PROXY),
             node_port_addresses: setup.node.node_port_addresses.clone(),
-            paths: Paths::of(&setup.data_dir),
+            runtime_socket: setup
+                .node
+                .runtime_endpoint
+                .as_deref()
+                .map_or_else(|| paths.containerd_socket(), socket_path),
             state_dir: setup.data_dir.join("agent/network"),
             overlay: overlay::Config {
                 node: setup.node.name.clone(),
@@ -246,7 +264,9 @@ impl NetworkPlan {
                 external_ips: setup.node.external_ips.clone(),
                 cluster_cidrs: setup.network.cluster_cidrs.clone(),
                 suffix,
+                previous_mtu: network::cni::install::installed_mtu(&paths.cni_conf),
             },
+            paths,
             problems,
             nftables,
         }
@@ -300,26 +320,74 @@ impl NetworkPlan {
             overlay::withdraw(&api, &self.overlay).await;
             return self.start_dns(scope, api.cache);
         }
-        let pod_cidrs = self.pod_cidrs(&api.cache, failure).await;
-        let plan = self;
-        let now = &ips;
-        let cidrs = &pod_cidrs;
+
+        let scope = scope.owned_child("pod network");
+        let mut pods = self.set_up_bridge(&api.cache, &ips, failure).await;
+        host::keep_forwarding(&scope, has_ipv6, self.problems.clone());
+        self.start_dns(&scope, api.cache.clone());
+        loop {
+            let of_cidrs = scope.owned_child("pod CIDRs");
+            let firewall = firewall::Setup {
+                network: pods.cni(pods.mtu()),
+                pod_networks: self.network.cluster_cidrs.clone(),
+                dns: self.dns.ips.first().copied().filter(|_| self.dns.is_own),
+                problems: self.problems.clone(),
+            };
+            firewall.start(&of_cidrs, self.nftables.clone());
+            overlay::start(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone());
+            tokio::select! {
+                () = self.until_lost(&api.cache, pods.cidrs()) => (),
+                () = self.sweep_strays(&pods) => (),
+            }
+
+            tracing::warn!(former = ?pods.cidrs(), "the node has lost its pod CIDRs; its pods will get new addresses");
+            failure.send_replace(Some("the node has lost its pod CIDRs".into()));
+            of_cidrs.stop(NETWORK_RETRY).await;
+            pods = self.set_up_bridge(&api.cache, &ips, failure).await;
+        }
+    }
+
+    async fn set_up_bridge(
+        &self,
+        cache: &Cache,
+        ips: &watch::Receiver<Vec<IpAddr>>,
+        failure: &watch::Sender<Option<String>>,
+    ) -> PodNetwork {
+        let pod_cidrs = &self.pod_cidrs(cache, failure).await;
         let set_up = || async move {
-            let ips = now.borrow().clone();
-            PodNetwork::set_up(plan.config(cidrs), overlay::pod_mtu(&plan.overlay, &ips).await).await
+            let ips = ips.borrow().clone();
+            PodNetwork::set_up(self.config(pod_cidrs), overlay::pod_mtu(&self.overlay, &ips).await).await
         };
         let pods = until_done(failure, set_up).await;
         tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");
-        host::keep_forwarding(scope, has_ipv6, self.problems.clone());
-        self.start_dns(scope, api.cache.clone());
-        let firewall = firewall::Setup {
-            network: pods.cni(pods.mtu()),
-            pod_networks: self.network.cluster_cidrs.clone(),
-            dns: self.dns.ips.first().copied().filter(|_| self.dns.is_own),
-            problems: self.problems.clone(),
-        };
-        firewall.start(scope, self.nftables.clone());
-        overlay::start(scope, api, self.overlay.clone(), pods, ips);
+        pods
+    }
+
+    /// Waits until the Node has other pod CIDRs, or none. Without a Node, pods keep their addresses.
+    async fn until_lost(&self, cache: &Cache, cidrs: &[IpNet]) {
+        let mut nodes = cache.subscribe(&[&NODE]);
+        while cache.snapshot().find::<Node>("", &self.overlay.node).is_none_or(|it| overlay::pod_cidrs(&it) == cidrs) {
+            nodes.next().await;
+        }
+    }
+
+    /// Never returns.
+    async fn sweep_strays(&self, pods: &PodNetwork) {
+        for round in 1.. {
+            tokio::time::sleep(STRAY_SWEEP.delay(round)).await;
+            if let Err(error) = self.stop_strays(pods).await {
+                tracing::warn!("cannot restart the pods of a former pod CIDR; retrying: {error:#}");
+            }
+        }
+    }
+
+    async fn stop_strays(&self, pods: &PodNetwork) -> anyhow::Result<()> {
+        let strays = pods.stray_sandboxes()?;
+        if !strays.is_empty() {
+            pods.restore_bridge().await?;
+            readdress::stop_sandboxes(&self.runtime_socket, &strays).await?;
+        }
+        Ok(())
     }
 
     /// Waits until the cluster has assigned pod CIDRs to the node.
@@ -431,6 +499,12 @@ fn unspecified(like: IpAddr) -> IpAddr {
 fn resolv_conf() -> PathBuf {
     const USUAL: &str = "/etc/resolv.conf";
     const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+    // Neither file exists before systemd-resolved has started.
+    if !Path::new(USUAL).exists() && std::fs::read_link(USUAL).is_ok_and(|to| to.ends_with("resolve/stub-resolv.conf"))
+    {
+        return BEHIND_RESOLVED.into();
+    }
+
     let text = std::fs::read_to_string(USUAL).unwrap_or_default();
     let stub = text.lines().any(|line| line.split_whitespace().eq(["nameserver", "127.0.0.53"]));
     if stub && Path::new(BEHIND_RESOLVED).exists() { BEHIND_RESOLVED.into() } else { USUAL.into() }

@@ -40,6 +40,10 @@ pub struct ClusterDns {
 pub async fn set_up(network: &Network, dns: &ClusterDns, service_cidrs: &[IpNet]) -> Result<(), HostError> {
     prepare_kernel(network.subnets.iter().any(|subnet| subnet.addr().is_ipv6())).await?;
     let bridge = with_netlink(|links| async move {
+        // First, since the routes to Services go with their source address.
+        if let Some(bridge) = links.index(&network.bridge).await? {
+            links.remove_addresses(bridge, |address| is_former_gateway(address, &network.subnets)).await?;
+        }
         let bridge = cni::ensure_bridge(&links, network).await?;
         links.configure_bridge(bridge, &network.bridge).await?;
         place_dns(&links, bridge, dns).await?;
@@ -55,6 +59,11 @@ pub async fn set_up(network: &Network, dns: &ClusterDns, service_cidrs: &[IpNet]
     // Host ports on 127.0.0.1 lead through the bridge; the ruleset drops what comes in that way.
     kernel::set_parameter(&format!("net/ipv4/conf/{}/route_localnet", network.bridge), "1")?;
     Ok(())
+}
+
+/// Such an address would hide the pods of the node that has its range now.
+fn is_former_gateway(address: IpNet, subnets: &[IpNet]) -> bool {
+    address.addr() == gateway(&address) && subnets.iter().all(|subnet| subnet.trunc() != address.trunc())
 }
 
 /// Configures the kernel for an external CNI plugin. The DNS addresses go on the loopback interface, where every pod

@@ -87,6 +87,20 @@ impl PodNetwork {
         self.mtu
     }
 
+    /// The IDs of the sandboxes with an address outside the node's pod CIDRs.
+    pub fn stray_sandboxes(&self) -> std::io::Result<Vec<String>> {
+        let mut allocations = cni::allocations(&self.config.state_dir)?;
+        allocations.retain(|_, ips| ips.iter().any(|ip| !self.cidrs().iter().any(|cidr| cidr.contains(ip))));
+        Ok(allocations.into_keys().collect())
+    }
+
+    /// Removes the gateway of a former pod CIDR, which a plugin with the former configuration has added again.
+    pub async fn restore_bridge(&self) -> Result<(), host::HostError> {
+        // The overlay may have changed it.
+        let mtu = cni::install::installed_mtu(&self.config.cni_conf_dir).unwrap_or(self.mtu);
+        host::set_up(&self.cni(mtu), &self.config.cluster_dns, &self.config.service_cidrs).await
+    }
+
     /// The node's pod CIDRs.
     pub fn cidrs(&self) -> &[IpNet] {
         &self.config.pod_cidrs

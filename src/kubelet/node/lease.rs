@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::Node;
 use skiff_client::offline::log_failure;
 use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE};
@@ -14,7 +16,7 @@ const HEARTBEATS_PER_LEASE: u64 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl Node {
-    pub(super) async fn keep_lease(&self) {
+    pub(super) async fn keep_lease(&self, missed: &Notify) {
         let mut is_complete = false;
         loop {
             let renewed = if is_complete { self.renew().await.map(|()| true) } else { self.write_lease().await };
@@ -22,8 +24,13 @@ impl Node {
             if let Err(status) = &renewed {
                 log_failure(status, format_args!("cannot renew the node's lease"));
             }
-            tokio::time::sleep(if renewed.is_ok() { self.config.settings.heartbeat_interval } else { RETRY_PAUSE })
-                .await;
+
+            let pause = if renewed.is_ok() { self.config.settings.heartbeat_interval } else { RETRY_PAUSE };
+            tokio::select! {
+                () = tokio::time::sleep(pause) => (),
+                // A restored lease may have the duration of an earlier, shorter interval.
+                () = missed.notified() => is_complete = false,
+            }
         }
     }
 

@@ -8,6 +8,7 @@ pub mod facts;
 pub mod host;
 pub mod kernel;
 mod lease;
+pub mod readdress;
 mod readiness;
 pub mod reserved;
 pub mod status;
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::facts::Facts;
 use self::readiness::{ReadinessTracker, RuntimeState};
@@ -79,21 +80,24 @@ struct StatusState {
     has_strict_groups: bool,
     written_at: Option<Duration>,
     was_ready: Option<bool>,
+    /// Notified when the cluster has taken the node for unreachable.
+    missed: Arc<Notify>,
 }
 
 impl Node {
     /// Registers the node and starts the status and lease loops.
     pub fn start(self, scope: &Scope) {
-        let node = Arc::new(self);
-        scope.supervise_with("node status", node.clone(), |node| Box::pin(node.keep_status()));
-        scope.supervise_with("node lease", node, |node| Box::pin(node.keep_lease()));
+        let shared = (Arc::new(self), Arc::new(Notify::new()));
+        scope
+            .supervise_with("node status", shared.clone(), |(node, missed)| Box::pin(node.keep_status(missed.clone())));
+        scope.supervise_with("node lease", shared, |(node, missed)| Box::pin(node.keep_lease(missed)));
     }
 
     fn now(&self) -> Timestamp {
         Timestamp::from_nanos(self.clock.wall_nanos())
     }
 
-    async fn keep_status(&self) {
+    async fn keep_status(&self, missed: Arc<Notify>) {
         while let Err(error) = self.register().await {
             log_failure(&error, format_args!("cannot register the node"));
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -106,7 +110,7 @@ impl Node {
         let mut devices = self.devices.subscribe();
         let mut problems = self.config.problems.subscribe();
         let mut node_ips = self.config.node_ips.clone();
-        let mut tracked = StatusState { was_ready: was_ready.then_some(true), ..StatusState::default() };
+        let mut tracked = StatusState { was_ready: was_ready.then_some(true), missed, ..StatusState::default() };
         loop {
             let (state, pressure) = self.observe(&mut tracked).await;
             let of_runtime = tracker.update(state, self.clock.elapsed());
@@ -155,7 +159,9 @@ impl Node {
         for _ in 0..CONFLICTS_MAX {
             let Some(object) = self.client.find(&NODE, "", name).await? else {
                 if self.is_registered.load(Ordering::Relaxed) {
-                    let message = format!("the Node {name} was deleted; restart skiff to register it again");
+                    let message = format!(
+                        "the Node {name} was deleted, or is not in a restored snapshot; restart skiff to register it again"
+                    );
                     self.config.problems.set(DELETED, Some(message));
                     return Ok(());
                 }
@@ -244,6 +250,13 @@ impl Node {
                 Ok(()) => {
                     self.is_registered.store(true, Ordering::Relaxed);
                     tracked.written_at = Some(self.clock.elapsed());
+                    if old
+                        .items("conditions")
+                        .iter()
+                        .any(|it| it.text("type") == "Ready" && it.text("status") == "Unknown")
+                    {
+                        tracked.missed.notify_one();
+                    }
                     return Ok(());
                 }
                 Err(status) if status.is(Reason::Conflict) || status.is(Reason::NotFound) => continue,

@@ -58,6 +58,9 @@ pub struct Request {
     pub plugin: String,
     #[serde(flatten)]
     pub network: Option<Network>,
+    /// Whether the process that wrote the configuration acknowledges requests at the policy gate.
+    #[serde(default)]
+    pub(super) gate_acks: bool,
     #[serde(default)]
     runtime_config: serde_json::Value,
 }
@@ -82,6 +85,7 @@ pub struct Env {
     pub ifname: String,
     /// The pod's UID, if the runtime passes it.
     pub pod_uid: Option<String>,
+    pub pod_namespace: Option<String>,
 }
 
 /// Maximum length of an interface name (`IFNAMSIZ` without the NUL).
@@ -91,12 +95,15 @@ impl Env {
     /// Reads `CNI_*`; `netns` may be empty only for a DEL of a namespace that is gone already.
     pub fn read(var: impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let get = |name: &str| var(name).unwrap_or_default();
+        let argument =
+            |start: &str| get("CNI_ARGS").split(';').find_map(|it| it.strip_prefix(start).map(str::to_owned));
         let env = Self {
             command: get("CNI_COMMAND"),
             container_id: get("CNI_CONTAINERID"),
             netns: get("CNI_NETNS").into(),
             ifname: get("CNI_IFNAME"),
-            pod_uid: get("CNI_ARGS").split(';').find_map(|pair| pair.strip_prefix("K8S_POD_UID=").map(str::to_owned)),
+            pod_uid: argument("K8S_POD_UID="),
+            pod_namespace: argument("K8S_POD_NAMESPACE="),
         };
         if matches!(env.command.as_str(), "ADD" | "DEL" | "CHECK") {
             let plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
@@ -151,6 +158,7 @@ impl Failure {
 pub fn conflist(network: &Network) -> serde_json::Value {
     let mut plugin = serde_json::to_value(network).unwrap_or_default();
     plugin["type"] = super::PLUGIN.into();
+    plugin["gateAcks"] = true.into();
     plugin["capabilities"][ANNOTATIONS] = true.into();
     serde_json::json!({ "cniVersion": CNI_VERSION, "name": network.bridge, "plugins": [plugin] })
 }
@@ -193,6 +201,7 @@ mod tests {
         let mut plugin = conflist(&network())["plugins"][0].clone();
         plugin["cniVersion"] = "1.0.0".into();
         let request: Request = serde_json::from_value(plugin).unwrap();
+        assert!(request.gate_acks);
         assert_eq!(request.network, Some(network()));
         assert_eq!(
             network().subnets.iter().map(gateway).map(|ip| ip.to_string()).collect::<Vec<_>>(),

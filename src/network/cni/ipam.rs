@@ -4,6 +4,7 @@
 //! so concurrent calls cannot allocate the same address. Allocation is round-robin, because a released address may
 //! still be cached elsewhere.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -27,6 +28,11 @@ pub enum IpamError {
     State(PathBuf, #[source] io::Error),
 }
 
+/// The addresses of each sandbox, by its ID.
+pub type Allocations = BTreeMap<String, Vec<IpAddr>>;
+
+/// Begins the owners that are no sandboxes, but test the firewall.
+pub const PROBE_PREFIX: &str = "probe-";
 /// Records the last allocation of each family.
 const LAST: [&str; 2] = ["last", "last6"];
 
@@ -108,6 +114,30 @@ impl Ipam {
         }
         Ok(held)
     }
+}
+
+/// Needs no lock: a sandbox is connected after its file is complete, and disconnected before that is removed.
+pub fn allocations(dir: &Path) -> io::Result<Allocations> {
+    let mut allocations = Allocations::new();
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(allocations),
+        entries => entries?,
+    };
+
+    for entry in entries {
+        let entry = entry?;
+        let Some(address) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        let owner = match fs::read(entry.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            owner => owner?,
+        };
+        let id = str::from_utf8(&owner).ok().and_then(|owner| Some(owner.split_once(' ')?.0));
+        if let Some(id) = id.filter(|id| id.is_ascii() && !id.starts_with(PROBE_PREFIX)) {
+            allocations.entry(id.to_owned()).or_default().push(address);
+        }
+    }
+    allocations.values_mut().for_each(|addresses| addresses.sort_unstable());
+    Ok(allocations)
 }
 
 fn number(ip: IpAddr) -> u128 {

@@ -16,6 +16,7 @@ use ipnet::IpNet;
 
 use self::config::{Env, Failure, Network, Request};
 use self::ipam::Ipam;
+pub(crate) use self::ipam::{Allocations, PROBE_PREFIX, allocations};
 use super::netlink::{self, Links};
 use super::policy::gate::{self, StartingPod};
 use skiff_base::error::ErrorChain;
@@ -92,7 +93,12 @@ fn add(request: &Request, env: &Env, network: &Network) -> Result<serde_json::Va
     let addresses = allocate(env, network, &request.previous_ips())?;
     // The runtime must send DEL after a failed ADD, which cleans up.
     if let (Some(socket), Some(uid)) = (&network.policy_socket, &env.pod_uid) {
-        let pod = StartingPod { uid: uid.clone(), ips: addresses.iter().map(IpNet::addr).collect() };
+        let pod = StartingPod {
+            uid: uid.clone(),
+            namespace: env.pod_namespace.clone().unwrap_or_default(),
+            ips: addresses.iter().map(IpNet::addr).collect(),
+            wants_ack: request.gate_acks,
+        };
         gate::wait(socket, &pod).map_err(Failure::io)?;
     }
     connect(env, network, &addresses).map_err(io)?;

@@ -55,10 +55,11 @@ impl<'a> ProbePod<'a> {
         let env = Env {
             command: String::new(),
             // Always the same, so that what a crash has left is reused.
-            container_id: format!("probe-{role}-{}", network.bridge),
+            container_id: format!("{}{role}-{}", cni::PROBE_PREFIX, network.bridge),
             netns: format!("/proc/self/fd/{}", namespace.as_raw_fd()).into(),
             ifname: "eth0".into(),
             pod_uid: None,
+            pod_namespace: None,
         };
 
         let pod = Self { env, network, namespace };

@@ -71,6 +71,20 @@ impl Links {
         self.0.address().del(message).execute().await.map_err(NetlinkError::change(format!("remove address {ip}")))
     }
 
+    /// Removes the global addresses of a link for which `is_stale` holds.
+    pub(crate) async fn remove_addresses(
+        &self,
+        link: u32,
+        is_stale: impl Fn(IpNet) -> bool,
+    ) -> Result<(), NetlinkError> {
+        for own in self.own_addresses().await? {
+            if own.link == link && is_stale(own.network) {
+                self.remove_address(link, own.ip).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn address_messages(&self) -> Result<Vec<AddressMessage>, NetlinkError> {
         self.0.address().get().execute().try_collect().await.map_err(NetlinkError::change("list addresses"))
     }

@@ -166,7 +166,8 @@ pub async fn add_own_addresses(links: &Links, link: u32, cidrs: &[IpNet]) -> Res
     for cidr in cidrs {
         links.add_address(link, cidr.network().into()).await?;
     }
-    Ok(())
+    // Those of former pod CIDRs go last: a link without addresses loses its routes.
+    links.remove_addresses(link, |address| cidrs.iter().all(|cidr| cidr.network() != address.addr())).await
 }
 
 /// Reports a foreign route that overlaps pod addresses. `own` are this node's pod CIDRs.

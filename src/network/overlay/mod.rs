@@ -64,6 +64,8 @@ pub struct Config {
     pub cluster_cidrs: Vec<IpNet>,
     /// Suffix of link names, so that several instances can share a machine.
     pub suffix: String,
+    /// The MTU of pods before this start. Pods keep theirs, so it must also fit an interface that comes up later.
+    pub previous_mtu: Option<u32>,
 }
 
 /// The overlay's access to the API.
@@ -81,7 +83,7 @@ pub async fn pod_mtu(config: &Config, node_ips: &[IpAddr]) -> u32 {
     match Underlay::find(config, node_ips).await {
         Ok(underlay) => underlay.pod_mtu(config.backend),
         // The overlay hits the same error and reports it.
-        Err(_) => ETHERNET_MTU,
+        Err(_) => config.previous_mtu.unwrap_or(ETHERNET_MTU),
     }
 }
 

@@ -31,14 +31,21 @@ impl Underlay {
     /// Detects the underlay from `--flannel-iface`, or else from the node's addresses. WireGuard also reaches nodes
     /// behind NAT, by their external addresses.
     pub async fn find(config: &Config, node_ips: &[IpAddr]) -> Result<Self, UnderlayError> {
-        let mut underlay = Self::find_interface(config.iface.as_deref(), node_ips).await?;
+        let (mut endpoints, mtu) = Self::find_interface(config.iface.as_deref(), node_ips).await?;
         if config.backend == Backend::Wireguard && !config.external_ips.is_empty() {
-            underlay.endpoints = one_of_each_family(&config.external_ips);
+            endpoints = one_of_each_family(&config.external_ips);
         }
-        Ok(underlay)
+
+        let overhead = endpoints.first().map_or(0, |main| config.backend.overhead(*main));
+        let assumed = config.previous_mtu.map_or(ETHERNET_MTU, |mtu| ETHERNET_MTU.min(mtu.saturating_add(overhead)));
+        Ok(Self { endpoints, mtu: mtu.unwrap_or(assumed) })
     }
 
-    async fn find_interface(iface: Option<&str>, node_ips: &[IpAddr]) -> Result<Self, UnderlayError> {
+    /// The endpoints, and the MTU if an interface has them.
+    async fn find_interface(
+        iface: Option<&str>,
+        node_ips: &[IpAddr],
+    ) -> Result<(Vec<IpAddr>, Option<u32>), UnderlayError> {
         with_netlink(move |links| async move {
             let own = links.own_addresses().await?;
             let (endpoints, link) = match iface {
@@ -57,7 +64,7 @@ impl Underlay {
                 Some(link) => links.mtu(link).await?,
                 None => None,
             };
-            Ok(Self { endpoints, mtu: mtu.unwrap_or(ETHERNET_MTU) })
+            Ok((endpoints, mtu))
         })
         .await
     }

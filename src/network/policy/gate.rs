@@ -1,8 +1,8 @@
 //! The policy gate: the CNI plugin waits here until a new pod's policies are in the kernel, so that the pod is never
 //! unprotected.
 //!
-//! Each connection to the Unix socket carries one [`StartingPod`] as a line of JSON. The response is empty or an error
-//! message.
+//! Each connection to the Unix socket carries one [`StartingPod`] as a line of JSON. The response is `ok` or an error
+//! message. Earlier versions say nothing instead of `ok`, as a process does that is killed.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::IpAddr;
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use skiff_base::service::Scope;
 
+const ACK: &str = "ok";
 const REQUESTS_MAX: usize = 64;
 const REQUEST_BYTES_MAX: u64 = 4096;
 const READ_LIMIT: Duration = Duration::from_secs(2);
@@ -31,7 +32,19 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartingPod {
     pub uid: String,
+    /// Empty from earlier versions.
+    #[serde(default)]
+    pub namespace: String,
     pub ips: Vec<IpAddr>,
+    /// Whether both sides know `ok`. During an upgrade, plugin and process may be of different versions.
+    #[serde(default)]
+    pub wants_ack: bool,
+}
+
+impl StartingPod {
+    fn success(&self) -> &'static str {
+        if self.wants_ack { ACK } else { "" }
+    }
 }
 
 /// A waiting pod and the channel that releases it.
@@ -77,12 +90,13 @@ async fn question(stream: &mut tokio::net::UnixStream) -> Option<StartingPod> {
 }
 
 async fn answer(pod: StartingPod, requests: &mpsc::Sender<Waiting>) -> &'static str {
+    let success = pod.success();
     let (done, covered) = oneshot::channel();
     if requests.send((pod, done)).await.is_err() {
         return "skiff is stopping";
     }
     match timeout(ANSWER_LIMIT, covered).await {
-        Ok(Ok(())) => "",
+        Ok(Ok(())) => success,
         _ => "the pod's network policies cannot be applied; see skiff's log",
     }
 }
@@ -92,7 +106,7 @@ pub fn wait(path: &Path, pod: &StartingPod) -> Result<(), String> {
     let started = Instant::now();
     loop {
         match send_request(path, pod) {
-            Ok(answer) if answer.is_empty() => return Ok(()),
+            Ok(answer) if answer == pod.success() => return Ok(()),
             Ok(answer) => return Err(answer),
             Err(error) if started.elapsed() > ANSWER_LIMIT => {
                 return Err(format!(
@@ -114,6 +128,9 @@ fn send_request(path: &Path, pod: &StartingPod) -> io::Result<String> {
     stream.write_all(&line)?;
     let mut answer = String::new();
     BufReader::new(stream).take(REQUEST_BYTES_MAX).read_to_string(&mut answer)?;
+    if answer.is_empty() && pod.wants_ack {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
     Ok(answer)
 }
 
@@ -121,12 +138,46 @@ fn send_request(path: &Path, pod: &StartingPod) -> io::Result<String> {
 mod tests {
     use super::*;
 
+    fn pod() -> StartingPod {
+        StartingPod {
+            uid: "u1".into(),
+            namespace: "a".into(),
+            ips: vec!["10.42.0.5".parse().unwrap()],
+            wants_ack: true,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_process_that_dies_before_it_answers_is_asked_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("gate.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let serve = async {
+            for response in ["", "refused"] {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                question(&mut stream).await.unwrap();
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            result = Scope::blocking(move || wait(&path, &pod())) => assert_eq!(result, Err("refused".into())),
+            () = serve => (),
+        }
+    }
+
+    #[test]
+    fn the_plugin_of_an_earlier_version_gets_an_empty_answer() {
+        let pod: StartingPod = serde_json::from_str(r#"{"uid":"u1","ips":[]}"#).unwrap();
+        assert_eq!(pod.success(), "");
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_pod_waits_until_its_policies_are_in_the_kernel() {
         let (dir, scope) = (tempfile::tempdir().unwrap(), Scope::root("test"));
         let path = dir.path().join("run/gate.sock");
         let mut waiting = start(&scope, path.clone());
-        let pod = StartingPod { uid: "u1".into(), ips: vec!["10.42.0.5".parse().unwrap()] };
+        let pod = pod();
         let asking = Scope::blocking({
             let (path, pod) = (path.clone(), pod.clone());
             move || wait(&path, &pod)

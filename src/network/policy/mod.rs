@@ -2,7 +2,7 @@
 //!
 //! [`model`] computes the allowed traffic, [`ruleset`] turns it into chains and sets, applied in one transaction. A
 //! cluster without policies has no table. Established connections survive policy changes; the rules stay when skiff
-//! stops.
+//! stops. They hold for as long as a sandbox exists: see `sandboxes`.
 
 mod blocks;
 pub mod gate;
@@ -10,9 +10,10 @@ pub mod ingress;
 pub mod model;
 mod peers;
 pub mod ruleset;
+mod sandboxes;
+mod tracker;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,17 +23,19 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::gate::Waiting;
 use self::ingress::Ingress;
-use self::model::{Model, PeerNamespaces, PeerPods, Starting};
+use self::model::{Held, Model, PeerNamespaces, PeerPods, Pods};
 use self::peers::PeerWatches;
 use self::ruleset::Ruleset;
+use self::sandboxes::Declared;
+use self::tracker::Tracker;
 use skiff_base::error::ErrorChain;
 use skiff_base::nft::{ApplyError, Table, monitor};
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
-use skiff_client::{Change, ObjectView, Snapshot, Subscription};
-use skiff_object::ObjectRef;
+use skiff_client::{Change, Snapshot, Subscription};
 use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, NODE, POD};
 use skiff_object::view::{Node, Pod};
+use skiff_object::{ObjectRef, Options, Reason};
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
@@ -52,6 +55,8 @@ pub struct Config {
     pub table: String,
     /// Socket of the policy gate.
     pub socket: PathBuf,
+    /// Directory of the address allocations.
+    pub state_dir: PathBuf,
     /// `None` if the built-in ingress is disabled.
     pub ingress: Option<Ingress>,
 }
@@ -71,6 +76,7 @@ pub struct Sources {
 pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::Changes) {
     let waiting = gate::start(scope, config.socket.clone());
     let enforcer = Enforcer {
+        tracker: Tracker::open(&config),
         table: ruleset::table(&config.table),
         name: config.table.as_str().into(),
         node: config.node,
@@ -79,7 +85,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
         needed: PeerNamespaces::Only(BTreeSet::new()),
         sources,
-        starting: Starting::new(),
+        to_confirm: BTreeSet::new(),
         waiting: Vec::new(),
         is_open: false,
         removals: kernel.own,
@@ -96,7 +102,9 @@ struct Enforcer {
     sources: Sources,
     name: Arc<str>,
     table: Table<Ruleset>,
-    starting: Starting,
+    tracker: Tracker,
+    /// The namespaces in which a pod stays isolated until a server confirms that no policy selects it.
+    to_confirm: BTreeSet<String>,
     /// Notified after the next successful sync.
     waiting: Vec<oneshot::Sender<()>>,
     /// Whether the kernel is known to have no table.
@@ -114,14 +122,20 @@ impl Enforcer {
         let mut changes = cluster.subscribe(&[&NETWORK_POLICY, &NAMESPACE, &POD]);
         self.wait_for_policies(requests).await;
         // After a restart, the rules in the kernel are better than rules without peers.
-        self.peer_pods(&own.snapshot(), &cluster.snapshot(), INITIAL_SYNC_TIMEOUT).await;
+        self.peer_pods(&own.snapshot(), &cluster.snapshot(), &[], INITIAL_SYNC_TIMEOUT).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             let started = Instant::now();
-            let is_applied = self.enforce().await;
+            let mut is_applied = self.enforce().await;
             // Batch more changes when a sync is expensive.
             let pause = DEBOUNCE.max(started.elapsed());
-            let again = if is_applied { next_check } else { Instant::now() + RETRY };
+            // Only now, so that no new rule waits for a server.
+            if !self.to_confirm.is_empty() {
+                self.tracker.release(&self.sources, &self.to_confirm).await;
+                is_applied = self.enforce().await;
+            }
+
+            let again = if is_applied && self.to_confirm.is_empty() { next_check } else { Instant::now() + RETRY };
             tokio::select! {
                 // A waiting pod triggers a sync immediately.
                 Some(waiting) = requests.recv() => self.admit(waiting),
@@ -143,47 +157,67 @@ impl Enforcer {
         }
     }
 
-    /// Waits for the initial sync of policies. Until then the existing rules stay.
+    /// Waits for the initial sync of policies and pods. Until then the existing rules stay.
     async fn wait_for_policies(&mut self, requests: &mut mpsc::Receiver<Waiting>) {
-        let cluster = self.sources.cluster.clone();
-        let known = cluster.synced();
+        let Sources { own, cluster, .. } = self.sources.clone();
+        let known = async {
+            cluster.synced().await;
+            own.synced().await;
+        };
         tokio::pin!(known);
         if timeout(INITIAL_SYNC_TIMEOUT, &mut known).await.is_ok() {
             return;
         }
         tracing::warn!(
             "network policies are not known: the API server does not answer, or is older than this node and has to be \
-             upgraded first; pods start without new policies until then"
+             upgraded first; the existing rules stay until then"
         );
         loop {
             tokio::select! {
                 () = &mut known => return,
-                // Before that, the node starts only static pods.
                 Some((pod, done)) = requests.recv() => {
-                    self.starting.insert(pod.uid, pod.ips);
-                    let _ = done.send(());
+                    let may_start = may_start_unprotected(&self.sources, &self.node, &pod.uid).await;
+                    self.tracker.starting.push(pod);
+                    if self.tracker.read_allocations().is_ok() && may_start {
+                        self.tracker.save();
+                        let _ = done.send(());
+                    }
                 }
             }
         }
     }
 
     fn admit(&mut self, (pod, done): Waiting) {
-        self.starting.insert(pod.uid, pod.ips);
+        self.tracker.starting.push(pod);
+        self.waiting.retain(|done| !done.is_closed());
         self.waiting.push(done);
     }
 
     /// Applies the current policies. Returns whether it succeeded.
     async fn enforce(&mut self) -> bool {
+        if let Err(error) = self.tracker.read_allocations() {
+            tracing::error!(%error, "cannot read the addresses of pods, so network policies do not change; check the disk");
+            return false;
+        }
         let own = self.sources.own.snapshot();
         let cluster = self.sources.cluster.snapshot();
-        let peers = self.peer_pods(&own, &cluster, PEER_SYNC_TIMEOUT).await;
-        self.forget_started(&own);
+        let declared = Declared { pods: own.pods_on_node(&self.node), cluster: &cluster };
+        self.tracker.sandboxes.observe(&declared);
+        self.tracker.save();
+
+        self.to_confirm = self.tracker.sandboxes.to_confirm(&declared);
+        let held = self.tracker.sandboxes.held(&declared);
+        let addresses = self.tracker.sandboxes.addresses(&declared);
+        let peers = self.peer_pods(&own, &cluster, &held, PEER_SYNC_TIMEOUT).await;
 
         let ingress = self.ingress.as_ref().and_then(|ingress| ingress.as_peer(&own, &cluster, &self.node));
         let subscribed = self.nodes.take();
         self.nodes = ingress.is_some().then(|| subscribed.unwrap_or_else(|| self.sources.own.subscribe(&[&NODE])));
 
-        let model = model::model(&own, &cluster, &peers, ingress.as_ref(), &self.node, &self.starting);
+        let mut model = model::model(&own, &cluster, &peers, ingress.as_ref(), &self.node, &addresses);
+        let pods = Pods { cluster: &cluster, peers: &peers, ingress: ingress.as_ref(), starting: &addresses };
+        pods.hold(&mut model, held, &declared.pods);
+        drop(declared);
         drop((own, cluster, peers, ingress));
         let applied = if model == Model::default() { self.open().await } else { self.apply(model).await };
         match applied {
@@ -223,8 +257,18 @@ impl Enforcer {
     }
 
     /// The pods that the policies of this node's pods need, as far as they are listed within `sync_timeout`.
-    async fn peer_pods(&mut self, own: &Snapshot, cluster: &Snapshot, sync_timeout: Duration) -> PeerPods {
+    async fn peer_pods(
+        &mut self,
+        own: &Snapshot,
+        cluster: &Snapshot,
+        held: &[Held],
+        sync_timeout: Duration,
+    ) -> PeerPods {
         self.needed = model::peer_namespaces(own, cluster, &self.node);
+        for Held { policies, direction, .. } in held {
+            policies.iter().for_each(|(_, policy)| self.needed.include(cluster, policy, *direction));
+        }
+
         if !self.sources.follows_pods_on_demand {
             return [(String::new(), cluster.clone())].into();
         }
@@ -233,20 +277,19 @@ impl Enforcer {
         }
         self.peers.pods()
     }
+}
 
-    /// Forgets the addresses of pods that have them in their status by now, or are gone.
-    fn forget_started(&mut self, own: &Snapshot) {
-        if self.starting.is_empty() {
-            return;
-        }
-        let pods = own.pods_on_node(&self.node);
-        let has =
-            |pod: &ObjectView<Pod>, ip: &IpAddr| pod.status.pod_ips.iter().any(|known| known.ip.parse() == Ok(*ip));
-        self.starting.retain(|uid, ips| {
-            let pod = pods.iter().find(|pod| pod.uid() == uid);
-            pod.is_some_and(|pod| !ips.iter().all(|ip| has(pod, ip)))
-        });
+/// Whether a pod may start while no policy is known.
+async fn may_start_unprotected(sources: &Sources, node: &str, uid: &str) -> bool {
+    // A static pod must not need a server.
+    if sources.own.snapshot().pods_on_node(node).iter().all(|pod| pod.uid() != uid) {
+        return true;
     }
+
+    // A server that does not let nodes read policies is of a version that has none in force.
+    let one = Options { limit: Some(1), ..Options::default() };
+    let listed = timeout(INITIAL_SYNC_TIMEOUT, sources.cluster.client().list(&NETWORK_POLICY, "", one)).await;
+    matches!(listed, Ok(Err(status)) if status.is(Reason::Forbidden))
 }
 
 /// Waits until a node has other pod CIDRs or addresses. Cancel-safe.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use super::blocks;
 use super::ingress::{IngressPeer, SourceNat};
@@ -17,7 +18,7 @@ use skiff_object::view::{
     IntOrPercent, LabelSelector, Namespace, NetworkPolicy, Pod, PolicyPeer, PolicyPort, PolicyRule,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Direction {
     Ingress,
     Egress,
@@ -43,12 +44,21 @@ pub struct Model {
 /// A pod of this node that is isolated in one direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsolatedPod {
-    /// `namespace/name`
+    /// `namespace/name`, or the ID of its sandbox
     pub pod: String,
     pub ips: Vec<IpAddr>,
     pub direction: Direction,
     /// `namespace/name` of each
     pub policies: Vec<String>,
+}
+
+/// A sandbox that is isolated in one direction, although no policy of the API selects a running pod for it.
+pub(super) struct Held {
+    pub sandbox: String,
+    pub ips: Vec<IpAddr>,
+    pub direction: Direction,
+    /// Each with a name that no policy of the API has.
+    pub policies: Vec<(String, ObjectView<NetworkPolicy>)>,
 }
 
 /// The traffic that one rule allows: both peers and ports must match.
@@ -75,7 +85,7 @@ pub struct Ports {
     pub named: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
-/// Addresses of pods that are about to start, by UID: their status does not have them yet.
+/// Addresses of pods by UID, which count instead of those in their status.
 pub type Starting = BTreeMap<String, Vec<IpAddr>>;
 
 /// The namespaces whose pods the model of a node reads.
@@ -88,7 +98,23 @@ pub enum PeerNamespaces {
 /// Snapshots with the pods of one namespace each, or under the empty name with those of all.
 pub type PeerPods = BTreeMap<String, Snapshot>;
 
+impl Direction {
+    pub(super) const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
+}
+
 impl PeerNamespaces {
+    /// Adds those that the policy names.
+    pub(super) fn include(&mut self, cluster: &Snapshot, policy: &ObjectView<NetworkPolicy>, direction: Direction) {
+        for rule in rules(policy, direction) {
+            // Any pod of the cluster may have a port of that name.
+            if direction == Direction::Egress && rule.peers.is_empty() && has_named_port(rule) {
+                *self = Self::All;
+            }
+            let Self::Only(names) = self else { return };
+            names.extend(rule.peers.iter().flat_map(|peer| namespaces_of(cluster, policy.namespace(), peer)));
+        }
+    }
+
     pub fn contains(&self, namespace: &str) -> bool {
         match self {
             Self::All => true,
@@ -110,25 +136,18 @@ impl Protocol {
 
 /// The namespaces that the policies of the pods of `node` name as peers.
 pub fn peer_namespaces(own: &Snapshot, cluster: &Snapshot, node: &str) -> PeerNamespaces {
-    let mut names = BTreeSet::new();
+    let mut needed = PeerNamespaces::Only(BTreeSet::new());
     let mut seen = BTreeSet::new();
     for pod in local_pods(own, cluster, node) {
-        for direction in [Direction::Ingress, Direction::Egress] {
-            for policy in selecting(cluster, &pod, direction) {
-                if !seen.insert((direction, policy.key().clone())) {
-                    continue;
-                }
-                for rule in rules(&policy, direction) {
-                    // Any pod of the cluster may have a port of that name.
-                    if direction == Direction::Egress && rule.peers.is_empty() && has_named_port(rule) {
-                        return PeerNamespaces::All;
-                    }
-                    names.extend(rule.peers.iter().flat_map(|peer| namespaces_of(cluster, policy.namespace(), peer)));
+        for direction in Direction::BOTH {
+            for policy in selecting(cluster, pod.namespace(), &pod.meta().labels, direction) {
+                if seen.insert((direction, policy.key().clone())) {
+                    needed.include(cluster, &policy, direction);
                 }
             }
         }
     }
-    PeerNamespaces::Only(names)
+    needed
 }
 
 /// Builds the model of `node`. `own` contains its pods; `cluster` contains policies and namespaces. Pods that `peers`
@@ -145,9 +164,9 @@ pub fn model(
     let mut model = Model { source_nats, ..Model::default() };
     let pods = Pods { cluster, peers, ingress, starting };
     let local = local_pods(own, cluster, node);
-    for direction in [Direction::Ingress, Direction::Egress] {
+    for direction in Direction::BOTH {
         for pod in &local {
-            let selecting = selecting(cluster, pod, direction);
+            let selecting = selecting(cluster, pod.namespace(), &pod.meta().labels, direction);
             if selecting.is_empty() {
                 continue;
             }
@@ -177,9 +196,15 @@ fn local_pods(own: &Snapshot, cluster: &Snapshot, node: &str) -> Vec<ObjectView<
     own.pods_on_node(node).into_iter().filter(|pod| has_policies(pod.namespace()) && has_own_network(pod)).collect()
 }
 
-fn selecting(cluster: &Snapshot, pod: &ObjectView<Pod>, direction: Direction) -> Vec<ObjectView<NetworkPolicy>> {
-    let mut policies = cluster.list::<NetworkPolicy>(pod.namespace());
-    policies.retain(|policy| concerns(policy, direction, &pod.meta().labels));
+/// The policies that isolate a pod with these labels in this direction.
+pub(super) fn selecting(
+    cluster: &Snapshot,
+    namespace: &str,
+    labels: &StringMap,
+    direction: Direction,
+) -> Vec<ObjectView<NetworkPolicy>> {
+    let mut policies = cluster.list::<NetworkPolicy>(namespace);
+    policies.retain(|policy| has_direction(policy, direction) && policy.spec.pod_selector.matches(labels));
     policies
 }
 
@@ -203,15 +228,16 @@ fn namespaces_of(cluster: &Snapshot, namespace: &str, peer: &PolicyPeer) -> Vec<
     }
 }
 
-/// Policies do not apply to host-network pods or finished pods.
+/// The address of a finished pod may be another pod's by now.
 fn has_own_network(pod: &ObjectView<Pod>) -> bool {
     !pod.spec.host_network && !pod.is_terminal()
 }
 
 fn ips(pod: &ObjectView<Pod>, starting: &Starting) -> Vec<IpAddr> {
-    if let Some(ips) = starting.get(pod.uid()) {
-        return ips.clone();
-    }
+    starting.get(pod.uid()).cloned().unwrap_or_else(|| reported_ips(pod))
+}
+
+pub(super) fn reported_ips(pod: &Pod) -> Vec<IpAddr> {
     let all = pod.status.pod_ips.iter().map(|known| &known.ip).chain([&pod.status.pod_ip]);
     let mut ips: Vec<IpAddr> = all.filter_map(|ip| ip.parse().ok()).collect();
     ips.sort_unstable();
@@ -219,26 +245,39 @@ fn ips(pod: &ObjectView<Pod>, starting: &Starting) -> Vec<IpAddr> {
     ips
 }
 
-/// Whether the policy isolates pods with these labels in this direction.
-fn concerns(policy: &NetworkPolicy, direction: Direction, labels: &StringMap) -> bool {
+pub(super) fn has_direction(policy: &NetworkPolicy, direction: Direction) -> bool {
     let spec = &policy.spec;
     let has = |kind: &str| spec.policy_types.iter().any(|given| given == kind);
-    let is_of_direction = match direction {
+    match direction {
         Direction::Ingress => spec.policy_types.is_empty() || has("Ingress"),
         Direction::Egress => has("Egress") || (spec.policy_types.is_empty() && !spec.egress.is_empty()),
-    };
-    is_of_direction && spec.pod_selector.matches(labels)
+    }
 }
 
 /// The pods of the cluster, for evaluating selectors.
-struct Pods<'a> {
-    cluster: &'a Snapshot,
-    peers: &'a PeerPods,
-    ingress: Option<&'a IngressPeer>,
-    starting: &'a Starting,
+pub(super) struct Pods<'a> {
+    pub cluster: &'a Snapshot,
+    pub peers: &'a PeerPods,
+    pub ingress: Option<&'a IngressPeer>,
+    pub starting: &'a Starting,
 }
 
 impl Pods<'_> {
+    /// Adds sandboxes to the model. `local` are the pods of the node.
+    pub fn hold(&self, model: &mut Model, held: Vec<Held>, local: &[ObjectView<Pod>]) {
+        for Held { sandbox, ips, direction, policies } in held {
+            for (name, policy) in &policies {
+                model
+                    .policies
+                    .entry((direction, name.clone()))
+                    .or_insert_with(|| self.allowed(policy, direction, local));
+            }
+            // Not under the name of its pod, which a successor may have.
+            let policies = policies.into_iter().map(|(name, _)| name).collect();
+            model.pods.push(IsolatedPod { pod: sandbox, ips, direction, policies });
+        }
+    }
+
     fn allowed(
         &self,
         policy: &ObjectView<NetworkPolicy>,
