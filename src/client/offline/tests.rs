@@ -27,7 +27,7 @@ struct Server {
 impl Backend for Server {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
         let answer = self.objects.lock().unwrap().clone().map(|mut items| {
-            items.retain(|object| object.key().resource() == call.target.resource);
+            items.retain(|object| object.key().resource() == call.target.group_resource().as_str());
             let reply = match items.first().filter(|_| call.verb == Verb::Get) {
                 Some(object) => Reply::Object { object: object.clone(), created: false },
                 None => Reply::List(List { items, revision: Revision(10), ..List::default() }),
