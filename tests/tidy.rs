@@ -171,6 +171,7 @@ const PURE: &[&str] = &[
     "src/network/policy/ingress.rs",
     "src/network/policy/model.rs",
     "src/network/policy/ruleset.rs",
+    "src/network/policy/sandboxes.rs",
     "src/tunnel/choice.rs",
     "src/upgrade/controller/",
 ];

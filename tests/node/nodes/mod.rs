@@ -17,6 +17,7 @@ mod logs;
 mod monitoring;
 mod offline;
 mod resize;
+mod sandboxes;
 mod servers;
 mod services;
 mod settings;
