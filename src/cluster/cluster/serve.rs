@@ -241,7 +241,8 @@ impl ClusterServer {
         let stored = self.peer_client.directory().all_stored();
         let named = stored.iter().filter(|it| !it.is_removed && (it.id == which.member || it.name == which.member));
         let members = self.api.store.members().borrow().clone();
-        let Some(member) = named.into_iter().find(|it| members.contains(it.number())) else {
+        // A removal that was interrupted has left the record of a server that is no member. Repeating it finishes it.
+        let Some(member) = named.max_by_key(|it| members.contains(it.number())) else {
             // The deletion of its Node may have removed it already.
             let removed = stored.iter().find(|it| it.is_removed && (it.id == which.member || it.name == which.member));
             if let Some(removed) = removed.filter(|it| matches!(change(it.number()), Change::Remove(_))) {
