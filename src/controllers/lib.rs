@@ -28,6 +28,7 @@ pub mod runtime;
 pub mod service_cidr;
 pub mod serviceaccount;
 mod shared;
+mod stale_disruption;
 pub mod statefulset;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
@@ -79,6 +80,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &cronjob::CONTROLLER,
     &ttl::CONTROLLER,
     &disruption::CONTROLLER,
+    &stale_disruption::CONTROLLER,
     &quota::CONTROLLER,
     &ephemeral::CONTROLLER,
     &volumes::claims::CONTROLLER,

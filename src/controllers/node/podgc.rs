@@ -1,7 +1,9 @@
 //! Pod GC: pods that no kubelet will ever finish deleting.
 //!
-//! Those bound to a node that does not exist, deleted ones on a node that is out of service, and those deleted before they
-//! were bound.
+//! Those bound to a node that does not exist, deleted ones on a node that is out of service, those deleted before they
+//! were bound, and those whose deletion was interrupted.
+
+use std::time::Duration;
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
@@ -20,6 +22,9 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
+/// How long the API server gets to finish a deletion by itself.
+const REMOVAL_WAIT: Duration = Duration::from_secs(3);
+
 fn pods_of_lost_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let is_lost = change.after.as_ref().is_none_or(|node| is_off(&node.view::<Node>()));
     let lost = change.latest().filter(|_| is_lost);
@@ -35,7 +40,7 @@ fn is_off(node: &Node) -> bool {
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(pod) = snap.get::<Pod>(key) else { return };
     if pod.is_deleting() && pod.meta().deletion_grace_period_seconds() == Some(0) {
-        return; // only finalizers remain
+        return finish_deletion(snap, &pod, plan);
     }
     let Some(node_name) = pod.object().node_name() else {
         if pod.is_deleting() {
@@ -59,6 +64,20 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         fail(snap, &pod, plan);
     }
     delete_now(&pod, plan);
+}
+
+/// The API server marks a pod and removes it in two writes, so that watchers see both. A crash, a change of the leader
+/// or a client that hangs up can come between them.
+fn finish_deletion(snap: &Snapshot, pod: &ObjectView<Pod>, plan: &mut Plan) {
+    // The write that removes the last finalizer removes the pod.
+    if !pod.meta().finalizers.is_empty() {
+        return;
+    }
+    let marked_at = pod.meta().deletion_timestamp().filter(|at| *at <= snap.now());
+    match marked_at.map(|at| at + REMOVAL_WAIT) {
+        Some(due) if due > snap.now() => plan.again_after(due.since(snap.now())),
+        _ => delete_now(pod, plan),
+    }
 }
 
 fn fail(snap: &Snapshot, pod: &ObjectView<Pod>, plan: &mut Plan) {
@@ -119,6 +138,22 @@ mod tests {
             let situation = format!("node n1 {node}\n pod p node=n1 {pod}");
             let plan = crate::testing::plan_of(&CONTROLLER, &POD.key("default", "p"), &situation);
             assert_eq!(plan.contains("delete pod/p"), is_removed, "{situation}: {plan}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_deletion_is_finished() {
+        for (marked_at, expected) in [
+            ("07:59:59", "again after 2s\n"),
+            ("07:59:57", "delete pod/web grace=0\n"),
+            ("09:00:00", "delete pod/web grace=0\n"),
+        ] {
+            for node in ["", "node=n1", "node=gone"] {
+                let marks =
+                    format!("metadata.deletionGracePeriodSeconds=0 metadata.deletionTimestamp=2027-01-15T{marked_at}Z");
+                let situation = format!("node n1\n pod web {node} {marks}");
+                assert_eq!(crate::testing::plan_of(&CONTROLLER, &POD.key("default", "web"), &situation), expected);
+            }
         }
     }
 }
