@@ -69,6 +69,7 @@ impl ControllerManager {
                 load_balancer: config.servicelb(),
                 eviction_rates: config.eviction_rates,
                 terminated_pods_max: config.terminated_pods_max,
+                time_zone: Some(super::time_zone::local()),
                 ..Settings::default()
             },
             run_controllers: config.run_controllers,

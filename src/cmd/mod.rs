@@ -26,6 +26,7 @@ mod server_addresses;
 mod signals;
 mod signing;
 mod status;
+mod time_zone;
 mod wait;
 mod watchdog;
 mod witness;

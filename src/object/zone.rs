@@ -20,6 +20,16 @@ impl Zone {
         TimeZone::tzif(name, data).ok().map(Self)
     }
 
+    /// The zone in a file such as `/etc/localtime`.
+    pub fn from_tzif(data: &[u8]) -> Option<Self> {
+        TimeZone::tzif("Local", data).ok().map(Self)
+    }
+
+    /// The zone of a POSIX rule, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    pub fn from_posix(rule: &str) -> Option<Self> {
+        TimeZone::posix(rule).ok().map(Self)
+    }
+
     /// Formats `at` in this zone, in RFC 3339.
     pub fn print(&self, at: Timestamp) -> String {
         let offset = self.0.to_offset(at.0);

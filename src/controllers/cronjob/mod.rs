@@ -32,7 +32,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// A job's scheduled time, in the schedule's time zone.
+/// A job's scheduled time, in the time zone that the CronJob names, or else in UTC.
 const DUE_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// Allows for clock skew: a slightly late job is better than a missed one.
 const SKEW: Duration = Duration::from_millis(100);
@@ -107,10 +107,11 @@ fn due_at(job: &ObjectView<Job>) -> Option<Timestamp> {
 
 /// Creates the job that is due, if any, and requeues for the next scheduled time.
 fn start(snap: &Snapshot, cron: &ObjectView<CronJob>, jobs: &[ObjectView<Job>], status: &mut Status, plan: &mut Plan) {
-    let (schedule, zone) = match parse_schedule(cron) {
+    let (schedule, named_zone) = match parse_schedule(cron) {
         Ok(clockwork) => clockwork,
         Err((reason, message)) => return plan.event(cron, EventType::Warning, reason, message),
     };
+    let zone = named_zone.as_ref().or(plan.settings().time_zone.as_ref()).cloned().unwrap_or(Zone::UTC);
     let last = status.last_schedule_time.or(cron.meta().creation_timestamp).unwrap_or(snap.now());
     let deadline = cron.spec.starting_deadline_seconds.map(seconds);
     if let Some(next) = due::next(&schedule, &zone, last, snap.now()) {
@@ -155,18 +156,18 @@ fn start(snap: &Snapshot, cron: &ObjectView<CronJob>, jobs: &[ObjectView<Job>], 
     }
     let step_events =
         StepEvents::both(cron, ("SuccessfulCreate", "Created job {}"), ("FailedCreate", "Error creating job: {}"));
-    plan.create_with_events(&JOB, job(cron, &name, &zone.print(due)), step_events);
+    plan.create_with_events(&JOB, job(cron, &name, &named_zone.unwrap_or(Zone::UTC).print(due)), step_events);
 }
 
-/// Parses the schedule and its time zone. The error is an event's reason and message.
-fn parse_schedule(cron: &CronJob) -> Result<(Schedule, Zone), (&'static str, String)> {
+/// Parses the schedule and the time zone that it names. The error is an event's reason and message.
+fn parse_schedule(cron: &CronJob) -> Result<(Schedule, Option<Zone>), (&'static str, String)> {
     let (text, inline) = match zone_in(&cron.spec.schedule) {
         Some((zone, rest)) => (rest, Some(zone)),
         None => (cron.spec.schedule.as_str(), None),
     };
-    let name = cron.spec.time_zone.as_deref().or(inline).unwrap_or("");
-    let unknown = || ("UnknownTimeZone", format!("invalid timeZone: {name:?}: unknown time zone {name}"));
-    let zone = Zone::named(name).ok_or_else(unknown)?;
+    let name = cron.spec.time_zone.as_deref().or(inline).filter(|name| *name != "Local");
+    let unknown = |name| ("UnknownTimeZone", format!("invalid timeZone: {name:?}: unknown time zone {name}"));
+    let zone = name.map(|name| Zone::named(name).ok_or_else(|| unknown(name))).transpose()?;
     let unreadable = |why| ("UnparseableSchedule", format!("unparseable schedule: {:?} : {why}", cron.spec.schedule));
     Ok((Schedule::parse(text).map_err(unreadable)?, zone))
 }

@@ -3,7 +3,10 @@
 use expect_test::{Expect, expect};
 
 use super::CONTROLLER;
+use crate::runtime::{Plan, Settings};
 use crate::testing;
+use skiff_object::kind::CRON_JOB;
+use skiff_object::zone::Zone;
 
 #[track_caller]
 fn check(situation: &str, expect: Expect) {
@@ -48,6 +51,16 @@ fn the_time_zone_shifts_the_schedule() {
         event cronjob/c Warning UnknownTimeZone: invalid timeZone: "Mars/Olympus": unknown time zone Mars/Olympus
     "#]],
     );
+}
+
+#[test]
+fn the_zone_of_the_server_applies_unless_another_is_named() {
+    for (field, due) in [("", "T07:30:00Z"), ("spec.timeZone=UTC", "T08:00:00Z")] {
+        let settings = Settings { time_zone: Zone::named("Asia/Kolkata"), ..Settings::default() };
+        let mut plan = Plan::new(settings.into(), None);
+        super::reconcile(&testing::snapshot(&format!("{HOURLY} {field}")), &CRON_JOB.key("default", "c"), &mut plan);
+        assert!(plan.to_string().contains(due), "{plan}");
+    }
 }
 
 #[test]

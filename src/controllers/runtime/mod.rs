@@ -63,6 +63,8 @@ pub struct Settings {
     pub eviction_rates: super::node::zones::EvictionRates,
     /// `None` keeps all terminated pods.
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
+    /// Of CronJobs that name none. `None` is UTC.
+    pub time_zone: Option<skiff_object::zone::Zone>,
     /// Set by [`start`].
     pub started_at: Option<Timestamp>,
 }
