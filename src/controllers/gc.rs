@@ -6,6 +6,7 @@
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
+use crate::shared::unlisted;
 use skiff_client::{Change, DeleteOptions, Propagation, Snapshot};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::{Key, Kind, ObjectRef, OwnerReference, PatchKind, TreePath};
@@ -61,7 +62,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     } else if has_finalizer(object, FOREGROUND) {
         let blocked = snap.dependents(object.meta().uid()).any(|dependent| blocks(dependent, object.meta().uid()));
         if !blocked {
-            remove_finalizer(kind, object, FOREGROUND, plan);
+            remove_finalizer(snap, kind, object, FOREGROUND, plan);
         }
     }
 }
@@ -113,7 +114,10 @@ fn collect(snap: &Snapshot, kind: &Kind, object: &ObjectRef, plan: &mut Plan) {
         () if has_finalizer(object, FOREGROUND) => Propagation::Foreground,
         () => Propagation::Background,
     };
-    let options = DeleteOptions { propagation: Some(propagation), ..DeleteOptions::of_uid(uid) };
+
+    // The cache may show that the owner is gone before it shows that the object was orphaned or has another owner.
+    let resource_version = Some(object.revision().to_string());
+    let options = DeleteOptions { propagation: Some(propagation), resource_version, ..DeleteOptions::of_uid(uid) };
     plan.steps.push(Step::Delete { kind: kind.clone(), key: object.key().clone(), options, step_events: None });
 }
 
@@ -157,10 +161,14 @@ fn orphan_dependents(snap: &Snapshot, kind: &Kind, object: &ObjectRef, plan: &mu
         let kept = dependent.meta().owner_references.iter().filter(|owner| owner.uid != *uid).collect();
         keep_owners(kind, dependent, kept, plan);
     }
-    remove_finalizer(kind, object, ORPHAN, plan);
+    remove_finalizer(snap, kind, object, ORPHAN, plan);
 }
 
-fn remove_finalizer(kind: &Kind, object: &ObjectRef, name: &str, plan: &mut Plan) {
+fn remove_finalizer(snap: &Snapshot, kind: &Kind, object: &ObjectRef, name: &str, plan: &mut Plan) {
+    // A dependent that is missed now would be collected as soon as it is listed.
+    let namespace = object.key().namespace();
+    unlisted::kinds(snap, namespace).for_each(|kind| plan.confirm_none(kind, namespace));
+
     let kept: Vec<&String> = object.meta().finalizers.iter().filter(|finalizer| *finalizer != name).collect();
     patch_meta(kind, object, "finalizers", to_tree(&kept), plan);
 }

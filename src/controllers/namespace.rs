@@ -10,6 +10,7 @@ use crate::runtime::plan::Step;
 use crate::runtime::purge::{Leftovers, Purge};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition};
+use crate::shared::unlisted;
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::kind::{API_SERVICE, EVENT, NAMESPACE, POD};
 use skiff_object::view::{self, ApiService, Condition, Namespace};
@@ -75,8 +76,9 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         }
     });
     if is_empty {
-        let events = Purge { namespace: namespace.name().into(), kinds: vec![EVENT.clone()], ..Purge::default() };
-        plan.steps.push(Step::Purge(events));
+        let uncached = unlisted::kinds(snap, namespace.name()).chain([&EVENT]).cloned().collect();
+        plan.steps.push(Step::Purge(Purge { namespace: namespace.name().into(), kinds: uncached, ..Purge::default() }));
+        unlisted::kinds(snap, namespace.name()).for_each(|kind| plan.confirm_none(kind, namespace.name()));
         finalize(&namespace, plan);
     }
 }

@@ -24,7 +24,14 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     if due > snap.now() {
         return plan.again_after(due.since(snap.now()));
     }
-    let options = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::of_uid(job.uid()) };
+
+    // The time to live may just have been extended.
+    let resource_version = Some(job.object().revision().to_string());
+    let options = DeleteOptions {
+        propagation: Some(Propagation::Foreground),
+        resource_version,
+        ..DeleteOptions::of_uid(job.uid())
+    };
     plan.delete_with(&job, options, None);
 }
 

@@ -13,14 +13,15 @@ use futures_util::stream::FuturesUnordered;
 use super::attempts::Attempts;
 use super::execute::{Expectation, Outcome, execute};
 use super::metrics::{QueueMetrics, RETRIES, WORK};
+use super::observation::{self, Observation};
 use super::plan::{Failure, Memo, Plan};
-use super::{Controller, Settings, Wake};
+use super::sweep::Sweep;
+use super::{Controller, Settings};
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
-use skiff_client::{Cache, Change, Client, EventRecorder, Snapshot, Subscription, quarantine};
-use skiff_object::kind::POD;
-use skiff_object::{Key, Kind, Reason, User};
+use skiff_client::{Cache, Client, EventRecorder, Snapshot, Subscription, quarantine};
+use skiff_object::{Key, Reason, User};
 
 /// Maximum concurrent reconciles per controller.
 const PARALLEL_KEYS_MAX: usize = 32;
@@ -47,6 +48,11 @@ pub fn start(
 ) {
     crate::INDEXERS.iter().for_each(|indexer| cache.add_indexer(indexer));
 
+    let observation = Arc::new(Observation::new(cache.now()));
+    scope.supervise_with("observation", (observation.clone(), cache.clone()), |(observation, cache)| {
+        Box::pin(observe(observation, cache))
+    });
+
     let settings = Arc::new(Settings { started_at: Some(cache.now()), ..settings });
     for controller in controllers {
         let driver = Arc::new(Driver {
@@ -55,11 +61,19 @@ pub fn start(
             client: client.acting_as(user_of(controller)),
             recorder: recorder.reporting_as(controller.component),
             settings: settings.clone(),
+            observation: observation.clone(),
         });
         scope.supervise(controller.name, move || {
             let driver = driver.clone();
             async move { driver.run().await }
         });
+    }
+}
+
+async fn observe(observation: &Observation, cache: &Cache) {
+    loop {
+        tokio::time::sleep(observation::TICK).await;
+        observation.since(cache.now());
     }
 }
 
@@ -76,6 +90,7 @@ struct Driver {
     client: Client,
     recorder: EventRecorder,
     settings: Arc<Settings>,
+    observation: Arc<Observation>,
 }
 
 /// The result of reconciling a key.
@@ -106,10 +121,6 @@ fn due_at(now: Duration, delay: Duration) -> Duration {
     Duration::new(exact.as_secs(), exact.subsec_nanos().next_multiple_of(TIMER_STEP.subsec_nanos()))
 }
 
-fn is_new_plain_pod(change: &Change) -> bool {
-    change.before.is_none() && change.after.as_ref().is_some_and(|pod| pod.is_plain_pod())
-}
-
 impl Driver {
     async fn run(&self) -> Result<(), Infallible> {
         self.cache.synced().await;
@@ -119,6 +130,8 @@ impl Driver {
         let mut failures: HashMap<Key, (u32, Failure)> = HashMap::new();
         let mut carried: HashMap<Key, Carried> = HashMap::new();
         let mut running = FuturesUnordered::new();
+        let mut sweep = Sweep::default();
+        let mut sweep_timer = pin!(tokio::time::sleep(sweep.pause()));
         loop {
             // With many objects this loop is always ready, so yield to other tasks.
             tokio::task::consume_budget().await;
@@ -137,7 +150,7 @@ impl Driver {
                     let snap = self.cache.snapshot();
                     for (key, change) in changes {
                         tokio::task::consume_budget().await;
-                        self.wake(&snap, &key, &change, &mut queue);
+                        self.controller.wake(&snap, &key, &change, &mut |key| queue.add(key));
                     }
                 }
                 Some(turn) = running.next() => {
@@ -158,55 +171,29 @@ impl Driver {
                         }
                     }
                 }
+                () = &mut sweep_timer => {
+                    let snap = self.cache.snapshot();
+                    for (key, delay) in sweep.step(self.controller, &snap, || self.new_plan(&snap, None)) {
+                        queue.add_at(key, due_at(self.cache.elapsed(), delay));
+                    }
+                    sweep_timer.set(tokio::time::sleep(sweep.pause()));
+                }
                 () = tokio::time::sleep(timer.unwrap_or(Duration::MAX)), if timer.is_some() => (),
             }
         }
     }
 
     fn subscribe(&self) -> Subscription {
-        if self.controller.woken_by.iter().any(|wake| matches!(wake, Wake::Any(_))) {
+        if self.controller.watches_all_kinds() {
             return self.cache.subscribe_all();
         }
-        let others = self.controller.woken_by.iter().filter_map(|wake| match wake {
-            Wake::OwnerOf(kind) | Wake::By(kind, _) => Some(*kind),
-            Wake::BySpecialPod(_) => Some(&POD),
-            Wake::Any(_) => None,
-        });
-        self.cache.subscribe(&self.controller.kind.into_iter().chain(others).collect::<Vec<_>>())
+        self.cache.subscribe(&self.controller.named_kinds().collect::<Vec<_>>())
     }
 
-    fn wake(&self, snap: &Snapshot, key: &Key, change: &Change, queue: &mut WorkQueue<Key>) {
-        let working = change.latest().map(|object| quarantine::enter(self.controller.name, object));
-        if matches!(working, Some(None)) {
-            return;
-        }
-
-        let resource = key.resource();
-        if self.controller.kind.is_some_and(|kind| kind.is(resource)) {
-            queue.add(key.clone());
-        }
-        for wake in self.controller.woken_by {
-            match wake {
-                Wake::OwnerOf(kind) if kind.is(resource) => {
-                    change.states().filter_map(|object| self.owner(object)).for_each(|key| queue.add(key));
-                }
-                Wake::By(kind, find) if kind.is(resource) => {
-                    find(snap, change).into_iter().for_each(|key| queue.add(key));
-                }
-                Wake::BySpecialPod(find) if POD.is(resource) && !is_new_plain_pod(change) => {
-                    find(snap, change).into_iter().for_each(|key| queue.add(key));
-                }
-                Wake::Any(find) => find(snap, change).into_iter().for_each(|key| queue.add(key)),
-                Wake::OwnerOf(_) | Wake::By(..) | Wake::BySpecialPod(_) => (),
-            }
-        }
-    }
-
-    /// The key of an object's controlling owner, if it has this controller's kind.
-    fn owner(&self, object: &skiff_object::ObjectRef) -> Option<Key> {
-        let (mine, owner) = (self.controller.kind?, object.meta().controller()?);
-        let is_mine = Kind::of_reference(&owner.api_version, &owner.kind) == Some(mine);
-        is_mine.then(|| mine.key(object.key().namespace(), &owner.name))
+    fn new_plan(&self, snap: &Snapshot, failure: Option<Failure>) -> Plan {
+        let mut plan = Plan::new(self.settings.clone(), failure);
+        plan.observing_since = Some(self.observation.since(snap.now()));
+        plan
     }
 
     /// Does nothing for an object that has crashed this controller.
@@ -221,7 +208,7 @@ impl Driver {
         let timer = WORK.timer(&[self.controller.name]);
         let started = self.cache.elapsed();
         let snap = self.cache.snapshot();
-        let mut plan = Plan::new(self.settings.clone(), failure);
+        let mut plan = self.new_plan(&snap, failure);
         // The attempts of a deleted object would never be looked at again, and so never expire.
         if self.controller.kind.is_none() || snap.object(&key).is_some() {
             plan.attempts = carried.attempts;
@@ -288,32 +275,11 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skiff_object::{Object, Revision};
 
     #[test]
     fn only_slow_keys_are_paced_and_by_at_most_a_second() {
         let periods = [1, 5, 400].map(|took| period_min(Duration::from_millis(took)).as_millis());
         assert_eq!(periods, [0, 50, 1_000]);
-    }
-
-    #[test]
-    fn only_a_new_plain_pod_is_passed_over() {
-        let pod = |json: &'static str| Object::new(POD.key("default", "web"), Revision(1), json.into());
-        let plain = r#"{"spec":{"volumes":[{"configMap":{}}],"containers":[{"ports":[{"containerPort":80}]}]}}"#;
-        assert!(is_new_plain_pod(&Change { before: None, after: Some(pod(plain)) }));
-        assert!(!is_new_plain_pod(&Change { before: Some(pod(plain)), after: Some(pod(plain)) }));
-
-        for special in [
-            r#"{"metadata":{"deletionTimestamp":"2027-01-15T08:00:00Z"}}"#,
-            r#"{"spec":{"volumes":[{"ephemeral":{}}]}}"#,
-            r#"{"spec":{"volumes":[{"persistentVolumeClaim":{}}]}}"#,
-            r#"{"spec":{"resourceClaims":[{"name":"gpu"}]}}"#,
-            r#"{"spec":{"initContainers":[{"ports":[{"hostPort":80}]}]}}"#,
-            r#"{"status":{"extendedResourceClaimStatus":{}}}"#,
-            r#"{"status":{"phase":"Failed"}}"#,
-        ] {
-            assert!(!is_new_plain_pod(&Change { before: None, after: Some(pod(special)) }), "{special}");
-        }
     }
 
     #[test]

@@ -122,6 +122,10 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
         Step::Delete { kind, key, options, step_events } => {
             let uid = options.uid.clone().unwrap_or_default();
             match client.delete(&kind, &key, &options).await {
+                // The object has changed since the plan was made, perhaps in a way that triggers nothing.
+                Err(status) if status.is(Reason::Conflict) && options.resource_version.is_some() => {
+                    Err(failure("delete", &status))
+                }
                 // The object is already deleted or replaced.
                 Err(status) if matches!(status.reason, Reason::NotFound | Reason::Conflict) => {
                     Ok(Some(Expectation::Deleted(key, uid)))

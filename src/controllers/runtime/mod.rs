@@ -2,15 +2,18 @@
 //!
 //! A [`Controller`] is a pure `reconcile` function and its triggers. The driver takes keys from a work queue, calls
 //! `reconcile` with a fresh snapshot, executes the resulting [`Plan`], and holds the key until the cache has observed
-//! the writes.
+//! the writes. A slow sweep finds the work that no trigger has announced.
 
 pub mod attempts;
 mod driver;
 mod execute;
 mod metrics;
+mod observation;
 pub mod plan;
 mod print;
 pub mod purge;
+mod sweep;
+mod wake;
 
 pub use driver::start;
 pub use plan::{Failure, Plan, StepEvents};

@@ -10,7 +10,7 @@ use super::attempts::Attempts;
 use super::purge::{Leftovers, Purge};
 use skiff_client::{DeleteOptions, EventType, ObjectEvent, ObjectView};
 use skiff_object::view::Reference;
-use skiff_object::{Key, Kind, PatchKind, Reason, Revision, Tree, TreePath, View};
+use skiff_object::{Key, Kind, PatchKind, Reason, Revision, Timestamp, Tree, TreePath, View};
 
 /// Steps in execution order.
 ///
@@ -24,6 +24,8 @@ pub struct Plan {
     /// As the last plan for this key left them.
     pub attempts: Attempts,
     pub(crate) memo: Option<Memo>,
+    /// The start of the controllers, or the end of the last gap in their time.
+    pub(crate) observing_since: Option<Timestamp>,
     settings: Arc<Settings>,
     failure: Option<Failure>,
 }
@@ -146,7 +148,7 @@ impl Failure {
 
 impl Plan {
     pub fn new(settings: Arc<Settings>, failure: Option<Failure>) -> Self {
-        Self { settings, failure, ..Self::default() }
+        Self { observing_since: settings.started_at, settings, failure, ..Self::default() }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -158,7 +160,7 @@ impl Plan {
         self.failure.as_ref()
     }
 
-    /// What the last plan for this key kept. It can be lost at any time, so it may save work but decide nothing.
+    /// What the last plan for this key kept. It can be lost at any time, which may only cost work or prolong a wait.
     pub(crate) fn take_memo<T: Any + Default>(&mut self) -> T {
         self.memo.take().and_then(|memo| memo.downcast().ok()).map(|memo: Box<T>| *memo).unwrap_or_default()
     }
@@ -233,6 +235,16 @@ impl Plan {
     ) {
         let kind = kind_of::<V>().clone();
         self.steps.push(Step::Delete { kind, key: seen.key().clone(), options, step_events });
+    }
+
+    /// Aborts the plan if the API server has any object of `kind` in `namespace`.
+    pub(crate) fn confirm_none(&mut self, kind: &Kind, namespace: &str) {
+        self.steps.push(Step::AbortIfCacheStale {
+            kind: kind.clone(),
+            namespace: namespace.into(),
+            until: Revision(u64::MAX),
+            seen: HashMap::new(),
+        });
     }
 
     pub fn note(&mut self, note: ObjectEvent) {

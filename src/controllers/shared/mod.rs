@@ -8,3 +8,4 @@ pub mod ownership;
 pub mod pods;
 pub mod replacement;
 pub mod status;
+pub mod unlisted;
