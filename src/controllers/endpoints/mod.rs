@@ -11,6 +11,7 @@ pub mod slices;
 pub(crate) mod topology;
 mod write;
 
+use crate::node::autonomy;
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::view::{LabelSelector, Pod, Service};
 use skiff_object::{Key, StringMap};
@@ -42,6 +43,7 @@ fn matters(before: &Option<ObjectView<Pod>>, after: &Option<ObjectView<Pod>>) ->
         || before.meta().labels != after.meta().labels
         || before.is_deleting() != after.is_deleting()
         || before.is_ready() != after.is_ready()
+        || autonomy::was_ready(before) != autonomy::was_ready(after)
         || before.is_terminal() != after.is_terminal()
         || before.status.pod_ips != after.status.pod_ips
         || before.spec.node_name != after.spec.node_name

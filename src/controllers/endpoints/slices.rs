@@ -7,6 +7,7 @@ use super::write::{Group, Groups, Slices};
 use super::{
     HEADLESS, MANAGED_BY, SERVICE_NAME, ZONE, hostname, is_headless, is_ipv6, pods_of, ports, services_of_pod, topology,
 };
+use crate::node::autonomy;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::ownership::controller_ref;
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
@@ -36,12 +37,13 @@ fn service_of_slice(_: &Snapshot, change: &Change) -> Vec<Key> {
     service.into_iter().collect()
 }
 
-/// Adding or removing a node, or changing its zone, affects the endpoints of its pods.
+/// Adding or removing a node, or changing its zone or autonomy, affects the endpoints of its pods.
 fn services_near_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
-    let zone = |node: &Option<_>| {
-        node.as_ref().map(|node: &skiff_object::ObjectRef| node.meta().labels.get(ZONE).map(str::to_owned))
+    let read = |node: &Option<_>| {
+        let node = node.as_ref().and_then(ObjectView::<Node>::new)?;
+        Some((node.meta().label(ZONE).map(str::to_owned), autonomy::is_autonomous(&node)))
     };
-    if zone(&change.before) == zone(&change.after) {
+    if read(&change.before) == read(&change.after) {
         return Vec::new();
     }
     let Some(node) = change.latest() else { return Vec::new() };
@@ -145,11 +147,18 @@ fn endpoint(snap: &Snapshot, service: &ObjectView<Service>, pod: &ObjectView<Pod
     if addresses.is_empty() || (node.is_none() && !published) {
         return None;
     }
-    let (serving, terminating) = (pod.is_ready(), pod.is_deleting());
+
+    // The nodes of a site return one by one, and the first must not lose the pods of the others. Proxies use a serving
+    // endpoint only if none is ready. DNS has no such fallback, so the pod keeps its records.
+    let is_cut_off = autonomy::was_ready(pod) && node.as_ref().is_some_and(autonomy::is_autonomous);
+    let serving = pod.is_ready() || is_cut_off;
+    let ready = if is_headless(service) { serving } else { pod.is_ready() };
+    let terminating = pod.is_deleting();
+
     let mut endpoint = json!({
         "addresses": addresses,
         "conditions": {
-            "ready": published || (serving && !terminating), "serving": serving, "terminating": terminating,
+            "ready": published || (ready && !terminating), "serving": serving, "terminating": terminating,
         },
         "targetRef": {"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()},
     });
@@ -228,5 +237,25 @@ mod tests {
     #[test]
     fn services_without_selector_are_left_to_their_users() {
         check(&CONTROLLER, "svc web spec.clusterIP=10.43.0.9", expect![[""]]);
+    }
+
+    #[test]
+    fn a_pod_of_an_unreachable_autonomous_node_is_the_last_resort() {
+        for (cluster_ip, is_autonomous, reason, ready_and_serving) in [
+            ("10.43.0.9", true, autonomy::UNREACHABLE, [false, true]),
+            ("None", true, autonomy::UNREACHABLE, [true, true]),
+            ("None", false, autonomy::UNREACHABLE, [false, false]),
+            ("None", true, "ContainersNotReady", [false, false]),
+        ] {
+            let snap = crate::testing::snapshot(&format!(
+                r#"
+                svc web spec.clusterIP={cluster_ip}
+                node n1 labels=node-restriction.kubernetes.io/autonomous:{is_autonomous}
+                pod web node=n1 ip=10.42.0.5 status.conditions=[{{"type":"Ready","status":"False","reason":"{reason}"}}]
+                "#
+            ));
+            let found = endpoint(&snap, &snap.list("")[0], &snap.list("")[0], "IPv4").unwrap();
+            assert_eq!(["conditions.ready", "conditions.serving"].map(|it| found.flag(it).unwrap()), ready_and_serving);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{lifecycle, taints};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{condition, to_tree};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
@@ -36,31 +37,48 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(node) = pod.object().node_name().and_then(|name| snap.find::<Node>("", name)) else { return };
 
     // The node first, so that the pods of healthy nodes are not parsed.
-    let taints = no_execute(&node);
-    if !taints.is_empty()
-        && pod.is_active()
-        && let Some(when) = leaves_at(&pod, &taints, snap.now())
-    {
+    let mut taints = no_execute(&node);
+    if taints.is_empty() || !pod.is_active() {
+        return;
+    }
+    add_missing_times(&mut taints, snap.now(), plan);
+
+    // A toleration may have run out while a node that has recovered could not say so.
+    let reconnected_by = lifecycle::reconnected_by(snap, &node, plan);
+    let ends = taints.iter().filter_map(|taint| {
+        let end = tolerated_until(&pod, taint, snap.now())?;
+        Some(reconnected_by.filter(|_| taints::is_evicting(taint)).map_or(end, |by| by.max(end)))
+    });
+    if let Some(when) = ends.min() {
         evict_at(snap, &pod, when, Cause::NodeTaint, plan);
     }
 }
 
-/// When to evict the pod: at the first untolerated taint, or when the shortest toleration expires.
-fn leaves_at(pod: &Pod, taints: &[Taint], now: Timestamp) -> Option<Timestamp> {
-    let mut earliest: Option<Timestamp> = None;
-    for taint in taints {
-        let mut tolerations = pod.spec.tolerations.iter().filter(|toleration| toleration.tolerates(taint)).peekable();
-        let since = taint.time_added.unwrap_or(now);
-        if tolerations.peek().is_none() {
-            return Some(since.min(now));
-        }
-        let shortest = tolerations.filter_map(|toleration| toleration.toleration_seconds).min();
-        if let Some(seconds) = shortest {
-            let end = since + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-            earliest = Some(earliest.map_or(end, |known| known.min(end)));
-        }
+/// `kubectl taint` sets no time. Such a taint counts from when this leader first saw it.
+fn add_missing_times(taints: &mut [Taint], now: Timestamp, plan: &mut Plan) {
+    let known = plan.take_memo::<Vec<Taint>>();
+    if taints.iter().all(|taint| taint.time_added.is_some()) {
+        return;
     }
-    earliest
+    for taint in taints.iter_mut() {
+        let first_seen = known.iter().find(|old| old.key == taint.key).and_then(|old| old.time_added);
+        taint.time_added = taint.time_added.or(first_seen).or(Some(now));
+    }
+    plan.keep_memo(taints.to_vec());
+}
+
+/// When the shortest toleration of the taint expires; `None` if none does.
+fn tolerated_until(pod: &ObjectView<Pod>, taint: &Taint, now: Timestamp) -> Option<Timestamp> {
+    let mut tolerations = pod.spec.tolerations.iter().filter(|toleration| toleration.tolerates(taint)).peekable();
+    if tolerations.peek().is_none() {
+        return Some(now);
+    }
+    let seconds = tolerations.filter_map(|toleration| toleration.toleration_seconds).min()?;
+
+    // A pod that comes to a tainted node gets its whole time too.
+    let scheduled = pod.condition("PodScheduled").and_then(|scheduled| scheduled.last_transition_time);
+    let arrived = scheduled.or(pod.meta().creation_timestamp).filter(|at| *at <= now);
+    Some(taint.time_added.max(arrived)? + Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
 }
 
 pub(crate) enum Cause {
@@ -91,7 +109,7 @@ pub(crate) fn evict_at(snap: &Snapshot, pod: &ObjectView<Pod>, when: Timestamp, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::check;
+    use crate::testing::{NOW, check, situation};
     use expect_test::expect;
 
     const NODE: &str = r#"node n1 spec.taints=[{"key":"k","effect":"NoExecute","timeAdded":"2027-01-15T07:59:00Z"}]"#;
@@ -132,5 +150,30 @@ mod tests {
             delete pod/web
         "#]],
         );
+    }
+
+    /// The seconds after the start of the controllers at which a pod with a toleration of 30 s is evicted.
+    fn evicted_after(node: &str, pod_age_secs: u32) -> Option<i64> {
+        let tolerations = r#"spec.tolerations=[{"operator":"Exists","tolerationSeconds":30}]"#;
+        let objects = situation(&format!("{node}\n pod web node=n1 age={pod_age_secs} {tolerations}"));
+        let mut plan = Plan::default();
+        plan.observing_since = Some(Timestamp::from_secs(NOW));
+        (0..100).find(|secs| {
+            let snap = Snapshot::of(objects.clone(), Timestamp::from_secs(NOW + secs));
+            reconcile(&snap, &POD.key("default", "web"), &mut plan);
+            !plan.steps.is_empty()
+        })
+    }
+
+    #[test]
+    fn a_new_leader_lets_an_unreachable_node_report_before_it_evicts() {
+        assert_eq!(evicted_after(NODE, 60), Some(0));
+        assert_eq!(evicted_after(&NODE.replace(r#""k""#, r#""node.kubernetes.io/unreachable""#), 60), Some(40));
+    }
+
+    #[test]
+    fn a_toleration_counts_from_when_pod_and_taint_met() {
+        assert_eq!(evicted_after(NODE, 10), Some(20));
+        assert_eq!(evicted_after(r#"node n1 spec.taints=[{"key":"k","effect":"NoExecute"}]"#, 60), Some(30));
     }
 }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::taints;
 use super::zones::{self, Eviction};
+use super::{autonomy, taints};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{self, Conditions, condition};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
@@ -48,39 +48,49 @@ fn node_of_new_lease(_: &Snapshot, change: &Change) -> Vec<Key> {
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(node) = snap.get::<Node>(key) else { return };
     let (deadline, known) = deadline(snap, &node);
-    let deadline = reconnected_by(snap, plan.settings().started_at).map_or(deadline, |by| by.max(deadline));
-    if snap.now() < deadline {
+    let deadline = reconnected_by(snap, &node, plan).map_or(deadline, |by| by.max(deadline));
+    let is_in_grace = snap.now() < deadline;
+    if is_in_grace {
         plan.again_after(deadline.since(snap.now()) + Duration::from_millis(100));
     } else {
         mark_unknown(snap, &node, known, plan);
     }
     write_taints_and_labels(snap, &node, plan);
-    if node.condition("Ready").is_some_and(|ready| !ready.is_true()) {
+
+    // A kubelet that returns may report its pods before its node.
+    let may_be_back = |ready: &Condition| ready.status == "Unknown" && is_in_grace;
+    if node.condition("Ready").is_some_and(|ready| !ready.is_true() && !may_be_back(ready)) {
         mark_pods_not_ready(snap, &node, plan);
     }
 }
 
 /// When the node's grace period ends, and whether it ever sent a heartbeat.
 fn deadline(snap: &Snapshot, node: &ObjectView<Node>) -> (Timestamp, bool) {
-    let key = LEASE.key(NODE_LEASE_NAMESPACE, node.name());
-    let lease = snap.renewed_at(&key);
-    let lease_secs = || snap.object(&key).and_then(|lease| pick(&lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
-    let grace = lease_secs().map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX);
+    let lease = snap.renewed_at(&LEASE.key(NODE_LEASE_NAMESPACE, node.name()));
     let beats = node.status.conditions.iter().filter_map(|condition| condition.last_heartbeat_time);
-    match lease.into_iter().chain(beats).max() {
-        Some(last) => (last + grace, true),
+
+    // A time from a clock that is far ahead would keep a dead node ready until then.
+    match lease.into_iter().chain(beats).filter(|at| *at <= snap.now() + GRACE).max() {
+        Some(last) => (last + grace(snap, node), true),
         None if node.condition("Ready").is_some() => {
             let since = node.condition("Ready").and_then(|ready| ready.last_transition_time);
-            (since.or(node.meta().creation_timestamp).unwrap_or(snap.now()) + GRACE, true)
+            let since = since.into_iter().chain(node.meta().creation_timestamp).find(|at| *at <= snap.now());
+            (since.unwrap_or(Timestamp::UNIX_EPOCH) + GRACE, true)
         }
         None => (node.meta().creation_timestamp.unwrap_or(snap.now()) + STARTUP_GRACE, false),
     }
 }
 
-/// `None` if the clock was set back since the start.
-fn reconnected_by(snap: &Snapshot, started_at: Option<Timestamp>) -> Option<Timestamp> {
-    let started_at = started_at.filter(|at| *at <= snap.now())?;
-    Some(started_at + RECONNECT_PER_NODE * zones::ready_nodes(snap) as u32)
+fn grace(snap: &Snapshot, node: &ObjectView<Node>) -> Duration {
+    let lease = snap.object(&LEASE.key(NODE_LEASE_NAMESPACE, node.name()));
+    let lease_secs = lease.and_then(|lease| pick(&lease.bytes(), "spec.leaseDurationSeconds")?.as_u64());
+    lease_secs.map_or(GRACE, Duration::from_secs).clamp(GRACE, GRACE_MAX)
+}
+
+/// When a healthy node will have reported. It may have been unable to before the controllers ran, as without a quorum.
+pub(super) fn reconnected_by(snap: &Snapshot, node: &ObjectView<Node>, plan: &Plan) -> Option<Timestamp> {
+    let for_all = RECONNECT_PER_NODE * zones::ready_nodes(snap) as u32;
+    Some(plan.observing_since? + grace(snap, node) + for_all)
 }
 
 fn mark_unknown(snap: &Snapshot, node: &ObjectView<Node>, known: bool, plan: &mut Plan) {
@@ -145,7 +155,8 @@ fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan
         let mut all = Conditions::of(&pod.status.conditions);
         if let Some(ready) = pod.condition("Ready").cloned() {
             let (status, last_transition_time) = ("False".into(), Some(snap.now()));
-            all.set_in_place(Condition { status, last_transition_time, ..ready });
+            let reason = if autonomy::is_on_its_own(node) { autonomy::UNREACHABLE } else { &ready.reason }.into();
+            all.set_in_place(Condition { status, reason, last_transition_time, ..ready });
         }
         let changed = all.iter().find(|condition| condition.kind == "Ready").map(conditions::to_tree);
         let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [changed]}});
@@ -158,7 +169,7 @@ fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan
 mod tests {
     use super::*;
     use crate::runtime::Settings;
-    use crate::testing::{NOW, check, snapshot};
+    use crate::testing::{NOW, check, plan_of, snapshot};
     use expect_test::expect;
 
     const OTHER: &str = r#"node n2 status.conditions=[{"type":"Ready","status":"True"}]"#;
@@ -183,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_a_large_cluster_gets_time_to_reconnect() {
+    fn after_a_start_nodes_get_a_grace_period_and_more_in_a_large_cluster() {
         let is_marked = |nodes: usize, started_ago_secs: i64| {
             let others: String = (0..nodes).map(|number| format!("node other-{number} ready\n")).collect();
             let silent = "node n1 age=500 ready\n lease kube-node-lease/n1 spec.renewTime=2020-01-01T00:00:00.000000Z";
@@ -192,10 +203,10 @@ mod tests {
             reconcile(&snapshot(&format!("{others}{silent}")), &NODE.key("", "n1"), &mut plan);
             plan.to_string().contains("Ready=Unknown")
         };
-        assert!(is_marked(3, 5));
-        assert!(!is_marked(400, 5));
-        assert!(is_marked(400, 11));
-        assert!(is_marked(400, -3_600), "the clock was set back");
+        assert!(!is_marked(3, 39));
+        assert!(is_marked(3, 45));
+        assert!(!is_marked(400, 45));
+        assert!(is_marked(400, 51));
     }
 
     #[test]
@@ -232,5 +243,25 @@ mod tests {
                 again after 40.1s
             "#]],
         );
+    }
+
+    #[test]
+    fn pods_are_marked_only_while_their_node_is_silent() {
+        let plan = |more: &str| {
+            let node = r#"node n1 status.conditions=[{"type":"Ready","status":"Unknown"}]"#;
+            plan_of(&CONTROLLER, &NODE.key("", "n1"), &format!("pod web node=n1 ready\n {node} {more}"))
+        };
+        assert!(plan("").contains("patch pod/web") && !plan("").contains(autonomy::UNREACHABLE));
+        assert!(plan("labels=node-restriction.kubernetes.io/autonomous:true").contains(autonomy::UNREACHABLE));
+        assert!(!plan("\n lease kube-node-lease/n1").contains("pod/web"));
+    }
+
+    #[test]
+    fn a_heartbeat_from_the_future_keeps_no_node_ready() {
+        let situation = r#"
+            node n1 status.conditions=[{"type":"Ready","status":"True","lastHeartbeatTime":"2040-01-01T00:00:00Z"}]
+            lease kube-node-lease/n1 spec.renewTime=2020-01-01T00:00:00.000000Z
+        "#;
+        assert!(plan_of(&CONTROLLER, &NODE.key("", "n1"), situation).contains("Ready=Unknown"));
     }
 }

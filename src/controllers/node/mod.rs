@@ -1,5 +1,6 @@
 //! Node controllers: health monitoring, pod eviction and pod CIDR allocation.
 
+pub(crate) mod autonomy;
 pub mod eviction;
 pub mod ipam;
 pub mod lifecycle;

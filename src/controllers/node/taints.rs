@@ -53,7 +53,7 @@ pub fn evicting(node: &Node) -> Option<&Taint> {
     node.spec.taints.iter().find(|taint| is_evicting(taint))
 }
 
-fn is_evicting(taint: &Taint) -> bool {
+pub fn is_evicting(taint: &Taint) -> bool {
     taint.effect == "NoExecute" && matches!(taint.key.as_str(), NOT_READY | UNREACHABLE)
 }
 

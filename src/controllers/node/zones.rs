@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use super::autonomy::is_on_its_own;
 use super::taints;
 use skiff_client::{Change, Index, Indexer, ObjectView, Snapshot};
-use skiff_object::view::{AUTONOMOUS_LABEL, Node};
+use skiff_object::view::Node;
 use skiff_object::{Key, ObjectRef, Timestamp, View};
 
 /// Nodes with this label do not count for the health of their zone.
@@ -152,12 +153,6 @@ fn has_failed(node: &ObjectView<Node>) -> bool {
     is_unready && !is_on_its_own(node)
 }
 
-/// An autonomous node that is unreachable runs its pods nevertheless.
-fn is_on_its_own(node: &ObjectView<Node>) -> bool {
-    let is_unreachable = || node.condition("Ready").is_some_and(|ready| ready.status == "Unknown");
-    node.meta().label(AUTONOMOUS_LABEL) == Some("true") && is_unreachable()
-}
-
 /// A zone that failed completely has the normal rate: its pods should move to the others.
 fn rate(index: &Index, zone: &str, rates: &EvictionRates) -> f64 {
     let all = index.count(&format!("member/{zone}"));
@@ -173,6 +168,7 @@ fn rate(index: &Index, zone: &str, rates: &EvictionRates) -> f64 {
 mod tests {
     use super::*;
     use crate::testing::{ago_secs, snapshot};
+    use skiff_object::view::AUTONOMOUS_LABEL;
 
     /// The decision for the last node. Each word is a zone and each letter a node: `r`eady, `f`ailed, failed and
     /// e`x`cluded, failed and `a`utonomous, or failed and `t`ainted four seconds ago.
