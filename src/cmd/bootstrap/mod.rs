@@ -11,7 +11,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use skiff_apiserver::{authz, flow};
 use skiff_client::Client;
-use skiff_object::{Kind, Reason, Status, Tree, TreePath};
+use skiff_object::{Key, Kind, Reason, Status, Tree, TreePath};
 use skiff_store::State;
 
 pub use system::BootstrapConfig;
@@ -35,6 +35,10 @@ impl BootstrapObject {
         Self { kind: kind.expect("bootstrap objects are of built-in kinds"), tree, reconcile }
     }
 
+    fn key(&self) -> Key {
+        self.kind.key(self.tree.text("metadata.namespace"), self.name())
+    }
+
     fn name(&self) -> &str {
         self.tree.text("metadata.name")
     }
@@ -49,7 +53,7 @@ pub async fn ensure(client: &Client, config: &BootstrapConfig) -> Result<()> {
 /// Whether all objects exist.
 pub fn is_complete(state: &State, config: &BootstrapConfig) -> bool {
     let mut items = items(config).chain(system::namespaces());
-    items.all(|item| state.get(&item.kind.key(item.tree.text("metadata.namespace"), item.name())).is_some())
+    items.all(|item| state.get(&item.key()).is_some())
 }
 
 /// The objects other than namespaces.
@@ -62,9 +66,23 @@ fn items(config: &BootstrapConfig) -> impl Iterator<Item = BootstrapObject> {
     roles.chain(system::objects(config)).chain(flow)
 }
 
-/// Updates the endpoints of the `kubernetes` service.
-pub async fn ensure_servers(client: &Client, config: &BootstrapConfig) -> Result<()> {
-    ensure_all(client, system::servers(config)).await
+/// What the leader also repairs while it runs: the `kubernetes` service, its endpoints and the system namespaces.
+fn maintained(config: &BootstrapConfig) -> impl Iterator<Item = BootstrapObject> {
+    system::servers(config).into_iter().chain([system::service(config)]).chain(system::namespaces())
+}
+
+/// The keys of the objects that [`maintain`] writes.
+pub fn maintained_keys(config: &BootstrapConfig) -> Vec<Key> {
+    maintained(config).map(|item| item.key()).collect()
+}
+
+/// Goes on after a failure, so that one refused object does not keep a dead server in the endpoints.
+pub async fn maintain(client: &Client, config: &BootstrapConfig) -> Result<()> {
+    let mut result = Ok(());
+    for item in maintained(config) {
+        result = result.and(ensure_all(client, vec![item]).await);
+    }
+    result
 }
 
 async fn ensure_all(client: &Client, items: Vec<BootstrapObject>) -> Result<()> {

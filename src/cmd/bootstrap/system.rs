@@ -11,8 +11,10 @@ use skiff_object::tree::json;
 /// Values that the objects contain.
 #[derive(Clone)]
 pub struct BootstrapConfig {
-    /// Advertised addresses of the servers, at least one.
+    /// Advertised addresses of the servers that are up, at least one.
     pub servers: Vec<IpAddr>,
+    /// Those of the other servers.
+    pub unready_servers: Vec<IpAddr>,
     pub port: u16,
     /// Cluster IP of the `kubernetes` service.
     pub service_ip: IpAddr,
@@ -52,7 +54,8 @@ pub fn objects(config: &BootstrapConfig) -> Vec<BootstrapObject> {
         token_tracking(config),
     ]
     .into_iter()
-    .chain(servers(config))
+    // A starting server knows only itself. Overwriting the endpoints would make agents forget the others.
+    .chain(servers(config).into_iter().map(|object| BootstrapObject::new(object.tree, keep_stored)))
     .collect()
 }
 
@@ -65,7 +68,7 @@ impl BootstrapConfig {
 
 /// The endpoints of the `kubernetes` service.
 pub fn servers(config: &BootstrapConfig) -> Vec<BootstrapObject> {
-    vec![endpoints(config), endpoint_slice(config)]
+    vec![endpoint_slice(config), endpoints(config)]
 }
 
 /// Records since when the use of legacy service-account tokens is tracked.
@@ -95,7 +98,7 @@ fn service_cidr(config: &BootstrapConfig) -> BootstrapObject {
     BootstrapObject::new(tree, keep_stored)
 }
 
-fn service(config: &BootstrapConfig) -> BootstrapObject {
+pub fn service(config: &BootstrapConfig) -> BootstrapObject {
     let tree = json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {
@@ -129,8 +132,11 @@ fn endpoints(config: &BootstrapConfig) -> BootstrapObject {
 fn endpoint_slice(config: &BootstrapConfig) -> BootstrapObject {
     let is_ipv4 = config.servers.first().is_none_or(IpAddr::is_ipv4);
     let family = if is_ipv4 { "IPv4" } else { "IPv6" };
-    let of_family = config.reachable().filter(|ip| ip.is_ipv4() == is_ipv4);
-    let endpoint = |ip: &IpAddr| json!({"addresses": [ip], "conditions": {"ready": true}});
+
+    // Agents learn all servers from this list, and proxies use the ready ones.
+    let all = config.servers.iter().chain(&config.unready_servers);
+    let of_family = all.filter(|ip| !ip.is_loopback() && ip.is_ipv4() == is_ipv4);
+    let endpoint = |ip: &IpAddr| json!({"addresses": [ip], "conditions": {"ready": config.servers.contains(ip)}});
     let endpoints: Vec<Tree> = of_family.map(endpoint).collect();
     let tree = json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",

@@ -26,6 +26,7 @@ pub async fn ensure(server: &Server) -> Result<()> {
     let store = &api.store;
     let bootstrap_config = bootstrap::BootstrapConfig {
         servers: vec![config.advertise_address],
+        unready_servers: Vec::new(),
         port: config.port,
         service_ip: config.network.api_service_ip(),
         service_cidrs: config.network.service_cidrs.clone(),
