@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::failover;
 use super::pool::{Server, ServerPool};
 use super::{DialRequest, SESSION, STREAM, STREAM_ERROR, STREAM_ID, body_of, bytes_of, forward, outgoing};
 use skiff_base::backoff::Backoff;
@@ -149,6 +150,7 @@ impl Agent {
             };
             tokio::select! {
                 ended = &mut serving => return ended,
+                never = failover::follow_reports(&self.pool, server, &self.user) => match never {},
                 next = next => if let Ok(session) = next {
                     serving = Box::pin(self.take_requests(server, session, scope));
                 },

@@ -15,6 +15,7 @@
 
 mod agent;
 mod choice;
+mod failover;
 mod pool;
 mod sessions;
 mod stream;

@@ -117,6 +117,14 @@ impl ServerPool {
         }
     }
 
+    /// Moves all calls and watches away from the server at `host`, until there is a new session with it.
+    pub(super) fn leave(&self, host: &str) {
+        for server in self.known.load().1.iter().filter(|server| server.endpoint.host == host) {
+            self.set_up(server, false);
+            server.remote.disconnect(|_| true);
+        }
+    }
+
     async fn try_all<T>(&self, call: &Call, ask: ServerCall<T>) -> Result<T, Status> {
         let mut failed = Status::new(Reason::ServiceUnavailable, "no server is known");
         for server in self.servers().iter().take(TRIES_MAX) {
