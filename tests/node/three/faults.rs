@@ -94,6 +94,12 @@ const FAULT_DURATION: Duration = Duration::from_millis(2_500);
 const DELAY: Duration = Duration::from_millis(200);
 const LOSS_PERCENT: u64 = 5;
 
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Readiness {
+    Ready,
+    Unready,
+}
+
 pub struct Trial<'a> {
     pub root: &'a Path,
     pub lan: &'a Lan,
@@ -166,7 +172,24 @@ impl Trial<'_> {
         self.machines[victim].signal(Signal::SIGSTOP);
         tokio::time::sleep(FAULT_DURATION).await;
         self.wait_for_writes("without the paused server").await;
+        self.wait_for_endpoints(victim, Readiness::Unready).await;
         self.machines[victim].signal(Signal::SIGCONT);
+        self.wait_for_endpoints(victim, Readiness::Ready).await;
+    }
+
+    /// Waits until the Service `kubernetes` lists all servers, and all others as ready.
+    async fn wait_for_endpoints(&self, victim: usize, readiness: Readiness) {
+        const PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+        let remote = self.servers.read().expect("the servers")[(victim + 1) % self.machines.len()].clone();
+        until(&format!("the endpoint of server {victim} is {readiness:?}"), async || {
+            let Outcome::Answer(200, slice) = send(&remote, "GET", PATH, None).await else { return false };
+            self.machines.iter().enumerate().all(|(index, machine)| {
+                let ready = index != victim || readiness == Readiness::Ready;
+                let endpoint = json!({"addresses": [self.lan.address(machine.number)], "conditions": {"ready": ready}});
+                slice["endpoints"].as_array().is_some_and(|all| all.contains(&endpoint))
+            })
+        })
+        .await;
     }
 
     async fn network_fault(&mut self, fault: Fault, leader: usize, follower: usize) {
