@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
+use crate::shared::status::sparse;
 use skiff_client::{Change, ObjectView, Snapshot};
 use skiff_object::kind::RESOURCE_QUOTA;
 use skiff_object::quantity::Quantity;
@@ -99,7 +100,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let changed = used.iter().filter(|(name, number)| !is_reported(name, number));
     let changed: BTreeSet<&str> = changed.flat_map(|(name, _)| quota::resources_of(name)).collect();
     changed.into_iter().for_each(|resource| confirm(snap, &seen, resource, plan));
-    plan.status(&seen, json!({"hard": seen.spec.hard, "used": used}));
+    plan.status(&seen, sparse(json!({"hard": seen.spec.hard, "used": used}), &[]));
 }
 
 /// Aborts the plan if the cached objects are stale relative to the quota's last write.
@@ -244,5 +245,10 @@ mod tests {
         };
         assert!(!wakes("ready annotations=a:b"));
         assert!(wakes("phase=Failed") && wakes("deleting") && wakes("spec.activeDeadlineSeconds=5"));
+    }
+
+    #[test]
+    fn a_quota_without_limits_needs_no_write() {
+        check(&CONTROLLER, "resourcequota q status={}", expect![""]);
     }
 }

@@ -35,6 +35,8 @@ const PASS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How long a pass waits for the first list of the Gateway API resources.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
+/// A pass also follows if no change seemed to matter. It writes only differences.
+const SWEEP_PERIOD: Duration = Duration::from_secs(300);
 const PARALLEL_WRITES_MAX: usize = 16;
 
 /// Runs the controller in `scope`. `cache` watches all resources.
@@ -97,6 +99,7 @@ async fn run(
         tokio::select! {
             () = async { while !changes.next().await.iter().any(|change| state.is_affected_by(change)) {} } => (),
             () = tokio::time::sleep(RETRY.delay(failures)), if failures > 0 => (),
+            () = tokio::time::sleep(SWEEP_PERIOD) => (),
         }
     }
 }
