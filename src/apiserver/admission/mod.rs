@@ -15,6 +15,7 @@ mod limit_ranger;
 pub mod mutation;
 mod namespace;
 pub mod node_restriction;
+mod phases;
 mod pod_resize;
 mod pod_security;
 pub mod policy;
@@ -35,13 +36,14 @@ use std::sync::Arc;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::Rand;
 use skiff_object::tree::Tree;
-use skiff_object::{GroupResource, Gvk, Key, ObjectRef, Status, Target, Timestamp, User};
+use skiff_object::{GroupResource, Gvk, Key, ObjectRef, Options, Status, Target, Timestamp, User};
 use skiff_resources::{Resource, Subresource};
 use skiff_store::{KeyRange, State};
 
 use super::authz::{AuthorizationAttributes, Authz};
 use super::metrics::Metrics;
 use super::pipeline::Api;
+use super::pipeline::delete::DeleteOptions;
 use super::pipeline::resolved_request::ResolvedRequest;
 pub use config::Config;
 use timing::{Step, Timing};
@@ -81,6 +83,8 @@ pub struct Attributes<'a> {
     pub old: Option<&'a Tree>,
     pub dry_run: bool,
     pub now: Timestamp,
+    options: &'a Options,
+    delete_options: Option<&'a DeleteOptions>,
     state: &'a State,
     authz: &'a Authz,
     config: &'a Config,
@@ -108,11 +112,18 @@ impl<'a> Attributes<'a> {
             old,
             dry_run: resolved.is_dry_run(),
             now: api.now(),
+            options: &resolved.call.options,
+            delete_options: None,
             state,
             authz: &api.authz,
             config: &api.settings.admission,
             rand: &*api.rand,
         }
+    }
+
+    /// The same request with another old object.
+    pub(crate) fn with_old(&self, old: &'a Tree) -> Self {
+        Self { old: Some(old), ..*self }
     }
 
     /// The kind of the written object, in the request's version.
@@ -147,6 +158,14 @@ impl<'a> Attributes<'a> {
     {
         use skiff_object::tree::TreePath;
         if self.name.is_empty() { object.map_or("", |object| object.text("metadata.name")) } else { self.name }
+    }
+
+    /// The namespace as webhooks and policies see it: a Namespace and its subresources are in that namespace.
+    fn namespace_of<'n>(&self, object: Option<&'n Tree>) -> &'n str
+    where
+        'a: 'n,
+    {
+        if self.resource.name.as_str() == "namespaces" { self.name_of(object) } else { self.namespace }
     }
 
     /// Whether the request is for `resource.group`, or for a subresource given after `/`.
@@ -401,5 +420,7 @@ impl Admission {
 
 #[cfg(test)]
 mod node_tests;
+#[cfg(test)]
+mod subresource_tests;
 #[cfg(test)]
 mod tests;

@@ -9,14 +9,20 @@ pub const COPIED: &[&str] = &["topology.kubernetes.io/region", "topology.kuberne
 pub struct PodTopologyLabels;
 
 impl Plugin for PodTopologyLabels {
-    fn admit(&self, on: &Attributes<'_>, pod: &mut Tree, _: &mut Vec<String>) -> Result<(), Status> {
-        if !on.creates("pods") || pod.text("spec.nodeName").is_empty() {
+    fn admit(&self, on: &Attributes<'_>, object: &mut Tree, _: &mut Vec<String>) -> Result<(), Status> {
+        let node = match on.subresource {
+            "" => object.text("spec.nodeName"),
+            // The pod gets the labels of its Binding.
+            "binding" if object.text("target.kind") == "Node" => object.text("target.name"),
+            _ => "",
+        };
+        if node.is_empty() {
             return Ok(());
         }
-        let Some(node) = on.get("nodes", "", pod.text("spec.nodeName")) else { return Ok(()) };
+        let Some(node) = on.get("nodes", "", node) else { return Ok(()) };
         for label in COPIED {
             if let Some(value) = node.meta().label(label) {
-                set_label(pod, label, value);
+                set_label(object, label, value);
             }
         }
         Ok(())

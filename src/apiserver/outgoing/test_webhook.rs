@@ -34,6 +34,7 @@ pub struct Webhook {
     requests: Arc<AtomicUsize>,
     /// The headers of all requests, in lower case.
     heads: Arc<Mutex<Vec<Vec<(String, String)>>>>,
+    reviews: Arc<Mutex<Vec<Tree>>>,
     scope: Scope,
 }
 
@@ -46,16 +47,20 @@ impl Webhook {
         let (inner, counts) = (scope.clone(), (connections.clone(), requests.clone()));
         let heads = Arc::new(Mutex::new(Vec::new()));
         let told = heads.clone();
+        let reviews = Arc::new(Mutex::new(Vec::new()));
+        let received = reviews.clone();
         scope.spawn("listen", async move {
             while let Ok((stream, _)) = listener.accept().await {
                 counts.0.fetch_add(1, Ordering::SeqCst);
                 let (acceptor, requests, told) = (acceptor.clone(), counts.1.clone(), told.clone());
+                let received = received.clone();
                 inner.spawn("serve", async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let mut stream = BufReader::new(stream);
                     let mut of_connection = 0;
                     while let Some((head, review)) = next(&mut stream).await {
                         told.lock().unwrap().push(head);
+                        received.lock().unwrap().push(review.clone());
                         let act = act(requests.fetch_add(1, Ordering::SeqCst), of_connection);
                         of_connection += 1;
                         match act {
@@ -73,7 +78,7 @@ impl Webhook {
                 });
             }
         });
-        Self { url, authority, connections, requests, heads, scope }
+        Self { url, authority, connections, requests, heads, reviews, scope }
     }
 
     /// Registers the webhook for all ConfigMaps.
@@ -113,6 +118,11 @@ impl Webhook {
     pub fn told(&self, name: &str) -> Vec<String> {
         let heads = self.heads.lock().unwrap();
         heads.iter().flatten().filter(|(said, _)| said == name).map(|(_, value)| value.clone()).collect()
+    }
+
+    /// The bodies of the requests since the last call.
+    pub fn take_reviews(&self) -> Vec<Tree> {
+        std::mem::take(&mut self.reviews.lock().unwrap())
     }
 
     pub fn counts(&self) -> (usize, usize) {

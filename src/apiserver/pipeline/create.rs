@@ -120,9 +120,7 @@ impl Api {
             );
         }
         warnings.extend(with_lazy_paths(|| rules.warnings(tree, None)));
-        self.admission.validate(&attributes, Some(tree), &mut warnings)?;
-        self.validate_by_policies(&attributes, Some(tree), &mut warnings)?;
-        self.validate_by_hooks(&attributes, Some(tree), &mut warnings).await?;
+        self.validate(&attributes, Some(tree), &mut warnings).await?;
         resolved.warnings.extend(warnings);
         if !resolved.is_dry_run() {
             metadata::refuse_version(tree)?;

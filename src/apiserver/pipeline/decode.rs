@@ -93,7 +93,9 @@ impl Api {
 
     /// Checks that a body is of the kind that the path names.
     fn check_kind(&self, resolved: &ResolvedRequest, expected: &Gvk, gvk: &Gvk) -> Result<(), Status> {
-        if gvk == expected {
+        // Older clients still evict with this version, which has the same fields.
+        let is_beta_eviction = expected.kind == "Eviction" && *gvk == Gvk::fixed("policy", "v1beta1", "Eviction");
+        if gvk == expected || is_beta_eviction {
             return Ok(());
         }
         if gvk.kind == expected.kind && gvk.group == expected.group && resolved.resource.version(&gvk.version).is_some()

@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 
-use crate::admission::mutation::ReinvocationContext;
-use crate::admission::{Attributes, Operation};
 use crate::audit;
 use crate::crd::{self, CustomView};
 use crate::options;
@@ -128,7 +126,7 @@ impl DeleteOptions {
     }
 
     /// Checks the client's preconditions.
-    fn check_preconditions(&self, resolved: &ResolvedRequest, object: &ObjectRef) -> Result<(), Status> {
+    pub(crate) fn check_preconditions(&self, resolved: &ResolvedRequest, object: &ObjectRef) -> Result<(), Status> {
         let meta = object.meta();
         let conflict = |why: String| {
             let kind = GroupResource::new(&resolved.resource.group, &resolved.resource.kind);
@@ -171,7 +169,7 @@ impl DeleteOptions {
 }
 
 impl Api {
-    pub(super) async fn delete(&self, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
+    pub(crate) async fn delete(&self, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
         let options = self.read_delete_options(&mut resolved)?;
         if options.warns_of_orphans(&resolved.resource.name) {
             resolved.warnings.push(JOBS_WARNING.into());
@@ -322,13 +320,7 @@ impl Api {
     ) -> Result<Step, Status> {
         options.check_preconditions(resolved, old)?;
         let mut tree = old.tree();
-        let attributes = Attributes::of(self, resolved, state, Operation::Delete, Some(&tree));
-        let mut warnings = Vec::new();
-        self.mutate_by_hooks(&attributes, &mut Tree::Null, &mut ReinvocationContext::default(), &mut warnings).await?;
-        self.admission.validate(&attributes, None, &mut warnings)?;
-        self.validate_by_policies(&attributes, None, &mut warnings)?;
-        self.validate_by_hooks(&attributes, None, &mut warnings).await?;
-        resolved.warnings.extend(warnings);
+        self.admit_deletion(resolved, state, &tree, options).await?;
         Ok(deletion_step(resolved, &mut tree, options, self.now()))
     }
 }

@@ -54,6 +54,13 @@ pub fn match_name(tree: &mut Tree, expected: &str, fill: bool) -> Result<(), Sta
     }
 }
 
+/// Why a Binding or a Scale that names a UID is not meant for `object`.
+pub(crate) fn failed_uid_precondition(request: &Tree, object: &Tree) -> Option<String> {
+    let [wanted, actual] = [request, object].map(|tree| tree.text("metadata.uid"));
+    (!wanted.is_empty() && wanted != actual)
+        .then(|| format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {actual}"))
+}
+
 /// Sets the UID and the creation timestamp.
 pub fn fill_system_fields(tree: &mut Tree, uid: String, now: Timestamp) {
     tree.set("metadata.uid", uid);

@@ -94,6 +94,8 @@ pub struct Api {
     pub(super) uploads: Uploads,
     /// Serializes writes that are charged to the quotas of a namespace.
     pub(super) quota_turns: Turns,
+    /// Serializes the evictions under one PodDisruptionBudget.
+    pub(super) budget_turns: Turns,
     /// skiff-specific endpoints. Set once at startup.
     pub extension: OnceLock<Arc<dyn Extension>>,
     /// Resource usage of nodes and pods, if the built-in metrics API is enabled.
@@ -148,6 +150,7 @@ impl Api {
             costly: CostlyRequests::new(clock.clone()),
             uploads: Uploads::default(),
             quota_turns: Turns::for_each(1),
+            budget_turns: Turns::for_each(1),
             extension: OnceLock::new(),
             usage: OnceLock::new(),
             leader_forwarder: OnceLock::new(),

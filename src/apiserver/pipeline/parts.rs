@@ -34,6 +34,7 @@ const KEEPING_METADATA: &[&str] = &[
 ];
 /// The only one of these whose applied metadata is still tracked in managed fields.
 const COUNTING_METADATA: &str = "podcertificaterequests.certificates.k8s.io";
+const KEPT_METADATA: &[&str] = &["deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences"];
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
 
 /// Restores the fields that a write of `part` may not change.
@@ -62,7 +63,13 @@ pub fn keep_others(resolved: &ResolvedRequest, part: Part, new: &mut Tree, old: 
             }
             rules.prepare_status(new, old);
         }
-        Part::Special(name) => rules.prepare_subresource(name, new, old),
+        Part::Special(name) => {
+            rules.prepare_subresource(name, new, old);
+            // Otherwise these would change labels and owners unseen by the webhooks and policies for pods.
+            if matches!(name, "ephemeralcontainers" | "resize") {
+                KEPT_METADATA.iter().for_each(|field| metadata::copy(new, old, field));
+            }
+        }
     }
 }
 
@@ -85,9 +92,7 @@ fn keep_metadata(resolved: &ResolvedRequest, new: &mut Tree, old: &Tree) {
         }
         "pods" => &["deletionTimestamp", "ownerReferences"],
         "deployments.apps" => &["labels"],
-        name if KEEPING_METADATA.contains(&name) => {
-            &["deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences"]
-        }
+        name if KEEPING_METADATA.contains(&name) => KEPT_METADATA,
         _ => return,
     };
     kept.iter().for_each(|field| metadata::copy(new, old, field));

@@ -6,7 +6,7 @@ use super::metadata;
 use crate::audit;
 use skiff_object::status::Details;
 use skiff_object::{Call, Gvk, Key, Reason, Status, Tree};
-use skiff_resources::{Registry, Resource, ResourceVersion};
+use skiff_resources::{Registry, Resource, ResourceVersion, ScalePaths};
 
 /// A call in progress.
 #[derive(Clone)]
@@ -19,6 +19,17 @@ pub struct ResolvedRequest {
     pub tracks_fields: bool,
     /// Whether the object had no labels and inherited those of its pod template.
     pub shares_labels: bool,
+    pub(crate) admitted_as: AdmittedAs,
+}
+
+/// What admission sees of an update or a deletion.
+#[derive(Clone)]
+pub(crate) enum AdmittedAs {
+    Object,
+    /// The update is given as a Scale, and admission never sees the scaled object.
+    Scale(Box<ScalePaths>),
+    /// The write carries out a Binding or an Eviction, which was admitted in its place.
+    Nothing,
 }
 
 impl ResolvedRequest {
@@ -36,7 +47,20 @@ impl ResolvedRequest {
             audit::annotate("k8s.io/deprecated", || "true".to_owned());
         }
         let warnings = if deprecation.is_empty() { Vec::new() } else { vec![deprecation] };
-        Ok(Self { call, resource, version_at, warnings, tracks_fields: true, shares_labels: false })
+        Ok(Self {
+            call,
+            resource,
+            version_at,
+            warnings,
+            tracks_fields: true,
+            shares_labels: false,
+            admitted_as: AdmittedAs::Object,
+        })
+    }
+
+    /// Resolves a write that carries out a request which admission has already accepted.
+    pub(crate) fn admitted(registry: &Registry, call: Call) -> Result<Self, Status> {
+        Ok(Self { tracks_fields: false, admitted_as: AdmittedAs::Nothing, ..Self::find(registry, call)? })
     }
 
     /// Gives a decoded object the defaults that depend on other fields.

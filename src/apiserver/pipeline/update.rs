@@ -6,6 +6,7 @@
 use crate::admission::{Attributes, Operation, device_access};
 use crate::alloc::Reservations;
 use crate::crd::CustomView;
+use crate::subresources::scale;
 use skiff_object::patch::keep_times;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Answer, Call, FieldErrors, Key, ObjectRef, Reply, Revision, Status, Verb};
@@ -14,11 +15,11 @@ use skiff_resources::path::{collect_errors, with_lazy_paths};
 use skiff_store::{Command, Outcome, Payload, State};
 
 use super::parts::{self, Part};
-use super::resolved_request::ResolvedRequest;
+use super::resolved_request::{AdmittedAs, ResolvedRequest};
 use super::{Api, deposed, metadata, stored};
 
 /// Maximum attempts for a conflicting update.
-const ATTEMPTS_MAX: usize = 64;
+pub(crate) const ATTEMPTS_MAX: usize = 64;
 
 pub const CONFLICT: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
@@ -88,21 +89,15 @@ impl Api {
             let old = state.get(&key).cloned().ok_or_else(|| resolved.not_found())?;
             let old = CustomView::of(&resolved).object(self, old).await?;
             let old_tree = old.tree();
-            let made = make(self, &mut resolved, &old_tree).and_then(|new| {
-                let version = metadata::parse_version(new.text("metadata.resourceVersion"))?;
-                Ok((new, version))
-            });
-            let (new, named_version) = made.map_err(|status| status.with_warnings(&resolved.warnings))?;
+            let new =
+                make(self, &mut resolved, &old_tree).map_err(|status| status.with_warnings(&resolved.warnings))?;
             let prepared = self.prepare_update(&mut resolved, part, &state, new, old_tree, old.revision()).await;
             let (change, reservations) = prepared.map_err(|status| status.with_warnings(&resolved.warnings))?;
             let done = self.commit_change(&mut resolved, &key, &old, change).await?;
             drop(reservations);
-            match done {
-                Some(reply) => return Ok(Answer { reply, warnings: resolved.warnings }),
-                None if named_version.is_some() && resolved.call.verb == Verb::Update => {
-                    return Err(Status::conflict(&resolved.resource.name, resolved.name(), CONFLICT));
-                }
-                None => continue,
+            // If the client has named a version, the next attempt finds it outdated.
+            if let Some(reply) = done {
+                return Ok(Answer { reply, warnings: resolved.warnings });
             }
         }
         Err(Status::conflict(&resolved.resource.name, resolved.name(), CONFLICT))
@@ -119,10 +114,15 @@ impl Api {
         old_revision: Revision,
     ) -> Result<(Change, Reservations), Status> {
         let rules = resolved.resource.rules.clone();
-        self.track_change(resolved, part, &old, &mut new);
         let attributes = Attributes::of(self, resolved, state, Operation::Update, Some(&old));
         let mut warnings = Vec::new();
-        self.mutate(&attributes, &mut new, &mut warnings).await?;
+        if let AdmittedAs::Scale(paths) = &resolved.admitted_as {
+            new = Box::pin(scale::admit(self, &attributes, paths, new, &old, &mut warnings)).await?;
+        }
+        self.track_change(resolved, part, &old, &mut new);
+        if matches!(resolved.admitted_as, AdmittedAs::Object) {
+            self.mutate(&attributes, &mut new, &mut warnings).await?;
+        }
         metadata::dedup_owners(&mut new, true, &mut warnings);
 
         match metadata::parse_version(new.text("metadata.resourceVersion"))? {
@@ -169,9 +169,13 @@ impl Api {
             warnings.extend(with_lazy_paths(|| rules.warnings(&new, Some(&old))));
         }
         keep_times(&mut new, &old);
-        self.admission.validate(&attributes, Some(&new), &mut warnings)?;
-        self.validate_by_policies(&attributes, Some(&new), &mut warnings)?;
-        self.validate_by_hooks(&attributes, Some(&new), &mut warnings).await?;
+        match &resolved.admitted_as {
+            AdmittedAs::Object => self.validate(&attributes, Some(&new), &mut warnings).await?,
+            AdmittedAs::Scale(paths) => {
+                Box::pin(scale::validate(self, &attributes, paths, &new, &old, &mut warnings)).await?
+            }
+            AdmittedAs::Nothing => (),
+        }
         resolved.warnings.extend(warnings);
 
         let gone = new.items("metadata.finalizers").is_empty()

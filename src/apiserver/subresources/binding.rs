@@ -1,90 +1,80 @@
-//! `pods/binding`: assigns an unbound pod to a node.
+//! `pods/binding` and `bindings`: assign an unbound pod to a node. Admission sees the Binding, not the pod's update.
 
-use crate::admission::topology_labels::{COPIED, set_label};
-use crate::pipeline::Api;
 use crate::pipeline::parts::Part;
 use crate::pipeline::resolved_request::ResolvedRequest;
+use crate::pipeline::{Api, metadata};
 use skiff_object::field::FieldErrors;
-use skiff_object::tree::{Map, Tree, TreePath, json};
-use skiff_object::{Answer, Reason, Reply, Status, Target, Timestamp, Verb};
+use skiff_object::tree::{Tree, TreePath, json};
+use skiff_object::{Answer, Call, Reason, Reply, Status, Target, Timestamp, Verb};
 use skiff_resources::Resource;
 
 pub async fn bind(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
-    let binding = api.decode_as(&mut resolved, "v1", "Binding")?;
-    let name = match (resolved.name(), binding.text("metadata.name")) {
-        ("", "") => return Err(Status::bad_request("name must be provided")),
-        ("", name) => name.to_owned(),
-        (name, "") => name.to_owned(),
-        (url, name) if url != name => {
-            return Err(Status::bad_request(format!(
-                "the name of the object ({name}) does not match the name on the URL ({url})"
-            )));
+    let mut binding = api.decode_as(&mut resolved, "v1", "Binding")?;
+    if binding.text("metadata.name").is_empty() {
+        binding.set("metadata.name", resolved.name());
+    }
+    api.admit_posted(&mut resolved, &mut binding, |resolved, binding| {
+        match resolved.name() {
+            "" if binding.text("metadata.name").is_empty() => return Err(Status::bad_request("name must be provided")),
+            "" => (),
+            name => metadata::match_name(binding, name, false)?,
         }
-        (name, _) => name.to_owned(),
-    };
-    check(&binding)?;
-    let warnings = std::mem::take(&mut resolved.warnings);
-    let call = resolved.call.clone();
-    let target = Target { resource: "pods".into(), name: name.clone(), subresource: "binding".into(), ..call.target };
-    let call = skiff_object::Call { target, verb: Verb::Update, ..call };
-    let mut resolved = ResolvedRequest::find(&api.registry, call)?;
-    resolved.tracks_fields = false;
-    let now = api.now();
-    let node = binding.text("target.name").to_owned();
-    let node_labels = api.state().get(&skiff_object::Key::of("nodes", "", &node)).cloned();
-    api.change(resolved, Part::Special("binding"), |_, resolved, old| {
-        let mut pod = old.clone();
-        let own_uid = old.text("metadata.uid");
-        let uid = binding.text("metadata.uid");
-        if !uid.is_empty() && uid != own_uid {
-            let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own_uid}");
-            return Err(conflict(&resolved.resource, &name, &why));
-        }
-        if old.has("metadata.deletionTimestamp") {
-            return Err(conflict(
-                &resolved.resource,
-                &name,
-                &format!("pod {name} is being deleted, cannot be assigned to a host"),
-            ));
-        }
-        let host = pod.text("spec.nodeName");
-        if !host.is_empty() {
-            return Err(conflict(
-                &resolved.resource,
-                &name,
-                &format!("pod {name} is already assigned to node {host:?}"),
-            ));
-        }
-        if !pod.items("spec.schedulingGates").is_empty() {
-            return Err(conflict(
-                &resolved.resource,
-                &name,
-                &format!("pod {name} has non-empty .spec.schedulingGates"),
-            ));
-        }
-        pod.set("spec.nodeName", node.as_str());
-        for (key, value) in binding.map("metadata.annotations").into_iter().flatten() {
-            if !pod.has("metadata.annotations") {
-                pod.set("metadata.annotations", Map::new());
-            }
-            if let Some(annotations) = pod.at_mut("metadata.annotations").and_then(Tree::as_object_mut) {
-                annotations.insert(key.clone(), value.clone());
-            }
-        }
-        if let Some(node) = &node_labels {
-            for label in COPIED {
-                if let Some(value) = node.meta().label(label) {
-                    set_label(&mut pod, label, value);
-                }
-            }
-        }
-        pod.unset("status.nominatedNodeName");
-        set_scheduled(&mut pod, now);
-        Ok(pod)
+        check(binding)
     })
     .await?;
+
+    let name = binding.text("metadata.name");
+    let call = resolved.call;
+    let target = Target { resource: "pods".into(), name: name.into(), subresource: "binding".into(), ..call.target };
+    let update = ResolvedRequest::admitted(&api.registry, Call { target, verb: Verb::Update, ..call })?;
+    let now = api.now();
+    api.change(update, Part::Special("binding"), |_, update, pod| match obstacle(pod, &binding) {
+        Some(why) => Err(conflict(&update.resource, name, &why)),
+        None => Ok(bound(pod.clone(), &binding, now)),
+    })
+    .await?;
+
     let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Ok(Answer { reply: Reply::Success(done), warnings })
+    Ok(Answer { reply: Reply::Success(done), warnings: resolved.warnings })
+}
+
+/// Why the pod cannot be bound.
+fn obstacle(pod: &Tree, binding: &Tree) -> Option<String> {
+    let name = pod.text("metadata.name");
+    let node = pod.text("spec.nodeName");
+    if let Some(why) = metadata::failed_uid_precondition(binding, pod) {
+        Some(why)
+    } else if pod.has("metadata.deletionTimestamp") {
+        Some(format!("pod {name} is being deleted, cannot be assigned to a host"))
+    } else if !node.is_empty() {
+        Some(format!("pod {name} is already assigned to node {node:?}"))
+    } else if !pod.items("spec.schedulingGates").is_empty() {
+        Some(format!("pod {name} has non-empty .spec.schedulingGates"))
+    } else {
+        None
+    }
+}
+
+fn bound(mut pod: Tree, binding: &Tree, now: Timestamp) -> Tree {
+    pod.set("spec.nodeName", binding.text("target.name"));
+    pod.unset("status.nominatedNodeName");
+    set_scheduled(&mut pod, now);
+
+    for path in ["metadata.annotations", "metadata.labels"] {
+        let Some(added) = binding.map(path).filter(|added| !added.is_empty()) else { continue };
+        let mut merged = pod.map(path).cloned().unwrap_or_default();
+        for (key, value) in added {
+            merged.insert(key.clone(), value.clone());
+        }
+        pod.set(path, merged);
+    }
+
+    // The update takes it as a precondition.
+    let version = binding.text("metadata.resourceVersion");
+    if !version.is_empty() {
+        pod.set("metadata.resourceVersion", version);
+    }
+    pod
 }
 
 /// Rejects a binding without a valid target, with a plain error as upstream does.

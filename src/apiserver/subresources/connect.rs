@@ -95,9 +95,8 @@ pub async fn serve(
     let seat = context.take_seat();
     let context = &context;
     create::check(api, connect, context).await?;
-    // The backend's response is relayed unchanged, without admission warnings.
-    admit::admit(api, connect, context).await?;
-    let Some(location) = location::find(api, connect, context)? else {
+    let line = admit::admit(api, connect, context).await?;
+    let Some(location) = location::find(api, connect, &line)? else {
         return Ok(crate::answer::text(200, ""));
     };
     let wants_upgrade = upgrade.is_some() && context.headers.contains_key(header::UPGRADE);

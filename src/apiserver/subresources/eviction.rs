@@ -1,62 +1,119 @@
 //! `pods/eviction`: deletes a pod if its PodDisruptionBudget allows it.
+//!
+//! Admission sees the Eviction, and the server's own update of the budget. It sees no write of the pod.
 
-use crate::pipeline::Api;
+use crate::crd::controller::own_call;
+use crate::pipeline::delete::DeleteOptions;
 use crate::pipeline::parts::Part;
 use crate::pipeline::resolved_request::ResolvedRequest;
+use crate::pipeline::update::{ATTEMPTS_MAX, CONFLICT};
+use crate::pipeline::{Api, metadata};
 use skiff_object::status::{Cause, Details};
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::view::PodDisruptionBudget;
-use skiff_object::{Answer, Body, Call, GroupResource, ObjectRef, Reason, Reply, Status, Target, Verb};
+use skiff_object::{Answer, Body, Call, GroupResource, ObjectRef, Reason, Reply, Status, Target, Timestamp, Verb};
 use skiff_store::KeyRange;
 
 const BUDGETS: &str = "poddisruptionbudgets";
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 const DISRUPTED_PODS_MAX: usize = 2_000;
+const VERSION_PRECONDITION: &str = "preconditions.resourceVersion";
 
-pub async fn evict(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
-    let eviction = match resolved.call.body {
-        Body::None => json!({}),
-        _ => api.decode_as(&mut resolved, "policy/v1", "Eviction")?,
-    };
-    let name = resolved.name().to_owned();
-    let stated = eviction.text("metadata.name");
-    if !stated.is_empty() && stated != name {
-        return Err(Status::bad_request("name in URL does not match name in Eviction object"));
-    }
-    let mut options = eviction.get("deleteOptions").cloned().unwrap_or_else(|| json!({}));
-    if resolved.is_dry_run() {
-        options["dryRun"] = json!(["All"]);
-    }
-    let dry_run = !options.items("dryRun").is_empty();
-    resolved.call.options.dry_run = dry_run;
-
-    let pod = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
-    if !can_ignore_budgets(&pod) {
-        let budgets = budgets_of(api, &pod);
-        match budgets.as_slice() {
-            [] => (),
-            [budget] => spend(api, &resolved, budget, &pod, dry_run).await?,
-            _ => {
-                let message =
-                    "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-                return Err(Status::new(Reason::Unknown, message));
-            }
-        }
-    }
-    if !dry_run {
-        mark(api, &resolved).await?;
-    }
-    let target = Target { subresource: String::new(), ..resolved.call.target.clone() };
-    let delete = Call { verb: Verb::Delete, target, body: Body::Tree(options), ..resolved.call.clone() };
-    api.run_boxed(delete).await?;
-    let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Ok(Answer { reply: Reply::Success(done), warnings: resolved.warnings })
+/// What the permission to evict a pod rests on.
+enum Permit {
+    /// It holds for this pod, whatever becomes of it.
+    Pod,
+    /// The pod is pending or not ready. If it changes, a budget may count on it.
+    Revision,
 }
 
-/// Pods that are not running yet or any more can be evicted regardless of budgets.
-fn can_ignore_budgets(pod: &ObjectRef) -> bool {
-    let phase = pod.tree().text("status.phase").to_owned();
-    matches!(phase.as_str(), "Succeeded" | "Failed" | "Pending") || pod.meta().is_deleting()
+pub async fn evict(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
+    let options = admit(api, &mut resolved).await?;
+    let parsed = DeleteOptions::read(&resolved, Some(options.clone()))?;
+    resolved.call.options.dry_run = parsed.dry_run;
+
+    for _ in 0..ATTEMPTS_MAX {
+        let pod = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
+        // First, so that an eviction that is meant for an earlier pod neither marks this one nor uses its budget.
+        parsed.check_preconditions(&resolved, &pod)?;
+
+        let mut options = options.clone();
+        options.set("preconditions.uid", pod.meta().uid());
+        match permit(api, &resolved, &pod).await {
+            Ok(Permit::Pod) => (),
+            Ok(Permit::Revision) => _ = options.set(VERSION_PRECONDITION, pod.revision().to_string()),
+            // The budget was deleted. A client would conclude that the pod is gone.
+            Err(status) if status.is(Reason::NotFound) => continue,
+            Err(status) => return Err(status),
+        }
+
+        match mark_and_delete(api, &resolved, options).await {
+            Err(status) if status.is(Reason::Conflict) => continue,
+            deleted => deleted?,
+        }
+        let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+        return Ok(Answer { reply: Reply::Success(done), warnings: resolved.warnings });
+    }
+    Err(Status::conflict(&resolved.resource.name, resolved.name(), CONFLICT))
+}
+
+/// Decodes and admits the Eviction. Returns its delete options.
+async fn admit(api: &Api, resolved: &mut ResolvedRequest) -> Result<Tree, Status> {
+    let mut eviction = match resolved.call.body {
+        Body::None => json!({"apiVersion": "policy/v1", "kind": "Eviction"}),
+        _ => api.decode_as(resolved, "policy/v1", "Eviction")?,
+    };
+    metadata::wipe_system_fields(&mut eviction);
+    if eviction.text("metadata.name").is_empty() {
+        eviction.set("metadata.name", resolved.name());
+    }
+
+    api.admit_posted(resolved, &mut eviction, |resolved, eviction| {
+        if eviction.text("metadata.name") != resolved.name() {
+            return Err(Status::bad_request("name in URL does not match name in Eviction object"));
+        }
+        if resolved.is_dry_run() && eviction.has("deleteOptions") {
+            eviction.set("deleteOptions.dryRun", json!(["All"]));
+        }
+        Ok(())
+    })
+    .await?;
+    Ok(eviction.unset("deleteOptions").filter(Tree::is_object).unwrap_or_else(|| json!({})))
+}
+
+/// Takes a disruption from the pod's budget if it needs one, or fails with the reason.
+async fn permit(api: &Api, resolved: &ResolvedRequest, pod: &ObjectRef) -> Result<Permit, Status> {
+    let tree = pod.tree();
+    match tree.text("status.phase") {
+        _ if pod.meta().is_deleting() => return Ok(Permit::Pod),
+        "Succeeded" | "Failed" => return Ok(Permit::Pod),
+        "Pending" => return Ok(Permit::Revision),
+        _ => (),
+    }
+
+    match budgets_of(api, pod).as_slice() {
+        [] => (),
+        [budget] if !is_ready(&tree) && releases_unready_pods(&budget.tree()) => return Ok(Permit::Revision),
+        [budget] if resolved.is_dry_run() => check(&budget.tree())?,
+        [budget] => spend(api, budget, pod).await?,
+        _ => {
+            let message =
+                "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
+            return Err(Status::new(Reason::Unknown, message));
+        }
+    }
+    Ok(Permit::Pod)
+}
+
+fn is_ready(pod: &Tree) -> bool {
+    let conditions = pod.items("status.conditions");
+    conditions.iter().any(|condition| condition.text("type") == "Ready" && condition.text("status") == "True")
+}
+
+fn releases_unready_pods(budget: &Tree) -> bool {
+    let current = budget.int("status.currentHealthy").unwrap_or(0);
+    let desired = budget.int("status.desiredHealthy").unwrap_or(0);
+    budget.text("spec.unhealthyPodEvictionPolicy") == "AlwaysAllow" || (current >= desired && desired > 0)
 }
 
 fn budgets_of(api: &Api, pod: &ObjectRef) -> Vec<ObjectRef> {
@@ -72,30 +129,10 @@ fn budgets_of(api: &Api, pod: &ObjectRef) -> Vec<ObjectRef> {
 }
 
 /// Decrements the budget's allowed disruptions, or fails with the reason.
-async fn spend(
-    api: &Api,
-    resolved: &ResolvedRequest,
-    budget: &ObjectRef,
-    pod: &ObjectRef,
-    dry_run: bool,
-) -> Result<(), Status> {
-    let tree = budget.tree();
-    let is_ready = pod
-        .tree()
-        .items("status.conditions")
-        .iter()
-        .any(|condition| condition.text("type") == "Ready" && condition.text("status") == "True");
-    if !is_ready {
-        let (current, desired) = (tree.int("status.currentHealthy"), tree.int("status.desiredHealthy"));
-        let healthy_enough = current >= desired && desired.unwrap_or(0) > 0;
-        if tree.text("spec.unhealthyPodEvictionPolicy") == "AlwaysAllow" || healthy_enough {
-            return Ok(());
-        }
-    }
-    check(&tree)?;
-    if dry_run {
-        return Ok(());
-    }
+async fn spend(api: &Api, budget: &ObjectRef, pod: &ObjectRef) -> Result<(), Status> {
+    // A drain evicts all pods at once. Only one would win each attempt, and the last ones would run out of attempts.
+    let _turn = api.budget_turns.take(budget.key().as_str()).await;
+
     let target = Target {
         group: "policy".into(),
         version: "v1".into(),
@@ -104,10 +141,7 @@ async fn spend(
         name: budget.key().name().into(),
         subresource: "status".into(),
     };
-    let call =
-        Call { verb: Verb::Update, target, body: Body::None, options: Default::default(), ..resolved.call.clone() };
-    let mut status = ResolvedRequest::find(&api.registry, call)?;
-    status.tracks_fields = false;
+    let status = ResolvedRequest::find(&api.registry, own_call(Verb::Update, target, Body::None))?;
     let (now, name) = (api.now(), pod.key().name().to_owned());
     api.change(status, Part::Status, |_, _, old| {
         let mut tree = old.clone();
@@ -192,24 +226,54 @@ fn set_insufficient(budget: &mut Tree, now: String) {
     budget.set("status.conditions", conditions);
 }
 
-/// Adds the `DisruptionTarget` condition.
-async fn mark(api: &Api, resolved: &ResolvedRequest) -> Result<(), Status> {
-    let target = Target { subresource: "status".into(), ..resolved.call.target.clone() };
-    let call = Call { verb: Verb::Update, target, body: Body::None, ..resolved.call.clone() };
-    let now = api.now().to_string();
-    let mut status = ResolvedRequest::find(&api.registry, call)?;
-    status.tracks_fields = false;
-    api.change(status, Part::Status, |_, _, old| {
-        let mut pod = old.clone();
-        let mut conditions = pod.items("status.conditions").to_vec();
-        conditions.retain(|condition| condition.text("type") != "DisruptionTarget");
-        conditions.push(json!({
-            "type": "DisruptionTarget", "status": "True", "lastProbeTime": Tree::Null, "lastTransitionTime": now,
-            "reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting",
-        }));
-        pod.set("status.conditions", conditions);
-        Ok(pod)
-    })
-    .await
-    .map(drop)
+/// Adds the `DisruptionTarget` condition and deletes the pod. Both writes have the preconditions of `options`.
+async fn mark_and_delete(api: &Api, resolved: &ResolvedRequest, mut options: Tree) -> Result<(), Status> {
+    if !resolved.is_dry_run() {
+        let target = Target { subresource: "status".into(), ..resolved.call.target.clone() };
+        let update = Call { verb: Verb::Update, target, ..resolved.call.clone() };
+        let update = ResolvedRequest::admitted(&api.registry, update)?;
+        let marked = api
+            .change(update, Part::Status, |api, update, pod| {
+                if pod.text("metadata.uid") != options.text("preconditions.uid") {
+                    return Err(Status::conflict(&update.resource.name, update.name(), CONFLICT));
+                }
+                let mut pod = with_disruption_target(pod.clone(), api.now());
+                if options.has(VERSION_PRECONDITION) {
+                    pod.set("metadata.resourceVersion", options.text(VERSION_PRECONDITION));
+                }
+                Ok(pod)
+            })
+            .await?;
+
+        // The eviction's own write must not fail the precondition.
+        if let Reply::Object { object, .. } = marked.reply
+            && options.has(VERSION_PRECONDITION)
+        {
+            options.set(VERSION_PRECONDITION, object.revision().to_string());
+        }
+    }
+
+    let target = Target { subresource: String::new(), ..resolved.call.target.clone() };
+    let delete = Call { verb: Verb::Delete, target, body: Body::Tree(options), ..resolved.call.clone() };
+    api.delete(ResolvedRequest::admitted(&api.registry, delete)?).await.map(drop)
+}
+
+/// Repeating it changes nothing.
+fn with_disruption_target(mut pod: Tree, now: Timestamp) -> Tree {
+    let mut condition = json!({
+        "type": "DisruptionTarget", "status": "True", "lastProbeTime": Tree::Null, "lastTransitionTime": now,
+        "reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting",
+    });
+    let mut conditions = pod.items("status.conditions").to_vec();
+    match conditions.iter_mut().find(|present| present.text("type") == "DisruptionTarget") {
+        Some(present) => {
+            if let Some(since) = present.get("lastTransitionTime").filter(|_| present.text("status") == "True") {
+                condition.set("lastTransitionTime", since.clone());
+            }
+            *present = condition;
+        }
+        None => conditions.push(condition),
+    }
+    pod.set("status.conditions", conditions);
+    pod
 }

@@ -6,15 +6,14 @@ mod eviction;
 pub mod log_search;
 pub mod metrics;
 mod reviews;
-mod scale;
+pub(crate) mod scale;
 mod selectors;
 mod token;
 
-use super::admission::{Attributes, Operation};
 use super::pipeline::Api;
 use super::pipeline::parts::Part;
 use super::pipeline::resolved_request::{ResolvedRequest, no_such_method, no_such_resource};
-use skiff_object::{Answer, Status, Tree, Verb};
+use skiff_object::{Answer, Status, Verb};
 use skiff_resources::Subresource;
 
 pub use connect::{Connect, connect_of};
@@ -28,12 +27,6 @@ pub async fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status>
     let sub = resolved.version().subresource(&name).cloned().ok_or_else(no_such_resource)?;
     if !sub.verbs().contains(&resolved.call.verb.as_str()) {
         return Err(no_such_method());
-    }
-    // The token handler decodes its request and runs admission itself.
-    if resolved.call.verb == Verb::Create && name != "token" {
-        let state = api.state();
-        let attributes = Attributes::of(api, &resolved, &state, Operation::Create, None);
-        api.admission.admit(&attributes, &mut Tree::Null, &mut Vec::new())?;
     }
     match sub {
         Subresource::Status => part(api, resolved, Part::Status).await,

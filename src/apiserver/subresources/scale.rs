@@ -1,15 +1,16 @@
 //! `scale`: the replica count of a scalable resource, as an `autoscaling/v1` Scale.
 
+use crate::admission::Attributes;
 use crate::pipeline::Api;
 use crate::pipeline::metadata;
 use crate::pipeline::parts::Part;
 use crate::pipeline::patch::take_patch;
-use crate::pipeline::resolved_request::{ResolvedRequest, no_such_method};
+use crate::pipeline::resolved_request::{AdmittedAs, ResolvedRequest, no_such_method};
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath, from_tree, json};
 use skiff_object::view::LabelSelector;
 use skiff_object::{Answer, Gvk, Reply, Status, Verb};
-use skiff_resources::{Resource, ScalePaths};
+use skiff_resources::ScalePaths;
 
 const KIND: Gvk = Gvk::fixed("autoscaling", "v1", "Scale");
 
@@ -18,7 +19,7 @@ pub async fn run(api: &Api, mut resolved: ResolvedRequest, paths: &ScalePaths) -
     match resolved.call.verb {
         Verb::Get => {
             let object = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
-            Ok(Answer { reply: reply(&object.tree(), &resolved.resource, &paths), warnings: resolved.warnings })
+            Ok(Answer { reply: reply(&object.tree(), &paths), warnings: resolved.warnings })
         }
         Verb::Update => {
             let scale = api.decode_as(&mut resolved, "autoscaling/v1", "Scale")?;
@@ -33,31 +34,17 @@ pub async fn run(api: &Api, mut resolved: ResolvedRequest, paths: &ScalePaths) -
 }
 
 /// Computes a new Scale from the current one and applies it to the object.
-async fn change<F>(api: &Api, resolved: ResolvedRequest, paths: ScalePaths, mut make: F) -> Result<Answer, Status>
+async fn change<F>(api: &Api, mut resolved: ResolvedRequest, paths: ScalePaths, mut make: F) -> Result<Answer, Status>
 where
     F: FnMut(&mut ResolvedRequest, Tree) -> Result<Tree, Status>,
 {
-    let resource = resolved.resource.clone();
+    resolved.admitted_as = AdmittedAs::Scale(Box::new(paths.clone()));
     let answer = api
         .change(resolved, Part::Main, |_, resolved, old| {
-            let mut object = old.clone();
-            let mut scale = make(resolved, scale_of(&object, &resolved.resource, &paths))?;
-            let (name, namespace) = (resolved.name().to_owned(), resolved.namespace().to_owned());
-            metadata::match_namespace(&mut scale, &namespace)?;
-            metadata::match_name(&mut scale, &name, false)?;
-            let replicas = scale.int("spec.replicas").unwrap_or(0);
-            // A custom object's own validation reports this, with its own field path.
-            if replicas < 0 && !resolved.resource.is_custom {
-                let mut errors = FieldErrors::default();
-                errors.invalid("spec.replicas", replicas, "must be greater than or equal to 0");
-                return Err(errors.into_status(&KIND, &name));
-            }
-            object.set(&paths.replicas, replicas);
-            // A Scale without a resource version updates unconditionally.
-            if !scale.text("metadata.resourceVersion").is_empty() {
-                object.set("metadata.resourceVersion", scale.text("metadata.resourceVersion"));
-            }
-            Ok(object)
+            let mut scale = make(resolved, scale_of(old, &paths))?;
+            metadata::match_namespace(&mut scale, resolved.namespace())?;
+            metadata::match_name(&mut scale, resolved.name(), false)?;
+            Ok(scale)
         })
         .await?;
     let changed = match answer.reply {
@@ -65,22 +52,64 @@ where
         Reply::Tree { tree, .. } => tree,
         other => return Ok(Answer { reply: other, warnings: answer.warnings }),
     };
-    Ok(Answer { reply: reply(&changed, &resource, &paths), warnings: answer.warnings })
+    Ok(Answer { reply: reply(&changed, &paths), warnings: answer.warnings })
 }
 
-fn reply(object: &Tree, resource: &Resource, paths: &ScalePaths) -> Reply {
-    Reply::Tree { tree: scale_of(object, resource, paths), created: false }
+/// Runs mutating admission on a Scale, and returns the object `old` with the resulting replica count.
+pub async fn admit(
+    api: &Api,
+    on: &Attributes<'_>,
+    paths: &ScalePaths,
+    mut scale: Tree,
+    old: &Tree,
+    warnings: &mut Vec<String>,
+) -> Result<Tree, Status> {
+    api.mutate(&on.with_old(&scale_of(old, paths)), &mut scale, warnings).await?;
+
+    let replicas = scale.int("spec.replicas").unwrap_or(0);
+    // A custom object's own validation reports this, with its own field path.
+    if replicas < 0 && !on.resource.is_custom {
+        let mut errors = FieldErrors::default();
+        errors.invalid("spec.replicas", replicas, "must be greater than or equal to 0");
+        return Err(errors.into_status(&KIND, on.name));
+    }
+    if let Some(why) = metadata::failed_uid_precondition(&scale, old) {
+        return Err(Status::conflict(&on.resource.name, on.name, why));
+    }
+
+    let mut object = old.clone();
+    object.set(&paths.replicas, replicas);
+    // A Scale without a resource version updates unconditionally.
+    if !scale.text("metadata.resourceVersion").is_empty() {
+        object.set("metadata.resourceVersion", scale.text("metadata.resourceVersion"));
+    }
+    Ok(object)
+}
+
+/// Runs validating admission on the Scales of two states of an object.
+pub async fn validate(
+    api: &Api,
+    on: &Attributes<'_>,
+    paths: &ScalePaths,
+    new: &Tree,
+    old: &Tree,
+    warnings: &mut Vec<String>,
+) -> Result<(), Status> {
+    api.validate(&on.with_old(&scale_of(old, paths)), Some(&scale_of(new, paths)), warnings).await
+}
+
+fn reply(object: &Tree, paths: &ScalePaths) -> Reply {
+    Reply::Tree { tree: scale_of(object, paths), created: false }
 }
 
 /// The Scale of an object.
-fn scale_of(object: &Tree, resource: &Resource, paths: &ScalePaths) -> Tree {
+fn scale_of(object: &Tree, paths: &ScalePaths) -> Tree {
     let mut metadata = json!({});
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object.at(&format!("metadata.{field}")) {
             metadata[field] = value.clone();
         }
     }
-    let _ = resource;
     let mut scale = json!({
         "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
         "spec": {}, "status": {"replicas": object.int(&paths.status_replicas).unwrap_or(0)},

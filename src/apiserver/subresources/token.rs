@@ -1,6 +1,5 @@
 //! `serviceaccounts/token`: issues a service account token, optionally bound to an object.
 
-use crate::admission::{Attributes, Operation};
 use crate::audit;
 use crate::pipeline::Api;
 use crate::pipeline::metadata;
@@ -26,40 +25,14 @@ pub async fn request(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer,
     metadata::wipe_system_fields(&mut request);
     request.set_default("spec.expirationSeconds", DEFAULT_SECS);
     api.track_fields(&resolved, &mut request);
-    let state = api.state();
-    let attributes = Attributes::of(api, &resolved, &state, Operation::Create, None);
-    api.admission.admit(&attributes, &mut request, &mut Vec::new())?;
-    let (namespace, name) = (resolved.namespace().to_owned(), resolved.name().to_owned());
-    for (field, expected, what) in [("name", &name, "name"), ("namespace", &namespace, "namespace")] {
-        let path = format!("metadata.{field}");
-        let given = request.text(&path);
-        if !given.is_empty() && given != expected.as_str() {
-            let mut errors = FieldErrors::default();
-            errors.invalid(path.as_str(), given, format!("must match the service account {what} if specified"));
-            return Err(errors.into_status(&KIND, &name));
-        }
-        request.set(&path, expected.as_str());
-    }
-    let account = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
-    if !wanted_uid.is_empty() && wanted_uid != account.meta().uid() {
-        let why = format!(
-            "the UID in the token request ({wanted_uid}) does not match the UID of the service account ({})",
-            account.meta().uid()
-        );
-        return Err(Status::conflict(&GroupResource::new(KIND.group.as_ref(), KIND.kind.as_ref()), &name, why));
-    }
-    let now = api.now();
-    request.set("metadata.uid", account.meta().uid());
-    request.set("metadata.creationTimestamp", now);
-    request.unset("status");
-    check(&request)?;
-    if request.items("spec.audiences").is_empty() {
-        request.set("spec.audiences", json!(api.authn.audiences()));
-    }
+    api.admit_posted(&mut resolved, &mut request, |resolved, request| prepare(api, resolved, request, &wanted_uid))
+        .await?;
 
+    let now = api.now();
+    let name = resolved.name();
     let mut bound = Bound {
-        namespace,
-        serviceaccount: Ref { name: name.clone(), uid: account.meta().uid().to_owned() },
+        namespace: resolved.namespace().to_owned(),
+        serviceaccount: Ref { name: name.to_owned(), uid: request.text("metadata.uid").to_owned() },
         ..Bound::default()
     };
     bind(api, &request, &mut bound)?;
@@ -91,6 +64,41 @@ pub async fn request(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer,
         request.set("spec.boundObjectRef", Tree::Null);
     }
     Ok(Answer { reply: Reply::Tree { tree: request, created: true }, warnings: resolved.warnings })
+}
+
+/// Checks the request, and completes it with the identity of its service account and the default audiences.
+fn prepare(api: &Api, resolved: &ResolvedRequest, request: &mut Tree, wanted_uid: &str) -> Result<(), Status> {
+    let name = resolved.name();
+    // A webhook may have removed it.
+    request.set_default("spec.expirationSeconds", DEFAULT_SECS);
+    for (field, expected) in [("name", name), ("namespace", resolved.namespace())] {
+        let path = format!("metadata.{field}");
+        let given = request.text(&path);
+        if !given.is_empty() && given != expected {
+            let mut errors = FieldErrors::default();
+            errors.invalid(path.as_str(), given, format!("must match the service account {field} if specified"));
+            return Err(errors.into_status(&KIND, name));
+        }
+        request.set(&path, expected);
+    }
+
+    let account = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
+    if !wanted_uid.is_empty() && wanted_uid != account.meta().uid() {
+        let why = format!(
+            "the UID in the token request ({wanted_uid}) does not match the UID of the service account ({})",
+            account.meta().uid()
+        );
+        return Err(Status::conflict(&GroupResource::new(KIND.group.as_ref(), KIND.kind.as_ref()), name, why));
+    }
+
+    request.set("metadata.uid", account.meta().uid());
+    request.set("metadata.creationTimestamp", api.now());
+    request.unset("status");
+    check(request)?;
+    if request.items("spec.audiences").is_empty() {
+        request.set("spec.audiences", json!(api.authn.audiences()));
+    }
+    Ok(())
 }
 
 fn check(request: &Tree) -> Result<(), Status> {

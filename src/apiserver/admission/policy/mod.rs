@@ -59,12 +59,12 @@ fn request(on: &Attributes<'_>, object: Option<&Tree>) -> Tree {
     let kind = on.kind();
     let kind = json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
     let resource = json!({"group": on.resource.group, "version": on.version, "resource": on.resource.plural});
-    let namespace = if on.is("namespaces") { on.name_of(object) } else { on.namespace };
+    let namespace = on.namespace_of(object);
     json!({
         "kind": kind, "resource": resource, "subResource": on.subresource,
         "requestKind": kind, "requestResource": resource, "requestSubResource": on.subresource,
         "name": on.name_of(object), "namespace": namespace, "operation": on.operation.as_str(),
-        "userInfo": review::user(on), "dryRun": on.dry_run,
+        "userInfo": review::user(on), "dryRun": on.dry_run, "options": review::options(on),
     })
 }
 

@@ -221,8 +221,11 @@ impl Api {
         }
         check_names(config, "Object").map_err(|why| format!("type mismatch: {why}"))?;
         let config = config.to_tree().ok_or("the configuration cannot be converted to JSON")?;
-        let version = on.resource.version(&seen.version).ok_or("the resource has no such version")?;
-        let schema = version.schema.of(builtin()).ok_or("the resource has no schema")?;
+        let schema = match on.special_kind() {
+            Some(kind) => builtin().kind(&kind.api_version(), &kind.kind),
+            None => on.resource.version(&seen.version).ok_or("the resource has no such version")?.schema.of(builtin()),
+        };
+        let schema = schema.ok_or("the resource has no schema")?;
         let atomics = apply::atomics(&config, schema);
         if !atomics.is_empty() {
             let list = atomics.join(", ");

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::{RequestAuthorizer, trimmed, vars};
 use crate::admission::Attributes;
 use crate::admission::webhook::rules;
+use crate::audit;
 use crate::authz::aggregate;
 use crate::pipeline::Api;
-use crate::{audit, encode};
 use skiff_object::cel::{Budget, Env, OVER_BUDGET, Value};
 use skiff_object::status::Cause;
 use skiff_object::tree::{Tree, TreePath, json};
@@ -72,7 +72,7 @@ impl Denial {
 
 impl Api {
     /// Validates `object` against the policies. It is `None` for a deletion.
-    pub(crate) fn validate_by_policies(
+    pub(in crate::admission) async fn validate_by_policies(
         &self,
         on: &Attributes<'_>,
         object: Option<&Tree>,
@@ -89,19 +89,20 @@ impl Api {
             let policy = policy.tree();
             let name = policy.text("metadata.name").to_owned();
             let Some(seen) = match_request(self, policy.at("spec.matchConstraints"), on, object)? else { continue };
-            let own = bindings.iter().filter(|binding| binding.text("spec.policyName") == name);
+            let own: Vec<&Tree> = bindings.iter().filter(|binding| binding.text("spec.policyName") == name).collect();
             let mut notes = AuditAnnotations::new();
             for binding in own {
                 let restricted = binding.at("spec.matchResources");
                 if restricted.is_some() && match_request(self, restricted, on, object)?.is_none() {
                     continue;
                 }
-                let (object, old) = (shown(on, object, &seen), shown(on, on.old, &seen));
-                let params = match self.params(&policy, binding, on) {
-                    Ok(params) => params,
+                let shown = Box::pin(self.shown_to_policy(on, &seen, object)).await;
+                let inputs = shown.and_then(|shown| Ok((shown, self.params(&policy, binding, on)?)));
+                let ([object, old], params) = match inputs {
+                    Ok(inputs) => inputs,
                     Err(_) if policy.text("spec.failurePolicy") == "Ignore" => continue,
                     Err(why) => {
-                        refused = refused.or_else(|| Some(unusable(on, object.as_ref(), &name, binding, &why)));
+                        refused = refused.or_else(|| Some(unusable(on, object, &name, binding, &why)));
                         continue;
                     }
                 };
@@ -114,6 +115,29 @@ impl Api {
             }
         }
         refused.map_or(Ok(()), Err)
+    }
+
+    /// The object and the old object in the version that a policy matches.
+    async fn shown_to_policy(
+        &self,
+        on: &Attributes<'_>,
+        seen: &rules::MatchedResource,
+        object: Option<&Tree>,
+    ) -> Result<[Option<Tree>; 2], Misconfigured> {
+        let mut shown = [None, None];
+        for (place, object) in shown.iter_mut().zip([object, on.old]) {
+            let Some(object) = object else { continue };
+            match self.shown(on, seen, object).await {
+                Ok(converted) => *place = Some(converted),
+                Err(status) => {
+                    return Err(Misconfigured::binding(&format!(
+                        "failed to convert object version: {}",
+                        status.message
+                    )));
+                }
+            }
+        }
+        Ok(shown)
     }
 
     fn act_on(
@@ -380,6 +404,8 @@ pub(super) fn match_request(
     if !rules::selected(constraints, on, object)? {
         return Ok(None);
     }
+    // The path of a creation has no name, but `resourceNames` apply to it too.
+    let on = &Attributes { name: on.name_of(object), ..*on };
     if rules::matching(constraints.items("excludeResourceRules"), policy, on, &api.registry).is_some() {
         return Ok(None);
     }
@@ -389,14 +415,6 @@ pub(super) fn match_request(
         return Ok(Some(rules::MatchedResource { group: own.0, version: own.1, resource: own.2 }));
     }
     Ok(rules::matching(wanted, policy, on, &api.registry))
-}
-
-fn shown(on: &Attributes<'_>, object: Option<&Tree>, seen: &rules::MatchedResource) -> Option<Tree> {
-    let object = object?;
-    match on.is_own_kind(object) && !on.resource.is_custom {
-        true => Some(encode::in_version(object, on.resource, &seen.version).into_owned()),
-        false => Some(object.clone()),
-    }
 }
 
 /// The rejection for a configuration error. The binding's validation actions do not apply.

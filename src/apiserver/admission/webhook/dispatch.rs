@@ -16,7 +16,7 @@ use skiff_base::rand;
 use skiff_object::cel::Env;
 use skiff_object::codec::json::to_json;
 use skiff_object::patch::json::apply;
-use skiff_object::schema::{builtin, custom, decode, fill};
+use skiff_object::schema::{Schema, builtin, custom, decode, fill};
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{ObjectRef, Status};
 
@@ -46,7 +46,7 @@ enum HookMatch {
 
 impl Api {
     /// Calls the mutating webhooks in name order. `object` is `null` for a deletion.
-    pub(crate) async fn mutate_by_hooks(
+    pub(in crate::admission) async fn mutate_by_hooks(
         &self,
         on: &Attributes<'_>,
         object: &mut Tree,
@@ -137,7 +137,7 @@ impl Api {
     }
 
     /// Calls the validating webhooks. `object` is `None` for a deletion.
-    pub(crate) async fn validate_by_hooks(
+    pub(in crate::admission) async fn validate_by_hooks(
         &self,
         on: &Attributes<'_>,
         object: Option<&Tree>,
@@ -329,6 +329,9 @@ impl Api {
         seen: &MatchedResource,
         patched: Tree,
     ) -> Result<Tree, Status> {
+        if let Some(schema) = on.special_kind().and_then(|kind| builtin().kind(&kind.api_version(), &kind.kind)) {
+            return decode_built_in(&patched, schema);
+        }
         if !on.is_own_kind(&patched) {
             return Ok(patched);
         }
@@ -341,9 +344,7 @@ impl Api {
         let version = on.resource.version(&seen.version);
         let schema = version.and_then(|version| version.schema.of(builtin()));
         let schema = schema.ok_or_else(|| Status::internal("the resource has no schema"))?;
-        let mut tree =
-            decode(&to_json(&patched, None), schema).map_err(|error| Status::internal(error.to_string()))?.tree;
-        fill(&mut tree, schema);
+        let mut tree = decode_built_in(&patched, schema)?;
         on.resource.rules.default(&mut tree);
         Ok(encode::in_storage(tree, on.resource))
     }
@@ -361,6 +362,12 @@ impl Api {
         let converted = self.convert(resource, vec![object.clone()], &wanted).await?;
         converted.into_iter().next().ok_or_else(|| Status::internal("conversion returned no object"))
     }
+}
+
+fn decode_built_in(patched: &Tree, schema: Schema<'_>) -> Result<Tree, Status> {
+    let mut tree = decode(&to_json(patched, None), schema).map_err(|error| Status::internal(error.to_string()))?.tree;
+    fill(&mut tree, schema);
+    Ok(tree)
 }
 
 /// All webhooks of one configuration kind, sorted by configuration name.

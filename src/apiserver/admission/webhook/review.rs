@@ -31,12 +31,6 @@ pub fn request(
 ) -> Tree {
     let own_group = on.resource.group.as_ref();
     let kind = on.kind();
-    let options = match on.operation {
-        Operation::Create => "CreateOptions",
-        Operation::Update => "UpdateOptions",
-        Operation::Delete => "DeleteOptions",
-        Operation::Connect => "",
-    };
     let mut request = json!({
         "uid": uid,
         "kind": {"group": kind.group, "version": if kind.group == own_group { seen.version.as_str() } else { kind.version.as_ref() }, "kind": kind.kind},
@@ -48,11 +42,11 @@ pub fn request(
         "object": object.cloned().unwrap_or_default(),
         "oldObject": old.cloned().unwrap_or_default(),
         "dryRun": on.dry_run,
-        "options": if options.is_empty() { Tree::Null } else { json!({"kind": options, "apiVersion": "meta.k8s.io/v1"}) },
+        "options": options(on),
     });
     let texts = [
         ("name", on.name_of(object)),
-        ("namespace", namespace(on)),
+        ("namespace", on.namespace_of(object)),
         ("subResource", on.subresource),
         ("requestSubResource", on.subresource),
     ];
@@ -62,9 +56,36 @@ pub fn request(
     json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}"), "request": request})
 }
 
-/// For a Namespace, this is its own name.
-fn namespace<'a>(on: &Attributes<'a>) -> &'a str {
-    if on.is("namespaces") { on.name } else { on.namespace }
+/// The `options` for webhooks and policies. A patch has those of the update or creation that it results in.
+pub(in crate::admission) fn options(on: &Attributes<'_>) -> Tree {
+    let kind = match on.operation {
+        Operation::Create => "CreateOptions",
+        Operation::Update => "UpdateOptions",
+        Operation::Delete => "DeleteOptions",
+        Operation::Connect => return Tree::Null,
+    };
+    let fields = match on.delete_options {
+        Some(delete) => vec![
+            ("gracePeriodSeconds", json!(delete.grace_period_seconds)),
+            ("preconditions.uid", json!(delete.uid)),
+            ("preconditions.resourceVersion", json!(delete.resource_version)),
+            ("orphanDependents", json!(delete.orphan_dependents)),
+            ("propagationPolicy", json!(delete.propagation_policy)),
+        ],
+        None => vec![
+            ("fieldManager", json!(on.options.field_manager)),
+            ("fieldValidation", json!(on.options.field_validation)),
+        ],
+    };
+
+    let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
+    for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null() && value.as_str() != Some("")) {
+        options.set(path, value);
+    }
+    if on.dry_run {
+        options.set("dryRun", json!(["All"]));
+    }
+    options
 }
 
 /// The `userInfo` for webhooks and policies.

@@ -91,13 +91,13 @@ pub fn selected(hook: &Tree, on: &Attributes<'_>, object: Option<&Tree>) -> Resu
 fn namespace_selected(hook: &Tree, on: &Attributes<'_>, object: Option<&Tree>) -> Result<bool, Status> {
     let selector = selector(hook, "namespaceSelector");
     let is_namespace = on.is("namespaces");
-    if selector.is_empty() || (on.namespace.is_empty() && !is_namespace) {
+    let name = on.namespace_of(object);
+    if selector.is_empty() || (name.is_empty() && !is_namespace) {
         return Ok(true);
     }
     let labels = match (is_namespace, on.operation, object) {
         (true, Operation::Create | Operation::Update, Some(object)) => labels(object),
         _ => {
-            let name = if is_namespace { on.name } else { on.namespace };
             let found = on.get("namespaces", "", name);
             let namespaces = skiff_object::GroupResource::new("", "namespaces");
             found.ok_or_else(|| Status::not_found(&namespaces, name))?.meta().labels.clone()
@@ -108,6 +108,8 @@ fn namespace_selected(hook: &Tree, on: &Attributes<'_>, object: Option<&Tree>) -
 
 fn object_selected(hook: &Tree, on: &Attributes<'_>, object: Option<&Tree>) -> bool {
     let selector = selector(hook, "objectSelector");
+    // The options of a CONNECT cannot have labels, so not even `DoesNotExist` selects them.
+    let object = object.filter(|_| on.operation != Operation::Connect);
     selector.is_empty() || [object, on.old].into_iter().flatten().any(|object| selector.matches(&labels(object)))
 }
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use super::{BoxWire, Connect, Dialer};
 use crate::context::RequestContext;
 use crate::pipeline::Api;
+use crate::request::RequestLine;
 use skiff_base::address;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{GroupResource, Key, ObjectRef, Reason, Status, Target};
@@ -53,15 +54,15 @@ impl Location {
 const KUBELET_PORT: i64 = 10_250;
 
 /// Resolves the backend. Returns `None` if there is no content yet.
-pub fn find(api: &Api, connect: Connect, context: &RequestContext) -> Result<Option<Location>, Status> {
-    let target = context.line.target.clone().unwrap_or_default();
+pub fn find(api: &Api, connect: Connect, line: &RequestLine) -> Result<Option<Location>, Status> {
+    let target = line.target.clone().unwrap_or_default();
     match connect {
-        Connect::NodeProxy => node_proxy(api, context, &target).map(Some),
-        Connect::PodProxy => pod_proxy(api, context, &target).map(Some),
-        Connect::ServiceProxy => service_proxy(api, context, &target).map(Some),
+        Connect::NodeProxy => node_proxy(api, line, &target).map(Some),
+        Connect::PodProxy => pod_proxy(api, line, &target).map(Some),
+        Connect::ServiceProxy => service_proxy(api, line, &target).map(Some),
         Connect::Log | Connect::Exec | Connect::Attach | Connect::PortForward => {
             let pod = get(api, "pods", &target.namespace, &target.name)?;
-            at_kubelet(api, connect, context, &target, &pod.tree())
+            at_kubelet(api, connect, line, &target, &pod.tree())
         }
     }
 }
@@ -74,7 +75,7 @@ fn get(api: &Api, resource: &str, namespace: &str, name: &str) -> Result<ObjectR
 fn at_kubelet(
     api: &Api,
     connect: Connect,
-    context: &RequestContext,
+    line: &RequestLine,
     target: &Target,
     pod: &Tree,
 ) -> Result<Option<Location>, Status> {
@@ -83,21 +84,21 @@ fn at_kubelet(
     let mut query = Query::default();
     let path = match connect {
         Connect::PortForward => {
-            for (key, value) in context.line.query.iter().filter(|(key, _)| key == "ports") {
+            for (key, value) in line.query.iter().filter(|(key, _)| key == "ports") {
                 let _ = key;
                 value.split(',').for_each(|port| query.add("port", port));
             }
             format!("/portForward/{namespace}/{name}")
         }
         _ => {
-            let container = container_of(pod, name, context.line.param("container").unwrap_or_default())?;
+            let container = container_of(pod, name, line.param("container").unwrap_or_default())?;
             match connect {
                 Connect::Log => {
-                    log_query(context, &mut query)?;
+                    log_query(line, &mut query)?;
                     format!("/containerLogs/{namespace}/{name}/{container}")
                 }
                 _ => {
-                    stream_query(context, connect, &mut query)?;
+                    stream_query(line, connect, &mut query)?;
                     let verb = if connect == Connect::Exec { "exec" } else { "attach" };
                     format!("/{verb}/{namespace}/{name}/{container}")
                 }
@@ -143,11 +144,10 @@ fn container_of(pod: &Tree, name: &str, asked: &str) -> Result<String, Status> {
     Err(Status::bad_request(message))
 }
 
-fn log_query(context: &RequestContext, query: &mut Query) -> Result<(), Status> {
+fn log_query(line: &RequestLine, query: &mut Query) -> Result<(), Status> {
     const FLAGS: &[&str] = &["follow", "previous", "timestamps"];
     const NUMBERS: &[&str] = &["limitBytes", "sinceSeconds", "tailLines"];
     const TEXTS: &[&str] = &["sinceTime", "stream"];
-    let line = &context.line;
     for name in FLAGS.iter().filter(|name| line.flag(name)) {
         query.add(name, "true");
     }
@@ -161,7 +161,7 @@ fn log_query(context: &RequestContext, query: &mut Query) -> Result<(), Status> 
             let mut errors = skiff_object::FieldErrors::default();
             let why = if least == 0 { "must be greater than or equal to 0" } else { "must be greater than 0" };
             errors.invalid(*name, number, why);
-            return Err(errors.into_status(&skiff_object::Gvk::fixed("", "v1", "PodLogOptions"), &target_name(context)));
+            return Err(errors.into_status(&skiff_object::Gvk::fixed("", "v1", "PodLogOptions"), &target_name(line)));
         }
         query.add(name, value);
     }
@@ -173,15 +173,14 @@ fn log_query(context: &RequestContext, query: &mut Query) -> Result<(), Status> 
     Ok(())
 }
 
-fn target_name(context: &RequestContext) -> String {
-    context.line.target.as_ref().map(|target| target.name.clone()).unwrap_or_default()
+fn target_name(line: &RequestLine) -> String {
+    line.target.as_ref().map(|target| target.name.clone()).unwrap_or_default()
 }
 
 /// Streams and command of an exec or attach, under the names that kubelets use.
-fn stream_query(context: &RequestContext, connect: Connect, query: &mut Query) -> Result<(), Status> {
+fn stream_query(line: &RequestLine, connect: Connect, query: &mut Query) -> Result<(), Status> {
     const STREAMS: &[(&str, &str, bool)] =
         &[("stdin", "input", false), ("stdout", "output", true), ("stderr", "error", true), ("tty", "tty", false)];
-    let line = &context.line;
     let mut any = false;
     for (name, kubelet, default) in STREAMS {
         // Upstream applies no defaults to exec options: unrequested streams are off.
@@ -226,9 +225,9 @@ fn kubelet_address(api: &Api, node: &str) -> Result<(String, u16), Status> {
     Ok((host.to_owned(), port as u16))
 }
 
-fn node_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result<Location, Status> {
+fn node_proxy(api: &Api, line: &RequestLine, target: &Target) -> Result<Location, Status> {
     let (tls, name, port) = split_name(&target.name);
-    let path = proxied_path(context);
+    let path = proxied_path(line);
     let (host, kubelet_port) = kubelet_address(api, &name)?;
     // A host that is not an IP is a name from the node's status, which only nodes and administrators write.
     if host.parse().is_ok_and(|address: IpAddr| !address::is_global_unicast(address)) {
@@ -241,7 +240,7 @@ fn node_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result<Lo
     Ok(Location { node: NodePart::Address(name), host, port, tls, path })
 }
 
-fn pod_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result<Location, Status> {
+fn pod_proxy(api: &Api, line: &RequestLine, target: &Target) -> Result<Location, Status> {
     let (tls, name, port) = split_name(&target.name);
     let pod = get(api, "pods", &target.namespace, &name)?.tree();
     let ip = pod.text("status.podIP");
@@ -254,7 +253,7 @@ fn pod_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result<Loc
         port => port_number(port)?,
     };
     let node = NodePart::Address(pod.text("spec.nodeName").to_owned());
-    Ok(Location { node, host: ip.into(), port, tls, path: proxied_path(context) })
+    Ok(Location { node, host: ip.into(), port, tls, path: proxied_path(line) })
 }
 
 fn first_port(pod: &Tree) -> u16 {
@@ -263,7 +262,7 @@ fn first_port(pod: &Tree) -> u16 {
     first.and_then(|port| u16::try_from(port).ok()).unwrap_or(80)
 }
 
-fn service_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result<Location, Status> {
+fn service_proxy(api: &Api, line: &RequestLine, target: &Target) -> Result<Location, Status> {
     let (tls, name, port) = split_name(&target.name);
     let service = get(api, "services", &target.namespace, &name)?.tree();
     let ports = service.items("spec.ports");
@@ -306,7 +305,7 @@ fn service_proxy(api: &Api, context: &RequestContext, target: &Target) -> Result
     }
     let pick = (api.rand.next_u64() % backends.len() as u64) as usize;
     let (node, host, port) = backends.swap_remove(pick);
-    Ok(Location { node: NodePart::Address(node), host, port, tls, path: proxied_path(context) })
+    Ok(Location { node: NodePart::Address(node), host, port, tls, path: proxied_path(line) })
 }
 
 /// The node of the namespace's pod that owns an endpoint's address. Users can write endpoints with other addresses,
@@ -343,10 +342,10 @@ pub fn to_folder(context: &RequestContext) -> Option<String> {
 }
 
 /// The path after `/proxy`, with the client's query.
-fn proxied_path(context: &RequestContext) -> String {
+fn proxied_path(line: &RequestLine) -> String {
     let mut query = Query::default();
-    context.line.query.iter().for_each(|(key, value)| query.add(key, value));
-    let rest = if context.line.rest.is_empty() { "/" } else { context.line.rest.as_str() };
+    line.query.iter().for_each(|(key, value)| query.add(key, value));
+    let rest = if line.rest.is_empty() { "/" } else { line.rest.as_str() };
     query.behind(&escape(rest, b"/:@!$&'()*+,;=-._~"))
 }
 

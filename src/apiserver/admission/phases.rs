@@ -1,0 +1,65 @@
+//! The validating phase, and admission for requests that store no object of their own.
+//!
+//! Handlers call these and [`Api::mutate`], never a part of a phase, so that no request misses a webhook or a policy.
+
+use super::mutation::ReinvocationContext;
+use super::{Attributes, Operation};
+use crate::pipeline::delete::DeleteOptions;
+use crate::pipeline::resolved_request::{AdmittedAs, ResolvedRequest};
+use crate::pipeline::{Api, metadata};
+use skiff_object::{Status, Tree};
+use skiff_store::State;
+
+impl Api {
+    /// Runs all validating admission: built-in plugins, policies, webhooks. `object` is `None` for a deletion.
+    pub(crate) async fn validate(
+        &self,
+        on: &Attributes<'_>,
+        object: Option<&Tree>,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Status> {
+        self.admission.validate(on, object, warnings)?;
+        self.validate_by_policies(on, object, warnings).await?;
+        self.validate_by_hooks(on, object, warnings).await
+    }
+
+    /// Admits a Binding, an Eviction or a TokenRequest as a CREATE. `prepare` completes and checks it between the phases.
+    pub(crate) async fn admit_posted(
+        &self,
+        resolved: &mut ResolvedRequest,
+        object: &mut Tree,
+        prepare: impl FnOnce(&ResolvedRequest, &mut Tree) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        metadata::match_namespace(object, resolved.namespace())?;
+        let mut warnings = std::mem::take(&mut resolved.warnings);
+        let state = self.state();
+        let on = Attributes::of(self, resolved, &state, Operation::Create, None);
+
+        self.mutate(&on, object, &mut warnings).await.map_err(|status| status.with_warnings(&warnings))?;
+        prepare(resolved, object).map_err(|status| status.with_warnings(&warnings))?;
+        self.validate(&on, Some(object), &mut warnings).await.map_err(|status| status.with_warnings(&warnings))?;
+
+        resolved.warnings = warnings;
+        Ok(())
+    }
+
+    pub(crate) async fn admit_deletion(
+        &self,
+        resolved: &mut ResolvedRequest,
+        state: &State,
+        old: &Tree,
+        options: &DeleteOptions,
+    ) -> Result<(), Status> {
+        if matches!(resolved.admitted_as, AdmittedAs::Nothing) {
+            return Ok(());
+        }
+        let mut on = Attributes::of(self, resolved, state, Operation::Delete, Some(old));
+        on.delete_options = Some(options);
+
+        let mut warnings = Vec::new();
+        self.mutate_by_hooks(&on, &mut Tree::Null, &mut ReinvocationContext::default(), &mut warnings).await?;
+        self.validate(&on, None, &mut warnings).await?;
+        resolved.warnings.extend(warnings);
+        Ok(())
+    }
+}
