@@ -123,6 +123,7 @@ async fn issuer(State(api): State<Arc<Api>>) -> Answer {
 }
 
 async fn metrics(State(api): State<Arc<Api>>) -> Answer {
+    crate::stale_series::remove(&api);
     let mut page = api.metrics.render();
     api.flow.render(&mut page);
     scrape_metrics::render(&api, &mut page);

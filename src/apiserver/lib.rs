@@ -50,6 +50,7 @@ mod scrape_metrics;
 pub mod server;
 pub mod settings;
 pub mod slis;
+mod stale_series;
 mod stream;
 mod streams;
 mod strict;

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::feed::{FACTS, Facts};
-use super::server::{Listeners, Server, write_metrics};
+use super::server::{Listeners, Server, forget_deleted_routes, write_metrics};
 use super::table::Table;
 use super::translate::{Inputs, Memo, Network, translate};
 use super::trust;
@@ -109,6 +109,7 @@ impl Service for Proxy {
             let table;
             (table, self.tables) = Scope::blocking(move || (tables.next(&update, &settings), tables)).await;
             self.listeners.serve(table);
+            forget_deleted_routes(&self.tables.objects.snapshot());
         })
     }
 
@@ -129,6 +130,8 @@ impl Service for Proxy {
     }
 
     fn write_metrics(&self, page: &mut String) {
+        // A request may have ended after its route.
+        forget_deleted_routes(&self.tables.objects.snapshot());
         write_metrics(page);
     }
 }

@@ -129,6 +129,7 @@ async fn sync_remote(api: &Api) -> Duration {
 
 fn lead(api: &Api, to: Vec<Remote>) {
     let table: Table = to.into_iter().map(|remote| (remote.serves(), Arc::new(remote))).collect();
+    OUTAGES.retain(&|labels| table.values().any(|remote| remote.name == labels.get("name")));
     api.aggregator.table.store(Arc::new(table));
 }
 

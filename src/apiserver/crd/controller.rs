@@ -147,6 +147,7 @@ impl Definitions {
             } else if self.served.remove(&key) {
                 let (plural, group) = key.name().split_once('.').unwrap_or_default();
                 api.registry.remove(group, plural);
+                crate::stale_series::remove(api);
             }
         }
     }

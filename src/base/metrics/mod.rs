@@ -10,7 +10,7 @@ use std::fmt::{Display, Write as _};
 
 pub use crate::declare_metrics as metrics;
 pub use registry::{Endpoint, Metric, SECONDS, Timer, render, render_only};
-pub use series::{Counter, Family, Gauge, GaugeGuard, Histogram};
+pub use series::{Counter, Family, Gauge, GaugeGuard, Histogram, Labels};
 
 /// Writes the samples of one metric to a page.
 pub struct Samples<'a> {

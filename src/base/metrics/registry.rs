@@ -5,7 +5,7 @@
 use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 use std::time::Instant;
 
-use super::series::{Family, Histogram, SeriesValue};
+use super::series::{Family, Histogram, Labels, SeriesValue};
 
 /// Upper bounds in seconds for operations that take between a millisecond and minutes.
 pub const SECONDS: &[f64] =
@@ -58,6 +58,11 @@ impl<C: SeriesValue> Metric<C> {
             REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push((self.endpoint, render));
         });
         self.family.with(values)
+    }
+
+    /// See [`Family::retain`].
+    pub fn retain(&self, keep: &dyn Fn(Labels<'_>) -> bool) {
+        self.family.retain(keep);
     }
 }
 

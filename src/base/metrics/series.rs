@@ -44,6 +44,18 @@ pub struct Family<C> {
     labels_bytes: AtomicUsize,
 }
 
+/// The labels of one series.
+#[derive(Clone, Copy)]
+pub struct Labels<'a>(&'a str);
+
+impl<'a> Labels<'a> {
+    /// The value of a label, or `""`. Only for values without characters that are escaped, such as names of objects.
+    pub fn get(self, label: &str) -> &'a str {
+        let value = self.0.split("\",").find_map(|pair| pair.strip_prefix(label)?.strip_prefix("=\""));
+        value.map_or("", |value| value.trim_end_matches('"'))
+    }
+}
+
 impl<C: SeriesValue> Family<C> {
     pub fn new(name: &'static str, help: &'static str, labels: &'static [&'static str]) -> Self {
         Self::with_bounds(name, help, labels, &[])
@@ -93,6 +105,13 @@ impl<C: SeriesValue> Family<C> {
         let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
         series.clear();
         self.labels_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Removes the series that `keep` rejects, such as those of deleted objects.
+    pub fn retain(&self, keep: &dyn Fn(Labels<'_>) -> bool) {
+        let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        series.retain(|_, (labels, _)| keep(Labels(labels)));
+        self.labels_bytes.store(series.values().map(|(labels, _)| labels.len()).sum(), Ordering::Relaxed);
     }
 
     /// Sets all series to zero, and removes those that are not in use.

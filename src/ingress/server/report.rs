@@ -10,12 +10,13 @@ use http::StatusCode;
 use tokio::time::Instant;
 
 use super::super::rule::{Rule, Source, Upstream};
+use super::super::translate::route_kinds;
 use super::connection::Connection;
 use super::forward::ForwardError;
 use skiff_base::error::ErrorChain;
 use skiff_base::listener::InFlight;
 use skiff_base::metrics::{Counter, Family, Histogram};
-use skiff_client::ObjectEvent;
+use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::view::Reference;
 
 /// Time between events with the same object and reason, so that traffic cannot cause many writes.
@@ -34,6 +35,17 @@ static ERRORS: LazyLock<Family<Counter>> =
 pub fn write_metrics(page: &mut String) {
     DURATIONS.render(page);
     ERRORS.render(page);
+}
+
+/// Removes the series of routes that are not among `objects`.
+pub(crate) fn forget_deleted_routes(objects: &Snapshot) {
+    let kinds = route_kinds();
+    DURATIONS.retain(&|labels| {
+        // Requests that matched no route have no kind.
+        let kind = labels.get("kind");
+        let kind = kinds.iter().find(|known| known.kind == kind);
+        kind.is_none_or(|kind| objects.object(&kind.key(labels.get("namespace"), labels.get("name"))).is_some())
+    });
 }
 
 /// Adds the errors that the parent has counted to the page of its child, which ends with the same family.
@@ -146,5 +158,35 @@ impl Drop for RequestRecord {
             let bytes = self.bytes;
             tracing::info!(target: "skiff::ingress::access", %client, request, %status, bytes, ?took, kind, namespace, name);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::kind::INGRESS;
+    use skiff_object::{Object, Revision, Timestamp};
+
+    #[test]
+    fn the_series_of_a_route_end_with_it() {
+        let series = [
+            ["Ingress", "a", "web", "901"],
+            ["", "", "", "902"],
+            ["Ingress", "a", "deleted", "903"],
+            ["Ingress", "b", "web", "904"],
+            ["HTTPRoute", "a", "web", "905"],
+        ];
+        for labels in series {
+            DURATIONS.with(&labels).observe(Duration::ZERO);
+        }
+        let route = Object::new(INGRESS.key("a", "web"), Revision(1), bytes::Bytes::from_static(b"{}"));
+        forget_deleted_routes(&Snapshot::of([route], Timestamp::UNIX_EPOCH));
+
+        let mut page = String::new();
+        write_metrics(&mut page);
+        assert_eq!(
+            series.map(|[.., code]| page.contains(&format!("code={code:?}"))),
+            [true, true, false, false, false]
+        );
     }
 }
