@@ -54,6 +54,13 @@ impl<K: Clone + Ord + Hash> WorkQueue<K> {
         self.timers.insert((when, key));
     }
 
+    /// Takes back [`WorkQueue::add_at`].
+    pub fn cancel_timer(&mut self, key: &K) {
+        if let Some((key, when)) = self.deadlines.remove_entry(key) {
+            self.timers.remove(&(when, key));
+        }
+    }
+
     /// Takes the next key to process. The caller must pass it to [`WorkQueue::done`] afterwards.
     pub fn pop(&mut self, now: Duration) -> Option<K> {
         while let Some((when, _)) = self.timers.first() {
@@ -96,6 +103,16 @@ mod tests {
     use super::*;
 
     const NOW: Duration = Duration::from_secs(10);
+
+    #[test]
+    fn a_cancelled_timer_leaves_nothing_behind() {
+        let mut queue = WorkQueue::default();
+        queue.add_at("a", NOW);
+        queue.cancel_timer(&"a");
+        assert_eq!(queue.next_timer(), None);
+        queue.add_at("a", 2 * NOW);
+        assert_eq!(queue.next_timer(), Some(2 * NOW));
+    }
 
     #[test]
     fn keys_added_during_processing_are_queued_again() {

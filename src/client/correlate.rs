@@ -2,8 +2,11 @@
 //!
 //! A repeated event increments a count. More than ten different messages with the same reason within ten minutes are
 //! combined into one event. Each source may record a burst of 25 events about an object, then one every five minutes.
+//!
+//! It outlives the objects, so it keeps hashes instead of their names and messages.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use super::events::ObjectEvent;
@@ -13,8 +16,11 @@ const SIMILAR_MAX: usize = 10;
 const SIMILAR_WITHIN: Duration = Duration::from_secs(600);
 const BURST_MAX: f64 = 25.0;
 const REFILL_PER_SEC: f64 = 1.0 / 300.0;
-/// Maximum number of entries; expired ones are removed beyond it.
+/// Maximum number of entries of each map. Beyond it, the least recently used quarter is removed.
 const REMEMBERED_MAX: usize = 4096;
+/// The default TTL of events: by then there is nothing to increment.
+const RECORDED_FOR: Duration = Duration::from_secs(3600);
+const SWEEP_EVERY_SECS: i64 = 60;
 
 /// What to do with an event.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,13 +41,15 @@ pub(super) enum Correlation {
 }
 
 /// Identifies equal events.
-pub(super) type Id = String;
+pub(super) type Id = u64;
 
 #[derive(Default)]
 pub(super) struct Correlator {
-    recorded: HashMap<Id, RecordedEvent>,
-    similar: HashMap<String, Similar>,
-    buckets: HashMap<String, TokenBucket>,
+    recorded: BTreeMap<Id, RecordedEvent>,
+    similar: BTreeMap<u64, Similar>,
+    buckets: BTreeMap<u64, TokenBucket>,
+    hasher: RandomState,
+    swept_at_secs: i64,
 }
 
 struct RecordedEvent {
@@ -51,7 +59,7 @@ struct RecordedEvent {
 }
 
 struct Similar {
-    messages: Vec<String>,
+    messages: Vec<u64>,
     since: Timestamp,
 }
 
@@ -60,21 +68,28 @@ struct TokenBucket {
     at: Timestamp,
 }
 
+impl TokenBucket {
+    fn tokens_at(&self, now: Timestamp) -> f64 {
+        (self.tokens + now.since(self.at).as_secs_f64() * REFILL_PER_SEC).min(BURST_MAX)
+    }
+}
+
 impl Correlator {
     /// `source` is the reporting component.
     pub fn correlate(&mut self, source: &str, event: &ObjectEvent, now: Timestamp) -> Correlation {
         self.evict_expired(now);
         let object = &event.regarding;
+        let event_type = std::mem::discriminant(&event.kind);
         let group =
-            format!("{source}|{:?}|{}|{}|{}|{}", event.kind, object.kind, object.namespace, object.name, object.uid);
-        if !self.spend(&group, now) {
+            self.hasher.hash_one((source, event_type, &object.kind, &object.namespace, &object.name, &object.uid));
+        if !self.spend(group, now) {
             return Correlation::Drop;
         }
-        let family = format!("{group}|{}", event.reason);
-        let combined = self.is_one_of_many(&family, &event.message, now);
+        let family = self.hasher.hash_one((group, &event.reason));
+        let combined = self.is_one_of_many(family, self.hasher.hash_one(&event.message), now);
         let (id, message) = match combined {
             true => (family, format!("(combined from similar events): {}", event.message)),
-            false => (format!("{family}|{}|{}", object.field_path, event.message), event.message.clone()),
+            false => (self.hasher.hash_one((family, &object.field_path, &event.message)), event.message.clone()),
         };
         match self.recorded.get_mut(&id) {
             Some(recorded) => {
@@ -96,10 +111,9 @@ impl Correlator {
         self.recorded.remove(id);
     }
 
-    fn spend(&mut self, about: &str, now: Timestamp) -> bool {
-        let bucket = self.buckets.entry(about.into()).or_insert(TokenBucket { tokens: BURST_MAX, at: now });
-        let refill = now.since(bucket.at).as_secs_f64() * REFILL_PER_SEC;
-        bucket.tokens = (bucket.tokens + refill).min(BURST_MAX);
+    fn spend(&mut self, about: u64, now: Timestamp) -> bool {
+        let bucket = self.buckets.entry(about).or_insert(TokenBucket { tokens: BURST_MAX, at: now });
+        bucket.tokens = bucket.tokens_at(now);
         bucket.at = now;
         let may = bucket.tokens >= 1.0;
         if may {
@@ -108,33 +122,42 @@ impl Correlator {
         may
     }
 
-    fn is_one_of_many(&mut self, family: &str, message: &str, now: Timestamp) -> bool {
+    fn is_one_of_many(&mut self, family: u64, message: u64, now: Timestamp) -> bool {
         let fresh = || Similar { messages: Vec::new(), since: now };
-        let similar = self.similar.entry(family.into()).or_insert_with(fresh);
+        let similar = self.similar.entry(family).or_insert_with(fresh);
         if now.since(similar.since) > SIMILAR_WITHIN {
             *similar = fresh();
         }
-        if !similar.messages.iter().any(|known| known == message) && similar.messages.len() <= SIMILAR_MAX {
-            similar.messages.push(message.into());
+        if !similar.messages.contains(&message) && similar.messages.len() <= SIMILAR_MAX {
+            similar.messages.push(message);
         }
         similar.since = now;
         similar.messages.len() > SIMILAR_MAX
     }
 
     fn evict_expired(&mut self, now: Timestamp) {
-        let old = |at: Timestamp| now.since(at) > SIMILAR_WITHIN;
-        if self.recorded.len() > REMEMBERED_MAX {
-            self.recorded.retain(|_, recorded| !old(recorded.at));
+        if (now.as_secs() - self.swept_at_secs).abs() >= SWEEP_EVERY_SECS {
+            self.swept_at_secs = now.as_secs();
+            self.recorded.retain(|_, recorded| now.since(recorded.at) <= RECORDED_FOR);
+            self.similar.retain(|_, similar| now.since(similar.since) <= SIMILAR_WITHIN);
+            // A full bucket is the same as none.
+            self.buckets.retain(|_, bucket| bucket.tokens_at(now) < BURST_MAX);
         }
-        if self.similar.len() > REMEMBERED_MAX {
-            self.similar.retain(|_, similar| !old(similar.since));
-        }
-        if self.buckets.len() > REMEMBERED_MAX {
-            self.buckets.retain(|_, bucket| !old(bucket.at));
-        }
-        if self.recorded.len().max(self.similar.len()).max(self.buckets.len()) > 4 * REMEMBERED_MAX {
-            *self = Self::default();
-        }
+
+        make_room(&mut self.recorded, |recorded| recorded.at);
+        make_room(&mut self.similar, |similar| similar.since);
+        make_room(&mut self.buckets, |bucket| bucket.at);
+    }
+}
+
+fn make_room<V>(entries: &mut BTreeMap<u64, V>, used_at: fn(&V) -> Timestamp) {
+    if entries.len() < REMEMBERED_MAX {
+        return;
+    }
+    let mut by_age: Vec<_> = entries.iter().map(|(key, value)| (used_at(value), *key)).collect();
+    by_age.sort_unstable();
+    for (_, key) in &by_age[..REMEMBERED_MAX / 4] {
+        entries.remove(key);
     }
 }
 
@@ -165,6 +188,27 @@ mod tests {
             matches!(correlator.correlate("scheduler", &event("a"), now), Correlation::New { .. }),
             "different component"
         );
+    }
+
+    #[test]
+    fn passing_objects_are_forgotten_and_do_not_lift_the_limit_of_a_noisy_one() {
+        let mut correlator = Correlator::default();
+        let sizes = |it: &Correlator| [it.recorded.len(), it.similar.len(), it.buckets.len()];
+        let mut noisy_events = 0;
+        for number in 0..2 * REMEMBERED_MAX as u64 {
+            let now = Timestamp::from_secs(1000) + Duration::from_millis(number);
+            let mut passing = event("a");
+            passing.regarding.name = format!("pod-{number}");
+            if let Correlation::New { id, .. } = correlator.correlate("kubelet", &passing, now) {
+                correlator.written(id, "name", now);
+            }
+            noisy_events += usize::from(correlator.correlate("kubelet", &event("a"), now) != Correlation::Drop);
+        }
+        assert_eq!(noisy_events, 25);
+        assert!(sizes(&correlator).iter().all(|size| *size <= REMEMBERED_MAX));
+
+        correlator.correlate("kubelet", &event("a"), Timestamp::from_secs(5000));
+        assert_eq!(sizes(&correlator), [0, 1, 1]);
     }
 
     #[test]

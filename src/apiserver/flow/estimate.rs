@@ -118,6 +118,10 @@ impl WorkEstimator {
         }
         let stored = StorageStats { count, bytes_each: bytes / count.max(1) };
         let mut all = lock();
+        // Only before the map would grow. The entries of deleted resources are never replaced.
+        if all.len() == all.capacity() {
+            all.retain(|_, (since, _)| now.saturating_sub(*since) < STORED_FOR);
+        }
         // Anybody can ask for resources that do not exist, and would crowd out the real ones.
         if (count > 0 && all.len() < RESOURCES_MAX) || all.contains_key(&key) {
             all.insert(key, (now, stored));
