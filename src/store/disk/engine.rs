@@ -34,6 +34,8 @@ const BATCH_BYTES: usize = 1 << 20;
 const CACHE_BYTES: u64 = 4 << 20;
 const READ_AHEAD_BLOCKS: usize = 16;
 const OPENINGS_WITH_CHANGES: usize = 2;
+/// Each frees up to 512 allocations.
+const COLLECTIONS: usize = 256;
 const LOCK_TRIES_MAX: u32 = 200;
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
@@ -291,10 +293,18 @@ fn with_database<T: Send>(
         // Not while a panic unwinds: closing may panic as well, and two at once end the process.
         let closed = catch(move || {
             drop(db);
+            collect_garbage();
             Ok(())
         });
         done.and_then(|value| closed.map(|()| value))
     })
+}
+
+/// sled frees buffers and replaced pages during later operations, and the next one is a checkpoint away.
+fn collect_garbage() {
+    for _ in 0..COLLECTIONS {
+        sled::pin().flush();
+    }
 }
 
 fn catch<T>(work: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
