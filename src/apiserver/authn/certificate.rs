@@ -52,7 +52,7 @@ impl Certificates {
         }
 
         // Without the lock, so that agents which reconnect do not delay the requests of others.
-        self.verifier.accepts(chain, now_secs).map_err(Refused::because)?;
+        let until_secs = self.verifier.accepts_until(chain, now_secs).map_err(Refused::because)?;
         let facts = x509::certificate_info(leaf).ok_or_else(|| Refused::because("unreadable certificate"))?;
         if facts.common_name.is_empty() {
             return Err(Refused::because("certificate without a common name"));
@@ -63,7 +63,7 @@ impl Certificates {
             "authentication.kubernetes.io/credential-id".into(),
             vec![format!("X509SHA256={}", facts.fingerprint)],
         );
-        let known = VerifiedCertificate { user: Arc::new(user), until_secs: facts.not_after_secs, sampled_secs: 0 };
+        let known = VerifiedCertificate { user: Arc::new(user), until_secs, sampled_secs: 0 };
         let mut remembered = self.lock();
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();

@@ -26,9 +26,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use skiff_security::tls::ChainVerifier;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
@@ -62,7 +62,7 @@ pub enum ServeError {
     #[error("cannot read the client CA")]
     Pem(#[from] rustls_pki_types::pem::Error),
     #[error("invalid client CA")]
-    Authority(#[from] rustls::server::VerifierBuilderError),
+    Authority(#[from] skiff_security::SecurityError),
     #[error("cannot listen on {address}")]
     Listen { address: std::net::SocketAddr, source: std::io::Error },
 }
@@ -334,13 +334,8 @@ fn instance_for_logs<'a>(pod: &Pod, seen: &'a Seen, place: &Place, previous: boo
 
 fn tls_config(tls: &ServingTls) -> Result<rustls::ServerConfig, ServeError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut roots = rustls::RootCertStore::empty();
-    for authority in CertificateDer::pem_slice_iter(tls.client_ca_pem.as_bytes()) {
-        roots.add(authority?)?;
-    }
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
-        .allow_unauthenticated()
-        .build()?;
+    let authorities: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(tls.client_ca_pem.as_bytes()).collect();
+    let verifier = Arc::new(ChainVerifier::new(&authorities?)?.allow_unauthenticated());
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)

@@ -1,65 +1,73 @@
-//! Decides whether a certificate is trusted, and for which names, so that those work which Go's `crypto/x509` accepts.
+//! Decides whether a certificate is trusted, and for which names, by the rules of Go's `crypto/x509`.
 //!
-//! webpki decides first. It has the rules of the public web, and refuses what is common inside clusters: a trusted
-//! certificate that is the peer's own, a peer's certificate with `CA:TRUE`, X.509 version 1. What it refuses is checked
-//! again by Go's rules. Name and policy constraints are not implemented here: for such chains webpki's refusal stands.
+//! webpki has no say about chains. It refuses what is common inside clusters: a trusted certificate that is the peer's
+//! own, a peer's certificate with `CA:TRUE`, X.509 version 1. And it takes every trusted certificate for an authority
+//! that never expires. `tests/upstream/x509` compares the verdicts with Go's.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, Error, RootCertStore};
+use rustls::{CertificateError, DistinguishedName, Error, OtherError};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use x509_parser::oid_registry::{OID_X509_EXT_NAME_CONSTRAINTS, OID_X509_EXT_POLICY_CONSTRAINTS};
-use x509_parser::prelude::{GeneralName, ParsedExtension, X509Certificate, X509Error, X509Extension, X509Version};
+use x509_parser::prelude::{GeneralName, X509Certificate};
 
-use super::curves::ALGORITHMS;
+use super::link::{Link, Origin, Purpose};
 use super::signature::{parse, verify_issuer};
+use super::{name_constraints, policies};
 use crate::{SecurityError, x509};
 
 /// Certificates between the peer's and a trusted one, as in webpki.
 const INTERMEDIATES_MAX: usize = 6;
-/// Issuers that are tried for one chain, as in Go.
-const ATTEMPTS_MAX: usize = 100;
+/// Certificates that are read of those that a peer sends with its own.
+const OFFERED_MAX: usize = 100;
+/// Issuers that are tried for one peer.
+const ATTEMPTS_MAX: usize = 1_000;
+/// Signatures that are verified for one peer, as in Go.
+const SIGNATURES_MAX: usize = 100;
 
 /// Trusted certificates: authorities, and the peers' own.
 #[derive(Debug)]
 pub struct Roots {
-    pub(super) anchors: Arc<RootCertStore>,
-    certificates: Vec<CertificateDer<'static>>,
+    certificates: Vec<Root>,
 }
 
-/// The side of the connection that a certificate has to be meant for.
-#[derive(Clone, Copy)]
-pub(super) enum Purpose {
-    Server,
-    Client,
+#[derive(Debug)]
+struct Root {
+    subject: DistinguishedName,
+    der: CertificateDer<'static>,
 }
 
+/// The refusals that rustls has no variant for.
+#[derive(Debug, thiserror::Error)]
 enum Refusal {
-    Invalid(CertificateError),
-    /// The chain has constraints, which only webpki can check.
-    Constrained,
+    #[error("a CA of the chain may not sign for one of the names")]
+    NameConstraintViolation,
+    #[error("the chain lacks a certificate policy that one of its CAs requires")]
+    PolicyViolation,
+    #[error("the certificates form too many candidate chains")]
+    TooManyCandidates,
 }
 
 /// The search for a chain from a peer's certificate to a trusted one.
 struct Search<'a> {
-    roots: &'a [X509Certificate<'a>],
-    intermediates: &'a [X509Certificate<'a>],
-    purpose: Purpose,
-    now: UnixTime,
-    attempts: usize,
+    /// The trusted ones first.
+    issuers: &'a [Link<'a>],
+    /// The chain so far, from the peer's certificate on.
+    chain: Vec<&'a Link<'a>>,
+    attempts_left: usize,
+    signatures_left: usize,
 }
 
 impl Roots {
     /// Leaves out what cannot be parsed, as Go does: one odd certificate must not disable a whole bundle.
     pub fn new(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
-        let mut anchors = RootCertStore::empty();
-        let is_readable = |der: &CertificateDer<'static>| anchors.add(der.clone()).is_ok() || parse(der).is_ok();
-        let certificates = certificates.into_iter().filter(is_readable).collect();
-        Self { anchors: Arc::new(anchors), certificates }
+        let readable = certificates.into_iter().filter_map(|der| {
+            let subject = parse(&der).ok()?.subject().as_raw().to_vec().into();
+            Some(Root { subject, der })
+        });
+        Self { certificates: readable.collect() }
     }
 
     /// The readable certificates in `pem`.
@@ -87,31 +95,44 @@ impl Roots {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let strict = ParsedCertificate::try_from(leaf).and_then(|parsed| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.anchors, between, now, ALGORITHMS.all)
-        });
-        strict.or_else(|refusal| self.reconsider(refusal, leaf, between, Purpose::Server, now))
+        self.verify(leaf, between, Purpose::Server, now).map(drop)
     }
 
-    /// Applies Go's rules to a chain that webpki has refused.
-    pub(super) fn reconsider(
+    pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
+        self.certificates.iter().map(|root| root.subject.clone()).collect()
+    }
+
+    /// Returns the last second in which all certificates of the chain are valid.
+    pub(super) fn verify(
         &self,
-        refusal: Error,
         leaf: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
-    ) -> Result<(), Error> {
-        let leaf = parse(leaf)?;
-        let roots: Vec<_> = self.certificates.iter().filter_map(|der| parse(der).ok()).collect();
-        let intermediates: Vec<_> = between.iter().take(ATTEMPTS_MAX).filter_map(|der| parse(der).ok()).collect();
-
-        let mut search = Search { roots: &roots, intermediates: &intermediates, purpose, now, attempts: 0 };
-        match search.verify_leaf(&leaf) {
-            Ok(()) => Ok(()),
-            Err(Refusal::Invalid(error)) => Err(error.into()),
-            Err(Refusal::Constrained) => Err(refusal),
+    ) -> Result<i64, Error> {
+        let own = Link::new(leaf, Origin::Peer, purpose, now)?;
+        if let Some(defect) = own.defect {
+            return Err(defect.into());
         }
+        if self.certificates.iter().any(|root| root.der == *leaf) {
+            return Ok(ends_secs(&[&own.certificate]));
+        }
+
+        let offered = between.iter().take(OFFERED_MAX);
+        let offered: Vec<_> = offered.flat_map(|der| Link::new(der, Origin::Peer, purpose, now)).collect();
+        // A system's bundle has too many certificates to parse them for each handshake.
+        let named: Vec<_> = offered.iter().chain([&own]).map(|link| link.certificate.issuer().as_raw()).collect();
+        let roots = self.certificates.iter().filter(|root| named.contains(&root.subject.as_ref()));
+        let mut issuers: Vec<_> = roots.flat_map(|root| Link::new(&root.der, Origin::Trusted, purpose, now)).collect();
+        issuers.extend(offered);
+
+        let mut search = Search {
+            issuers: &issuers,
+            chain: vec![&own],
+            attempts_left: ATTEMPTS_MAX,
+            signatures_left: SIGNATURES_MAX,
+        };
+        Ok(search.find_issuer(&own.certificate)?)
     }
 }
 
@@ -141,120 +162,75 @@ pub fn verify_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(
 }
 
 /// A wildcard stands for the whole first label.
-fn matches_host(pattern: &str, host: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
+pub(super) fn matches_host(pattern: &str, host: &str) -> bool {
+    let relative = host.strip_suffix('.').unwrap_or(host);
+    match (pattern.strip_prefix("*."), relative.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest),
-        _ => pattern.eq_ignore_ascii_case(host),
+        _ => pattern.eq_ignore_ascii_case(relative) || pattern.eq_ignore_ascii_case(host),
     }
 }
 
-impl Search<'_> {
-    fn verify_leaf(&mut self, leaf: &X509Certificate<'_>) -> Result<(), Refusal> {
-        self.check(leaf)?;
-        if self.roots.iter().any(|root| root.as_raw() == leaf.as_raw()) {
-            return Ok(());
-        }
-        self.find_issuer(leaf, 0)
-    }
-
-    /// Finds a trusted issuer of `certificate`, below which the chain has `depth` intermediate certificates.
-    fn find_issuer(&mut self, certificate: &X509Certificate<'_>, depth: usize) -> Result<(), Refusal> {
-        let roots = self.roots.iter().map(|root| (root, true));
-        // A self-signed certificate would be its own issuer.
-        let leads_on = |it: &&X509Certificate<'_>| depth < INTERMEDIATES_MAX && it.as_raw() != certificate.as_raw();
-        let issuers = roots.chain(self.intermediates.iter().filter(leads_on).map(|other| (other, false)));
-
+impl<'a> Search<'a> {
+    /// Completes the chain, which ends with `last` so far. Returns when it expires.
+    fn find_issuer(&mut self, last: &X509Certificate<'_>) -> Result<i64, CertificateError> {
         let mut first_refusal = None;
-        for (issuer, is_root) in issuers.filter(|(it, _)| it.subject().as_raw() == certificate.issuer().as_raw()) {
-            self.attempts += 1;
-            if self.attempts > ATTEMPTS_MAX {
-                break;
+        for issuer in self.issuers.iter().filter(|it| it.certificate.subject().as_raw() == last.issuer().as_raw()) {
+            self.attempts_left = self.attempts_left.checked_sub(1).ok_or(Refusal::TooManyCandidates)?;
+            if self.chain.iter().any(|below| below.is_same_entity(issuer)) {
+                continue;
             }
 
-            // The signature comes last, so that no time is spent on keys that a stranger chose.
-            let verified = (self.check(issuer).and_then(|()| check_authority(issuer, is_root, depth)))
-                .and_then(|()| if is_root { Ok(()) } else { self.find_issuer(issuer, depth + 1) })
-                .and_then(|()| Ok(verify_issuer(certificate, issuer)?));
-            match verified {
-                Ok(()) => return Ok(()),
+            match self.try_issuer(issuer) {
+                Ok(ends_secs) => return Ok(ends_secs),
                 Err(refusal) => _ = first_refusal.get_or_insert(refusal),
             }
         }
-        Err(first_refusal.unwrap_or(Refusal::Invalid(CertificateError::UnknownIssuer)))
+        Err(first_refusal.unwrap_or(CertificateError::UnknownIssuer))
     }
 
-    /// What holds for every certificate of a chain, also for the trusted one.
-    fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), Refusal> {
-        let time = self.now;
-        let unix = |secs: i64| UnixTime::since_unix_epoch(Duration::from_secs(secs.max(0) as u64));
-        let not_before = unix(certificate.validity().not_before.timestamp());
-        let not_after = unix(certificate.validity().not_after.timestamp());
-        if time < not_before {
-            return Err(CertificateError::NotValidYetContext { time, not_before }.into());
+    fn try_issuer(&mut self, issuer: &'a Link<'a>) -> Result<i64, CertificateError> {
+        if let Some(defect) = &issuer.defect {
+            return Err(defect.clone());
         }
-        if time > not_after {
-            return Err(CertificateError::ExpiredContext { time, not_after }.into());
+        let intermediates = self.chain.len() - 1;
+        if issuer.path_len_max.is_none_or(|max| intermediates > max.min(INTERMEDIATES_MAX)) {
+            return Err(CertificateError::UnknownIssuer);
         }
 
-        if has_extension(certificate, |it| it.oid == OID_X509_EXT_POLICY_CONSTRAINTS) {
-            return Err(Refusal::Constrained);
-        }
-        if has_extension(certificate, |it| it.critical && !is_understood(it)) {
-            return Err(CertificateError::UnhandledCriticalExtension.into());
-        }
-
-        let fits = certificate.extended_key_usage()?.is_none_or(|usages| match self.purpose {
-            Purpose::Server => usages.value.any || usages.value.server_auth,
-            Purpose::Client => usages.value.any || usages.value.client_auth,
-        });
-        if fits { Ok(()) } else { Err(CertificateError::InvalidPurpose.into()) }
-    }
-}
-
-/// Checks that `issuer` may sign certificates, with `depth` intermediate ones below it.
-fn check_authority(issuer: &X509Certificate<'_>, is_root: bool, depth: usize) -> Result<(), Refusal> {
-    if has_extension(issuer, |it| it.oid == OID_X509_EXT_NAME_CONSTRAINTS) {
-        return Err(Refusal::Constrained);
+        self.chain.push(issuer);
+        let outcome = match issuer.origin {
+            Origin::Trusted => self.verify_complete(),
+            Origin::Peer => self.find_issuer(&issuer.certificate),
+        };
+        self.chain.pop();
+        outcome
     }
 
-    let is_authority = match issuer.basic_constraints()? {
-        Some(basic) => basic.value.ca && basic.value.path_len_constraint.is_none_or(|max| depth <= max as usize),
-        // Older versions have no extensions, so only the user's trust can make them authorities.
-        None => is_root && issuer.version() != X509Version::V3,
-    };
-    let may_sign = issuer.key_usage()?.is_none_or(|usage| usage.value.key_cert_sign());
-    if is_authority && may_sign { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
-}
+    fn verify_complete(&mut self) -> Result<i64, CertificateError> {
+        let chain: Vec<_> = self.chain.iter().map(|link| &link.certificate).collect();
 
-fn has_extension(certificate: &X509Certificate<'_>, is_wanted: impl Fn(&X509Extension<'_>) -> bool) -> bool {
-    certificate.extensions().iter().any(is_wanted)
-}
+        // From the trusted end, so that no time is spent on keys or constraints that a stranger chose.
+        for pair in chain.windows(2).rev() {
+            self.signatures_left = self.signatures_left.checked_sub(1).ok_or(Refusal::TooManyCandidates)?;
+            verify_issuer(pair[0], pair[1])?;
+        }
 
-/// Whether the extension may be critical. Policies matter only under policy constraints.
-fn is_understood(extension: &X509Extension<'_>) -> bool {
-    matches!(
-        extension.parsed_extension(),
-        ParsedExtension::BasicConstraints(_)
-            | ParsedExtension::KeyUsage(_)
-            | ParsedExtension::ExtendedKeyUsage(_)
-            | ParsedExtension::SubjectAlternativeName(_)
-            | ParsedExtension::NameConstraints(_)
-            | ParsedExtension::CRLDistributionPoints(_)
-            | ParsedExtension::CertificatePolicies(_)
-            | ParsedExtension::PolicyMappings(_)
-            | ParsedExtension::InhibitAnyPolicy(_)
-    )
-}
-
-impl From<CertificateError> for Refusal {
-    fn from(error: CertificateError) -> Self {
-        Self::Invalid(error)
+        if !name_constraints::hold(&chain) {
+            return Err(Refusal::NameConstraintViolation.into());
+        }
+        if !policies::hold(&chain) {
+            return Err(Refusal::PolicyViolation.into());
+        }
+        Ok(ends_secs(&chain))
     }
 }
 
-impl From<X509Error> for Refusal {
-    fn from(_: X509Error) -> Self {
-        Self::Invalid(CertificateError::BadEncoding)
+fn ends_secs(chain: &[&X509Certificate<'_>]) -> i64 {
+    chain.iter().map(|it| it.validity().not_after.timestamp()).fold(i64::MAX, i64::min)
+}
+
+impl From<Refusal> for CertificateError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Other(OtherError(Arc::new(refusal)))
     }
 }

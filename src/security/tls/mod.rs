@@ -5,6 +5,9 @@
 
 mod chain;
 mod curves;
+mod link;
+mod name_constraints;
+mod policies;
 mod signature;
 #[cfg(test)]
 mod tests;
@@ -14,19 +17,18 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, InconsistentKeys, RootCertStore,
-    ServerConfig, SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, InconsistentKeys, ServerConfig,
+    SignatureScheme,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-use self::chain::Purpose;
 pub use self::chain::{Roots, verify_name};
 use self::curves::ALGORITHMS;
+use self::link::Purpose;
 pub use self::signature::{verify_tls12_signature, verify_tls13_signature};
 use super::dynamic_certificate::DynamicCertificate;
 use super::{Identity, SecurityError};
@@ -115,8 +117,9 @@ fn with_identity(
 /// Verifies client certificates of one authority. In a handshake, it requires one.
 #[derive(Debug)]
 pub struct ChainVerifier {
-    strict: Arc<dyn ClientCertVerifier>,
     roots: Arc<Roots>,
+    hints: Vec<DistinguishedName>,
+    is_mandatory: bool,
 }
 
 impl ChainVerifier {
@@ -125,22 +128,38 @@ impl ChainVerifier {
     }
 
     pub fn of(roots: Arc<Roots>) -> Result<Self, SecurityError> {
-        let strict = WebPkiClientVerifier::builder_with_provider(roots.anchors.clone(), provider()).build();
-        Ok(Self { strict: strict.map_err(|error| SecurityError::damaged("the client authority", error))?, roots })
+        if roots.is_empty() {
+            return Err(SecurityError::damaged("the client authority", "it has no readable certificate"));
+        }
+        Ok(Self { hints: roots.subjects(), roots, is_mandatory: true })
+    }
+
+    /// Also completes handshakes without a certificate, but none with an invalid one.
+    pub fn allow_unauthenticated(self) -> Self {
+        Self { is_mandatory: false, ..self }
     }
 
     /// Verifies that the authority signed the first certificate of `chain` for clients, and that it is valid at
     /// `now_secs`. The others are intermediate certificates.
     pub fn accepts(&self, chain: &[CertificateDer<'_>], now_secs: i64) -> Result<(), rustls::Error> {
+        self.accepts_until(chain, now_secs).map(drop)
+    }
+
+    /// Like [`Self::accepts`], and returns the last second for which that holds: an issuer may expire first.
+    pub fn accepts_until(&self, chain: &[CertificateDer<'_>], now_secs: i64) -> Result<i64, rustls::Error> {
         let Some((leaf, between)) = chain.split_first() else { return Err(rustls::Error::NoCertificatesPresented) };
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now_secs.max(0) as u64));
-        self.verify_client_cert(leaf, between, now).map(|_| ())
+        self.roots.verify(leaf, between, Purpose::Client, now)
     }
 }
 
 impl ClientCertVerifier for ChainVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.strict.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -149,9 +168,7 @@ impl ClientCertVerifier for ChainVerifier {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if let Err(refusal) = self.strict.verify_client_cert(leaf, between, now) {
-            self.roots.reconsider(refusal, leaf, between, Purpose::Client, now)?;
-        }
+        self.roots.verify(leaf, between, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -272,10 +289,8 @@ impl ServerCertVerifier for ServerTrust {
 }
 
 fn hints(authorities: &[&CertificateDer<'static>]) -> Vec<DistinguishedName> {
-    let mut roots = RootCertStore::empty();
     // An unreadable certificate fails where it is used for verification.
-    roots.add_parsable_certificates(authorities.iter().map(|authority| (*authority).clone()));
-    roots.subjects()
+    Roots::new(authorities.iter().map(|authority| (*authority).clone())).subjects()
 }
 
 /// The certificate and key for rustls. Fails if they do not match.
