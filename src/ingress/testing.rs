@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 
 use super::expression::Budget;
 use super::matching::Search;
+pub use super::server::escaping_oracle::compare_escaped_requests;
 use super::server::proxy_protocol;
 use super::translate::{Inputs, Memo, Network, translate};
 use super::{feed, path};

@@ -8,6 +8,8 @@ mod canary;
 mod connection;
 mod cors;
 mod escaping;
+#[cfg(any(test, feature = "testing"))]
+pub mod escaping_oracle;
 mod filters;
 mod forward;
 mod headers;
