@@ -30,7 +30,8 @@ pub struct JoinToken {
 impl JoinToken {
     /// Parses a token or a plain secret.
     pub fn parse(text: &str) -> Self {
-        let text = text.trim();
+        // An editor may have put a byte order mark into the token's file.
+        let text = text.trim_start_matches('\u{feff}').trim();
         let full = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once("::"));
         let (hash, credentials) = full.unwrap_or(("", text));
         let (user, secret) = match full {
@@ -131,6 +132,11 @@ pub fn hash(authority_pem: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_token() {
+        assert_eq!(JoinToken::parse("\u{feff}K10ab::server:hush\r").reveal(), "K10ab::server:hush");
+    }
 
     #[test]
     fn a_generated_token_persists_until_a_secret_is_set() {

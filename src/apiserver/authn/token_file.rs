@@ -23,7 +23,9 @@ impl StaticTokens {
     /// Parses the file. As upstream, it skips lines without a token, and the last line of a token wins.
     pub fn parse(text: &str) -> Result<Self, TokenFileError> {
         let mut users = BTreeMap::new();
-        for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        // Spreadsheets may end lines with CR alone, and files that were joined have byte order marks in the middle.
+        let lines = text.lines().flat_map(|line| line.split('\r')).map(|line| line.trim_start_matches('\u{feff}'));
+        for (index, line) in lines.enumerate().filter(|(_, line)| !line.trim().is_empty()) {
             let invalid = |why| TokenFileError { line: index + 1, why };
             let columns = columns(line).ok_or_else(|| invalid("a quote is not closed"))?;
             let [token, name, uid, rest @ ..] = columns.as_slice() else {
@@ -83,6 +85,16 @@ mod tests {
         assert_eq!(user(file, "two"), "b\"o 2 dev+ops+system:authenticated");
         assert_eq!([user(file, ""), user(file, "on")], ["nobody", "nobody"]);
         assert_eq!(user("t,ann,1\nt,bo,2", "t"), "bo 2 system:authenticated");
+    }
+
+    #[test]
+    fn no_line_ending_makes_a_token_a_group() {
+        for end in ["\n", "\r\n", "\r", "\r\r\n", "\r\n\u{feff}"] {
+            let file = format!("one,ann,1,\"dev\"{end}two,bo,2{end}");
+            assert_eq!(user(&file, "one"), "ann 1 dev+system:authenticated");
+            assert_eq!(user(&file, "two"), "bo 2 system:authenticated");
+        }
+        assert_eq!(user("t,ann,1\r\ru,,2", "t"), "line 3: the user name is empty");
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Abac {
     /// Parses the file's text. `path` is for error messages.
     pub fn parse(text: &str, path: &str) -> Result<Self, String> {
         let mut policies = Vec::new();
-        for (at, line) in text.lines().enumerate() {
+        for (at, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
             if line.trim().is_empty() || line.trim().starts_with('#') {
                 continue;
             }
@@ -146,6 +146,11 @@ mod tests {
     fn allows(user: &User, verb: &str, group: &str, resource: &str, namespace: &str) -> bool {
         let at = ResourceRef { group, resource, namespace, ..ResourceRef::default() };
         Abac::parse(FILE, "f").unwrap().allows(&AuthorizationAttributes::resource(user, verb, at))
+    }
+
+    #[test]
+    fn a_comment_ends_at_a_carriage_return() {
+        assert_eq!(Abac::parse("# people\r{\"user\": \"ann\"}\r", "file").unwrap().0.len(), 1);
     }
 
     #[test]

@@ -487,7 +487,10 @@ async fn send(
 ) -> Result<Bytes, JoinError> {
     let mut request = http::Request::builder().method(method).uri(path);
     if let Some(token) = token {
-        request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        let bearer = http::HeaderValue::try_from(format!("Bearer {token}"));
+        let bearer =
+            bearer.context("the token has several lines or a control character: check --token or --token-file")?;
+        request = request.header(header::AUTHORIZATION, bearer);
     }
     let response = server.send(ANONYMOUS, request.body(Full::new(body))?).await.map_err(JoinError::Unreachable)?;
     let code = response.status();
