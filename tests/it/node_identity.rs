@@ -4,6 +4,7 @@ use http_body_util::Full;
 use serde_json::{Value, json};
 
 use crate::server::Server;
+use crate::servers::until;
 use skiff_client::remote::{Endpoint, RemoteBackend, read};
 use skiff_security::{Identity, ca, tls, x509};
 
@@ -202,4 +203,27 @@ async fn a_node_of_k3s_joins_with_its_password() {
 
     as_admin(&server, "DELETE", "/api/v1/nodes/edge", json!({})).await;
     assert_eq!(Machine::new("edge", "new").join(&server, AGENT_TOKEN).await, 200);
+}
+
+#[tokio::test]
+async fn tokens_are_judged_only_by_the_current_state() {
+    let mut first = Server::with("first", &[format!("--token={SERVER_TOKEN}")]).await;
+    let second = first.joined_by("second").await;
+    let joining = json!({"name": "third", "version": skiff_base::version::VERSION});
+    let keys = async |token: &str| post(&second, "/v1-skiff/server", token, None, joining.clone()).await.0;
+
+    // The first verdict counts. An election only delays it.
+    first.administer(&["token", "rotate", "--new-token=new"]);
+    for (token, expected) in [(SERVER_TOKEN, 401), ("new", 200)] {
+        until("the follower judges the token", async || {
+            let code = keys(token).await;
+            assert!(code == expected || code == 503, "{code} for {token}");
+            code == expected
+        })
+        .await;
+    }
+
+    first.kill();
+    assert_eq!(keys("new").await, 503);
+    assert_eq!(Machine::new("edge", "password").join(&second, "created-meanwhile").await, 503);
 }

@@ -89,10 +89,11 @@ async fn node(
     body: Body,
 ) -> Result<Reply, Status> {
     let certified = server.tunnels.node(&progress).ok();
-    let (token, user) = match (server.token(&offered(&headers)), &certified) {
-        (Some((token, user)), _) => (token, Ok(user)),
-        (None, Some(node)) => (Token::Missing, Ok(User::named(&node_client(node).common_name, &["system:nodes"]))),
-        (None, None) => (Token::Missing, Err(refused())),
+    let (token, user) = match (server.authenticate(&headers).await, &certified) {
+        (Ok(Some((token, user))), _) => (token, Ok(user)),
+        (Ok(None), Some(node)) => (Token::Missing, Ok(User::named(&node_client(node).common_name, &["system:nodes"]))),
+        (Ok(None), None) => (Token::Missing, Err(refused())),
+        (Err(status), _) => (Token::Missing, Err(status)),
     };
     begin_audit(&server.cluster.api, &progress, &headers, user.as_deref()).await?;
     user?;
@@ -114,8 +115,10 @@ async fn server(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Reply, Status> {
-    let token = server.token(&offered(&headers)).filter(|(token, _)| *token == Token::Server);
-    let user = token.map(|(_, user)| user).ok_or_else(refused);
+    let user = server.authenticate(&headers).await.and_then(|found| match found {
+        Some((Token::Server, user)) => Ok(user),
+        _ => Err(refused()),
+    });
     begin_audit(&server.cluster.api, &progress, &headers, user.as_deref()).await?;
     user?;
 
@@ -140,6 +143,16 @@ fn refused() -> Status {
 }
 
 impl JoinServer {
+    /// Judges the token of a request by the cluster's current state, and fails without a quorum.
+    ///
+    /// A server that lags would accept a rotated or deleted token. It would also refuse a new one, and a machine
+    /// that is refused gives up.
+    async fn authenticate(&self, headers: &HeaderMap) -> Result<Option<(Token, Arc<User>)>, Status> {
+        self.cluster.api.fresh("").await?;
+        self.cluster.tokens.catch_up().await.map_err(Status::internal)?;
+        Ok(self.token(&offered(headers)))
+    }
+
     /// The kind of a valid token, and its user.
     fn token(&self, secret: &str) -> Option<(Token, Arc<User>)> {
         // Other bootstrap tokens are for other purposes.

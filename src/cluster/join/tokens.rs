@@ -66,6 +66,8 @@ pub struct JoinTokens {
     sealing: String,
     /// The last rotation that was read, and its revision.
     known: Mutex<(Revision, Rotation)>,
+    /// Held from reading a rotation to adopting it, so that an older one cannot overtake it.
+    adopting: tokio::sync::Mutex<()>,
 }
 
 impl JoinTokens {
@@ -89,6 +91,7 @@ impl JoinTokens {
             etcd,
             sealing,
             known: Mutex::default(),
+            adopting: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -100,7 +103,7 @@ impl JoinTokens {
     async fn follow(&self) {
         loop {
             let state = self.store.state();
-            if let Err(error) = self.apply_rotation(state.get(&key()).cloned()).await {
+            if let Err(error) = self.apply_rotation().await {
                 tracing::warn!(error = %format!("{error:#}"), "cannot apply the rotated join token; retrying");
                 tokio::time::sleep(RETRY).await;
                 continue;
@@ -116,17 +119,25 @@ impl JoinTokens {
         }
     }
 
-    async fn apply_rotation(&self, stored: Option<ObjectRef>) -> Result<()> {
-        let Some(rotation) = self.read(stored).await? else { return Ok(()) };
-        let own = self.server.load().secret().to_owned();
-        let current = rotation.current(&own);
-        if current != own {
-            self.server.store(Arc::new(JoinToken::new(SERVER, current, &self.authority_pem)));
-            tracing::info!("the join token was rotated; if --token is set here, set it to what `skiff token` prints");
+    async fn apply_rotation(&self) -> Result<()> {
+        if self.store.state().get(&key()).is_none() {
+            return Ok(());
         }
+        self.catch_up().await?;
 
         // The file comes second, so that a full disk does not keep a retired token valid.
         JoinToken::clone(&self.server.load()).kept(&self.file)?;
+        Ok(())
+    }
+
+    /// Stops accepting a token that the local state has retired.
+    pub(super) async fn catch_up(&self) -> Result<()> {
+        let _adopting = self.adopting.lock().await;
+        let current = self.current_secret().await?;
+        if current != self.server.load().secret() {
+            self.server.store(Arc::new(JoinToken::new(SERVER, &current, &self.authority_pem)));
+            tracing::info!("the join token was rotated; if --token is set here, set it to what `skiff token` prints");
+        }
         Ok(())
     }
 
