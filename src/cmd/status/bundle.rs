@@ -20,7 +20,7 @@ use super::ask::{Subject, in_time};
 use super::process::Process;
 use super::redact::redact;
 use super::report::Report;
-use super::text;
+use super::{quotations, text};
 use skiff_cluster::admin;
 use skiff_kubelet::config::Paths;
 use skiff_security::join::JoinToken;
@@ -80,7 +80,8 @@ pub async fn write(path: Option<PathBuf>, subject: &Subject, report: &Report) ->
 
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for (file, content) in parts {
-        let content = redact(&content.unwrap_or_else(|error| format!("not available: {error:#}\n")), &secrets);
+        let content = content.unwrap_or_else(|error| format!("not available: {error:#}\n"));
+        let content = quotations::remove(file, &redact(&content, &secrets));
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(0o600);

@@ -8,6 +8,7 @@ mod bundle;
 mod machine;
 mod problems;
 mod process;
+mod quotations;
 mod redact;
 mod report;
 mod serve;

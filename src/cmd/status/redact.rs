@@ -1,8 +1,8 @@
 //! Removes secrets from text that goes into a bug report.
 //!
-//! skiff logs no secrets itself. This is for what other programs and people have put into logs and messages.
+//! This is for credentials that can be recognized. [`super::quotations`] removes the places where others may be.
 
-const REDACTED: &str = "(redacted)";
+pub const REDACTED: &str = "(redacted)";
 /// The value after a name with such an end is a secret.
 const SECRET_NAMES: [&str; 8] = ["token", "password", "passwd", "secret", "signature", "credential", "_key", "apikey"];
 

@@ -141,9 +141,9 @@ fn events(addon: &Reference, previous: &Record, record: &Record, state: &FileSta
             (Outcome::Skipped, _) => normal("SkippedManifest", message),
             (Outcome::Removed, _) => normal("RemovedManifest", message),
             (Outcome::Conflict, _) => warning("ManifestConflict", message),
-            (Outcome::Failed, FileState::Invalid { .. }) => warning("ParseManifestFailed", message),
+            (Outcome::Failed, FileState::Invalid { .. }) => refused(addon, source, "ParseManifestFailed", message),
             (Outcome::Failed, FileState::Unreadable(_)) => warning("ReadManifestFailed", message),
-            (Outcome::Failed, _) => warning("ApplyManifestFailed", message),
+            (Outcome::Failed, _) => refused(addon, source, "ApplyManifestFailed", message),
         });
     }
 
@@ -153,6 +153,18 @@ fn events(addon: &Reference, previous: &Record, record: &Record, state: &FileSta
         events.push(warning("ObjectsKept", format!("No longer declared in {}: {kept}", record.location())));
     }
     events
+}
+
+/// The Event for an error that may quote the file, and so the values of its Secrets. More people read logs than may
+/// read `kube-system`, so the log only says where the error is.
+fn refused(addon: &Reference, source: &str, reason: &'static str, error: String) -> ObjectEvent {
+    let name = &addon.name;
+    tracing::warn!(
+        file = source,
+        reason,
+        "cannot apply a manifest: `kubectl -n {NAMESPACE} describe addon {name}` says why"
+    );
+    ObjectEvent::warning(addon.clone(), reason, error)
 }
 
 pub(super) fn kept_message(id: &ObjectId, reason: &str) -> String {
