@@ -10,8 +10,8 @@ files() {
   find . -type d \( -name target -o -name .git -o -name node_modules \) -prune -o -type f -printf '%P\n' |
     { grep -E "$1" || true; } | { grep -vxFf tests/lint/exempt.txt || true; } | sort
 }
-mapfile -t shell < <(files '\.(sh|bash)$')
-mapfile -t python < <(files '\.py$')
+mapfile -t shell < <(files '\.(sh|bash)$|^tools/lab/lab$')
+mapfile -t python < <(files '\.py$|^tools/lab/mkimage$')
 mapfile -t javascript < <(files '\.m?js$')
 
 tools=target/lint
