@@ -7,8 +7,10 @@
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
 #   tests/run.sh vm                the installation on emulated Debian machines, which takes about an hour and a half
 #   tests/run.sh checks [GROUP]... the acceptance checks in ../shared/checks
+#   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
+#   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
-# SKIFF_BINARY names a binary for the last three, instead of building one.
+# SKIFF_BINARY names a binary for the last five, instead of building one.
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
 # and listed before that line: SKIFF_REFERENCE, SKIFF_FIDELITY, SKIFF_DIFFERENTIAL and SKIFF_MANIFESTS name its location.
@@ -17,8 +19,8 @@ cd "$(dirname "$0")/.."
 
 say() { printf '\n== [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 
-packages=(containerd openssl runc nftables protobuf-compiler busybox-static docker-registry iproute2 iputils-ping curl python3 gcc libc6-dev kubernetes-client etcd-server xz-utils zstd make jq)
-programs=(containerd openssl runc nft protoc busybox docker-registry ip ping curl python3 cc cc kubectl etcd xz zstd make jq)
+packages=(containerd openssl runc nftables protobuf-compiler busybox-static docker-registry iproute2 iputils-ping curl python3 gcc libc6-dev kubernetes-client etcd-server xz-utils zstd make jq e2fsprogs)
+programs=(containerd openssl runc nft protoc busybox docker-registry ip ping curl python3 cc cc kubectl etcd xz zstd make jq mkfs.ext4)
 
 install_packages() {
   missing=()
@@ -208,6 +210,15 @@ clients() {
   fi
 }
 
+short_soak() {
+  one tests/cluster/soak/test_rules.py
+  if [ -e /dev/loop-control ]; then
+    one env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 1 --rounds 2
+  else
+    skip "tests/cluster/soak needs loop devices"
+  fi
+}
+
 case ${1:-all} in
 all)
   install_packages
@@ -223,7 +234,9 @@ all)
   in_background 19 lint
   count run_tests
   end_to_end
-  collect lint ;;
+  collect lint
+  # Last, since a machine that stalls for seconds is a fault that the test does not know of.
+  short_soak ;;
 quick)
   install_packages
   find_reference_data
@@ -248,6 +261,10 @@ checks)
   install_packages
   use_binary unoptimized
   count env SKIFF_BIN="$SKIFF_BINARY" ../shared/checks/run "${@:2}" ;;
+soak | churn)
+  install_packages
+  use_binary unoptimized
+  one "tests/cluster/soak/$1.py" "${@:2}" ;;
 *)
   echo "unknown argument '$1'; see the top of $0" >&2
   exit 2 ;;

@@ -1,0 +1,208 @@
+"""A fault is a generator: it breaks something, yields what, and heals when it is continued."""
+
+import contextlib
+import itertools
+import random
+import shutil
+import signal
+import time
+from collections.abc import Iterable, Iterator
+from functools import partial
+
+from api import Json, has
+from disk import Unsynced
+from host import Host
+from outages import Kind, Outage
+from safety import Ledger, Writes
+from system import FAILURES, require, run, send
+
+from cluster import Cluster, Topology
+
+OVERLAPPING = ["kill", "kill_part", "freeze", "power", "blackout", "partition", "full_disk"]
+# An operator's procedures begin in a healthy cluster, and end after the other faults of their round.
+PROCEDURES = ["restore", "rejoin", "drain"]
+# These outlast a node's grace period, and have their round to themselves: another fault would excuse failed requests.
+SOLITARY = ["dead_server", "lost_quorum", "lost_uplink"]
+ALL = OVERLAPPING + PROCEDURES + SOLITARY
+
+PARTS = ["containerd", "containerd", "containerd-shim", "containerd-shim", "skiff-ingress", "skiff-dns"]
+EFFECT_OF_KILL = {"containerd-shim": Kind.PODS, "skiff-ingress": Kind.INGRESS}
+EFFECT_OF_FREEZE = {"skiff": Kind.DOWN, "containerd": Kind.RUNTIME, "containerd-shim": Kind.RUNTIME, "skiff-ingress": Kind.INGRESS}
+AUTONOMOUS = "node-restriction.kubernetes.io/autonomous"
+
+
+def is_possible(name: str, topology: Topology) -> bool:
+    if name in ("dead_server", "lost_quorum"):
+        return topology.servers > 1
+    return topology.agents > 0 or name not in ("rejoin", "drain", "lost_uplink")
+
+
+class Faults:
+    def __init__(self, cluster: Cluster, writes: Writes, ledger: Ledger, seed: str) -> None:
+        self.cluster = cluster
+        self.writes = writes
+        self.ledger = ledger
+        self.random = random.Random(seed)
+
+    def kill(self, host: Host) -> Iterator[str]:
+        host.stop(signal.SIGKILL)
+        yield f"kill skiff on {host.name}"
+        host.start()
+
+    def kill_part(self, host: Host) -> Iterator[str]:
+        host = self.one_of(self.cluster.nodes, host)
+        name, pids = self.choose_part(host, PARTS)
+        if name in EFFECT_OF_KILL:
+            host.begin_outage(EFFECT_OF_KILL[name])
+        send(signal.SIGKILL, pids)
+        yield f"kill {name} {pids} on {host.name}"
+
+    def freeze(self, host: Host) -> Iterator[str]:
+        name, pids = self.choose_part(host, ["skiff"] * 4 + (PARTS if host in self.cluster.nodes else []))
+        kind = EFFECT_OF_FREEZE.get(name)
+        if kind:
+            # An entry of its own, since another part may stay frozen for longer.
+            outage = Outage(kind, time.monotonic(), host=host.name)
+            self.cluster.outages.entries.append(outage)
+        send(signal.SIGSTOP, pids)
+        yield f"freeze {name} {pids} on {host.name}"
+
+        survivors = [pid for pid in host.processes() if pid in pids]
+        send(signal.SIGCONT, survivors)
+        if kind is Kind.RUNTIME:
+            outage.end = time.monotonic()
+        elif kind is Kind.DOWN and survivors:
+            host.end_outage(kind)
+
+    def power(self, *hosts: Host) -> Iterator[str]:
+        unsynced = Unsynced.ZEROED if self.random.random() < 0.4 else Unsynced.CUT
+        for host in hosts:
+            host.halt()
+        for host in hosts:
+            host.power_off(unsynced)
+        yield f"power off {' '.join(host.name for host in hosts)}, unsynced data {unsynced.value}"
+
+        for host in self.random.sample(hosts, len(hosts)):
+            host.power_on()
+            host.start()
+
+    def blackout(self, _: Host) -> Iterator[str]:
+        return self.power(*self.cluster.hosts)
+
+    def partition(self, host: Host) -> Iterator[str]:
+        others = [other for other in self.cluster.hosts if other is not host]
+        peers = self.random.choice([others, others, self.random.sample(others, 1)])
+        outgoing = [(host, peer) for peer in peers]
+        incoming = [(peer, host) for peer in peers]
+        directions = self.random.choice([outgoing + incoming, outgoing + incoming, outgoing, incoming])
+        with self.dropping(directions):
+            yield "drop " + " ".join(f"{source.name}>{target.name}" for source, target in directions)
+
+    def full_disk(self, host: Host) -> Iterator[str]:
+        host.begin_outage(Kind.FULL)
+        host.disk.fill()
+        yield f"fill the disk of {host.name}"
+        host.disk.free()
+        host.end_outage(Kind.FULL)
+
+    def restore(self, _: Host) -> Iterator[str]:
+        """As in docs/backup.md."""
+        first, *others = self.cluster.voters
+        kept = self.writes.acknowledged.copy()
+        first.skiff("snapshot", "save")
+        yield "save a snapshot, to be restored"
+
+        for voter in self.cluster.voters:
+            voter.stop()
+        first.skiff("snapshot", "restore", max(first.data.glob("server/snapshots/on-demand-*")).name)
+        self.writes.acknowledged = kept
+        self.ledger.was_restored = True
+        # A volume that is newer than the snapshot loses its objects. Its data must stay, so it is no leak.
+        self.cluster.volumes_at_restore.update(*(node.volumes() for node in self.cluster.nodes))
+        # The snapshot may have old addresses of pods and servers.
+        for node in self.cluster.nodes:
+            node.begin_outage(Kind.PODS)
+
+        first.start()
+        for voter in others:
+            require("the restored server", lambda: self.cluster.api.items("/api/v1/namespaces", first))
+            shutil.rmtree(voter.data / "server")
+            voter.start()
+
+    def rejoin(self, host: Host) -> Iterator[str]:
+        """As in docs/agents.md."""
+        agent = self.one_of(self.cluster.agents, host)
+        agent.begin_outage(Kind.PODS)
+        self.cluster.api.call("DELETE", f"/api/v1/nodes/{agent.name}")
+        yield f"delete the Node {agent.name}"
+        agent.stop()
+        agent.start()
+
+    def drain(self, host: Host) -> Iterator[str]:
+        node = self.one_of(self.cluster.nodes, host)
+        try:
+            self.cluster.kubectl("drain", node.name, "--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=150s")
+        except FAILURES as error:
+            self.cluster.violation(f"the drain of {node.name} fails", error)
+        yield f"drain {node.name}"
+        self.patch_node(node, {"spec": {"unschedulable": None}})
+
+    def dead_server(self, host: Host) -> Iterator[str]:
+        return self.power(self.one_of(self.cluster.servers, host))
+
+    def lost_quorum(self, _: Host) -> Iterator[str]:
+        with self.dropping(itertools.permutations(self.cluster.voters, 2)):
+            yield "separate all voters"
+
+    def lost_uplink(self, _: Host) -> Iterator[str]:
+        """The agents are an autonomous site, as in docs/edge.md. They reconnect one after the other."""
+        site = self.cluster.agents
+        for agent in site:
+            self.patch_node(agent, {"metadata": {"labels": {AUTONOMOUS: "true"}}})
+        time.sleep(3)  # for the agents to see the labels
+
+        uplinks = {agent: contextlib.ExitStack() for agent in self.random.sample(site, len(site))}
+        for agent, uplink in uplinks.items():
+            agent.begin_outage(Kind.SITE)
+            uplink.enter_context(self.dropping(pair for voter in self.cluster.voters for pair in [(agent, voter), (voter, agent)]))
+        yield "cut the uplink of the agents"
+
+        for agent, uplink in uplinks.items():
+            uplink.close()
+            self.cluster.log(f"    the uplink of {agent.name} is back")
+            require(f"{agent.name} to reconnect", partial(self.is_ready, agent), pause=1)
+            time.sleep(5)
+        for agent in site:
+            self.patch_node(agent, {"metadata": {"labels": {AUTONOMOUS: None}}})
+
+    @contextlib.contextmanager
+    def dropping(self, directions: Iterable[tuple[Host, Host]]) -> Iterator[None]:
+        """The rules are on the switch, so they outlast a reboot. Neighbour discovery passes, and the test reaches everybody."""
+        outage = Outage(Kind.CUT, time.monotonic())
+        rules = "ether type arp accept; icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept;"
+        for source, target in directions:
+            outage.links.add(frozenset([source.name, target.name]))
+            rules += f" iifname {source.name} oifname {target.name} drop;"
+
+        table = f"table bridge cut{self.random.getrandbits(32)}"
+        self.cluster.outages.entries.append(outage)
+        run("nft", f"{table} {{ chain c {{ type filter hook forward priority 0; {rules} }}; }}")
+        yield
+        run("nft", f"delete {table}")
+        outage.end = time.monotonic()
+
+    def one_of(self, hosts: list[Host], preferred: Host) -> Host:
+        return preferred if preferred in hosts else self.random.choice(hosts)
+
+    def choose_part(self, host: Host, names: list[str]) -> tuple[str, list[int]]:
+        name = self.random.choice(names)
+        pids = host.main() if name == "skiff" else host.processes(name)
+        # One draw however many processes there are, so that the seed fixes the later faults.
+        position = int(self.random.random() * len(pids))
+        return name, pids[position : position + 1]
+
+    def patch_node(self, node: Host, patch: Json) -> None:
+        require(f"a change of {node.name}", lambda: self.cluster.api.call("PATCH", f"/api/v1/nodes/{node.name}", patch))
+
+    def is_ready(self, node: Host) -> bool:
+        return has(self.cluster.api.get(f"/api/v1/nodes/{node.name}"), "Ready")

@@ -1,0 +1,92 @@
+"""The invariant that nothing stays on a node for long after its pod or volume is gone."""
+
+import re
+import time
+from collections.abc import Iterable, Iterator
+
+from api import Json, has_ended, name_of
+from health import POD_ADDRESS, real_addresses
+from host import Host
+from system import require
+
+from cluster import Cluster
+
+# The kubelet looks for orphans every two minutes.
+LEAK_SECONDS = 150
+UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+
+
+class Leaks:
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.first_seen: dict[str, float] = {}
+
+    def audit(self) -> bool:
+        """Returns whether no leftover is waiting for its verdict."""
+        now = time.monotonic()
+        self.first_seen = {what: self.first_seen.get(what, now) for what in leftovers(self.cluster)}
+        leaked = [what for what, since in self.first_seen.items() if now - since > LEAK_SECONDS]
+        for what in leaked:
+            self.cluster.violation(f"leaked {what}")
+        return len(leaked) == len(self.first_seen)
+
+    def finish(self) -> None:
+        if not self.audit():
+            self.cluster.log(f"waiting for the removal of {list(self.first_seen)[:6]}")
+            require("leftovers to go", self.audit, pause=5)
+
+
+def leftovers(cluster: Cluster) -> Iterator[str]:
+    pods = cluster.api.items("/api/v1/pods")
+    volumes = {name_of(volume).removeprefix("pvc-") for volume in cluster.api.items("/api/v1/persistentvolumes")}
+    for node in cluster.nodes:
+        found = [
+            *orphans("volume directory", node.volumes() - cluster.volumes_at_restore, volumes),
+            *remains_of_pods(node, [pod for pod in pods if pod["spec"].get("nodeName") == node.name]),
+            *surplus(node),
+        ]
+        yield from (f"{what} on {node.name}" for what in found)
+
+
+def orphans(kind: str, paths: Iterable[object], owners: set[str]) -> Iterator[str]:
+    uids = {uid for path in paths for uid in re.findall(UID, str(path))}
+    return (f"{kind} {uid}" for uid in uids - owners)
+
+
+def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
+    known = {pod["metadata"]["uid"] for pod in pods}
+    active = {pod["metadata"]["uid"] for pod in pods if not has_ended(pod)}
+    agent = node.data / "agent"
+    running = real_addresses(node)
+
+    yield from orphans("pod directory", agent.glob("kubelet/pods/*"), known)
+    yield from orphans("log directory", agent.glob("log/pods/*"), known)
+    yield from orphans("cgroup", node.cgroup.glob("*/pod*"), active)
+    yield from orphans("mount", [path.split("/volumes/")[0] for path in node.mounts() if "/pods/" in path], active)
+    yield from orphans("process", running, active)
+
+    leases = {file.name for file in agent.glob("cni/*") if re.match(POD_ADDRESS, file.name)}
+    yield from (f"lease {address}" for address in leases.difference(*running.values()))
+
+    # The links are absolute, so only the host can follow them.
+    dangling = node.run("find", f"{node.data_inside}/agent/log/containers", "-xtype", "l", "-printf", "%f\n", check=False)
+    yield from (f"log link {name}" for name in dangling.split())
+
+    for row in node.skiff("crictl", "pods").splitlines()[1:]:
+        if not any(name_of(pod) in row.split() for pod in pods):
+            yield f"sandbox {row.split()[0]}"
+
+
+def surplus(node: Host) -> Iterator[str]:
+    pods = len(real_addresses(node))
+    links = node.run("ip", "address")
+    for kind, count, count_max in [
+        ("veths", links.count(": veth"), pods),
+        ("IPv4 bridge addresses", len(re.findall(r"10\.42\.\d+\.1/24", links)), 1),
+        ("IPv6 bridge addresses", len(re.findall(r"fd00:42:\S*:1/64", links)), 1),
+        ("shims", len(node.processes("containerd-shim")), pods),
+        ("skiff processes", len(node.processes("skiff|skiff-(?!pause).*")), 3),
+        ("containerds", len(node.processes("containerd")), 1),
+    ]:
+        if count > count_max:
+            yield f"{count - count_max} extra {kind}"

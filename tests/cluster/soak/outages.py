@@ -1,0 +1,115 @@
+"""Decides which requests must succeed, from what the faults have done since the cluster last settled.
+
+It never asks the cluster, which may call a healthy pod unready. It has no IO and no clock.
+"""
+
+import enum
+import math
+from dataclasses import dataclass, field
+
+# A node is unreachable after 40 s. Its last heartbeat may be 10 s old, and it needs time to start and reconnect.
+SILENCE_SECONDS_MAX = 12
+# A dead server leaves the Service `kubernetes` within 10 s. An agent may need 21 s to notice that it watches that server.
+SERVER_FAILOVER_SECONDS = 20
+AGENT_FAILOVER_SECONDS = 35
+
+Link = frozenset[str]
+
+
+class Kind(enum.Enum):
+    DOWN = "skiff is stopped or frozen"
+    RUNTIME = "containerd or a shim does not answer"
+    FULL = "the disk is full"
+    CUT = "links drop packets, in one direction or both"
+    # The rest last until the cluster has settled.
+    PODS = "the node's pods may have ended"
+    INGRESS = "the ingress was killed or frozen"
+    SITE = "the node belongs to an autonomous site that has lost its uplink"
+
+
+@dataclass
+class Outage:
+    kind: Kind
+    start: float
+    end: float = math.inf
+    host: str = ""
+    links: set[Link] = field(default_factory=set)
+
+
+@dataclass
+class Outages:
+    servers: set[str]
+    witnesses: set[str]
+    entries: list[Outage] = field(default_factory=list)
+
+    @property
+    def voters(self) -> set[str]:
+        return self.servers | self.witnesses
+
+    def begin(self, kind: Kind, host: str, now: float) -> None:
+        if host not in self.hosts(kind, now, now):
+            self.entries.append(Outage(kind, now, host=host))
+
+    def end(self, kind: Kind, host: str, now: float) -> None:
+        for outage in self.during(now, now):
+            if outage.kind is kind and outage.host == host:
+                outage.end = now
+
+    def is_pod_healthy(self, client: str, node: str, start: float, end: float) -> bool:
+        """Whether a pod on `client` must reach the Service of a pod on `node` from `start` to `end`."""
+        pair = frozenset([client, node])
+        if pair & self.hosts(Kind.PODS, start, end) or pair in self.cuts(start, end):
+            return False
+        return pair <= self.hosts(Kind.SITE, start, end) or self.silence(node, end) <= SILENCE_SECONDS_MAX
+
+    def is_api_healthy(self, client: str, start: float, end: float) -> bool:
+        """Whether a pod on `client` must get an answer through the Service `kubernetes` from `start` to `end`."""
+        failover = SERVER_FAILOVER_SECONDS if client in self.servers else AGENT_FAILOVER_SECONDS
+        since = start - failover
+        involved = self.voters | {client}
+        down = self.hosts(Kind.DOWN, since, end)
+
+        if client in down | self.hosts(Kind.PODS, since, end) or not self.is_majority(self.voters - down):
+            return False
+        if involved & self.hosts(Kind.FULL, since, end) or any(link <= involved for link in self.cuts(since, end)):
+            return False
+
+        # A server that was gone long enough has left the Service, and may return to it only when it works.
+        deaths = [outage for outage in self.during(since, end) if outage.kind is Kind.DOWN and outage.host in self.voters]
+        return all(min(death.end, start) - death.start >= failover for death in deaths)
+
+    def silence(self, node: str, now: float) -> float:
+        """From the first to the last moment at which a leader may have missed the node's heartbeats."""
+        moments = sorted({now} | {at for outage in self.entries for at in (outage.start, outage.end) if at < now})
+        periods = zip(moments, moments[1:], strict=False)
+        silent = [(start, end) for start, end in periods if self.may_have_leader(start) and self.may_be_silent(node, start)]
+        return silent[-1][1] - silent[0][0] if silent else 0
+
+    def may_be_silent(self, node: str, at: float) -> bool:
+        down = self.hosts(Kind.DOWN, at, at)
+        involved = self.voters | {node}
+        if node in down | self.hosts(Kind.RUNTIME, at, at):
+            return True
+        if involved & self.hosts(Kind.FULL, at, at) or any(link <= involved for link in self.cuts(at, at)):
+            return True
+
+        # An agent has the time to leave one dead server, but not on top of another delay.
+        delays = [outage for outage in self.entries if outage.kind in (Kind.DOWN, Kind.CUT, Kind.FULL)]
+        return node not in self.servers and bool(down & self.servers) and len(delays) > 1
+
+    def may_have_leader(self, at: float) -> bool:
+        up = self.voters - self.hosts(Kind.DOWN, at, at)
+        cuts = self.cuts(at, at)
+        return any(self.is_majority({peer for peer in up if frozenset([leader, peer]) not in cuts}) for leader in up)
+
+    def is_majority(self, voters: set[str]) -> bool:
+        return 2 * len(voters) > len(self.voters)
+
+    def hosts(self, kind: Kind, start: float, end: float) -> set[str]:
+        return {outage.host for outage in self.during(start, end) if outage.kind is kind}
+
+    def cuts(self, start: float, end: float) -> set[Link]:
+        return {link for outage in self.during(start, end) for link in outage.links}
+
+    def during(self, start: float, end: float) -> list[Outage]:
+        return [outage for outage in self.entries if outage.start <= end and start < outage.end]
