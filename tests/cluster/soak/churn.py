@@ -176,7 +176,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cycles", type=int, default=2000, help=f"rounded up to batches of {BATCH_CYCLES}; default: 2000")
     parser.add_argument("--minutes", type=float, default=math.inf, help="begin no batch after this time")
-    parser.add_argument("--parallel", type=int, default=10, help="cycles at once; default: 10")
+    parser.add_argument("--parallel", type=int, default=20, help="cycles at once; default: 20")
     return parse_options(parser)
 
 

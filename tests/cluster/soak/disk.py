@@ -21,7 +21,7 @@ class Disk:
         self.path = path
         self.image = path.with_suffix(".ext4")
         path.mkdir()
-        run("mkfs.ext4", "-qm0", "-E", "lazy_itable_init=0", self.image, "600M")
+        run("mkfs.ext4", "-qm0", "-E", "lazy_itable_init=0", "-J", "size=16", self.image, "2G")
         run("mount", "-o", "loop", self.image, path)
 
     def cut_power(self, unsynced: Unsynced) -> None:

@@ -134,8 +134,8 @@ class Soak:
             if within(seconds, lambda: not any(self.findings(healed_at)), pause=2):
                 self.cluster.log(f"  settled after {time.monotonic() - began:.0f} s")
                 return
-            self.cluster.log(f"  waiting: {list(itertools.islice(self.findings(healed_at), 6))}")
             self.cluster.save_evidence()
+            self.cluster.log(f"  waiting: {list(itertools.islice(self.findings(healed_at), 3))}")
         raise TimeoutError("the cluster does not settle")
 
     def findings(self, healed_at: float) -> Iterator[str]:
