@@ -213,7 +213,7 @@ clients() {
 short_soak() {
   one tests/cluster/soak/test_rules.py
   if [ -e /dev/loop-control ]; then
-    one env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 1 --rounds 2
+    one env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
   else
     skip "tests/cluster/soak needs loop devices"
   fi

@@ -70,7 +70,9 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
 
     # The links are absolute, so only the host can follow them.
     dangling = node.run("find", f"{node.data_inside}/agent/log/containers", "-xtype", "l", "-printf", "%f\n", check=False)
-    yield from (f"log link {name}" for name in dangling.split())
+    # A power cut may take the log of a container that still exists. Its link goes with the container.
+    rows = node.skiff("crictl", "ps", "-a").splitlines()[1:] if dangling else []
+    yield from (f"log link {name}" for name in dangling.split() if not any(row.split()[0] in name for row in rows))
 
     for row in node.skiff("crictl", "pods").splitlines()[1:]:
         if not any(name_of(pod) in row.split() for pod in pods):
