@@ -68,7 +68,7 @@ train() {
     # Not static: the profiling runtime needs symbols that a static C library lacks.
     RUSTFLAGS="-C profile-generate=$trained/raw $little_early_inlining --cfg skiff_instrumented" \
         cargo build --profile dist --locked --target "$target" --target-dir "$trained" --bin skiff
-    LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh tests/bench/train.sh "$trained/$target/dist/skiff"
+    LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh benches/train.sh "$trained/$target/dist/skiff"
     "$merger" merge -o "$1" "$trained"/raw/*.profraw
 }
 

@@ -130,7 +130,7 @@ lint() {
   else
     skip "clippy is not installed"
   fi
-  one tests/lint/run.sh
+  one tools/lint/run.sh
 }
 
 # moto, an S3 server that verifies signatures.
@@ -186,9 +186,9 @@ in_own_network() { unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@";
 
 clients() {
   if curl --version 2>/dev/null | grep -q HTTP2; then
-    one env TRAIN_PERCENT=10 sh tests/bench/train.sh "$SKIFF_BINARY"
+    one env TRAIN_PERCENT=10 sh benches/train.sh "$SKIFF_BINARY"
   else
-    skip "tests/bench/train.sh needs curl with HTTP/2"
+    skip "benches/train.sh needs curl with HTTP/2"
   fi
 
   if install_client; then

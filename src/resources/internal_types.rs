@@ -1,7 +1,7 @@
 //! Values as upstream's internal types, which some of its error messages show: Go field names, every field
 //! in declaration order, absent ones as `null` or zero.
 //!
-//! `internal_types.txt` (from `tests/schemagen/internal_types.py`) lists the types: a line with a type's name, then one a field with its name in Go, its
+//! `internal_types.txt` (from `tools/schemagen/internal_types.py`) lists the types: a line with a type's name, then one a field with its name in Go, its
 //! kind, and its JSON name where that is not just the name with a small first letter. Kinds: `s` text,
 //! `i` number, `b` flag, `q` quantity, `j` any JSON, `bytes`, a type; before them `?` may be absent, `~` left out when
 //! empty, `[` list of, `{` map of. `^` before a JSON name: the field is beside the struct, not in it. The fields of a

@@ -2,7 +2,7 @@
 //!
 //! Cases come from the directory that `SKIFF_FIDELITY` names (`../shared/fidelity/cases` by default).
 //! Only creates are replayed, and responses are compared without what admission or other objects
-//! contribute; `tests/fidelity` replays everything against a server.
+//! contribute; `tests/upstream/fidelity` replays everything against a server.
 
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,103 @@
+#!/usr/bin/env bash
+# benches/ingress.sh BINARY - the ingress proxy against nginx, with the same backend, certificate and load.
+#
+# Runs in its own network namespace. Needs root, containerd, kubectl, nginx, wrk, curl, busybox, openssl and python3.
+# DURATION is the seconds of each load (4), ROUTES the number of Ingresses (1000).
+set -euo pipefail
+binary=$(realpath "${1:?usage: benches/ingress.sh BINARY}")
+for program in containerd kubectl nginx wrk curl busybox openssl python3; do
+  command -v $program >/dev/null || { echo "$program is not installed" >&2; exit 1; }
+done
+[ "${2:-}" = isolated ] || exec unshare --net bash "$0" "$binary" isolated
+cd "$(dirname "$0")/.."
+duration=${DURATION:-4} routes=${ROUTES:-1000} address=192.0.2.1 pids=()
+dir=$(mktemp -d /tmp/skiff-bench-XXXXXX)
+export KUBECONFIG=$dir/kubeconfig no_proxy='*' NO_PROXY='*'
+
+stop() {
+  kill "${pids[@]}" 2>/dev/null || true
+  wait
+  SKIFF_DATA_DIR=$dir/data sh install.sh print-killall | sh >/dev/null || true
+  rm -rf "$dir"
+}
+trap stop EXIT
+
+row() { printf '| %-52s | %16s | %10s |\n' "$1" "$2" "${3:-}"; }
+# Of the server and its children, which share the executable's pages.
+pss() {
+  for pid in "$server" $(pgrep -P "$server" '^skiff-'); do cat "/proc/$pid/smaps_rollup"; done |
+    awk '/^Pss:/ { kib += $2 } END { printf "%.1f MiB", kib / 1024 }'
+}
+await() {
+  for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done
+  tail "$dir/log" >&2; echo "timed out: $*" >&2; exit 1
+}
+start_nginx() { # NAME WORKERS CONFIGURATION
+  echo "daemon off; worker_processes $2; pid $dir/$1.pid; events { worker_connections 1000; }
+    http { access_log off; keepalive_requests 10000000; $3 }" >"$dir/$1.conf"
+  nginx -e "$dir/log" -c "$dir/$1.conf" &
+  pids+=($!)
+}
+# Prints requests per second and the number of failures.
+load() {
+  wrk -t1 -c64 -d"${duration}s" "https://localhost:$1/" |
+    awk '/^Requests/ { rate = $2 } /Non-2xx/ { bad += $NF } /Socket errors/ { bad += $4 + $6 + $8 + $10 } END { printf "%d %d\n", rate, bad }'
+}
+
+ip link set lo up
+ip link add eth0 up type veth peer name peer0
+ip link set peer0 up
+ip address add $address/24 dev eth0
+ip route add default dev eth0
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
+  -keyout "$dir/key" -out "$dir/crt" 2>/dev/null
+start_nginx backend 1 "server { listen 8000; return 200 'hello'; }"
+start_nginx proxy "$(nproc)" "upstream backend { server $address:8000; keepalive 128; keepalive_requests 10000000; }
+  server { listen 8443 ssl reuseport; ssl_protocols TLSv1.3; ssl_certificate $dir/crt; ssl_certificate_key $dir/key;
+    location / { proxy_pass http://backend; proxy_http_version 1.1; proxy_set_header Connection ''; proxy_set_header Host \$host;
+      proxy_set_header X-Real-IP \$remote_addr; proxy_set_header X-Forwarded-For \$remote_addr; proxy_set_header X-Forwarded-Host \$host;
+      proxy_set_header X-Forwarded-Port \$server_port; proxy_set_header X-Forwarded-Proto \$scheme; } }"
+: >"$dir/config.yaml"
+"$binary" server --config "$dir/config.yaml" --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-ip $address >>"$dir/log" 2>&1 &
+server=$!
+pids+=("$server")
+await kubectl get --raw /apis/networking.k8s.io/v1/ingressclasses/skiff
+kubectl proxy --port 8001 >/dev/null &
+pids+=($!)
+kubectl create secret tls web --cert "$dir/crt" --key "$dir/key" >/dev/null
+kubectl create ingress web --rule 'localhost/*=web:80,tls=web' >/dev/null
+kubectl create --validate=false -f - >/dev/null <<EOF
+apiVersion: v1
+kind: List
+items:
+- {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
+- {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web, labels: {kubernetes.io/service-name: web}},
+   addressType: IPv4, ports: [{port: 8000}], endpoints: [{addresses: [$address]}]}
+EOF
+for url in https://localhost https://localhost:8443 http://127.0.0.1:8001/version; do await curl -f --cacert "$dir/crt" $url; done
+# Starts the other child too.
+await timeout 1 busybox nslookup -type=a web.default.svc.cluster.local 10.43.0.10
+sleep 10
+
+row what measured target
+row --- --- ---
+row "PSS of the idle server and its children, 1 route" "$(pss)"
+python3 benches/ingress_routes.py create "$routes"
+sleep 3
+row "the same, $routes routes" "$(pss)"
+for _ in 1 2 3; do
+  load 8443 >>"$dir/nginx.rates"
+  load 443 >>"$dir/skiff.rates"
+done
+median() { sort -n "$dir/$1.rates" | awk 'NR == 2 { print $1 }'; }
+row "nginx, TLS keep-alive, median of 3" "$(median nginx)/s"
+row "skiff" "$(median skiff)/s"
+row "skiff / nginx" "$(awk "BEGIN { printf \"%.2f\", $(median skiff) / $(median nginx) }")" ">= 1.0"
+row "failed requests of both" "$(awk '{ n += $2 } END { print n }' "$dir"/*.rates)" 0
+load 443 >"$dir/changing" &
+changes=$(python3 benches/ingress_routes.py change "$routes" "$duration")
+wait $!
+read -r rate middle slowest <<<"$changes"
+row "route changes under load" "$rate/s" 100/s
+row "from acknowledged to effective, median and maximum" "$middle, $slowest ms" "<= 50 ms"
+row "failed requests meanwhile" "$(cut -d' ' -f2 "$dir/changing")" 0
