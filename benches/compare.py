@@ -5,7 +5,7 @@ Every round has a new server of each binary, without a node, and runs each workl
 median of the ratios of the single rounds, so that a change in the machine's speed cancels out.
 
 The work per request is steadier than the rate: instructions where `perf stat` can count them, CPU time elsewhere. KBENCH names
-the load generator; by default it is built from ../shared/bench.
+the load generator; by default it is built from benches/kbench.
 """
 
 import argparse
@@ -58,9 +58,7 @@ class Sample:
 def find_kbench() -> str:
     if named := os.environ.get("KBENCH"):
         return named
-    manifest = ROOT.parent / "shared/bench/kbench/Cargo.toml"
-    if not manifest.exists():
-        sys.exit(f"{manifest} is missing: set KBENCH to the load generator")
+    manifest = ROOT / "benches/kbench/Cargo.toml"
     target = ROOT / "target/kbench"
     subprocess.run(["cargo", "build", "--quiet", "--release", "--manifest-path", manifest, "--target-dir", target], check=True)
     return str(target / "release/kbench")

@@ -1,8 +1,8 @@
 //! Every fully populated object of the reference data, decoded and encoded again unchanged.
 //!
-//! `SKIFF_REFERENCE` names the reference data.
+//! `SKIFF_UPSTREAM` names the reference data.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use skiff::object::Tree;
 use skiff::object::codec::protobuf::{self, Envelope};
@@ -23,9 +23,8 @@ struct Case {
 
 impl Case {
     fn all() -> Vec<Self> {
-        let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/k8s-1.36");
-        let folder = std::env::var_os("SKIFF_REFERENCE").map_or(default, PathBuf::from).join("roundtrip");
-        let entries = folder.read_dir().unwrap_or_else(|e| panic!("{}: {e} (set SKIFF_REFERENCE)", folder.display()));
+        let folder = skiff_base::test_upstream::path("k8s-1.36/roundtrip");
+        let entries = folder.read_dir().unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
         let mut stems: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path().with_extension("")).collect();
         stems.sort();
         stems.dedup();

@@ -195,13 +195,7 @@ mod tests {
 
     #[test]
     fn reference_documents_are_served_with_every_version_on() {
-        let dir = std::env::var_os("SKIFF_REFERENCE")
-            .map_or_else(
-                || std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/k8s-1.36"),
-                Into::into,
-            )
-            .join("discovery");
-        assert!(dir.is_dir(), "no reference data in {}: set SKIFF_REFERENCE", dir.display());
+        let dir = skiff_base::test_upstream::path("k8s-1.36/discovery");
         let registry = Registry::of(|_, _| true);
         let served = registry.load();
         let mut compared = 0;

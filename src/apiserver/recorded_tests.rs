@@ -1,7 +1,7 @@
 //! Differential test: thousands of small changes to valid objects, compared with recorded kube-apiserver responses.
 //!
-//! Requests and responses come from the directory that `SKIFF_DIFFERENTIAL` names (`../shared/differential` by
-//! default); its README explains them. `SKIFF_SEED` selects the sample to send; `SKIFF_ANSWERS=all` sends all requests,
+//! Requests and responses come from `differential` in the folder that `SKIFF_UPSTREAM` names, and are recorded by
+//! `tests/upstream/probe.py`. `SKIFF_SEED` selects the sample to send; `SKIFF_ANSWERS=all` sends all requests,
 //! and `SKIFF_ANSWERS=Pod*,Job` those of some kinds. Differences are grouped by the changed field; `SKIFF_EXAMPLES` is
 //! the number of examples per group. `known_words.txt` lists the messages that may differ.
 
@@ -78,8 +78,7 @@ enum Level {
 }
 
 fn folder() -> PathBuf {
-    std::env::var_os("SKIFF_DIFFERENTIAL")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/differential"), PathBuf::from)
+    skiff_base::test_upstream::path("differential")
 }
 
 fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
@@ -489,7 +488,7 @@ impl Report {
 async fn responses_to_changed_objects_match_upstream() {
     let dir = folder();
     let bases = std::fs::read_to_string(dir.join("bases.json"));
-    let bases = bases.unwrap_or_else(|_| panic!("no recorded responses in {}: set SKIFF_DIFFERENTIAL", dir.display()));
+    let bases = bases.unwrap_or_else(|_| panic!("no recorded responses in {}", dir.display()));
     let cases = cases(&dir).expect("xz unpacks the recorded responses");
     let bases: Vec<Map<String, Value>> = serde_json::from_str(&bases).unwrap();
     let bases = bases.into_iter().map(|base| base["object"].clone()).collect();

@@ -29,6 +29,8 @@ pub mod spdy;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_port;
+#[cfg(feature = "testing")]
+pub mod test_upstream;
 pub mod text;
 pub mod turns;
 pub mod version;

@@ -1,10 +1,10 @@
 //! Replays recorded requests without a server: decodes, defaults, validates and compares with upstream's responses.
 //!
-//! Cases come from the directory that `SKIFF_FIDELITY` names (`../shared/fidelity/cases` by default).
+//! Cases come from `fidelity/cases` in the folder that `SKIFF_UPSTREAM` names.
 //! Only creates are replayed, and responses are compared without what admission or other objects
 //! contribute; `tests/upstream/fidelity` replays everything against a server.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use skiff_object::schema;
 use skiff_object::tree::{Tree, TreePath};
@@ -27,8 +27,7 @@ enum Outcome {
 }
 
 fn cases() -> PathBuf {
-    std::env::var_os("SKIFF_FIDELITY")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/fidelity/cases"), PathBuf::from)
+    skiff_base::test_upstream::path("fidelity/cases")
 }
 
 /// Parses `/api/v1/namespaces/${ns}/pods?dryRun=All`.
@@ -245,7 +244,6 @@ fn drop_token_volume(pod: &mut Tree) {
 
 #[test]
 fn create_responses_match_upstream() {
-    assert!(cases().is_dir(), "no recorded cases in {}: set SKIFF_FIDELITY", cases().display());
     let registry = Registry::built_in();
     let only = std::env::var("SKIFF_CASES").unwrap_or_default();
     let (mut same, mut different) = (0, Vec::new());
@@ -291,7 +289,7 @@ fn read_from(registry: &Registry, path: &str) -> Option<(std::sync::Arc<Resource
 #[test]
 fn column_definitions_match_upstream() {
     let dir = cases().join("tables");
-    assert!(dir.is_dir(), "no recorded cases in {}: set SKIFF_FIDELITY", dir.display());
+    assert!(dir.is_dir(), "no recorded cases in {}", dir.display());
     let registry = Registry::built_in();
     let mut compared = std::collections::BTreeSet::new();
     for file in std::fs::read_dir(dir).expect("recorded cases").map(|entry| entry.unwrap().path()) {

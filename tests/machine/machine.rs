@@ -21,18 +21,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Boots a machine, or takes the running one with `SKIFF_VM_FROM`; none without a script that runs machines.
-    pub fn start() -> Option<Self> {
-        let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/vm/vm.sh");
-        let script = std::env::var_os("SKIFF_VM").map_or(default, PathBuf::from);
-        if !script.exists() {
-            return None;
-        }
+    /// Boots a machine, or takes the running one with `SKIFF_VM_FROM`.
+    pub fn start() -> Self {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/vm.sh");
         let machine = Self { script, is_own: std::env::var_os("SKIFF_VM_FROM").is_none(), number: "1".into() };
         if machine.is_own {
             machine.script(&["up", "1"]);
         }
-        Some(machine)
+        machine
     }
 
     /// Boots the machines up to this number that are not running, each with a new disk.

@@ -1,7 +1,7 @@
 //! Generates `src/object/schema/builtin.txt` and checks it against the reference data.
 //!
 //! Field order, Go's treatment of empty values and protobuf numbers come from `facts.txt` (see `facts.py`); lists,
-//! patch strategies, requiredness and defaults from the OpenAPI documents of the reference data in `SKIFF_REFERENCE`;
+//! patch strategies, requiredness and defaults from the OpenAPI documents of the reference data in `SKIFF_UPSTREAM`;
 //! defaults that OpenAPI does not state from `defaults.txt`. Run with `SKIFF_REGENERATE=1` to regenerate the table,
 //! then review the diff.
 
@@ -28,8 +28,7 @@ fn the_legacy_table_is_up_to_date() {
 }
 
 fn reference() -> PathBuf {
-    let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/k8s-1.36");
-    std::env::var_os("SKIFF_REFERENCE").map_or(default, PathBuf::from)
+    skiff_base::test_upstream::path("k8s-1.36")
 }
 
 fn check(path: &str, generated: &str) {
@@ -53,7 +52,7 @@ struct OpenApi {
 impl OpenApi {
     fn read(reference: &Path) -> Self {
         let load = |path: &Path| -> Value {
-            let bytes = std::fs::read(path).unwrap_or_else(|e| panic!("{}: {e} (set SKIFF_REFERENCE)", path.display()));
+            let bytes = std::fs::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
             serde_json::from_slice(&bytes).unwrap()
         };
         let mut read = Self::default();

@@ -7,7 +7,7 @@ set -eu
 tree=$(cd "${1:?"usage: $0 KUBERNETES_TREE"}" && pwd)
 cd "$(dirname "$0")/../.."
 generators=tools/schemagen
-reference=${CARGO_TARGET_DIR:-$PWD/target}/kubernetes
+reference=${SKIFF_UPSTREAM:-target/upstream}/k8s-1.36
 
 # The files that the tests compare with.
 rm -rf "$reference"
@@ -28,7 +28,7 @@ generate() {
 generate internal_types.py src/resources/internal_types.txt
 generate template.py src/controllers/shared/template_types.txt
 python3 $generators/roles.py "$tree"
-SKIFF_REFERENCE=$reference SKIFF_REGENERATE=1 cargo test --quiet --test schemagen
+SKIFF_REGENERATE=1 cargo test --quiet --test schemagen
 
 git --no-pager diff --stat
-echo "Now run the tests with: SKIFF_REFERENCE=$reference tests/run.sh quick"
+echo "Now run the tests with: tests/run.sh quick"
