@@ -30,6 +30,8 @@ impl Liveness {
         let previous = self.previous.as_ref().unwrap_or(&status);
         let voters = status.members.iter().filter(|member| member.is_voter);
         let counts = voters.map(|member| match follows(member, previous) {
+            // Reads wait until it has caught up, so it must not return yet. Nor must a busy server leave.
+            true if lags(member, previous) => (member.id, 1),
             true => (member.id, 0),
             false => (member.id, self.failures.get(&member.id).map_or(1, |count| count.saturating_add(1))),
         });
@@ -50,8 +52,12 @@ impl Liveness {
 fn follows(member: &MemberStatus, previous: &Status) -> bool {
     // A server that takes no entries cannot answer reads. One behind a firewall is still heard, asking for votes.
     let matched_before = previous.members.iter().find(|it| it.id == member.id).and_then(|it| it.matched);
-    let is_stuck = member.matched == matched_before && member.matched.is_some_and(|at| at < previous.last_index);
+    let is_stuck = member.matched == matched_before && lags(member, previous);
     member.heard_ago.is_some_and(|ago| ago <= SILENCE_MAX) && !member.is_restoring && !is_stuck
+}
+
+fn lags(member: &MemberStatus, previous: &Status) -> bool {
+    member.matched.is_some_and(|at| at < previous.last_index)
 }
 
 #[cfg(test)]
@@ -89,6 +95,6 @@ mod tests {
 
     #[test]
     fn a_server_that_is_heard_must_also_take_entries() {
-        assert_eq!(verdicts([(0, 5), (0, 5), (0, 5), (0, 6)]), [Undecided, Undecided, Down, Up]);
+        assert_eq!(verdicts([(0, 5), (0, 5), (0, 5), (0, 6), (0, 9)]), [Undecided, Undecided, Down, Undecided, Up]);
     }
 }
