@@ -65,7 +65,7 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
     yield from orphans("mount", [path.split("/volumes/")[0] for path in node.mounts() if "/pods/" in path], active)
     yield from orphans("process", running, active)
 
-    leases = {file.name for file in agent.glob("cni/*") if re.match(POD_ADDRESS, file.name)}
+    leases = {file.name for file in agent.glob("network/**/*") if re.match(POD_ADDRESS, file.name)}
     yield from (f"lease {address}" for address in leases.difference(*running.values()))
 
     # The links are absolute, so only the host can follow them.
