@@ -1,19 +1,20 @@
 #!/usr/bin/env bash
 # tests/run.sh - runs all tests. Installs what they need, so run it as root on Debian.
 #
-#   tests/run.sh                   everything, with an unoptimized binary
+#   tests/run.sh                   what CI runs, with an unoptimized binary
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
-#   tests/run.sh vm                the installation on emulated Debian machines, which takes about an hour and a half
-#   tests/run.sh checks [GROUP]... the acceptance checks in ../shared/checks
+#   tests/run.sh long              what the default leaves out: checks, 150 rounds of the soak, churn, vm; takes hours
+#   tests/run.sh vm [STEP]...      the installation on emulated Debian machines; all steps take an hour and a half
+#   tests/run.sh checks [GROUP]... the acceptance checks in tests/cluster/checks
 #   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
-# SKIFF_BINARY names a binary for the last five, instead of building one.
+# SKIFF_BINARY names a binary for the last six, instead of building one.
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
-# and listed before that line: SKIFF_REFERENCE, SKIFF_FIDELITY, SKIFF_DIFFERENTIAL and SKIFF_MANIFESTS name its location.
+# and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -101,11 +102,14 @@ requires() {
   shift
   [ -e "$path" ] || { notice "$* ($path is missing)"; left_out+=("$@"); }
 }
+upstream=${SKIFF_UPSTREAM:-target/upstream}
+# Whoever names the folder asks for these tests, so none is left out then.
+requires_upstream() { [ -n "${SKIFF_UPSTREAM:-}" ] || requires "$upstream/$1" "${@:2}"; }
 find_reference_data() {
-  requires "${SKIFF_REFERENCE:-../shared/k8s-1.36}" reference_documents_are_served the_builtin_table_matches \
+  requires_upstream k8s-1.36 reference_documents_are_served the_builtin_table_matches \
     reference_objects_round_trip
-  requires "${SKIFF_FIDELITY:-../shared/fidelity/cases}" create_responses_match_upstream column_definitions_match_upstream
-  requires "${SKIFF_DIFFERENTIAL:-../shared/differential}" responses_to_changed_objects
+  requires_upstream fidelity/cases create_responses_match_upstream column_definitions_match_upstream
+  requires_upstream differential responses_to_changed_objects
   requires /dev/fuse survive_power_cuts
 }
 
@@ -193,8 +197,8 @@ clients() {
 
   if install_client; then
     count target/client/bin/python3 tests/clients/python.py
-    manifests=${SKIFF_MANIFESTS:-../shared/manifests.tar.xz}
-    if [ -e "$manifests" ]; then
+    manifests=$upstream/manifests.tar.xz
+    if [ -e "$manifests" ] || [ -n "${SKIFF_UPSTREAM:-}" ]; then
       count target/client/bin/python3 tests/clients/manifests.py "$manifests"
     else
       skip "tests/clients/manifests.py needs $manifests"
@@ -209,6 +213,9 @@ clients() {
     skip "tests/clients/dashboard.mjs needs node, npm and Chromium"
   fi
 }
+
+checks() { count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"; }
+machines() { count cargo test --quiet --test vm -- "$@"; }
 
 short_soak() {
   one tests/cluster/soak/test_rules.py
@@ -235,6 +242,7 @@ all)
   count run_tests
   end_to_end
   collect lint
+  one tests/compat/check.py "$SKIFF_BINARY"
   # Last, since a machine that stalls for seconds is a fault that the test does not know of.
   short_soak ;;
 quick)
@@ -255,12 +263,20 @@ release)
 vm)
   install_packages
   use_binary ./install.sh build
-  count cargo test --quiet --test vm ;;
+  machines "${@:2}" ;;
+long)
+  install_packages
+  use_binary ./install.sh build
+  checks
+  # Three consecutive seeds cover all layouts.
+  first_seed=$RANDOM
+  for offset in 0 1 2; do one tests/cluster/soak/soak.py --seed $((first_seed + offset)) --rounds 50; done
+  one tests/cluster/soak/churn.py --cycles 2000
+  machines ;;
 checks)
-  [ -x ../shared/checks/run ] || { echo "../shared/checks is missing" >&2; exit 2; }
   install_packages
   use_binary unoptimized
-  count env SKIFF_BIN="$SKIFF_BINARY" ../shared/checks/run "${@:2}" ;;
+  checks "${@:2}" ;;
 soak | churn)
   install_packages
   use_binary unoptimized
