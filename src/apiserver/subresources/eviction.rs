@@ -2,6 +2,7 @@
 //!
 //! Admission sees the Eviction, and the server's own update of the budget. It sees no write of the pod.
 
+use crate::admission::{Attributes, Operation};
 use crate::crd::controller::own_call;
 use crate::pipeline::delete::DeleteOptions;
 use crate::pipeline::parts::Part;
@@ -33,7 +34,7 @@ pub async fn evict(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, S
     resolved.call.options.dry_run = parsed.dry_run;
 
     for _ in 0..ATTEMPTS_MAX {
-        let pod = api.state().get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
+        let pod = current_pod(api, &resolved)?;
         // First, so that an eviction that is meant for an earlier pod neither marks this one nor uses its budget.
         parsed.check_preconditions(&resolved, &pod)?;
 
@@ -79,6 +80,17 @@ async fn admit(api: &Api, resolved: &mut ResolvedRequest) -> Result<Tree, Status
     })
     .await?;
     Ok(eviction.unset("deleteOptions").filter(Tree::is_object).unwrap_or_else(|| json!({})))
+}
+
+/// The pod that has the name now. It may be newer than the admission and on another node, so NodeRestriction, with the
+/// other built-in plugins, judges the state that it is read from.
+fn current_pod(api: &Api, resolved: &ResolvedRequest) -> Result<ObjectRef, Status> {
+    let state = api.state();
+    let pod = state.get(&resolved.key()).cloned().ok_or_else(|| resolved.not_found())?;
+
+    let on = Attributes::of(api, resolved, &state, Operation::Create, None);
+    api.admission.admit(&on, &mut Tree::Null, &mut Vec::new())?;
+    Ok(pod)
 }
 
 /// Takes a disruption from the pod's budget if it needs one, or fails with the reason.
