@@ -75,6 +75,7 @@ impl Operation {
         };
         let (sender, answer) = oneshot::channel();
         // In a scope of its own, since a stop of skiff need not wait for it.
+        #[expect(clippy::disallowed_methods, reason = "one call, which has a timeout")]
         Scope::root("CSI").spawn("call", async move {
             let result = self.call(&driver, path, file, request).await;
             drop(lock);
