@@ -7,14 +7,11 @@ pub mod cmd;
 
 pub use skiff_apiserver as api;
 pub use skiff_backup as backup;
-pub use skiff_base as base;
 pub use skiff_base::version::VERSION;
-pub use skiff_client as client;
 pub use skiff_controllers as controllers;
 pub use skiff_dashboard as dashboard;
 pub use skiff_ingress as ingress;
 pub use skiff_kubectl as cli;
-pub use skiff_kubelet as kubelet;
 pub use skiff_metrics_api as metrics_api;
 pub use skiff_migrate as migrate;
 pub use skiff_network as network;
@@ -28,3 +25,17 @@ pub use skiff_sim as sim;
 pub use skiff_store as store;
 pub use skiff_tunnel as tunnel;
 pub use skiff_upgrade as upgrade;
+
+// These keep the paths that their parts had in releases, whichever crate has them now.
+
+pub mod base {
+    pub use skiff_base::*;
+}
+
+pub mod client {
+    pub use skiff_client::*;
+}
+
+pub mod kubelet {
+    pub use skiff_kubelet::*;
+}

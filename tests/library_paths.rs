@@ -1,0 +1,19 @@
+//! Library paths of releases. This file stops compiling when code moves and leaves no re-export behind.
+
+#![expect(unused_imports, reason = "resolving them is the test")]
+
+mod base {
+    use skiff::base::{address, backoff, beneath, child, clock, error, escape, expiring, fs, gate, hex, home, http1};
+    use skiff::base::{listener, memory, metrics, nft, platform, problems, rand, resolver, seal, service, spdy};
+    use skiff::base::{telemetry, text, turns, version, websocket, work_queue};
+}
+
+mod client {
+    use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};
+}
+
+mod kubelet {
+    use skiff::kubelet::{cgroups, config, containerd, context, cri, csi, devices, dra, evict, images, located, locks};
+    use skiff::kubelet::{logs, metrics, node, plugins, pods, probes, registries, server, settings, shutdown, spec};
+    use skiff::kubelet::{static_pods, usage, volumes};
+}
