@@ -11,7 +11,7 @@ import sys
 import tarfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "tests/clients"))
+sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "tests/api/clients"))
 import manifests
 import server
 

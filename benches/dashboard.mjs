@@ -4,7 +4,7 @@
 //
 // Needs chromium on PATH and playwright-core.
 
-import { pods, withDashboard } from "../tests/clients/browser.mjs";
+import { pods, withDashboard } from "../tests/api/clients/browser.mjs";
 
 const PODS = Number(process.env.PODS || 5000);
 const RUNS = Number(process.env.RUNS || 7);

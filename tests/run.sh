@@ -196,21 +196,21 @@ clients() {
   fi
 
   if install_client; then
-    count target/client/bin/python3 tests/clients/python.py
+    count target/client/bin/python3 tests/api/clients/python.py
     manifests=$upstream/manifests.tar.xz
     if [ -e "$manifests" ] || [ -n "${SKIFF_UPSTREAM:-}" ]; then
-      count target/client/bin/python3 tests/clients/manifests.py "$manifests"
+      count target/client/bin/python3 tests/api/clients/manifests.py "$manifests"
     else
-      skip "tests/clients/manifests.py needs $manifests"
+      skip "tests/api/clients/manifests.py needs $manifests"
     fi
   else
-    skip "tests/clients: the Python client cannot be installed"
+    skip "tests/api/clients: the Python client cannot be installed"
   fi
 
   if install_browser; then
-    count in_own_network node tests/clients/dashboard.mjs target/browser
+    count in_own_network node tests/api/clients/dashboard.mjs target/browser
   else
-    skip "tests/clients/dashboard.mjs needs node, npm and Chromium"
+    skip "tests/api/clients/dashboard.mjs needs node, npm and Chromium"
   fi
 }
 

@@ -8,7 +8,7 @@ mod cluster;
 mod container;
 mod containment;
 mod edge;
-#[path = "../e2e/image.rs"]
+#[path = "../cluster/e2e/image.rs"]
 mod image;
 mod machine;
 mod node;

@@ -1,4 +1,4 @@
-//! Jobs from charts. `tests/it/helm.rs` has the life cycle.
+//! Jobs from charts. `tests/api/helm.rs` has the life cycle.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 

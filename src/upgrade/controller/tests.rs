@@ -1,4 +1,4 @@
-//! Rollouts on a cluster in memory. `tests/it/upgrade.rs` has one with the API server.
+//! Rollouts on a cluster in memory. `tests/api/upgrade.rs` has one with the API server.
 
 use std::collections::BTreeMap;
 

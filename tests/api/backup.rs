@@ -30,7 +30,7 @@ impl S3Server {
         let own = root.join("target/moto/bin/python3");
         let default = if own.exists() { own.into() } else { "python3".into() };
         let mut child = Command::new(std::env::var_os("SKIFF_MOTO_PYTHON").unwrap_or(default))
-            .arg(root.join("tests/it/s3_server.py"))
+            .arg(root.join("tests/api/s3_server.py"))
             .arg(BUCKET)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

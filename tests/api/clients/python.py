@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""PyPI's `kubernetes` client against a server of its own: `SKIFF_BINARY=… tests/clients/python.py`.
+"""PyPI's `kubernetes` client against a server of its own: `SKIFF_BINARY=… tests/api/clients/python.py`.
 
 Each function is a situation and what the client must see. The server has no node: exec, logs and
-port-forward are part of the walk (tests/e2e). Closes with "N passed", and "M failed" if any did.
+port-forward are part of the walk (tests/cluster/e2e). Closes with "N passed", and "M failed" if any did.
 """
 
 import sys

@@ -12,7 +12,7 @@ const SKIFF: &str = env!("CARGO_BIN_EXE_skiff");
 
 async fn check(transcript: &str, program: &str) {
     let (server, home) = (Server::start().await, tempfile::tempdir().unwrap());
-    let (home, sources) = (home.path(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/kubectl"));
+    let (home, sources) = (home.path(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/kubectl"));
     assert!(Command::new("cp").arg("-r").arg(sources.join("files/.")).arg(home).status().unwrap().success());
     std::os::unix::fs::symlink(program, home.join("kubectl")).unwrap();
     std::os::unix::fs::symlink(SKIFF, home.join("skiff")).unwrap();

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use super::site::Site;
 use super::{start_web, unreachable};
 
-const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/nodes");
+const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/node/nodes");
 const INGRESS: &str = "skiff-ingress";
 const DNS: &str = "skiff-dns";
 

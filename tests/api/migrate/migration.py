@@ -1,4 +1,4 @@
-"""Scenarios for `skiff migrate`, with files that SQLite, etcd and OpenSSL wrote. tests/it/migrate.rs runs them."""
+"""Scenarios for `skiff migrate`, with files that SQLite, etcd and OpenSSL wrote. tests/api/migrate.rs runs them."""
 
 import base64
 import hashlib

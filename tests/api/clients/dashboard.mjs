@@ -1,6 +1,6 @@
 // Uses the dashboard in headless Chromium, as somebody with a kubeconfig does.
 //
-//   SKIFF_BINARY=… [ONLY=editor,logs] node tests/clients/dashboard.mjs FOLDER_WITH_NODE_MODULES
+//   SKIFF_BINARY=… [ONLY=editor,logs] node tests/api/clients/dashboard.mjs FOLDER_WITH_NODE_MODULES
 //
 // Needs chromium on PATH and playwright-core. Prints how many checks passed and failed.
 // The checks are grouped in the files of dashboard/. Each group has a page and a namespace of its own; `ONLY` names those to run.

@@ -1,4 +1,4 @@
-"""Scenarios for `skiff certificate` and CAs of the user, verified by OpenSSL. tests/it/migrate.rs runs them."""
+"""Scenarios for `skiff certificate` and CAs of the user, verified by OpenSSL. tests/api/migrate.rs runs them."""
 
 import base64
 import contextlib

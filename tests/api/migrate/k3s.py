@@ -1,4 +1,4 @@
-"""Scenarios for what a migration from k3s could lose without a word. tests/it/migrate.rs runs them."""
+"""Scenarios for what a migration from k3s could lose without a word. tests/api/migrate.rs runs them."""
 
 import hashlib
 import io

@@ -11,7 +11,7 @@ use skiff::object::schema::table::{TABLE, parse};
 use skiff::object::schema::{Schema, Types, decode, fill};
 
 /// Types that are no longer served, but still in the reference data.
-const LEGACY: &str = include_str!("../tools/schemagen/legacy-table.txt");
+const LEGACY: &str = include_str!("../../tools/schemagen/legacy-table.txt");
 
 const META: &str = "apimachinery.pkg.apis.meta.v1";
 

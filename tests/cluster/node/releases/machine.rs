@@ -15,7 +15,7 @@ ip link set lo up
 for tool in curl openssl busybox; do ln -sf "$(command -v $tool)" tools/; done
 openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key
 touch fault
-python3 "$SOURCES/tests/node/releases/web.py" 2>web.log &
+python3 "$SOURCES/tests/cluster/node/releases/web.py" 2>web.log &
 cat >/dev/null; exit
 "#;
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Published manifests apply, apply again without a change, and leave nothing behind when they are deleted.
 
-    SKIFF_BINARY=… tests/clients/manifests.py ARCHIVE [PART OF A NAME]
+    SKIFF_BINARY=… tests/api/clients/manifests.py ARCHIVE [PART OF A NAME]
 
 Each file of the archive gets a new server with controllers. Documents are sent as they are written, with server-side apply.
 """

@@ -6,7 +6,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
-#[path = "../common/admin.rs"]
+#[path = "../../common/admin.rs"]
 mod admin;
 mod disk;
 mod fuse;
@@ -15,7 +15,7 @@ mod one;
 mod server;
 mod store;
 mod three;
-#[path = "../common/writer.rs"]
+#[path = "../../common/writer.rs"]
 mod writer;
 
 use std::time::Duration;

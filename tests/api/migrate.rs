@@ -1,10 +1,10 @@
-//! Migration and certificates. The scenarios are in `tests/migrate`: in Python, SQLite and OpenSSL write the input and
+//! Migration and certificates. The scenarios are in `tests/api/migrate`: in Python, SQLite and OpenSSL write the input and
 //! verify the output, independently of skiff's own code.
 
 use std::process::Command;
 
 fn run(script: &str, scenario: &str) {
-    let script = format!("{}/tests/migrate/{script}", env!("CARGO_MANIFEST_DIR"));
+    let script = format!("{}/tests/api/migrate/{script}", env!("CARGO_MANIFEST_DIR"));
     let done = Command::new("python3")
         .args(["-B", &script, scenario])
         .env("SKIFF_BINARY", env!("CARGO_BIN_EXE_skiff"))

@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
-#[path = "../common/admin.rs"]
+#[path = "../../common/admin.rs"]
 mod admin;
 mod clock;
 mod cni;
@@ -15,5 +15,5 @@ mod releases;
 mod services;
 mod three;
 mod tunnel;
-#[path = "../common/watch.rs"]
+#[path = "../../common/watch.rs"]
 mod watch;
