@@ -199,8 +199,16 @@ impl Held {
 
     /// Unlike [`Self::is_staged_for_others`], this is false after a reboot.
     pub async fn is_mounted_for_others(&self) -> Result<bool, VolumeError> {
+        self.any_sharer(Hold::is_mounted).await
+    }
+
+    pub(super) async fn is_written_by_others(&self) -> Result<bool, VolumeError> {
+        self.any_sharer(|other| Ok(other.is_mounted()? && !mounts::is_mounted_read_only(&other.target)?)).await
+    }
+
+    async fn any_sharer(&self, test: fn(&Hold) -> io::Result<bool>) -> Result<bool, VolumeError> {
         let sharers = self.sharers().await?;
-        blocking(&self.pods, move |_| sharers.iter().try_fold(false, |any, other| Ok(any || other.is_mounted()?))).await
+        blocking(&self.pods, move |_| sharers.iter().try_fold(false, |any, other| Ok(any || test(other)?))).await
     }
 }
 

@@ -67,10 +67,10 @@ pub async fn run(ctx: &Context) {
             }
         };
         tokio::select! {
-                    () = ctx.volumes_changed.notified() => (),
-                    // Also without volumes: a restored Node may list some, which would then never be detached.
-        () = differs => (),
-                }
+            () = ctx.volumes_changed.notified() => (),
+            // Also without volumes: a restored Node may list some, which would then never be detached.
+            () = differs => (),
+        }
     }
 }
 

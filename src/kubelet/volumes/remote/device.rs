@@ -92,11 +92,11 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
     Ok(tools::run("mount", &args, None).map(drop)?)
 }
 
-/// Prepares [`mount`] for a writer, if the device was mounted for readers. Returns whether it was.
-pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<bool, DeviceError> {
+/// Prepares [`mount`] for a writer, if the device was mounted for readers.
+pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<(), DeviceError> {
     let failed = |source| DeviceError::Io { path: dir.to_owned(), source };
     if !mounts::is_mounted_read_only(dir).map_err(failed)? || is_write_protected(device) {
-        return Ok(false);
+        return Ok(());
     }
 
     match users {
@@ -106,7 +106,7 @@ pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<bool, Dev
         // If another node has written meanwhile, writing from this one's cache would destroy the file system.
         Users::AnyNode => return Err(DeviceError::HasReaders(device.to_owned())),
     }
-    Ok(true)
+    Ok(())
 }
 
 /// mount(8) mounts such a device read-only, whatever it is asked.
@@ -137,9 +137,10 @@ fn probe(device: &Path) -> Result<Content, DeviceError> {
     }
 }
 
-/// What blkid has printed. Success never means that there is nothing: BusyBox's version succeeds without looking.
+/// What blkid has printed. Success alone never means that there is nothing: BusyBox's version succeeds without looking.
 fn content_of(output: &str, head: &[u8]) -> Content {
     let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    let only_says_where = output.lines().all(|line| line.starts_with("DEVNAME=") || line.starts_with("PART_ENTRY_"));
     match (field("TYPE"), field("PTTYPE")) {
         // Their boot sector ends like a DOS table, and blkid may report it as one.
         (Some(kind @ ("vfat" | "exfat" | "ntfs")), Some("dos")) if !has_dos_partition(head) => {
@@ -149,6 +150,8 @@ fn content_of(output: &str, head: &[u8]) -> Content {
         (_, Some(table)) => Content::Other(format!("a {table} partition table")),
         (Some(kind), None) if field("USAGE") == Some("filesystem") => Content::Filesystem(kind.to_owned()),
         (Some(kind), None) => Content::Other(kind.to_owned()),
+        // For a partition, blkid always finds its entry in the disk's table.
+        (None, None) if only_says_where && field("PART_ENTRY_NUMBER").is_some() => Content::Nothing,
         (None, None) => Content::Other("something that blkid does not name (is it the one of util-linux?)".into()),
     }
 }
@@ -220,6 +223,15 @@ mod tests {
         bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
         fs::write(&image, bytes).unwrap();
         assert!(mount_as("xfs", false).contains("already contains a dos partition table"));
+    }
+
+    #[test]
+    fn a_partition_is_empty_if_only_its_entry_is_found() {
+        let entry = "DEVNAME=/dev/a1\nPART_ENTRY_SCHEME=dos\nPART_ENTRY_TYPE=0x83\nPART_ENTRY_NUMBER=1";
+        assert_eq!(content_of(entry, &[]), Content::Nothing);
+        for more in ["TYPE=swap", "PTTYPE=dos", "LABEL=data"] {
+            assert!(matches!(content_of(&format!("{entry}\n{more}"), &[]), Content::Other(_)), "{more}");
+        }
     }
 
     #[test]

@@ -149,16 +149,17 @@ async fn mount_disk(
         let failed = |source| RemoteError::Io { path: entry.clone(), source };
         mounts::unmount_all(&entry).and_then(|()| fs::create_dir_all(&entry)).map_err(failed)?;
 
-        let follows_readers = is_writable && device::admit_writer(&device, &mount, users)?;
+        if is_writable {
+            device::admit_writer(&device, &mount, users)?;
+        }
         device::mount(&device, &mount, &filesystem)?;
         let flags = if is_writable { mounts::Flags::empty() } else { mounts::Flags::MS_RDONLY };
-        mounts::bind(&mount, &entry, flags).map_err(failed)?;
-        Ok::<_, RemoteError>(follows_readers)
+        mounts::bind(&mount, &entry, flags).map_err(failed)
     };
-    let follows_readers = held.run(set_up).await?;
+    held.run(set_up).await?;
 
     // Only the first writer sets the group.
-    if is_writable && (users == Users::Nobody || follows_readers) {
+    if is_writable && !held.is_written_by_others().await? {
         wanted.give_to_group(pod, &target).await?;
     }
     held.advance(Progress::Ready).await?;

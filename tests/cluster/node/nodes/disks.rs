@@ -97,4 +97,10 @@ fn readers_change_no_volume_and_hinder_no_writer() {
     run(&site, &writer);
     site.exec("writer", "echo second >/v/file");
     assert_eq!(site.exec("reader", "echo wrong >/v/file; cat /v/file"), "second");
+
+    // The disk stays writable, as after an interrupted set-up. The next writer is still the first.
+    site.kubectl("delete pod writer");
+    writer["spec"]["securityContext"]["fsGroup"] = 1002.into();
+    run(&site, &writer);
+    assert_eq!(site.exec("writer", "echo third >/v/file; cat /v/file"), "third");
 }
