@@ -61,11 +61,7 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
             }
             operations::end(state, marked).map_err(failed)?;
         }
-        Action::Expand => {
-            // The tool that sets the quota would follow a link on the way.
-            VolumeDir::at(marked).map_err(|source| ProvisionError::Io { what: "open", path: path.clone(), source })?;
-            check_space(&path, request.bytes)?;
-        }
+        Action::Expand => check_space(&path, request.bytes)?,
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
             // A full disk must not prevent an erasure. The volume's object stays until the end, and is a record too.
@@ -83,9 +79,10 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
         }
     }
 
+    let limit = if request.action == Action::Expand { quota::resize } else { quota::limit };
     // A snapshot has no size: nothing writes to it.
     if request.bytes > 0
-        && let Err(error) = quota::limit(&path, request.bytes, &projects)
+        && let Err(error) = limit(&path, request.bytes, &projects)
     {
         done.unlimited = error.to_string();
     }

@@ -83,6 +83,15 @@ pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaEr
     run(&mount, projects, &format!("project -s -p {shown} {project}"))
 }
 
+/// Changes the limit of a directory that has one. Unlike [`limit`], it is safe while a pod writes there: to assign a
+/// project, `xfs_quota` opens each file by its path, which the pod could lead to the host.
+pub fn resize(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
+    let Some(mount) = mount_of(path) else { return Ok(()) };
+    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(project) = projects.read()?.remove(&path.display().to_string()) else { return Ok(()) };
+    run(&mount, projects, &format!("limit -p bhard={bytes} bsoft={bytes} {project}"))
+}
+
 /// Releases the quota of a removed directory.
 pub fn release(path: &Path, projects: &Projects) {
     let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
