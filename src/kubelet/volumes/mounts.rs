@@ -179,10 +179,10 @@ fn private_mount_of(table: &str, path: &Path) -> Option<PathBuf> {
 pub fn remove_all(dir: &Path) -> io::Result<()> {
     unmount_all(dir)?;
     let Some(dir) = real(dir)? else { return Ok(()) };
-    match (dir.parent(), dir.file_name()) {
-        (Some(parent), Some(name)) => Dir::open(parent)?.remove(name),
-        _ => Ok(()),
-    }
+    let Some((parent, name)) = dir.parent().zip(dir.file_name()) else { return Ok(()) };
+    let parent = Dir::open(parent)?;
+    // What cannot be erased gets another name, so that it holds up no pod.
+    super::volume_dir::erase_in_place(&parent, name, 0).or_else(|_| parent.remove(name))
 }
 
 /// `dir` without symbolic links, as in the mount table; `None` if it does not exist.

@@ -107,8 +107,8 @@ impl VolumeDir {
     }
 }
 
-/// Unlike with [`Dir::remove`], what is left after a failure keeps its name.
-fn erase_in_place(parent: &Dir, name: &OsStr, depth: usize) -> io::Result<()> {
+/// Unlike with [`Dir::remove`], what is left after a failure keeps its name, and Btrfs subvolumes go too.
+pub(super) fn erase_in_place(parent: &Dir, name: &OsStr, depth: usize) -> io::Result<()> {
     let Some(pinned) = if_exists(parent.pin(name))? else { return Ok(()) };
     if !pinned.metadata()?.is_dir() {
         return parent.remove(name);
