@@ -34,5 +34,6 @@ pub mod test_upstream;
 pub mod text;
 pub mod turns;
 pub mod version;
+pub mod watch;
 pub mod websocket;
 pub mod work_queue;

@@ -15,7 +15,7 @@ use clap::{Arg, Command, CommandFactory};
 use super::flags::Cli;
 use super::k3s;
 use skiff_base::text;
-use skiff_kubelet::located::{Node, Problem, Value};
+use skiff_object::codec::yaml::located::{Node, Problem, Value};
 
 /// Maximum size of a file.
 const FILE_BYTES_MAX: u64 = 1 << 20;

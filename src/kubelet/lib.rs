@@ -12,9 +12,7 @@ pub mod csi;
 pub mod devices;
 pub mod dra;
 pub mod evict;
-mod files;
 pub mod images;
-pub mod located;
 pub mod locks;
 pub mod logs;
 pub mod metrics;
@@ -34,6 +32,7 @@ pub mod volumes;
 
 pub use config::Config;
 pub use skiff_cri::client as cri;
+pub use skiff_object::codec::yaml::located;
 
 use std::path::Path;
 use std::sync::Arc;

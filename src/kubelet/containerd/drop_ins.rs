@@ -35,7 +35,8 @@ pub fn read(dir: &Path) -> Result<DropIns, DropInError> {
 
     let mut all = Table::new();
     for path in paths {
-        let text = crate::files::read_text(&path).map_err(|source| DropInError::Read { path: path.clone(), source })?;
+        let text =
+            skiff_base::watch::read_text(&path).map_err(|source| DropInError::Read { path: path.clone(), source })?;
         merge(&mut all, parse(&text).map_err(|why| DropInError::Invalid { path, why })?);
     }
     Ok(DropIns(all))

@@ -21,8 +21,9 @@ use rustix::fs::inotify::WatchFlags;
 
 use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
-use crate::{csi, devices, dra, files};
+use crate::{csi, devices, dra};
 use skiff_base::backoff::Backoff;
+use skiff_base::watch::Watch;
 
 pub const REGISTRY: &str = "plugins_registry";
 
@@ -85,7 +86,7 @@ pub async fn run(ctx: &Context) {
     let mut known: BTreeMap<PathBuf, (Identity, AbortHandle)> = BTreeMap::new();
     let mut registrations = FuturesUnordered::new();
     loop {
-        let mut watch = files::Watch::new();
+        let mut watch = Watch::new();
         let mut sockets = BTreeMap::new();
         let scanned = fs::create_dir_all(&dir).and_then(|()| scan(&dir, DEPTH_MAX, &mut watch, &mut sockets));
 
@@ -121,12 +122,7 @@ pub async fn run(ctx: &Context) {
 }
 
 /// Collects the sockets below `dir`.
-fn scan(
-    dir: &Path,
-    depth: usize,
-    watch: &mut files::Watch,
-    sockets: &mut BTreeMap<PathBuf, Identity>,
-) -> io::Result<()> {
+fn scan(dir: &Path, depth: usize, watch: &mut Watch, sockets: &mut BTreeMap<PathBuf, Identity>) -> io::Result<()> {
     watch.add(dir, WatchFlags::empty());
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

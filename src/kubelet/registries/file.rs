@@ -3,7 +3,7 @@
 use regex_automata::meta::Regex;
 
 use super::{Auth, DEFAULT_HOST, DEFAULT_REGISTRY, Endpoint, HostConfig, Mirror, Registries, Tls, host_of};
-use crate::located::{Entry, Node, Problem};
+use skiff_object::codec::yaml::located::{Entry, Node, Problem};
 
 impl Registries {
     /// With `mirrors_only` an invalid mirror is an error: without it, pulls would go to the registry itself.

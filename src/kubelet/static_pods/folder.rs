@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Manifest;
-use crate::files;
+use skiff_base::watch;
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
@@ -39,7 +39,7 @@ pub fn read(path: &Path, node: &str, earlier: &[Manifest]) -> Contents {
             continue;
         }
 
-        let text = files::read_text(&file).map_err(|error| error.to_string());
+        let text = watch::read_text(&file).map_err(|error| error.to_string());
         let manifest = match text.and_then(|text| Manifest::parse(file.clone(), &text, node)) {
             Ok((manifest, ignored)) => {
                 ignored.iter().for_each(|field| _ = report(field));

@@ -15,10 +15,10 @@ use rustix::fs::inotify::WatchFlags;
 
 pub use self::manifest::Manifest;
 use crate::context::Context;
-use crate::files::Watch;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_base::watch::Watch;
 
 /// In the data directory, as with k3s.
 const DEFAULT_DIR: &str = "agent/pod-manifests";

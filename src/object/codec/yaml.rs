@@ -5,6 +5,7 @@
 
 mod anchors;
 mod events;
+pub mod located;
 mod read;
 mod resolve;
 mod write;

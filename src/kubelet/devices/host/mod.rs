@@ -15,8 +15,8 @@ use self::selector::Selector;
 use super::proto::{Access, DeviceSpec};
 use super::{Device, Inventory, Resource, Resources, Source};
 use crate::context::Context;
-use crate::files::Watch;
 use skiff_base::service::Scope;
+use skiff_base::watch::Watch;
 
 /// Of resources that are configured without a domain.
 pub const PREFIX: &str = "devices.skiff.io/";

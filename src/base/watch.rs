@@ -48,6 +48,6 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     match std::fs::metadata(path)? {
         meta if !meta.is_file() => Err(io::Error::other("not a regular file")),
         meta if meta.len() > BYTES_MAX => Err(io::Error::other(format!("larger than {} MiB", BYTES_MAX >> 20))),
-        _ => skiff_base::text::read(path),
+        _ => crate::text::read(path),
     }
 }
