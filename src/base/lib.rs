@@ -14,6 +14,7 @@ pub mod fs;
 pub mod gate;
 pub mod hex;
 pub mod home;
+pub mod host_files;
 pub mod http1;
 pub mod listener;
 pub mod memory;

@@ -7,7 +7,6 @@
 
 mod channel;
 mod endpoint;
-pub mod host_files;
 mod keeper;
 mod process;
 mod runtime;
@@ -26,6 +25,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use crate::host_files;
 pub use endpoint::{Endpoint, Protocol};
 pub use runtime::{Context, ResidentMemory, Service, Update, report, run};
 

@@ -6,6 +6,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -113,8 +114,12 @@ pub fn report(message: Vec<u8>) {
     send_to_parent(Frame::new(Message::Report, message));
 }
 
-pub(super) fn send_to_parent(frame: Frame) -> bool {
+fn send_to_parent(frame: Frame) -> bool {
     lock(&OUTBOX).as_ref().is_some_and(|outbox| outbox.try_send(frame).is_ok())
+}
+
+fn ask_for_file(path: &Path) -> bool {
+    send_to_parent(Message::File { path: path.to_string_lossy().into() }.into())
 }
 
 fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Result<Box<dyn Service>>) -> io::Result<()> {
@@ -259,7 +264,7 @@ impl Child {
                 self.service.close(endpoint);
             }
             Message::Drain => self.drain(DRAIN_MAX),
-            Message::File { path } => host_files::store(path, payload),
+            Message::File { path } => host_files::store(path, payload, ask_for_file),
             Message::Ping => answer(Message::Ping.into()).await,
             Message::Metrics => {
                 let mut page = String::new();

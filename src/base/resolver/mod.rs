@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use self::config::ResolvConf;
 use self::name_server::QueryError;
 pub(crate) use self::name_server::seed_query_ids;
-use crate::child::host_files;
+use crate::host_files;
 use crate::text;
 
 const DNS_PORT: u16 = 53;

@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};
 
 use super::config::{Forward, Policy, Target};
-use skiff_base::child::host_files::{self, RESOLV_CONF, RESOLVED_CONF};
+use skiff_base::host_files::{self, RESOLV_CONF, RESOLVED_CONF};
 use skiff_base::resolver::name_servers;
 
 /// Timeout per server.

@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::config::{self, CONFIG_MAP};
 use super::resolver::{Resolution, Resolver};
-use skiff_base::child::host_files::{RESOLV_CONF, RESOLVED_CONF};
 use skiff_base::child::{self, Context, Endpoint, Entry, Kind, Protocol, Service, Update};
+use skiff_base::host_files::{RESOLV_CONF, RESOLVED_CONF};
 use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::metrics;
 use skiff_base::service::{OwnedScope, Scope};

@@ -11,8 +11,6 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::channel::Message;
-use super::runtime::send_to_parent;
 use crate::service::Scope;
 
 pub const HOSTS: &str = "/etc/hosts";
@@ -29,10 +27,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Set in a child.
 static COPIES: OnceLock<watch::Sender<BTreeMap<PathBuf, FileCopy>>> = OnceLock::new();
 
+/// Asks the parent for a new copy. False if there is no parent to ask.
+pub type Ask = fn(&Path) -> bool;
+
 struct FileCopy {
     content: Bytes,
     /// When it was last received or asked for.
     at: Instant,
+    ask: Ask,
 }
 
 /// As in libc, a file that cannot be read counts as empty.
@@ -49,21 +51,22 @@ pub async fn read(path: &Path) -> Bytes {
 
     // One reader in a second asks. The others neither wait nor wake it.
     let mut received = copies.subscribe();
-    let mut is_stale = false;
+    let mut ask = None;
     copies.send_if_modified(|copies| {
         if let Some(copy) = copies.get_mut(path).filter(|copy| copy.at.elapsed() >= FRESH_FOR) {
-            (copy.at, is_stale) = (Instant::now(), true);
+            copy.at = Instant::now();
+            ask = Some(copy.ask);
         }
         false
     });
-    if is_stale && send_to_parent(Message::File { path: path.to_string_lossy().into() }.into()) {
+    if ask.is_some_and(|ask| ask(path)) {
         let _ = tokio::time::timeout(ANSWER_TIMEOUT, received.changed()).await;
     }
     received.borrow().get(path).map(|copy| copy.content.clone()).unwrap_or_default()
 }
 
 /// From now on, [`read`] returns only what the parent has sent.
-pub(super) fn store(path: String, content: Bytes) {
-    let copy = FileCopy { content, at: Instant::now() };
+pub fn store(path: String, content: Bytes, ask: Ask) {
+    let copy = FileCopy { content, at: Instant::now(), ask };
     COPIES.get_or_init(watch::Sender::default).send_modify(|copies| _ = copies.insert(path.into(), copy));
 }
