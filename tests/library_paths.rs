@@ -3,6 +3,7 @@
 #![expect(unused_imports, reason = "resolving them is the test")]
 
 mod base {
+    use skiff::base::child::host_files;
     use skiff::base::{address, backoff, beneath, child, clock, error, escape, expiring, fs, gate, hex, home, http1};
     use skiff::base::{listener, memory, metrics, nft, platform, problems, rand, resolver, seal, service, spdy};
     use skiff::base::{telemetry, text, turns, version, websocket, work_queue};

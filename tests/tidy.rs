@@ -21,8 +21,8 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
     ("k8s_cri", &["src/kubelet/", "src/cri/", "src/kubectl/crictl.rs"]),
     ("hickory_proto", &["src/network/dns/message.rs"]),
     ("hickory_resolver", &["src/base/resolver/name_server.rs"]),
-    ("landlock", &["src/base/child/sandbox.rs"]),
-    ("seccompiler", &["src/base/child/seccomp.rs"]),
+    ("landlock", &["src/sandbox/sandbox.rs"]),
+    ("seccompiler", &["src/sandbox/seccomp.rs"]),
     ("zbus", &["src/kubelet/cgroups/systemd.rs", "src/kubelet/shutdown/logind.rs"]),
 ];
 
@@ -41,7 +41,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         "TcpStream::connect",
         &[
             "src/apiserver/outgoing/test_webhook.rs",
-            "src/base/child/runtime.rs",
+            "src/sandbox/runtime.rs",
             "src/base/resolver/",
             "src/ingress/server/pool.rs",
             "src/kubelet/images/peers.rs",

@@ -5,7 +5,6 @@
 pub mod address;
 pub mod backoff;
 pub mod beneath;
-pub mod child;
 pub mod clock;
 pub mod error;
 pub mod escape;

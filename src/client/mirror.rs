@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::snapshot::{Snapshot, State};
-use skiff_base::child::{Entry, Update};
 use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp, Tree};
+use skiff_sandbox::{Entry, Update};
 
 /// The objects that a child has received.
 #[derive(Default)]

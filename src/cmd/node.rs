@@ -15,7 +15,6 @@ use tokio::sync::watch;
 
 use crate::{ingress, kubelet, network, proxy, security, upgrade};
 use skiff_base::backoff::Backoff;
-use skiff_base::child::{self, Children};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::nft;
@@ -34,6 +33,7 @@ use skiff_network::{PodNetwork, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
+use skiff_sandbox::Children;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 const NETWORK_RETRY: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ pub struct Setup {
 
 /// Takes over the ingress and the DNS server of the previous process, which keep serving until the node starts.
 pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> Arc<Children> {
-    Children::adopt(child::Options {
+    Children::adopt(skiff_sandbox::Options {
         dir: Paths::of(data_dir).run.join("children"),
         log_level: log.level.to_string(),
         log_format: log.format.to_string(),

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::translate::{Inputs, References, SERVICE_NAME_LABEL, has_host_port, route_kinds};
-use skiff_base::child::Entry;
 use skiff_client::Snapshot;
 use skiff_client::mirror::{entry, reduced_entry};
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::{Key, Kind, ObjectRef, Tree, TreePath};
+use skiff_sandbox::Entry;
 
 /// The key of the entry with the [`Facts`].
 pub const FACTS: &str = "facts";

@@ -18,7 +18,6 @@ use super::translate::{
     Inputs, Memo, Network, References, Translation, has_gateway_api, route_kinds, translate, unless_quarantined,
 };
 use skiff_base::backoff::Backoff;
-use skiff_base::child::{Children, Desired, Endpoint, Protocol};
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Change, Client, EventRecorder, ObjectWatches, Snapshot, Subscription, WatchSelector};
@@ -27,6 +26,7 @@ use skiff_object::kind::{
 };
 use skiff_object::view::gateway::{GATEWAY, GATEWAY_CLASS, Gateway, KINDS};
 use skiff_object::{Key, Kind, Options, Reason, Revision};
+use skiff_sandbox::{Children, Desired, Endpoint, Protocol};
 
 /// Changes within this time are applied together.
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(20);

@@ -11,10 +11,10 @@ use super::rule::Source;
 use super::server::{Reporter, add_error_metrics, node_reference};
 use super::status::shorten;
 use super::translate::route_kinds;
-use skiff_base::child::{Desired, Endpoint, Owner};
 use skiff_client::{EventRecorder, ObjectEvent};
 use skiff_object::view::Reference;
 use skiff_object::{Object, Revision};
+use skiff_sandbox::{Desired, Endpoint, Owner};
 
 const WARNING_BYTES_MAX: usize = 64 << 10;
 const REASON_BYTES_MAX: usize = 128;

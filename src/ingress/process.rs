@@ -14,12 +14,12 @@ use super::server::{Listeners, Server, forget_deleted_routes, write_metrics};
 use super::table::Table;
 use super::translate::{Inputs, Memo, Network, translate};
 use super::trust;
-use skiff_base::child::{self, Context, Endpoint, Kind, Service, Update};
 use skiff_base::host_files::{HOSTS, RESOLV_CONF};
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
 use skiff_client::mirror::Mirror;
 use skiff_object::Key;
+use skiff_sandbox::{Context, Endpoint, Kind, Service, Update};
 
 /// The ID is in the range that systemd and Debian leave unused, and that containers with 65,536 IDs have.
 pub static KIND: Kind =
@@ -58,7 +58,7 @@ struct Proxy {
 }
 
 pub fn main() -> ExitCode {
-    child::run(&KIND, trust::read_system_roots, start)
+    skiff_sandbox::run(&KIND, trust::read_system_roots, start)
 }
 
 fn start(Context { scope, settings, memory }: Context) -> io::Result<Box<dyn Service>> {
@@ -70,7 +70,7 @@ fn start(Context { scope, settings, memory }: Context) -> io::Result<Box<dyn Ser
 fn report(ObjectEvent { regarding, reason, message, .. }: ObjectEvent) {
     let warning =
         Warning { kind: regarding.kind, namespace: regarding.namespace, name: regarding.name, reason, message };
-    child::report(serde_json::to_vec(&warning).expect("plain values"));
+    skiff_sandbox::report(serde_json::to_vec(&warning).expect("plain values"));
 }
 
 impl Tables {

@@ -52,7 +52,7 @@ pub struct Config {
     /// `kubeletVersion` in the node's status.
     pub version: String,
     /// The ingress and the DNS server, whose metrics are part of `/metrics`.
-    pub children: Arc<skiff_base::child::Children>,
+    pub children: Arc<skiff_sandbox::Children>,
     /// The host's `resolv.conf`.
     pub host_resolv_conf: PathBuf,
     /// Whether somebody else installs the CNI plugin, where such plugins expect it.

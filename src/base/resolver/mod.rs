@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 
 use self::config::ResolvConf;
 use self::name_server::QueryError;
-pub(crate) use self::name_server::seed_query_ids;
+pub use self::name_server::seed_query_ids;
 use crate::host_files;
 use crate::text;
 

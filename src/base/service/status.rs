@@ -30,7 +30,7 @@ struct Task {
 }
 
 /// Lists a task until it is dropped.
-pub(crate) struct Registration {
+pub struct Registration {
     id: u64,
     task: Arc<Task>,
     _counted: GaugeGuard,

@@ -14,7 +14,6 @@ use crate::cmd::manifests;
 use crate::cmd::metrics;
 use crate::cmd::node;
 use crate::cmd::server_addresses;
-use skiff_base::child::Children;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::CertificateManager;
@@ -25,6 +24,7 @@ use skiff_config::components::METRICS_SERVER;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::Timestamp;
+use skiff_sandbox::Children;
 
 /// Starts the tasks that keep this server's files, certificates and reports current.
 pub fn start_upkeep(server: &Server) -> Result<()> {

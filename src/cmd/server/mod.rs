@@ -24,7 +24,6 @@ use super::server_addresses;
 use super::signals::Signals;
 use skiff_apiserver::Api;
 use skiff_apiserver::authn::{Authn, Trust};
-use skiff_base::child::Children;
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
@@ -37,6 +36,7 @@ use skiff_cluster::identities::sans;
 use skiff_cluster::snapshot;
 use skiff_config::ServerConfig;
 use skiff_kubelet::shutdown::Shutdown;
+use skiff_sandbox::Children;
 use skiff_security::pki::Pki;
 use skiff_store::Store;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Server;
-use skiff_base::child::ResidentMemory;
+use skiff_sandbox::ResidentMemory;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the allocator keeps what closed connections have freed.

@@ -29,13 +29,13 @@ use super::feed;
 use super::process::{Settings, Tables};
 use super::server::{Listeners, Server};
 use super::translate::{Inputs, Memo, Network, Translation, translate};
-use skiff_base::child::{Endpoint, Entry, Protocol, ResidentMemory, Update};
 use skiff_base::service::Scope;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::codec::yaml;
 use skiff_object::kind::BUILT_IN;
 use skiff_object::view::gateway::KINDS;
 use skiff_object::{Key, Object, Revision, Timestamp, Tree, TreePath};
+use skiff_sandbox::{Endpoint, Entry, Protocol, ResidentMemory, Update};
 use skiff_security::tls;
 
 const NOW: i64 = 1_800_000_000;

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use super::config::CONFIG_MAP;
 use super::server::KIND;
 use super::zone::Zone;
-use skiff_base::child::{Children, Desired, Endpoint, Entry, Owner, Protocol};
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::mirror::{entry, reduced_entry};
@@ -20,6 +19,7 @@ use skiff_object::kind::{self, ENDPOINT_SLICE, NAMESPACE, NODE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::Node;
 use skiff_object::{Key, ObjectRef, Revision, Tree};
+use skiff_sandbox::{Children, Desired, Endpoint, Entry, Owner, Protocol};
 
 const REASON: &str = "DnsCannotListen";
 /// How long the first answers wait for namespaces and the configuration. Older servers do not let nodes read them.

@@ -16,7 +16,6 @@ use tokio::time::timeout;
 
 use super::config::{self, CONFIG_MAP};
 use super::resolver::{Resolution, Resolver};
-use skiff_base::child::{self, Context, Endpoint, Entry, Kind, Protocol, Service, Update};
 use skiff_base::host_files::{RESOLV_CONF, RESOLVED_CONF};
 use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::metrics;
@@ -24,6 +23,7 @@ use skiff_base::service::{OwnedScope, Scope};
 use skiff_client::Snapshot;
 use skiff_client::mirror::{self, Mirror};
 use skiff_object::kind;
+use skiff_sandbox::{Context, Endpoint, Entry, Kind, Protocol, Service, Update};
 
 /// The ID follows that of the ingress.
 pub static KIND: Kind =
@@ -46,7 +46,7 @@ struct Server {
 }
 
 pub fn main() -> ExitCode {
-    child::run(&KIND, || (), start)
+    skiff_sandbox::run(&KIND, || (), start)
 }
 
 fn start(Context { scope, settings, .. }: Context) -> io::Result<Box<dyn Service>> {

@@ -73,7 +73,7 @@ fn limit_resources(options: &Options) -> io::Result<()> {
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
 
-    let extra = ADDRESS_SPACE_EXTRA_BYTES + STACKS_PER_CORE_BYTES * crate::service::compute::cores() as u64;
+    let extra = ADDRESS_SPACE_EXTRA_BYTES + STACKS_PER_CORE_BYTES * skiff_base::service::compute::cores() as u64;
     let wanted = options.memory_bytes.saturating_mul(ADDRESS_SPACE_FACTOR).saturating_add(extra);
     let data = Some(wanted.min(getrlimit(Resource::Data).maximum.unwrap_or(u64::MAX)));
     setrlimit(Resource::Data, Rlimit { current: data, maximum: data })?;

@@ -25,12 +25,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use crate::host_files;
 pub use endpoint::{Endpoint, Protocol};
 pub use runtime::{Context, ResidentMemory, Service, Update, report, run};
+pub use skiff_base::host_files;
 
 use self::process::Process;
-use crate::service::Scope;
+use skiff_base::service::Scope;
 
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 const SCRAPES_MAX: usize = 16;

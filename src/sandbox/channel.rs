@@ -195,7 +195,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
-    use crate::child::Protocol;
+    use crate::Protocol;
 
     fn raw(message: &str) -> Vec<u8> {
         [&(message.len() as u32).to_be_bytes(), &[0; 4], message.as_bytes()].concat()

@@ -20,9 +20,9 @@ use tokio::time::{Instant, interval, timeout};
 
 use super::channel::{self, Frame, Message, Receiver};
 use super::{Endpoint, Entry, Kind, Launch, Options, host_files, lock, sandbox};
-use crate::rand::SystemRand;
-use crate::service::{OwnedScope, Scope};
-use crate::telemetry::{self, LogSettings};
+use skiff_base::rand::SystemRand;
+use skiff_base::service::{OwnedScope, Scope};
+use skiff_base::telemetry::{self, LogSettings};
 
 /// The second argument of a child that need not say what its sandbox lacks.
 pub(super) const QUIET: &str = "--quiet";
@@ -144,7 +144,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
     };
     // The number of cores is read from the files of the cgroup.
     let mut builder = if kind.uses_all_cores { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    builder.worker_threads(crate::service::compute::cores()).enable_all();
+    builder.worker_threads(skiff_base::service::compute::cores()).enable_all();
     open_random_sources();
     prepare();
 
@@ -171,7 +171,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
 /// We and hickory use different versions of that crate.
 fn open_random_sources() {
     SystemRand::shared().next_u64();
-    crate::resolver::seed_query_ids();
+    skiff_base::resolver::seed_query_ids();
 }
 
 impl ResidentMemory {

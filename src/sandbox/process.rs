@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 use super::Kind;
 use super::channel::{self, Frame, Message, Receiver, Sender};
 use super::runtime::QUIET;
-use crate::hex::hex;
+use skiff_base::hex::hex;
 
 /// The running executable, also after an upgrade has replaced its file.
 const EXECUTABLE: &str = "/proc/self/exe";
@@ -85,7 +85,7 @@ impl Process {
     }
 
     pub fn start(dir: &Path, kind: &Kind, argument: &str, build: &str, is_quiet: bool) -> io::Result<Self> {
-        crate::fs::private_dir(dir).map_err(|error| error.into_parts().2)?;
+        skiff_base::fs::private_dir(dir).map_err(|error| error.into_parts().2)?;
         let name = Name { program: kind.program.into(), pid: 0, build: build.into() };
         let _ = fs::remove_file(name.path_in(dir)); // left by a start that failed
         let control = UnixListener::bind(name.path_in(dir))?;

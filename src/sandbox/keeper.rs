@@ -16,9 +16,9 @@ use super::channel::{Frame, Message};
 use super::endpoint::Sockets;
 use super::process::{Process, RESPONSE_TIMEOUT, build_id};
 use super::{Children, Desired, Endpoint, Entry, Kind, Launch, Owner, host_files};
-use crate::backoff::Backoff;
-use crate::service::Scope;
-use crate::service::status::Registration;
+use skiff_base::backoff::Backoff;
+use skiff_base::service::Scope;
+use skiff_base::service::status::Registration;
 
 /// Short, because clients wait in the socket's backlog meanwhile.
 const RESTART: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));

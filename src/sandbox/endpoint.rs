@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
+use skiff_base::backoff::Backoff;
 
 const BIND_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 const BACKLOG: i32 = 4096;
@@ -138,7 +138,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_port_is_open_while_it_is_wanted_and_free() {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, crate::test_port::reserve()));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, skiff_base::test_port::reserve()));
         let wanted = BTreeSet::from([Endpoint { protocol: Protocol::Tcp, address }]);
         let mut sockets = Sockets::default();
         let errors = Cell::new(0);
