@@ -30,6 +30,7 @@ pub use skiff_upgrade as upgrade;
 
 pub mod base {
     pub use skiff_base::*;
+    pub use skiff_network::nft;
     pub use skiff_sandbox as child;
 }
 

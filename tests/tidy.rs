@@ -16,7 +16,7 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
     ("sled", &["src/store/disk/engine.rs"]),
     ("rtnetlink", &["src/network/netlink/", "src/network/proxy/conntrack/wire.rs"]),
     ("netlink_packet_wireguard", &["src/network/netlink/wireguard.rs"]),
-    ("nftables", &["src/base/nft/", "src/network/proxy/ruleset/", "src/network/policy/ruleset.rs"]),
+    ("nftables", &["src/network/nft/", "src/network/proxy/ruleset/", "src/network/policy/ruleset.rs"]),
     ("containerd_client", &["src/kubelet/containerd/", "src/cri/client.rs"]),
     ("k8s_cri", &["src/kubelet/", "src/cri/", "src/kubectl/crictl.rs"]),
     ("hickory_proto", &["src/network/dns/message.rs"]),

@@ -18,7 +18,6 @@ pub mod http1;
 pub mod listener;
 pub mod memory;
 pub mod metrics;
-pub mod nft;
 pub mod platform;
 pub mod problems;
 pub mod rand;

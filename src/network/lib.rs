@@ -7,6 +7,7 @@ pub mod host;
 mod kernel;
 pub mod lb;
 pub mod netlink;
+pub mod nft;
 pub mod overlay;
 pub mod policy;
 pub mod proxy;

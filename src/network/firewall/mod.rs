@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use self::remedy::Firewall;
 use crate::cni::config::Network;
-use skiff_base::nft::monitor;
+use crate::nft::monitor;
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 

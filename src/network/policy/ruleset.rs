@@ -17,12 +17,12 @@ use sha2::{Digest, Sha256};
 
 use super::ingress::SourceNat;
 use super::model::{Allowed, Direction, IsolatedPod, Model, Peers, Ports, Protocol};
-use skiff_base::hex::hex;
-use skiff_base::nft::expr::{
+use crate::nft::expr::{
     address, concat, destination, destination_port, goto, goto_verdict, icmpv6_type, is, is_connection, jump, look_up,
     meta, named, network, number, range, set, source, text,
 };
-use skiff_base::nft::{Family, Rules, Table, Transaction};
+use crate::nft::{Family, Rules, Table, Transaction};
+use skiff_base::hex::hex;
 
 /// The base chain for forwarded packets.
 const FORWARD: &str = "forward";

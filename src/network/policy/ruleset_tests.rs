@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 
 use super::*;
-use skiff_base::nft::testing::written;
+use crate::nft::testing::written;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use super::model::{
     Endpoint, Endpoints, Health, HostPort, LoadBalancer, Model, Node, NodePortAddress, Protocol, ServicePort,
 };
-use skiff_base::nft::Family;
+use crate::nft::Family;
 use skiff_client::quarantine;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::Key;

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-use skiff_base::nft::Family;
+use crate::nft::Family;
 
 /// The node and the networks that its rules depend on, for one IP family.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use std::io;
 use std::net::IpAddr;
 
 use super::model::{Endpoint, Model, Protocol};
-use skiff_base::nft::Family;
+use crate::nft::Family;
 use skiff_base::service::Scope;
 
 /// The valid endpoints, by original destination.

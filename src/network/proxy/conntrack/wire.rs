@@ -7,8 +7,8 @@ use rtnetlink::sys::Socket;
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 
 use super::Flow;
+use crate::nft::Family;
 use crate::proxy::model::Endpoint;
-use skiff_base::nft::Family;
 
 const HEADER_LEN: usize = 16;
 /// Family, version and resource, before the attributes.

@@ -10,12 +10,12 @@ use nftables::types::{NfChainType, NfHook, RejectCode};
 use super::expr::{look_up, masquerade_marked, translate_to_one_of};
 use super::{CLUSTER, DISCARD, HAIRPINS, NODE_PORT_ADDRESSES, POOL_ADDRESSES, PortMap, REFUSE, SERVICES, localhost};
 use crate::dns;
-use crate::proxy::model::Node;
-use skiff_base::nft::expr::{
+use crate::nft::expr::{
     address, concat, destination, destination_port, goto, is, is_connection, is_local, is_not, is_not_local, jump,
     meta, named, network, number, range, set, source, text,
 };
-use skiff_base::nft::{Family, Transaction};
+use crate::nft::{Family, Transaction};
+use crate::proxy::model::Node;
 
 /// Service IPs. The DNS server's IP is also a node address, but the node publishes no ports on it.
 const SERVICE_ADDRESSES: &str = "service-addresses";

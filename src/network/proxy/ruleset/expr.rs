@@ -6,8 +6,8 @@ use nftables::expr::{BinaryOperation, Expression, Map, MetaKey, NamedExpression,
 use nftables::stmt::{Mangle, NAT, Set, SetOp, Statement, VerdictMap};
 
 use super::PortMap;
-use skiff_base::nft::Family;
-use skiff_base::nft::expr::{address, concat, destination, destination_port, goto_verdict, is_not, meta, number};
+use crate::nft::Family;
+use crate::nft::expr::{address, concat, destination, destination_port, goto_verdict, is_not, meta, number};
 
 /// Marks packets for masquerading, so that replies return through this node.
 const MASQUERADE_MARK: u32 = 0x4000;
@@ -18,7 +18,7 @@ pub fn look_up(family: Family, map: PortMap) -> Statement<'static> {
     if map.has_addresses() {
         key.insert(0, destination(family));
     }
-    skiff_base::nft::expr::look_up(concat(key), map.name())
+    crate::nft::expr::look_up(concat(key), map.name())
 }
 
 fn random(choices: usize) -> Expression<'static> {

@@ -12,9 +12,9 @@ use nftables::types::{NfChainType, NfHook};
 
 use super::base::DNAT;
 use super::expr::{is_marked, mark_for_masquerade};
+use crate::nft::expr::{address, destination, is, is_not, meta, source, text};
+use crate::nft::{Family, Transaction};
 use crate::proxy::model::Node;
-use skiff_base::nft::expr::{address, destination, is, is_not, meta, source, text};
-use skiff_base::nft::{Family, Transaction};
 
 /// Prepares the first packet of a connection, before its destination is translated.
 pub const CHAIN: &str = "from-localhost";

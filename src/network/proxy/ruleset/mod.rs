@@ -18,8 +18,8 @@ use nftables::schema::SetType;
 
 use self::rule::Rule;
 use super::model::{Endpoint, HostPort, Model, Node, Protocol, ServicePort};
-use skiff_base::nft::expr::{address, concat, goto_verdict, network, number, text};
-use skiff_base::nft::{Family, Rules, Table, Transaction};
+use crate::nft::expr::{address, concat, goto_verdict, network, number, text};
+use crate::nft::{Family, Rules, Table, Transaction};
 
 /// The set of all pods' addresses.
 const CLUSTER: &str = "cluster";

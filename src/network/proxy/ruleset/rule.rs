@@ -7,9 +7,9 @@ use nftables::expr::{FibFlag, MetaKey};
 use nftables::stmt::Statement;
 
 use super::expr;
+use crate::nft::Family;
+use crate::nft::expr::{goto, is, is_local, is_not, jump, meta, named, network, set, source, text};
 use crate::proxy::model::{Endpoint, Protocol};
-use skiff_base::nft::Family;
-use skiff_base::nft::expr::{goto, is, is_local, is_not, jump, meta, named, network, set, source, text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {

@@ -3,8 +3,8 @@
 use expect_test::{Expect, expect};
 
 use super::*;
+use crate::nft::testing::written;
 use crate::proxy::model::{Endpoints, LoadBalancer};
-use skiff_base::nft::testing::written;
 
 fn node() -> Node {
     Node {

@@ -9,7 +9,7 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
-use crate::service::Scope;
+use skiff_base::service::Scope;
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 const GROUP: u32 = 1 << 6;

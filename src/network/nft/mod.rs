@@ -3,8 +3,7 @@
 pub mod expr;
 pub mod monitor;
 mod table;
-#[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used)]
+#[cfg(test)]
 pub mod testing;
 mod transaction;
 
