@@ -36,6 +36,11 @@ pub mod base {
 
 pub mod client {
     pub use skiff_client::*;
+
+    pub mod offline {
+        pub use skiff_client::outage::*;
+        pub use skiff_offline::*;
+    }
 }
 
 pub mod kubelet {

@@ -10,6 +10,7 @@ mod base {
 }
 
 mod client {
+    use skiff::client::offline::{Setup, Storage, Uplink, is_kept, is_outage, log_failure};
     use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};
 }
 

@@ -18,7 +18,7 @@ mod metrics;
 pub mod mirror;
 mod object_view;
 mod object_watches;
-pub mod offline;
+pub mod outage;
 pub mod quarantine;
 mod reflector;
 pub mod remote;

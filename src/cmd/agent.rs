@@ -15,7 +15,6 @@ use reach::OwnNode;
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
-use skiff_client::offline::{self, Uplink};
 use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
 use skiff_cluster::join::{self, PROXY_USER};
@@ -26,6 +25,7 @@ use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
 use skiff_object::{Kind, User};
+use skiff_offline::{self as offline, Uplink};
 use skiff_security::pki::node_client;
 use skiff_tunnel::{self as tunnel, ServerPool};
 

@@ -10,7 +10,7 @@ use skiff_apiserver::Api;
 use skiff_apiserver::aggregate::remote;
 use skiff_apiserver::leader_forwarder::{LEADERLESS_MAX, NoAnswer, is_not_leader, reading_stale};
 use skiff_client::remote::request::Wire;
-use skiff_client::{Backend, WatchStream, offline};
+use skiff_client::{Backend, WatchStream};
 use skiff_cluster::cluster::RemoteLeader;
 use skiff_object::{Answer, Call, Reply, Status, Verb};
 
@@ -72,7 +72,7 @@ impl Backend for NodeBackend {
         let api = &self.0.api;
         match self.is_offline() {
             false => self.0.call(call),
-            true if offline::is_kept(&call) => Box::pin(reading_stale(api.handle(call))),
+            true if skiff_offline::is_kept(&call) => Box::pin(reading_stale(api.handle(call))),
             true => Box::pin(async { Err(api.no_quorum().await) }),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::Node;
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_object::kind::{LEASE, NODE, NODE_LEASE_NAMESPACE};
 use skiff_object::tree::json;
 use skiff_object::{Reason, Status, Tree, TreePath};

@@ -28,7 +28,7 @@ use super::devices;
 use super::evict::pressure::Pressures;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::context::Context;
 use crate::spec::Pod;
 use crate::volumes::claims::claim_name;
-use skiff_client::offline::is_outage;
+use skiff_client::outage::is_outage;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::AUTONOMOUS_LABEL;
 use skiff_object::{Status, Tree, TreePath, view};

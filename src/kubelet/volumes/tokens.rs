@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::spec::volume::TokenProjection;
 use crate::spec::{Pod, Volume};
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_object::kind::SERVICE_ACCOUNT;
 use skiff_object::tree::json;
 use skiff_object::{Status, Timestamp, Tree, TreePath};

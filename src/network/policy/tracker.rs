@@ -16,7 +16,7 @@ use crate::cni;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::write_atomic;
 use skiff_client::Snapshot;
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_object::kind::{NAMESPACE, NETWORK_POLICY, POD};
 use skiff_object::{Options, Status};
 

@@ -18,7 +18,7 @@ use crate::pods::worker::PodUpdate;
 use crate::spec::Pod;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
-use skiff_client::offline::is_outage;
+use skiff_client::outage::is_outage;
 use skiff_object::kind::POD;
 use skiff_object::{Options, Status, StringMap};
 

@@ -8,7 +8,7 @@ use crate::pods::{report, start, user_namespace};
 use crate::spec::Pod;
 use crate::volumes::{self, mounts, persistent};
 use skiff_base::service::Scope;
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_object::kind::POD;
 
 impl Executor {

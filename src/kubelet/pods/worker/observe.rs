@@ -23,7 +23,7 @@ use crate::static_pods::mirror;
 use crate::volumes::persistent;
 use crate::{devices, dra};
 use skiff_base::service::Scope;
-use skiff_client::offline::log_failure;
+use skiff_client::outage::log_failure;
 use skiff_object::Tree;
 use skiff_object::kind::POD;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::is_outage;
 use skiff_base::backoff::Backoff;
 use skiff_base::rand::SystemRand;
+use skiff_client::outage::is_outage;
 use skiff_object::{Reason, Status};
 
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -10,12 +10,13 @@ use tokio::sync::broadcast;
 
 use super::journal::Journal;
 use super::*;
-use crate::{Backend, Cache, Client, WatchSelector, WatchStream};
 use skiff_base::clock::ManualClock;
 use skiff_base::service::Scope;
+use skiff_client::outage::is_outage;
+use skiff_client::{Backend, Cache, Client, WatchSelector, WatchStream};
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, RUNTIME_CLASS, SECRET};
 use skiff_object::tree::{TreePath, json};
-use skiff_object::{Answer, Call, Event, Key, List, Object, ObjectRef, Reply, Revision, User, Verb};
+use skiff_object::{Answer, Call, Event, Key, List, Object, ObjectRef, Reason, Reply, Revision, Status, User, Verb};
 
 /// The real server is a crate below this one. This one knows nothing of the node protocol, as version 0.1.0.
 struct Server {

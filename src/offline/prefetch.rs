@@ -9,8 +9,8 @@ use tokio::time::{sleep, timeout};
 use super::copy::Copy;
 use super::link::Link;
 use super::needs::READ_BY_NAME;
-use crate::Client;
 use skiff_base::backoff::Backoff;
+use skiff_client::Client;
 
 /// For a new pod, the kubelet reads the same objects within this time.
 const DELAY: Duration = Duration::from_secs(1);
