@@ -1,4 +1,4 @@
-//! The platform of this build, in the names of Go, OCI and the label `kubernetes.io/arch`.
+//! The platform of this build, in the names of Go, OCI and the label `kubernetes.io/arch`, and the boot ID.
 
 /// The architecture, such as `amd64`.
 pub fn arch() -> &'static str {
@@ -12,4 +12,9 @@ pub fn arch() -> &'static str {
 /// The operating system and the architecture, such as `linux/amd64`.
 pub fn name() -> String {
     format!("{}/{}", std::env::consts::OS, arch())
+}
+
+/// Changes at each boot. Empty without `/proc`.
+pub fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+pub use crate::images::context::ImageSources;
 pub use skiff_cri::paths::{DEFAULT_DATA_DIR, Paths};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
@@ -60,23 +61,6 @@ pub struct Config {
     pub problems: skiff_base::problems::Problems,
 }
 
-/// Where images come from, besides the registries in their names.
-#[derive(Clone, Debug)]
-pub struct ImageSources {
-    pub registries: super::registries::Registries,
-    /// Imported images also get a name in this registry.
-    pub default_registry: Option<String>,
-    /// Share images with other nodes.
-    pub has_peers: bool,
-}
-
-impl ImageSources {
-    /// Whether images of `registry` are copied from and served to other nodes.
-    pub fn shares(&self, registry: &str) -> bool {
-        self.has_peers && self.registries.is_shared(registry)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taint {
     pub key: String,
@@ -125,6 +109,21 @@ impl Config {
     /// The cgroup driver of a containerd that this process starts.
     pub fn own_cgroup_driver(&self) -> super::cgroups::driver::CgroupDriver {
         self.cgroup_driver.unwrap_or_else(super::cgroups::driver::CgroupDriver::preferred)
+    }
+}
+
+impl From<&Config> for super::containerd::Config {
+    fn from(config: &Config) -> Self {
+        Self {
+            data_dir: config.data_dir.clone(),
+            paths: config.paths(),
+            registries: config.images.registries.clone(),
+            cgroup_driver: config.cgroup_driver,
+            default_runtime: config.default_runtime,
+            pause_image: config.pause_image.clone(),
+            options: config.settings.containerd.clone(),
+            problems: config.problems.clone(),
+        }
     }
 }
 

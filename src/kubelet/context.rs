@@ -7,12 +7,10 @@ use super::cgroups::tree::Cgroups;
 use super::config::{Config, Paths};
 use super::cri::Cri;
 use super::evict::pressure::Pressures;
-use super::images::records::PullRecords;
 use super::metrics::Counts;
 use super::pods::downward::OnNode;
 use skiff_base::clock::ClockRef;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
-use skiff_object::view::Reference;
 use skiff_object::{StringMap, Timestamp};
 
 pub struct Context {
@@ -28,22 +26,11 @@ pub struct Context {
     /// `None` if no cgroup file system is mounted.
     pub cgroups: Option<Cgroups>,
     pub cgroup_features: CgroupFeatures,
-    /// containerd's snapshotter; `None` if the runtime cannot mount image volumes.
-    pub snapshotter: Option<String>,
-    pub pull_records: PullRecords,
-    /// Locked while image archives are imported.
-    pub image_import: tokio::sync::Mutex<()>,
+    pub images: super::images::context::Context,
     pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
-    pub mounts: super::volumes::metrics::Mounts,
-    /// The kubelet's directory, at the path that plugins use.
-    pub plugin_root: std::path::PathBuf,
-    pub csi_drivers: super::csi::Drivers,
+    pub volumes: super::volumes::context::Context,
     pub dra_drivers: super::dra::drivers::Drivers,
-    pub volume_locks: super::locks::Locks,
-    /// Notified when the volumes in use have changed.
-    pub volumes_changed: tokio::sync::Notify,
-    pub volume_copies: Arc<super::volumes::copies::Copies>,
     pub devices: super::devices::Inventory,
     /// By resource, by the UID of a ResourceClaim, and for the IDs of user namespaces.
     pub device_locks: super::locks::Locks,
@@ -87,23 +74,7 @@ impl Context {
         reason: &str,
         message: String,
     ) {
-        let mut regarding = Reference {
-            api_version: "v1".into(),
-            kind: "Pod".into(),
-            namespace: pod.namespace().into(),
-            name: pod.name().into(),
-            uid: pod.uid().into(),
-            resource_version: pod.metadata.resource_version.clone(),
-            ..Reference::default()
-        };
-        if let Some(name) = container {
-            let list = match pod.container(name).map(|(role, _)| role) {
-                Some(super::spec::Role::Init) => "initContainers",
-                Some(super::spec::Role::Ephemeral) => "ephemeralContainers",
-                _ => "containers",
-            };
-            regarding.field_path = format!("spec.{list}{{{name}}}");
-        }
+        let regarding = pod.reference(container);
         let note = if is_warning {
             ObjectEvent::warning(regarding, reason, message)
         } else {

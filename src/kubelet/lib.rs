@@ -168,16 +168,16 @@ impl Startup {
 }
 
 fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
-    scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(images::folder::run(ctx.clone())));
+    scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(images::folder::run(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
     });
 
     scope.supervise_with("plugin registration", ctx.clone(), |ctx| Box::pin(plugins::run(ctx)));
-    scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(ctx)));
+    scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(&ctx.volumes)));
     scope.supervise_with("resource slices", ctx.clone(), |ctx| Box::pin(dra::slices::run(ctx)));
-    scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(ctx)));
-    scope.supervise_with("volume operations", ctx.clone(), |ctx| Box::pin(volumes::operations::run(ctx)));
+    scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(&ctx.volumes)));
+    scope.supervise_with("volume operations", ctx.clone(), |ctx| Box::pin(volumes::operations::run(&ctx.volumes)));
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     shutdown.attach(scope, ctx.clone(), pods.clone());
@@ -263,21 +263,45 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     if let Err(error) = pull_records.recover(&cri.images().await.unwrap_or_default(), now) {
         tracing::warn!(error = %ErrorChain(&error), "cannot recover the image pull records");
     }
-    Arc::new(Context {
+
+    let images = images::context::Context {
+        node_name: config.node_name.clone(),
+        data_dir: config.data_dir.clone(),
+        sources: config.images.clone(),
+        to_kubelets: config.tls.to_kubelets.clone(),
+        cri: cri.clone(),
+        client: client.clone(),
+        cache: cache.clone(),
+        clock: clock.clone(),
         pull_records,
-        log_history: logs::history::History::new(paths.pod_logs.clone()),
         image_import: Default::default(),
+        snapshotter: containerd::view::snapshotter(&cri).await,
+    };
+    let volumes = volumes::context::Context {
+        node_name: config.node_name.clone(),
+        paths: paths.clone(),
+        allocatable: config.reserved.allocatable(facts),
+        recorder: recorder.clone(),
+        client: client.clone(),
+        cache: cache.clone(),
+        clock: clock.clone(),
+        mounts: Default::default(),
+        plugin_root: plugins::layout::plugin_root(config),
+        csi_drivers: Default::default(),
+        volume_locks: Default::default(),
+        volumes_changed: Default::default(),
+        volume_copies: Default::default(),
+    };
+
+    Arc::new(Context {
+        images,
+        volumes,
+        log_history: logs::history::History::new(paths.pod_logs.clone()),
         memory_bytes: facts.memory_bytes,
         pids: facts.pids,
         allocatable: config.reserved.allocatable(facts),
         pressures: pressures.clone(),
-        mounts: Default::default(),
-        plugin_root: plugins::layout::plugin_root(config),
-        csi_drivers: Default::default(),
         dra_drivers: Default::default(),
-        volume_locks: Default::default(),
-        volumes_changed: Default::default(),
-        volume_copies: Default::default(),
         devices: startup.devices.clone(),
         device_locks: Default::default(),
         has_cdi: version.is_some_and(|version| !is_old(&version.runtime_version)),
@@ -287,7 +311,6 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         cpu_rates: Default::default(),
         counts: metrics::Counts::default(),
         probe_counts: metrics::Counts::default(),
-        snapshotter: containerd::view::snapshotter(&cri).await,
         cgroup_features: cgroup_features(config, cgroups.as_ref()),
         runtime_name,
         config: config.clone(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+pub use crate::volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 use skiff_base::metrics::{self, Samples};
 
 /// Maximum number of series of a metric, since label values come from pods.
@@ -58,10 +59,6 @@ metrics::metrics! { Kubelet:
         "Time from first seeing a pod until its first container has started, in seconds.";
     pub POD_WORKER_SECONDS: Histogram = "kubelet_pod_worker_duration_seconds" ["operation_type"]
         "Duration of a pod's actions other than termination, in seconds.";
-    pub STORAGE_SECONDS: Histogram = "storage_operation_duration_seconds" ["operation_name", "status", "volume_plugin"]
-        "Duration of volume operations, in seconds.";
-    pub STORAGE_ERRORS: Counter = "storage_operation_errors_total" ["operation_name", "volume_plugin"]
-        "Number of failed volume operations.";
 }
 
 /// A histogram of durations.

@@ -7,12 +7,7 @@ use std::path::Path;
 
 use super::config::Paths;
 use skiff_base::error::ErrorChain;
-use skiff_base::fs::{FileError, restricted_dir};
-
-/// Closes the directory with the volumes of all pods. No Secret may be written if this fails.
-pub fn close_pods(pods: &Path) -> Result<(), FileError> {
-    restricted_dir(pods, 0o700)
-}
+use skiff_base::fs::restricted_dir;
 
 /// Closes all directories. Failures are logged: a node has to start on a full disk too.
 pub fn close_all(data_dir: &Path, paths: &Paths) {

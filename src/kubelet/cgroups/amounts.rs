@@ -7,6 +7,7 @@ use k8s_cri::v1::{HugepageLimit, LinuxContainerResources};
 use super::huge_pages::{self, HugePages};
 use super::qos::QosClass;
 use super::totals::{self, amount};
+pub use super::totals::{SHARES_MIN, millis, whole};
 use crate::evict::rank::is_critical;
 use crate::spec::{Container, Pod, PodSpec};
 use skiff_object::StringMap;
@@ -17,7 +18,6 @@ pub const PERIOD_US: i64 = 100_000;
 const QUOTA_US_MIN: i64 = 1_000;
 /// The kernel refuses more.
 const QUOTA_US_MAX: i64 = (1 << 44) - 1;
-pub const SHARES_MIN: i64 = 2;
 const SHARES_MAX: i64 = 262_144;
 
 /// `oom_score_adj` of guaranteed and of best-effort pods.
@@ -69,16 +69,6 @@ pub fn cpu_shares(millis: i64) -> i64 {
 
 fn cpu_quota_us(millis: i64) -> i64 {
     (millis.saturating_mul(PERIOD_US) / 1000).clamp(QUOTA_US_MIN, QUOTA_US_MAX)
-}
-
-/// The quantity of `name` in thousandths; 0 if it is missing.
-pub fn millis(list: &StringMap, name: &str) -> i64 {
-    list.get(name).and_then(|text| Quantity::parse(text).ok()).map_or(0, |amount| amount.millis())
-}
-
-/// The quantity of `name` in whole units; 0 if it is missing.
-pub fn whole(list: &StringMap, name: &str) -> i64 {
-    list.get(name).and_then(|text| Quantity::parse(text).ok()).map_or(0, |amount| amount.value())
 }
 
 /// The CRI resources of a container. Pod-level limits apply where the container has none.
@@ -216,7 +206,7 @@ pub fn of_pod(spec: &PodSpec, policy: LimitPolicy) -> ResourceConfig {
     ResourceConfig {
         cpu_shares: Some(cpu_shares(amount(&requests, "cpu").millis())),
         cpu_quota_us: (limits.limits_cpu && !policy.ignores_cpu_limits).then(|| cpu_quota_us(of("cpu").millis())),
-        memory_bytes: limits.limits_memory.then(|| of("memory").value()),
+        memory_bytes: totals::memory_limit(spec),
         pids,
         huge_pages,
     }

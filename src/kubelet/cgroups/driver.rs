@@ -4,9 +4,10 @@
 
 use std::path::Path;
 
-use super::systemd;
 use crate::cri::Cri;
 use skiff_object::{Tree, TreePath};
+
+pub const SYSTEM_BUS: &str = "/run/dbus/system_bus_socket";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CgroupDriver {
@@ -31,7 +32,7 @@ impl CgroupDriver {
     /// The default driver for a containerd that skiff starts: systemd with cgroup v2, else cgroupfs.
     pub fn preferred() -> Self {
         let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-        if is_unified && systemd::is_available() { Self::Systemd } else { Self::Cgroupfs }
+        if is_unified && has_systemd() { Self::Systemd } else { Self::Cgroupfs }
     }
 
     /// The driver that a container runtime reports.
@@ -82,6 +83,11 @@ pub fn delegated(own: &str) -> Option<&str> {
     let unit = own.split('/').rfind(|name| is_unit(name))?;
     let end = own.rfind(unit)? + unit.len();
     (end <= parent.len()).then(|| &own[..end])
+}
+
+/// Whether systemd runs this machine and has a system bus, which minimal installations lack.
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir() && Path::new(SYSTEM_BUS).exists()
 }
 
 #[cfg(test)]

@@ -3,15 +3,14 @@
 //! systemd overwrites cgroup files with the properties of the unit, so limits are set as properties too.
 
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::Duration;
 
 use zbus::{Connection, Variant, connection};
 
 use super::amounts::{PERIOD_US, ResourceConfig};
+use super::driver::SYSTEM_BUS;
 
 /// The system bus. On systemd's private socket, replies have a sender name that zbus rejects.
-const SOCKET: &str = "/run/dbus/system_bus_socket";
 const SERVICE: &str = "org.freedesktop.systemd1";
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
@@ -19,17 +18,12 @@ type Property = (&'static str, Variant<'static>);
 
 #[derive(Debug, thiserror::Error)]
 pub enum SystemdError {
-    #[error("cannot connect to systemd at {SOCKET}: install dbus, or set --cgroup-driver cgroupfs")]
+    #[error("cannot connect to systemd at {SYSTEM_BUS}: install dbus, or set --cgroup-driver cgroupfs")]
     Connect(#[source] std::io::Error),
     #[error("systemd call {method} failed for {unit}")]
     Call { method: &'static str, unit: String, source: zbus::Error },
     #[error("systemd does not answer")]
     Timeout,
-}
-
-/// Whether systemd runs this machine and has a system bus, which minimal installations lack.
-pub fn is_available() -> bool {
-    Path::new("/run/systemd/system").is_dir() && Path::new(SOCKET).exists()
 }
 
 /// Starts `slice` if it is not active, and sets its limits.
@@ -74,7 +68,7 @@ struct Systemd(Connection);
 
 /// Connects to the system bus.
 pub async fn connect() -> Result<Connection, SystemdError> {
-    let stream = UnixStream::connect(SOCKET).map_err(SystemdError::Connect)?;
+    let stream = UnixStream::connect(SYSTEM_BUS).map_err(SystemdError::Connect)?;
     let connection = connection::Builder::unix_stream(stream).build().await;
     connection.map_err(|error| SystemdError::Connect(std::io::Error::other(error)))
 }

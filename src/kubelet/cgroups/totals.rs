@@ -3,12 +3,15 @@
 //! The maximum of two sums: all main containers and sidecars, and each init container with the sidecars before it.
 //! Pod-level resources override the sums.
 
-use super::amounts::SHARES_MIN;
 use super::huge_pages;
+use super::qos::QosClass;
 use crate::spec::{PodSpec, Resources};
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
 use skiff_object::sums::{Sum, add, raise};
+
+/// The fewest CPU shares that the kernel takes.
+pub const SHARES_MIN: i64 = 2;
 
 /// The pod's requests, including overhead.
 pub fn requests(spec: &PodSpec) -> Sum {
@@ -54,6 +57,13 @@ pub fn limits(spec: &PodSpec) -> PodLimits {
     PodLimits { amounts, limits_cpu, limits_memory }
 }
 
+/// The memory limit of the pod's cgroup, in bytes.
+pub fn memory_limit(spec: &PodSpec) -> Option<i64> {
+    let limits = limits(spec);
+    let is_limited = limits.limits_memory && QosClass::of(spec) != QosClass::BestEffort;
+    is_limited.then(|| amount(&limits.amounts, "memory").value())
+}
+
 /// `status.resources`. For running pods it contains only limits that its cgroup enforces.
 pub fn reported(spec: &PodSpec, is_running: bool) -> Resources {
     let (mut requests, mut limits) = (requests(spec), limits(spec));
@@ -83,6 +93,16 @@ pub fn to_list(sum: &Sum) -> StringMap {
 /// The quantity of `name`; 0 if it is missing.
 pub fn amount(sum: &Sum, name: &str) -> Quantity {
     sum.get(name).copied().unwrap_or(Quantity::ZERO)
+}
+
+/// The quantity of `name` in thousandths; 0 if it is missing.
+pub fn millis(list: &StringMap, name: &str) -> i64 {
+    list.get(name).and_then(|text| Quantity::parse(text).ok()).map_or(0, |amount| amount.millis())
+}
+
+/// The quantity of `name` in whole units; 0 if it is missing.
+pub fn whole(list: &StringMap, name: &str) -> i64 {
+    list.get(name).and_then(|text| Quantity::parse(text).ok()).map_or(0, |amount| amount.value())
 }
 
 /// The maximum over all container groups that run at the same time. `each` is called for each of them.

@@ -33,9 +33,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::config::Machine;
 use self::environment::Environment;
 use crate::cgroups::driver::CgroupDriver;
-use crate::config::{Config, Paths};
+use crate::config::Paths;
+use crate::registries::Registries;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, is_disk_full, write_atomic};
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 pub use skiff_cri::client::dial;
 pub use skiff_cri::paths::find_program;
@@ -49,6 +51,22 @@ const START_LIMIT: Duration = Duration::from_secs(15);
 
 /// Time between SIGTERM and giving up.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
+
+/// What the node's configuration says about a containerd that skiff starts.
+#[derive(Clone)]
+pub struct Config {
+    pub data_dir: PathBuf,
+    pub paths: Paths,
+    pub registries: Registries,
+    /// `None` detects the driver.
+    pub cgroup_driver: Option<CgroupDriver>,
+    /// Runtime handler of pods without a RuntimeClass.
+    pub default_runtime: &'static str,
+    /// Overrides the built-in pause image.
+    pub pause_image: Option<String>,
+    pub options: Options,
+    pub problems: Problems,
+}
 
 /// Settings of a containerd that skiff starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,12 +108,12 @@ pub enum StartError {
 /// Keeps containerd running at [`Paths::containerd_socket`]. It is not stopped with the scope.
 ///
 /// The returned token is cancelled once the socket no longer leads to a containerd that is about to be replaced.
-pub fn supervise(scope: &Scope, config: &Config) -> CancellationToken {
-    scope.supervise_with("containerd log", log::path(&config.paths()), |path| Box::pin(log::keep_small(path)));
+pub fn supervise(scope: &Scope, config: impl Into<Config>) -> CancellationToken {
+    let config: Config = config.into();
+    scope.supervise_with("containerd log", log::path(&config.paths), |path| Box::pin(log::keep_small(path)));
 
     let settled = CancellationToken::new();
     let waiting = settled.clone();
-    let config = config.clone();
     scope.supervise("containerd", move || {
         let (config, unsettled) = (config.clone(), settled.clone().drop_guard());
         async move { run(&config, unsettled).await.map_err(|error| ErrorChain(&error).to_string()) }
@@ -105,7 +123,8 @@ pub fn supervise(scope: &Scope, config: &Config) -> CancellationToken {
 
 /// Adopts or starts containerd, and returns when it exits.
 async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
-    let (paths, registries, driver) = (&config.paths(), &config.images.registries, config.own_cgroup_driver());
+    let Config { paths, registries, .. } = config;
+    let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     runtimes::require(config.default_runtime)?;
     let config_path = paths.run.join("containerd/config.toml");
@@ -114,7 +133,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let for_probe = paths.clone();
     let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
     let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
-    let mut options = config.settings.containerd.clone();
+    let mut options = config.options.clone();
     let drop_ins = drop_ins::read(&options.drop_in_dir.clone().unwrap_or_else(|| config.data_dir.join(DROP_IN_DIR)))?;
     // k3s has some of these built in, so its configurations name them.
     let is_missing = |name: &mut String| !config::SNAPSHOTTERS.contains(&name.as_str()) && !drop_ins.has_plugin(name);

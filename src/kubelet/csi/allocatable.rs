@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Driver;
 use super::proto::NodeInfo;
-use crate::context::Context;
 use crate::plugins::connection::Empty;
+use crate::volumes::context::Context;
 use skiff_object::kind::{CSI_DRIVER, VOLUME_ATTACHMENT};
 use skiff_object::{Tree, TreePath};
 

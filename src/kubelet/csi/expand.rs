@@ -9,8 +9,8 @@ use super::proto::{CapacityRange, ExpandRequest};
 use super::publish::{Publication, text};
 use super::request::Request;
 use super::{CsiError, Driver};
-use crate::context::Context;
 use crate::volumes::VolumeError;
+use crate::volumes::context::Context;
 use crate::volumes::holds::Held;
 use skiff_client::ObjectEvent;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
@@ -91,14 +91,13 @@ fn report(ctx: &Context, Request { pod, wanted, .. }: &Request<'_>, claim: Refer
     let volume = &wanted.name;
     match result {
         Ok(()) => {
-            let message =
-                format!("MountVolume.NodeExpandVolume succeeded for volume {volume:?} {}", ctx.config.node_name);
+            let message = format!("MountVolume.NodeExpandVolume succeeded for volume {volume:?} {}", ctx.node_name);
             ctx.recorder.record(ObjectEvent::normal(claim, "FileSystemResizeSuccessful", message.as_str()));
-            ctx.record_event(pod, None, false, "FileSystemResizeSuccessful", message);
+            ctx.recorder.record(ObjectEvent::normal(pod.reference(None), "FileSystemResizeSuccessful", message));
         }
         Err(error) => {
             let message = format!("MountVolume.NodeExpandVolume failed for volume {volume:?} : {error}");
-            ctx.record_event(pod, None, true, "VolumeResizeFailed", message);
+            ctx.recorder.record(ObjectEvent::warning(pod.reference(None), "VolumeResizeFailed", message));
         }
     }
 }

@@ -15,12 +15,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::proto::{Capabilities, NodeInfo};
-use crate::context::Context;
-use crate::plugins::connection::{CallError, Connection, Empty};
-use crate::plugins::{PluginInfo, REGISTRY, RegisterError};
+use crate::plugins::connection::{CallError, Connection, Empty, REGISTRY};
+use crate::plugins::{PluginInfo, RegisterError};
+use crate::volumes::context::Context;
 
 /// Of every call, as upstream.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The registered drivers, the newest last. During an update, two pods may register the same one.
 #[derive(Default)]
@@ -28,11 +28,11 @@ pub struct Drivers(watch::Sender<Vec<Registered>>);
 
 #[derive(Clone)]
 pub struct Registered {
-    name: String,
+    pub name: String,
     /// In the registry.
-    socket: PathBuf,
-    endpoint: PathBuf,
-    info: NodeInfo,
+    pub socket: PathBuf,
+    pub endpoint: PathBuf,
+    pub info: NodeInfo,
 }
 
 /// A connection to a driver.
@@ -89,20 +89,12 @@ impl Drivers {
     }
 }
 
-pub async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
-    let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
-    if !plugin.supported_versions.iter().any(is_supported) {
-        return Err(RegisterError::Version(plugin.supported_versions.clone(), "1.x"));
-    }
-
-    let endpoint = plugin.endpoint_or(socket);
-    let info = Connection::open(&endpoint).await?.call("/csi.v1.Node/NodeGetInfo", Empty {}, TIMEOUT).await?;
-    let driver = Registered { name: plugin.name.clone(), socket: socket.to_owned(), endpoint, info };
-
+/// Announces a driver in the node's objects, then lets volumes use it.
+pub async fn add(ctx: &Context, driver: Registered) -> Result<(), node_info::PublishError> {
     node_info::add(ctx, &driver).await?;
     tracing::info!(driver = driver.name, "registered a CSI driver");
     ctx.csi_drivers.0.send_modify(|all| {
-        all.retain(|other| other.socket != socket);
+        all.retain(|other| other.socket != driver.socket);
         all.push(driver);
     });
     Ok(())
@@ -146,4 +138,16 @@ impl CsiError {
             Self::Pending | Self::Record { .. } => false,
         }
     }
+}
+
+pub async fn register(ctx: &crate::context::Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
+    let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
+    if !plugin.supported_versions.iter().any(is_supported) {
+        return Err(RegisterError::Version(plugin.supported_versions.clone(), "1.x"));
+    }
+
+    let endpoint = plugin.endpoint_or(socket);
+    let info = Connection::open(&endpoint).await?.call("/csi.v1.Node/NodeGetInfo", Empty {}, TIMEOUT).await?;
+    let driver = Registered { name: plugin.name.clone(), socket: socket.to_owned(), endpoint, info };
+    Ok(add(&ctx.volumes, driver).await?)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Registered;
-use crate::context::Context;
+use crate::volumes::context::Context;
 use skiff_base::backoff::Backoff;
 use skiff_object::kind::{CSI_NODE, NODE};
 use skiff_object::tree::json;
@@ -40,7 +40,7 @@ pub async fn run(ctx: &Context) {
     tokio::time::sleep(START_GRACE).await;
     let mut changes = ctx.csi_drivers.subscribe();
     let node_uid = |snap: &skiff_client::Snapshot| {
-        snap.object(&NODE.key("", &ctx.config.node_name)).map(|node| node.meta().uid().to_owned())
+        snap.object(&NODE.key("", &ctx.node_name)).map(|node| node.meta().uid().to_owned())
     };
 
     let mut failures = 0;
@@ -65,7 +65,7 @@ pub async fn run(ctx: &Context) {
 
 async fn publish(ctx: &Context, drivers: &[Registered], others: Others) -> Result<(), PublishError> {
     let _alone = ctx.volume_locks.lock("CSINode").await;
-    let name = &ctx.config.node_name;
+    let name = &ctx.node_name;
 
     let node = ctx.client.get(&NODE, "", name).await?;
     let old = node.tree();

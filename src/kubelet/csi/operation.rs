@@ -17,12 +17,12 @@ use tokio::time::Instant;
 
 use super::publish::Publication;
 use super::{CsiError, Driver, TIMEOUT};
-use crate::context::Context;
-use crate::node::facts::boot_id;
 use crate::plugins::connection::Empty;
+use crate::volumes::context::Context;
 use crate::volumes::mounts;
 use crate::volumes::volume_dir::if_exists;
 use skiff_base::hex::hex;
+use skiff_base::platform::boot_id;
 use skiff_base::service::Scope;
 
 /// In the directory for runtime files.

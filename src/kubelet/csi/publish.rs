@@ -12,13 +12,14 @@ use super::operation::Operation;
 use super::proto::{Map, PublishRequest, StageRequest, VolumeAt};
 use super::request::Request;
 use super::{CsiError, Driver, allocatable, expand};
-use crate::context::Context;
 use crate::spec::Pod;
 use crate::spec::volume::CsiSource;
+use crate::volumes::context::Context;
 use crate::volumes::holds::{Backing, Held, Progress};
 use crate::volumes::wanted::Wanted;
 use crate::volumes::{MountedVolume, VolumeError, blocking, in_use, mounts};
 use skiff_base::hex::hex;
+use skiff_client::ObjectEvent;
 use skiff_client::volumes::attachment::AttachableId;
 use skiff_object::kind::{CSI_DRIVER, VOLUME_ATTACHMENT};
 use skiff_object::tree::json;
@@ -90,7 +91,7 @@ pub async fn set_up(
         Err(VolumeError::Csi(CsiError::NotRegistered { .. })) => true,
         Err(error) => {
             let message = format!("MountVolume.SetUp failed for volume {:?} : {error}", wanted.name);
-            ctx.record_event(pod, None, true, "FailedMount", message);
+            ctx.recorder.record(ObjectEvent::warning(pod.reference(None), "FailedMount", message));
             true
         }
     };
@@ -149,7 +150,7 @@ async fn prepare(
 
 /// Nodes watch neither CSIDrivers, which a chart may create after the first pods, nor attachments.
 async fn until_waiting_is_futile(ctx: &Context, publication: &Publication) -> VolumeError {
-    let attachment = publication.id().attachment_name(&ctx.config.node_name).unwrap_or_default();
+    let attachment = publication.id().attachment_name(&ctx.node_name).unwrap_or_default();
     loop {
         tokio::time::sleep(DRIVER_POLL_PERIOD).await;
         let Ok(Some(driver)) = ctx.client.find(&CSI_DRIVER, "", &publication.driver).await else { continue };
@@ -164,7 +165,7 @@ async fn until_waiting_is_futile(ctx: &Context, publication: &Publication) -> Vo
 
 /// What the driver's controller has said when it attached the volume.
 async fn publish_context(ctx: &Context, request: &Request<'_>, publication: &Publication) -> Result<Map, VolumeError> {
-    let name = publication.id().attachment_name(&ctx.config.node_name).filter(|_| request.needs_attachment());
+    let name = publication.id().attachment_name(&ctx.node_name).filter(|_| request.needs_attachment());
     let Some(name) = name else { return Ok(Map::new()) };
 
     let object = ctx.client.get(&VOLUME_ATTACHMENT, "", &name).await?;
@@ -241,7 +242,7 @@ async fn publish(
 
     let before = held.hold.progress;
     held.advance(Progress::Publishing).await?;
-    let node = &ctx.config.node_name;
+    let node = &ctx.node_name;
     let data = json!({
         "specVolID": request.wanted.name, "volumeHandle": publication.volume_id, "driverName": publication.driver,
         "nodeName": node, "attachmentID": publication.id().attachment_name(node),
@@ -251,7 +252,7 @@ async fn publish(
     let pods = ctx.paths.pods();
     // The driver creates the target itself.
     blocking(&publication.target_path, move |path| {
-        crate::permissions::close_pods(&pods).map_err(|error| error.into_parts().2)?;
+        crate::volumes::close_pods(&pods).map_err(|error| error.into_parts().2)?;
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         if is_block { Ok(()) } else { write_volume_data(path, &data) }
     })

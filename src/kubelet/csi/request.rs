@@ -2,10 +2,10 @@
 
 use super::CsiError;
 use super::proto::{AccessMode, Capabilities, Capability, Enumerated, Map, MountVolume, VolumeCapability};
-use crate::context::Context;
 use crate::plugins::connection::Empty;
 use crate::spec::Pod;
 use crate::spec::volume::CsiSource;
+use crate::volumes::context::Context;
 use crate::volumes::wanted::Wanted;
 use crate::volumes::{fs_group, tokens};
 use skiff_object::Status;

@@ -8,11 +8,9 @@ use std::fmt::Write;
 use super::limits::LocalUse;
 use super::signals::{Shared, bytes};
 use crate::cgroups::amounts::whole;
+pub use crate::spec::CRITICAL_PRIORITY;
 use crate::spec::{Container, Pod};
 use crate::usage::Used;
-
-/// Pods with at least this priority are never evicted.
-pub const CRITICAL_PRIORITY: i64 = 2_000_000_000;
 
 /// A running pod and its usage.
 pub struct Candidate<'a> {

@@ -9,16 +9,8 @@ use sha2::{Digest, Sha256};
 
 use super::records::SecretRef;
 use crate::pods::sources::Entries;
+pub use crate::pods::sources::PullSecret;
 use skiff_base::hex::hex;
-
-/// An image pull secret.
-#[derive(Debug)]
-pub struct PullSecret {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
-    pub entries: Entries,
-}
 
 /// A registry credential and the secret it comes from.
 #[derive(Clone, Debug)]

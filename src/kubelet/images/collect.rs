@@ -84,11 +84,11 @@ impl Collector {
 
     async fn due(&self, ctx: &Context, pods: &Pods, bytes: u64) -> CriResult<Vec<String>> {
         // New images are pinned when their import ends.
-        let is_importing = ctx.image_import.try_lock().is_err();
+        let is_importing = ctx.images.image_import.try_lock().is_err();
         let began = ctx.now();
         let images = ctx.cri.images().await?;
         let present = images.iter().map(|image| image.id.as_str()).collect();
-        if let Err(error) = ctx.pull_records.prune(&present, began) {
+        if let Err(error) = ctx.images.pull_records.prune(&present, began) {
             tracing::warn!(error = %ErrorChain(&error), "cannot remove the records of deleted images");
         }
         // Older runtimes have the ID in `image_ref`; CRI-O has a name with a digest there.
@@ -100,7 +100,7 @@ impl Collector {
             };
             used.extend(images.iter().find(names).map(|image| image.id.clone()));
         }
-        let pinned = super::folder::pinned(ctx);
+        let pinned = super::folder::pinned(&ctx.images);
         let is_pinned =
             |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|name| pinned.contains(name));
         used.extend(images.iter().filter(is_pinned).map(|image| image.id.clone()));

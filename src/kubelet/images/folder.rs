@@ -14,9 +14,9 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe::Receiver;
 
+use super::context::Context;
 use super::{archive, lists, naming};
 use crate::containerd::store::{ImageError, Store};
-use crate::context::{Context, ContextRef};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs;
 
@@ -36,15 +36,15 @@ struct Imported {
     images: Vec<String>,
 }
 
-pub async fn run(ctx: ContextRef) {
-    let dir = ctx.config.data_dir.join("agent/images");
+pub async fn run(ctx: &Context) {
+    let dir = ctx.data_dir.join("agent/images");
     let mut retry = RETRY_MIN;
     loop {
         // Watching starts first, so that no change is missed.
         let watch = watch(&dir).inspect_err(|error| {
             tracing::warn!(%error, "cannot watch {}; check fs.inotify.max_user_instances", dir.display());
         });
-        let is_done = import_all(&ctx, &dir).await && watch.is_ok();
+        let is_done = import_all(ctx, &dir).await && watch.is_ok();
         let changed = async {
             match &watch {
                 Ok(watch) => drop(watch.readable().await),
@@ -53,7 +53,7 @@ pub async fn run(ctx: ContextRef) {
         };
         // A change interrupts the pulls, so that a slow registry does not delay an archive.
         let failed = async {
-            if Box::pin(lists::pull_all(&ctx, &dir)).await && is_done {
+            if Box::pin(lists::pull_all(ctx, &dir)).await && is_done {
                 std::future::pending::<()>().await;
             }
             tokio::time::sleep(retry).await;
@@ -67,7 +67,7 @@ pub async fn run(ctx: ContextRef) {
 
 /// Full names of the images that garbage collection must keep.
 pub fn pinned(ctx: &Context) -> HashSet<String> {
-    let listed = lists::names(&ctx.config.data_dir.join("agent/images"));
+    let listed = lists::names(&ctx.data_dir.join("agent/images"));
     read_state(ctx).into_values().flat_map(|imported| imported.images).chain(listed).collect()
 }
 
@@ -81,7 +81,7 @@ fn watch(dir: &Path) -> io::Result<Receiver> {
 }
 
 fn state_file(ctx: &Context) -> PathBuf {
-    ctx.config.data_dir.join("agent/imported-images.json")
+    ctx.data_dir.join("agent/imported-images.json")
 }
 
 fn read_state(ctx: &Context) -> State {
@@ -133,7 +133,7 @@ fn archives(dir: &Path) -> BTreeMap<String, PathBuf> {
 
 fn stamp_of(ctx: &Context, path: &Path) -> Option<String> {
     let meta = path.metadata().ok().filter(|meta| meta.is_file() && meta.len() > 0)?;
-    let registry = ctx.config.images.default_registry.as_deref().unwrap_or_default();
+    let registry = ctx.sources.default_registry.as_deref().unwrap_or_default();
     Some(format!("{} {}.{} {registry}", meta.len(), meta.ctime(), meta.ctime_nsec()))
 }
 
@@ -158,7 +158,7 @@ async fn import(ctx: &Context, path: &Path) -> Result<Vec<String>, ImageError> {
                 tracing::warn!("skipping {name} in {}: it is built for another platform", path.display());
                 continue;
             }
-            let second = ctx.config.images.default_registry.as_deref().map(|registry| name.with_registry(registry));
+            let second = ctx.sources.default_registry.as_deref().map(|registry| name.with_registry(registry));
             for name in [name].into_iter().chain(second) {
                 naming::publish(ctx, &store, &name, &target).await?;
                 names.push(name.to_string());

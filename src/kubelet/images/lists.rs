@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use k8s_cri::v1::PodSandboxConfig;
 
+use super::context::Context;
 use super::reference::Reference;
-use super::{Images, peers};
-use crate::context::Context;
+use super::{peers, pull};
 use skiff_base::text;
 
 const BYTES_MAX: u64 = 1 << 20;
@@ -24,7 +24,7 @@ pub async fn pull_all(ctx: &Context, dir: &Path) -> bool {
                 continue;
             }
             tracing::info!(image, "pulling an image of {}", path.display());
-            if let Err(error) = Images::pull_with(ctx, image, &[], &PodSandboxConfig::default()).await {
+            if let Err(error) = pull::pull_with(ctx, image, &[], &PodSandboxConfig::default()).await {
                 tracing::warn!("{}: line {line}: cannot pull {image}: {error}; retrying", path.display());
                 is_done = false;
             }

@@ -7,11 +7,13 @@ mod archive;
 pub mod auth;
 pub mod collect;
 mod compression;
+pub mod context;
 pub mod folder;
 mod lists;
 mod naming;
 pub mod peers;
 pub mod providers;
+mod pull;
 pub mod records;
 pub mod reference;
 
@@ -22,7 +24,6 @@ use k8s_cri::v1::{Image, PodSandboxConfig};
 
 use self::auth::Credential;
 use self::records::{Access, Known, SecretRef};
-use super::containerd::unpack::sync_layers;
 use super::context::Context;
 use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
 use super::pods::backoff::{BackOff, go_duration};
@@ -89,7 +90,7 @@ impl Images {
         let mut present = ctx.cri.image(name).await;
         if matches!(present, Ok(None)) {
             // An archive that is being imported may contain it.
-            drop(ctx.image_import.lock().await);
+            drop(ctx.images.image_import.lock().await);
             present = ctx.cri.image(name).await;
         }
         let present = match present {
@@ -130,7 +131,7 @@ impl Images {
 
     /// Whether the pod may use a present image without pulling it.
     async fn is_accessible(&self, ctx: &Context, pod: &Pod, name: &str, id: &str) -> bool {
-        let (result, is_accessible) = match ctx.pull_records.known(name, id) {
+        let (result, is_accessible) = match ctx.images.pull_records.known(name, id) {
             // An interrupted pull from a rewriting mirror leaves an alias without a record.
             Ok(Known::Preloaded) if auth::split(name).0.ends_with(ALIAS_DOMAIN) => ("mustAuthenticate", false),
             Ok(Known::Preloaded) => ("credentialPolicyAllowed", true),
@@ -143,7 +144,8 @@ impl Images {
                     match access.holder(&held) {
                         Some(holder) => {
                             if access.has_room() {
-                                let noted = ctx.pull_records.add(name, id, Some(&Access::of(Some(holder))), ctx.now());
+                                let noted =
+                                    ctx.images.pull_records.add(name, id, Some(&Access::of(Some(holder))), ctx.now());
                                 warn_unless(noted);
                             }
                             ("credentialRecordFound", true)
@@ -186,11 +188,11 @@ impl Images {
         ctx.record_event(pod, request.container, false, "Pulling", format!("Pulling image {name:?}"));
         let turn = self.pulls.acquire().await;
         let began = ctx.clock.elapsed();
-        let copied = if asks_peers { Box::pin(peers::fetch(ctx, name)).await } else { None };
+        let copied = if asks_peers { Box::pin(peers::fetch(&ctx.images, name)).await } else { None };
         let pulled = match copied {
             Some(image) => {
-                if matches!(ctx.pull_records.known(name, &image.id), Ok(Known::Pulled(_))) {
-                    warn_unless(ctx.pull_records.add(name, &image.id, Some(&Access::of(None)), ctx.now()));
+                if matches!(ctx.images.pull_records.known(name, &image.id), Ok(Known::Pulled(_))) {
+                    warn_unless(ctx.images.pull_records.add(name, &image.id, Some(&Access::of(None)), ctx.now()));
                 }
                 Ok(image)
             }
@@ -243,10 +245,13 @@ impl Images {
             }
         }
 
-        ctx.pull_records.begin(name).map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
-        let pulled = Self::pull_with(ctx, name, &credentials, sandbox).await;
+        ctx.images
+            .pull_records
+            .begin(name)
+            .map_err(|error| format!("cannot record the pull: {}", ErrorChain(&error)))?;
+        let pulled = pull::pull_with(&ctx.images, name, &credentials, sandbox).await;
         let access = pulled.as_ref().ok().map(|(image, access)| (image.id.as_str(), access));
-        warn_unless(ctx.pull_records.end(name, access, ctx.now()));
+        warn_unless(ctx.images.pull_records.end(name, access, ctx.now()));
         pulled.map(|(image, _)| image)
     }
 
@@ -264,36 +269,6 @@ impl Images {
             ctx.record_event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
         }
         Ok(auth::matching(name, &found))
-    }
-
-    /// Tries all credentials in order, or pulls anonymously if there are none.
-    async fn pull_with(
-        ctx: &Context,
-        name: &str,
-        credentials: &[Credential],
-        sandbox: &PodSandboxConfig,
-    ) -> Result<(Image, Access), String> {
-        let mut attempts: Vec<_> = credentials.iter().map(Some).collect();
-        if attempts.is_empty() {
-            attempts.push(None);
-        }
-        let mut last = String::new();
-        let before = ctx.cri.image(name).await.ok().flatten().map(|image| image.id);
-        for credential in attempts {
-            match Box::pin(naming::pull(ctx, name, credential.map(|one| one.config.clone()), sandbox)).await {
-                Ok(reference) => {
-                    let image = ctx.cri.image(&reference).await.map_err(|error| error.message())?;
-                    let image = image.ok_or_else(|| format!("{reference} was not found after it was pulled"))?;
-                    // Older and external runtimes do not sync what they pull.
-                    if before.as_ref() != Some(&image.id) {
-                        sync_layers(&ctx.cri).await.map_err(|error| error.to_string())?;
-                    }
-                    return Ok((image, Access::of(credential.and_then(|one| one.secret.as_ref()))));
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
     }
 
     fn still_waiting(&self, ctx: &Context, key: &str, name: &str) -> Option<NoImage> {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use k8s_cri::v1::{AuthConfig, Image, PodSandboxConfig};
 
+use super::context::Context;
 use super::reference::Reference;
 use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{ImageError, Store};
-use crate::context::Context;
 
 /// CRI learns of new names from containerd's events.
 const VISIBLE_LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ pub async fn pull(
 ) -> Result<String, String> {
     let original = Reference::parse(name);
     let mut earlier = String::new();
-    if let Some(alias) = ctx.config.images.registries.rewrite(&original) {
+    if let Some(alias) = ctx.sources.registries.rewrite(&original) {
         match ctx.cri.pull(&alias.to_string(), auth.clone(), Some(sandbox.clone())).await {
             Ok(id) => return rename(ctx, &alias, &original).await.map(|()| id).map_err(|error| error.to_string()),
             Err(error) => earlier = format!("; rewritten to {}: {}", alias.repository, error.message()),

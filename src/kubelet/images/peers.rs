@@ -16,11 +16,11 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::context::Context;
 use super::naming;
 use super::reference::Reference;
 use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{self, Chunks, ImageError, Store};
-use crate::context::Context;
 use skiff_object::TreePath;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
@@ -44,7 +44,7 @@ struct Peer {
 /// Returns `None` if sharing is disabled or no node delivers the image.
 pub async fn fetch(ctx: &Context, image: &str) -> Option<Image> {
     let name = &Reference::parse(image);
-    let snapshotter = ctx.snapshotter.as_deref().filter(|_| ctx.config.images.shares(&name.registry))?;
+    let snapshotter = ctx.snapshotter.as_deref().filter(|_| ctx.sources.shares(&name.registry))?;
     let mut peers = candidates(ctx, &holders(ctx, &name.to_string()).await)?;
     loop {
         let (index, blobs) = first_offer(&peers, name).await?;
@@ -77,9 +77,9 @@ async fn holders(ctx: &Context, name: &str) -> Vec<String> {
 
 /// Ready nodes of this architecture, the `holders` first.
 fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
-    let tls = TlsConnector::from(ctx.config.tls.to_kubelets.clone());
+    let tls = TlsConnector::from(ctx.to_kubelets.clone());
     let snap = ctx.cache.snapshot();
-    let own = snap.find::<Node>("", &ctx.config.node_name)?.object().tree();
+    let own = snap.find::<Node>("", &ctx.node_name)?.object().tree();
     let mut peers = Vec::new();
     for node in snap.list::<Node>("").iter().filter(|node| node.is_ready()) {
         let tree = node.object().tree();

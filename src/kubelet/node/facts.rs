@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::cgroups::huge_pages::HugePages;
+pub use skiff_base::platform::boot_id;
 use skiff_object::StringMap;
 use skiff_object::Tree;
 use skiff_object::tree::json;
@@ -85,11 +86,6 @@ pub fn node_info(runtime: &str, version: &str) -> Tree {
         info["swap"] = json!({ "capacity": swap * 1024 });
     }
     info
-}
-
-/// The boot ID, which changes at each boot.
-pub fn boot_id() -> String {
-    first_line(&["/proc/sys/kernel/random/boot_id"])
 }
 
 /// The content of the first readable file.

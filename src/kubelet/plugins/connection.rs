@@ -13,6 +13,9 @@ use tonic::{Code, Status};
 
 use skiff_base::error::ErrorChain;
 
+/// Where plugins create their sockets, in the kubelet's directory.
+pub const REGISTRY: &str = "plugins_registry";
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a plugin's message in an Event.
 const MESSAGE_CHARS_MAX: usize = 1024;

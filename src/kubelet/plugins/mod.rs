@@ -19,13 +19,12 @@ use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use rustix::fs::inotify::WatchFlags;
 
+pub use self::connection::REGISTRY;
 use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
 use crate::{csi, devices, dra};
 use skiff_base::backoff::Backoff;
 use skiff_base::watch::Watch;
-
-pub const REGISTRY: &str = "plugins_registry";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A socket exists a moment before it listens.
@@ -142,7 +141,7 @@ fn scan(dir: &Path, depth: usize, watch: &mut Watch, sockets: &mut BTreeMap<Path
 async fn register_patiently(ctx: &Context, socket: PathBuf) {
     for failures in 1.. {
         let Err(error) = register(ctx, &socket).await else {
-            csi::allocatable::monitor(ctx, &socket).await;
+            csi::allocatable::monitor(&ctx.volumes, &socket).await;
             return dra::drivers::monitor(ctx, &socket).await;
         };
         unregister(ctx, &socket);
@@ -160,7 +159,7 @@ async fn register_patiently(ctx: &Context, socket: PathBuf) {
 }
 
 fn unregister(ctx: &Context, socket: &Path) {
-    ctx.csi_drivers.remove(socket);
+    ctx.volumes.csi_drivers.remove(socket);
     ctx.dra_drivers.remove(socket);
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::cgroups::amounts::{millis, whole};
+use crate::cgroups::totals::{millis, whole};
 use crate::spec::container::ResourceFieldRef;
 use crate::spec::{Container, Pod};
 use skiff_object::quantity::Quantity;

@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
-use crate::images::auth::PullSecret;
 use crate::spec::{Container, Pod, Volume};
 use skiff_client::Client;
 use skiff_object::kind::{CONFIG_MAP, SECRET};
@@ -23,6 +22,15 @@ pub type Entries = BTreeMap<String, Vec<u8>>;
 pub struct Sources {
     pub config_maps: HashMap<String, Option<Entries>>,
     pub secrets: HashMap<String, Option<Entries>>,
+}
+
+/// An image pull secret.
+#[derive(Debug)]
+pub struct PullSecret {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+    pub entries: Entries,
 }
 
 /// Names of referenced ConfigMaps and Secrets.

@@ -42,9 +42,9 @@ pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, 
 async fn execute(ctx: &Context, volume: LocalVolume) -> Result<Done, ProvisionError> {
     let action = volume.action;
     let state = ctx.paths.kubelet.clone();
-    let copies = ctx.volume_copies.clone();
+    let copies = ctx.volumes.volume_copies.clone();
     let work = async {
-        let lock = operations::lock(ctx, volume.path.as_ref()).await;
+        let lock = operations::lock(&ctx.volumes, volume.path.as_ref()).await;
         Scope::blocking(move || {
             let _alone = lock;
             provision::execute(&volume, &state, &copies)

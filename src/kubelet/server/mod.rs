@@ -148,12 +148,13 @@ impl Server {
             Route::Summary => {
                 let has_disks = !query.flag("only_cpu_and_memory");
                 let measured = stats::take(&self.ctx, &self.pods, has_disks).await.map_err(internal)?;
-                let claims = if has_disks { self.ctx.mounts.measure(&self.ctx).await } else { Vec::new() };
+                let claims =
+                    if has_disks { self.ctx.volumes.mounts.measure(&self.ctx.volumes).await } else { Vec::new() };
                 Ok(answer::json(&summary::summary(&self.ctx, &measured, &claims)))
             }
             Route::Metrics => {
                 let (ctx, pods) = (self.ctx.clone(), self.pods.clone());
-                let claims = ctx.mounts.measure(&ctx).await;
+                let claims = ctx.volumes.mounts.measure(&ctx.volumes).await;
                 let own = Scope::blocking(move || numbers::own(&ctx, &pods, &claims)).await;
                 Ok(answer::numbers(own + &self.ctx.config.children.metrics().await))
             }

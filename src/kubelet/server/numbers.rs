@@ -36,7 +36,7 @@ pub fn own(ctx: &Context, pods: &Pods, claims: &[ClaimUse]) -> String {
     for (state, count) in states {
         samples.add(&[("container_state", state)], count);
     }
-    let (intents, records) = ctx.pull_records.count();
+    let (intents, records) = ctx.images.pull_records.count();
     for (name, help, count) in [
         ("kubelet_imagemanager_ondisk_pullintents", "Number of ImagePullIntents stored on disk.", intents),
         ("kubelet_imagemanager_ondisk_pulledrecords", "Number of ImagePulledRecords stored on disk.", records),
@@ -44,7 +44,7 @@ pub fn own(ctx: &Context, pods: &Pods, claims: &[ClaimUse]) -> String {
         Samples::new(&mut text, name, "gauge", help).add(&[], count);
     }
     ctx.counts.write(&mut text);
-    ctx.mounts.write(claims, &mut text);
+    ctx.volumes.mounts.write(claims, &mut text);
     metrics::render(Endpoint::Kubelet, &mut text);
     Samples::new(&mut text, "kubernetes_build_info", "gauge", "Version of the kubelet.")
         .add(&[("git_version", &ctx.config.version)], 1);

@@ -43,7 +43,7 @@ impl Shutdown {
     }
 
     pub(crate) fn attach(self: &Arc<Self>, scope: &Scope, ctx: ContextRef, pods: Arc<Pods>) {
-        if self.periods.is_off() || self.kubelet.set((ctx, pods)).is_err() || !crate::cgroups::systemd::is_available() {
+        if self.periods.is_off() || self.kubelet.set((ctx, pods)).is_err() || !crate::cgroups::driver::has_systemd() {
             return;
         }
         let shutdown = self.clone();
@@ -110,7 +110,7 @@ async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
 
     // Its driver and the network are about to go. The machine would wait for a mount whose server it cannot reach.
     member.forget_volumes();
-    if let Err(error) = volumes::release(ctx, pod.uid()).await {
+    if let Err(error) = volumes::release(&ctx.volumes, pod.uid()).await {
         tracing::warn!(pod = %pod.display(), %error, "cannot unmount the volumes of a pod");
     }
 }

@@ -11,8 +11,11 @@ use serde::Deserialize;
 pub use container::{Container, ContainerSecurity, EnvVar, Handler, Lifecycle, Probe, Resources, VolumeMount};
 pub use volume::{EmptyDir, KeyToPath, Volume};
 
-use skiff_object::view::{Affinity, Toleration};
+use skiff_object::view::{Affinity, Reference, Toleration};
 use skiff_object::{StringMap, Timestamp, Tree};
+
+/// Pods with at least this priority are never evicted.
+pub const CRITICAL_PRIORITY: i64 = 2_000_000_000;
 
 /// A pod of this node.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -236,7 +239,7 @@ impl Pod {
     /// A static pod counts as critical.
     pub fn priority(&self) -> i64 {
         let own = self.spec.priority.unwrap_or(0);
-        if self.is_static { own.max(crate::evict::rank::CRITICAL_PRIORITY) } else { own }
+        if self.is_static { own.max(CRITICAL_PRIORITY) } else { own }
     }
 
     pub fn restart_policy(&self) -> RestartPolicy {
@@ -273,5 +276,27 @@ impl Pod {
     /// `status.startTime`.
     pub fn start_time(&self) -> Option<Timestamp> {
         Timestamp::parse(self.status.get("startTime")?.as_str()?)
+    }
+
+    /// What an event about this pod or one of its containers regards.
+    pub fn reference(&self, container: Option<&str>) -> Reference {
+        let mut regarding = Reference {
+            api_version: "v1".into(),
+            kind: "Pod".into(),
+            namespace: self.namespace().into(),
+            name: self.name().into(),
+            uid: self.uid().into(),
+            resource_version: self.metadata.resource_version.clone(),
+            ..Reference::default()
+        };
+        if let Some(name) = container {
+            let list = match self.container(name).map(|(role, _)| role) {
+                Some(Role::Init) => "initContainers",
+                Some(Role::Ephemeral) => "ephemeralContainers",
+                _ => "containers",
+            };
+            regarding.field_path = format!("spec.{list}{{{name}}}");
+        }
+        regarding
     }
 }

@@ -2,8 +2,8 @@
 
 use super::VolumeError;
 use super::wanted::{Source, Wanted};
-use crate::context::Context;
 use crate::spec::{Pod, Volume};
+use crate::volumes::context::Context;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::tree::from_tree;
 use skiff_object::view::{Node, NodeSelector};
@@ -33,8 +33,8 @@ pub async fn find(ctx: &Context, pod: &Pod, volume: &Volume, claim: &str) -> Res
     let name = bound_to(&found, pod, volume).map_err(refuse)?;
     let persistent = ctx.client.get(&PERSISTENT_VOLUME, "", name).await.map_err(failed)?.tree();
     let snap = ctx.cache.snapshot();
-    let node = snap.find::<Node>("", &ctx.config.node_name).map(|node| node.meta().labels.clone());
-    claimed(&persistent, &found, pod, volume, node.as_ref(), &ctx.config.node_name).map_err(refuse)
+    let node = snap.find::<Node>("", &ctx.node_name).map(|node| node.meta().labels.clone());
+    claimed(&persistent, &found, pod, volume, node.as_ref(), &ctx.node_name).map_err(refuse)
 }
 
 /// The name of the bound PersistentVolume. `Err` if the pod may not use the claim.

@@ -6,8 +6,8 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 
 use super::mounts;
-use crate::cgroups::amounts::{self, whole};
 use crate::cgroups::huge_pages;
+use crate::cgroups::totals::{self, whole};
 use crate::spec::{EmptyDir, Pod};
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
@@ -43,7 +43,7 @@ impl Medium {
     /// tmpfs with the minimum of Node Allocatable, the pod's memory limit and `sizeLimit`.
     pub fn memory(limit: Option<&str>, pod: &Pod, allocatable: &StringMap) -> Self {
         let own = limit.and_then(|text| Quantity::parse(text).ok()).map(|limit| limit.value() as u64);
-        let of_pod = amounts::of_pod(&pod.spec, Default::default()).memory_bytes.map(|bytes| bytes as u64);
+        let of_pod = totals::memory_limit(&pod.spec).map(|bytes| bytes as u64);
         let limits = [own, of_pod].into_iter().flatten().filter(|bytes| *bytes > 0);
         Self::Memory { size_bytes: limits.fold(whole(allocatable, "memory") as u64, u64::min) }
     }

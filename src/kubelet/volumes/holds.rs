@@ -15,8 +15,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::remote::iscsi::Lun;
 use super::{VolumeError, blocking, mounts};
-use crate::context::Context;
 use crate::csi::publish::Publication;
+use crate::volumes::context::Context;
 use skiff_base::hex::hex;
 
 /// In the pod's directory.

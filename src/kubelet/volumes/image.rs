@@ -58,7 +58,7 @@ async fn one(
         return Ok(());
     }
     let snapshotter =
-        ctx.snapshotter.as_deref().ok_or_else(|| failed("the container runtime cannot mount images".into()))?;
+        ctx.images.snapshotter.as_deref().ok_or_else(|| failed("the container runtime cannot mount images".into()))?;
     let chain = ctx.cri.image_chain(&image.id).await.map_err(|error| failed(error.message()))?;
     let chain = chain.ok_or_else(|| failed(format!("image {} is gone", source.reference)))?;
     std::fs::create_dir_all(path).map_err(|error| failed(error.to_string()))?;
@@ -73,7 +73,7 @@ pub async fn release(ctx: &Context, uid: &str) -> io::Result<()> {
     let Ok(entries) = std::fs::read_dir(&dir) else { return Ok(()) };
     let names: Vec<String> = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     Scope::blocking(move || mounts::unmount_all(&dir)).await?;
-    for (name, snapshotter) in names.iter().zip(ctx.snapshotter.iter().cycle()) {
+    for (name, snapshotter) in names.iter().zip(ctx.images.snapshotter.iter().cycle()) {
         view::release(ctx.cri.channel(), snapshotter, &key(uid, name)).await.map_err(io::Error::other)?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::holds::{self, Held, Progress};
 use super::{VolumeError, blocking};
-use crate::context::Context;
+use crate::volumes::context::Context;
 use skiff_base::backoff::Backoff;
 use skiff_client::volumes::attachment::AttachableId;
 use skiff_object::kind::NODE;
@@ -24,7 +24,7 @@ pub async fn acquire(ctx: &Context, held: &mut Held, id: &AttachableId) -> Resul
     let (reported, _) = report(ctx).await?;
 
     let attached = ctx.cache.until(|snap| {
-        let node = snap.find::<Node>("", &ctx.config.node_name)?;
+        let node = snap.find::<Node>("", &ctx.node_name)?;
         (node.object().revision() >= reported && id.is_attached_to(&node)).then_some(())
     });
     tokio::time::timeout(ATTACH_TIMEOUT, attached).await.map_err(|_| VolumeError::NotAttached)
@@ -58,7 +58,7 @@ pub async fn run(ctx: &Context) {
 
         failures = 0;
         let is_outdated = || {
-            let node = ctx.cache.snapshot().find::<Node>("", &ctx.config.node_name);
+            let node = ctx.cache.snapshot().find::<Node>("", &ctx.node_name);
             node.is_some_and(|node| node.object().revision() > reported && node.status.volumes_in_use != names)
         };
         let differs = async {
@@ -81,7 +81,7 @@ async fn report(ctx: &Context) -> Result<(Revision, Vec<String>), VolumeError> {
     let names: BTreeSet<String> = holds.into_iter().filter_map(|(_, hold)| hold.in_use).collect();
     let names: Vec<String> = names.into_iter().collect();
 
-    let mut node = ctx.client.get(&NODE, "", &ctx.config.node_name).await?;
+    let mut node = ctx.client.get(&NODE, "", &ctx.node_name).await?;
     if node.view::<Node>().status.volumes_in_use != names {
         // The version keeps a request whose caller was cancelled from overtaking a later one.
         let body = json!({

@@ -8,18 +8,24 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{MountedVolume, claims};
-use crate::context::Context;
 use crate::csi::Driver;
 use crate::csi::proto::{Capability, Unit, VolumeStats};
 use crate::csi::publish::Publication;
-use crate::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 use crate::spec::{Pod, Volume};
 use crate::usage::disk::Disk;
+use crate::volumes::context::Context;
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
 
 /// A volume that takes longer is left out: its server may be gone.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
+
+skiff_base::metrics::metrics! { Kubelet:
+    pub STORAGE_SECONDS: Histogram = "storage_operation_duration_seconds" ["operation_name", "status", "volume_plugin"]
+        "Duration of volume operations, in seconds.";
+    pub STORAGE_ERRORS: Counter = "storage_operation_errors_total" ["operation_name", "volume_plugin"]
+        "Number of failed volume operations.";
+}
 
 type DiskMetric = (&'static str, &'static str, fn(&Disk) -> u64);
 

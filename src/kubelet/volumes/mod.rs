@@ -5,6 +5,7 @@
 
 pub mod atomic;
 pub(crate) mod claims;
+pub mod context;
 pub mod copies;
 mod copy;
 mod empty_dir;
@@ -38,11 +39,12 @@ use self::empty_dir::Medium;
 use self::payload::PodSize;
 use self::tokens::Tokens;
 use self::wanted::Wanted;
-use super::context::Context;
 use super::csi::publish::Publication;
 use super::pods::downward::OnNode;
 use super::pods::sources;
 use super::spec::{Pod, Volume};
+use crate::volumes::context::Context;
+use skiff_base::fs::{FileError, restricted_dir};
 use skiff_base::service::Scope;
 
 /// Mounted volumes of a pod by name.
@@ -196,7 +198,7 @@ async fn one(
     let lock = ctx.volume_locks.lock(&dir.to_string_lossy()).await;
     let set_up = move || {
         let _alone = lock;
-        crate::permissions::close_pods(&pods).map_err(|error| error.into_parts().2)?;
+        close_pods(&pods).map_err(|error| error.into_parts().2)?;
         empty_dir::make(&dir, medium, group)?;
         files.map_or(Ok(false), |files| atomic::write(&dir, &files, group, now))
     };
@@ -213,6 +215,11 @@ pub async fn blocking<T: Send + 'static>(
 ) -> Result<T, VolumeError> {
     let path = path.to_owned();
     Scope::blocking(move || work(&path).map_err(|source| VolumeError::Io { path, source })).await
+}
+
+/// Closes the directory with the volumes of all pods. No Secret may be written if this fails.
+pub(crate) fn close_pods(pods: &Path) -> Result<(), FileError> {
+    restricted_dir(pods, 0o700)
 }
 
 pub fn fs_group(pod: &Pod) -> Option<u32> {
@@ -266,19 +273,10 @@ fn only_user(pod: &Pod) -> Option<u32> {
     users.all(|user| user == Some(first)).then(|| u32::try_from(first).ok()).flatten()
 }
 
-/// Removes all volumes and the directory of a pod.
-pub async fn tear_down(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
-    unmount(ctx, uid).await?;
-    blocking(&ctx.paths.pod(uid), mounts::remove_all).await
-}
-
-/// Unmounts and removes the volumes of a terminated pod, but keeps its directory.
-pub async fn unmount(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
-    let dir = ctx.paths.pod(uid);
-    image::release(ctx, uid).await.map_err(|source| VolumeError::Io { path: dir.clone(), source })?;
-
+/// Unmounts and removes the volumes of a terminated pod, once its image volumes are released.
+pub async fn remove(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     release(ctx, uid).await?;
-    blocking(&dir, |dir| {
+    blocking(&ctx.paths.pod(uid), |dir| {
         ["volumes", wanted::DEVICES_DIR, exclusive::DIR].iter().try_for_each(|name| mounts::remove_all(&dir.join(name)))
     })
     .await
@@ -289,4 +287,16 @@ pub async fn release(ctx: &Context, uid: &str) -> Result<(), VolumeError> {
     // They keep the file systems of their volumes busy.
     blocking(&ctx.paths.pod(uid).join("volume-subpaths"), mounts::remove_all).await?;
     Box::pin(persistent::release_all(ctx, uid)).await
+}
+
+/// Removes all volumes and the directory of a pod.
+pub async fn tear_down(ctx: &crate::context::Context, uid: &str) -> Result<(), VolumeError> {
+    unmount(ctx, uid).await?;
+    blocking(&ctx.paths.pod(uid), mounts::remove_all).await
+}
+
+/// Unmounts and removes the volumes of a terminated pod, but keeps its directory.
+pub async fn unmount(ctx: &crate::context::Context, uid: &str) -> Result<(), VolumeError> {
+    image::release(ctx, uid).await.map_err(|source| VolumeError::Io { path: ctx.paths.pod(uid), source })?;
+    remove(&ctx.volumes, uid).await
 }

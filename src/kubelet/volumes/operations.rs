@@ -15,7 +15,7 @@ use super::blocking;
 use super::copies::Copies;
 use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, id_of, if_exists};
-use crate::context::Context;
+use crate::volumes::context::Context;
 
 /// In the kubelet's directory. Each file has the path of a volume.
 const DIR: &str = "volume-operations";

@@ -7,10 +7,11 @@ use futures_util::future::join_all;
 use super::holds::{self, Backing, Held, Hold, Progress};
 use super::wanted::{Source, Wanted};
 use super::{MountedVolume, VolumeError, blocking, exclusive, host_path, local, remote};
-use crate::context::Context;
 use crate::csi;
 use crate::spec::Pod;
+use crate::volumes::context::Context;
 use skiff_base::service::Scope;
+use skiff_client::ObjectEvent;
 
 pub async fn set_up(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
     if wanted.is_exclusive {
@@ -94,7 +95,7 @@ async fn local_volume(
             "The requested fsGroup is {}, but the volume {} has GID {other}. The volume may not be shareable.",
             owner.group, wanted.name
         );
-        ctx.record_event(pod, None, true, "AlreadyMountedVolume", message);
+        ctx.recorder.record(ObjectEvent::warning(pod.reference(None), "AlreadyMountedVolume", message));
     }
     Ok(wanted.mounted_at(ready.path))
 }

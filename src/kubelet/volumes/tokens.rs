@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::context::Context;
 use crate::spec::volume::TokenProjection;
 use crate::spec::{Pod, Volume};
+use crate::volumes::context::Context;
 use skiff_client::outage::log_failure;
 use skiff_object::kind::SERVICE_ACCOUNT;
 use skiff_object::tree::json;

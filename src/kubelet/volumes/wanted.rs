@@ -10,9 +10,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::ownership::{self, Owner};
 use super::{MountedVolume, VolumeError, blocking, fs_group};
-use crate::context::Context;
 use crate::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
 use crate::spec::{Pod, Volume};
+use crate::volumes::context::Context;
 use skiff_base::beneath::Dir;
 use skiff_object::kind::SECRET;
 use skiff_object::{Status, TreePath};

@@ -62,11 +62,15 @@ impl Executor {
         let _ = std::fs::remove_file(self.ctx.paths.pod(pod.uid()).join(user_namespace::FILE));
 
         self.volumes = Default::default();
-        self.ctx.mounts.forget(pod.uid());
+        self.ctx.volumes.mounts.forget(pod.uid());
         if let Err(error) = volumes::unmount(&self.ctx, pod.uid()).await {
             self.warn(pod, "FailedUnMount", format!("UnmountVolume.TearDown failed: {error}"));
             let failed = self.failed(pod, "cannot unmount a pod's volumes", &error);
-            return if persistent::is_only_staged(&self.ctx, pod.uid()).await { Outcome::OnlyStaged } else { failed };
+            return if persistent::is_only_staged(&self.ctx.volumes, pod.uid()).await {
+                Outcome::OnlyStaged
+            } else {
+                failed
+            };
         }
         if let Some(cgroups) = &self.ctx.cgroups {
             cgroups.remove_pod(pod.uid()).await;

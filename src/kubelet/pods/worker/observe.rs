@@ -209,7 +209,7 @@ impl Observer {
 
         // Before the status tells that the pod has ended: a successor gets its `fsGroup` only on an unused volume.
         if state.has_idle_volumes() && !pod.is_terminal() {
-            let _ = persistent::leave_directories(ctx, pod.uid()).await; // `Action::Release` reports a failure
+            let _ = persistent::leave_directories(&ctx.volumes, pod.uid()).await; // `Action::Release` reports a failure
         }
 
         let report = &mut state.report;

@@ -33,7 +33,7 @@ impl Executor {
         let on_node = self.ctx.on_node(&ips);
         let volumes = &mut self.volumes;
         volumes.fingerprint = None;
-        let errors = volumes::set_up(&self.ctx, pod, &on_node, &mut volumes.tokens, &mut volumes.mounted).await;
+        let errors = volumes::set_up(&self.ctx.volumes, pod, &on_node, &mut volumes.tokens, &mut volumes.mounted).await;
         for error in &errors {
             self.ctx.record_event(pod, None, true, "FailedMount", error.to_string());
         }

@@ -22,9 +22,9 @@ use self::tools::ToolError;
 use super::holds::{Backing, Held, Progress};
 use super::wanted::{Source, Wanted};
 use super::{MountedVolume, VolumeError, blocking, in_use, local, mounts};
-use crate::context::Context;
 use crate::spec::Pod;
 use crate::spec::volume::{IscsiSource, NfsSource};
+use crate::volumes::context::Context;
 use skiff_base::hex::hex;
 use skiff_client::volumes::attachment::AttachableId;
 
