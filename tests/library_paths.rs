@@ -18,4 +18,18 @@ mod kubelet {
     use skiff::kubelet::{cgroups, config, containerd, context, cri, csi, devices, dra, evict, images, located, locks};
     use skiff::kubelet::{logs, metrics, node, plugins, pods, probes, registries, server, settings, shutdown, spec};
     use skiff::kubelet::{static_pods, usage, volumes};
+
+    use cgroups::amounts::{SHARES_MIN, millis, whole};
+    use cgroups::{driver, huge_pages, qos, totals};
+    use config::ImageSources;
+    use csi::{allocatable, node_info, proto, publish, register};
+    use evict::rank::CRITICAL_PRIORITY;
+    use images::{auth::PullSecret, collect, folder, peers, providers, records, reference};
+    use metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
+    use node::facts::boot_id;
+    use plugins::{REGISTRY, connection};
+    use pods::{downward, sources};
+    use usage::disk;
+    use volumes::{atomic, copies, holds, image, in_use, mounts, payload, provision, subpath, tokens, wanted};
+    use volumes::{release, set_up, tear_down, unmount};
 }

@@ -8,23 +8,26 @@ use std::path::{Path, PathBuf};
 /// Where crates may be named, besides in tests. Another engine, consensus or client library should
 /// be one folder away.
 const FENCED_CRATES: &[(&str, &[&str])] = &[
-    ("tonic", &["src/store/etcd/", "src/kubelet/", "src/cri/", "src/security/encryption/kms.rs"]),
-    ("prost", &["src/store/etcd/", "src/kubelet/", "src/cri/", "src/security/encryption/kms.rs"]),
-    ("tonic_prost", &["src/store/etcd/", "src/kubelet/", "src/cri/", "src/security/encryption/kms.rs"]),
+    ("tonic", GRPC),
+    ("prost", GRPC),
+    ("tonic_prost", GRPC),
     ("raft", &["src/store/raft/"]),
     ("raft_engine", &["src/store/raft/"]),
     ("sled", &["src/store/disk/engine.rs"]),
     ("rtnetlink", &["src/network/netlink/", "src/network/proxy/conntrack/wire.rs"]),
     ("netlink_packet_wireguard", &["src/network/netlink/wireguard.rs"]),
     ("nftables", &["src/network/nft/", "src/network/proxy/ruleset/", "src/network/policy/ruleset.rs"]),
-    ("containerd_client", &["src/kubelet/containerd/", "src/cri/client.rs"]),
-    ("k8s_cri", &["src/kubelet/", "src/cri/", "src/kubectl/crictl.rs"]),
+    ("containerd_client", &["src/runtime/containerd/", "src/cri/client.rs"]),
+    ("k8s_cri", &["src/kubelet/", "src/cri/", "src/runtime/", "src/kubectl/crictl.rs"]),
     ("hickory_proto", &["src/network/dns/message.rs"]),
     ("hickory_resolver", &["src/base/resolver/name_server.rs"]),
     ("landlock", &["src/sandbox/sandbox.rs"]),
     ("seccompiler", &["src/sandbox/seccomp.rs"]),
     ("zbus", &["src/kubelet/cgroups/systemd.rs", "src/kubelet/shutdown/logind.rs"]),
 ];
+
+const GRPC: &[&str] =
+    &["src/store/etcd/", "src/kubelet/", "src/cri/", "src/runtime/", "src/volumes/", "src/security/encryption/kms.rs"];
 
 /// Calls that belong to one place.
 const FENCED_CALLS: &[(&str, &[&str])] = &[
@@ -44,7 +47,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
             "src/sandbox/runtime.rs",
             "src/base/resolver/",
             "src/ingress/server/pool.rs",
-            "src/kubelet/images/peers.rs",
+            "src/runtime/images/peers.rs",
             "src/network/",
             "src/tunnel/agent.rs",
         ],

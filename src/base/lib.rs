@@ -16,6 +16,7 @@ pub mod home;
 pub mod host_files;
 pub mod http1;
 pub mod listener;
+pub mod locks;
 pub mod memory;
 pub mod metrics;
 pub mod platform;

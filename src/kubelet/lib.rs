@@ -6,14 +6,12 @@
 
 pub mod cgroups;
 pub mod config;
-pub mod containerd;
 pub mod context;
 pub mod csi;
 pub mod devices;
 pub mod dra;
 pub mod evict;
 pub mod images;
-pub mod locks;
 pub mod logs;
 pub mod metrics;
 pub mod node;
@@ -21,18 +19,19 @@ mod permissions;
 pub mod plugins;
 pub mod pods;
 pub mod probes;
-pub mod registries;
 pub mod server;
 pub mod settings;
 pub mod shutdown;
-pub mod spec;
 pub mod static_pods;
 pub mod usage;
 pub mod volumes;
 
 pub use config::Config;
+pub use skiff_base::locks;
 pub use skiff_cri::client as cri;
 pub use skiff_object::codec::yaml::located;
+pub use skiff_pod::spec;
+pub use skiff_runtime::{containerd, registries};
 
 use std::path::Path;
 use std::sync::Arc;

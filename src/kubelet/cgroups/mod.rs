@@ -1,10 +1,9 @@
 //! Cgroups, QoS classes and resource limits of pods.
 
 pub mod amounts;
-pub mod driver;
 pub mod hierarchy;
-pub mod huge_pages;
-pub mod qos;
 pub(crate) mod systemd;
-pub mod totals;
 pub mod tree;
+
+pub use skiff_pod::{huge_pages, qos, totals};
+pub use skiff_runtime::cgroup_driver as driver;

@@ -3,19 +3,9 @@
 //! An image that was pulled with a credential is used only by pods that have this credential. Other pods pull it again
 //! with their own.
 
-mod archive;
-pub mod auth;
 pub mod collect;
-mod compression;
-pub mod context;
-pub mod folder;
-mod lists;
-mod naming;
-pub mod peers;
-pub mod providers;
-mod pull;
-pub mod records;
-pub mod reference;
+
+pub use skiff_runtime::images::*;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

@@ -3,9 +3,10 @@
 //! A plugin is registered for as long as its socket exists. A device plugin is for as long as it answers.
 
 mod authority;
-pub mod connection;
 pub mod layout;
 pub mod server;
+
+pub use skiff_cri::plugin as connection;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,7 +3,6 @@
 pub mod admit;
 pub mod allocate;
 pub mod backoff;
-pub mod downward;
 pub mod env;
 pub mod env_file;
 pub mod expand;
@@ -19,9 +18,10 @@ pub mod report;
 pub mod resize;
 pub mod runtime;
 pub mod seen;
-pub mod sources;
 pub mod start;
 pub mod status;
 pub mod sysctls;
 pub mod user_namespace;
 pub mod worker;
+
+pub use skiff_pod::{downward, sources};

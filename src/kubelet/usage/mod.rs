@@ -1,11 +1,12 @@
 //! Current resource usage of containers, pods and the node.
 
 pub mod detail;
-pub mod disk;
 pub mod group;
 pub mod network;
 pub mod rates;
 pub mod stats;
+
+pub use skiff_volumes::disk;
 
 use k8s_cri::v1::ContainerStats;
 

@@ -1,0 +1,277 @@
+//! Starts and supervises containerd, unless an existing container runtime is configured.
+//!
+//! containerd outlives this process: it has its own process group and a pid file, and the next start adopts it if its
+//! configuration is unchanged. Restarting containerd does not stop containers, whose parents are the shims.
+
+mod cni_cache;
+pub mod config;
+mod drop_ins;
+mod environment;
+pub mod events;
+pub mod image;
+mod log;
+pub mod oci;
+pub mod pause;
+pub mod runtimes;
+pub mod selinux;
+pub mod store;
+pub mod unpack;
+pub mod view;
+
+use std::fs;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use nix::mount::{MntFlags, MsFlags};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use self::config::Machine;
+use self::environment::Environment;
+use crate::cgroup_driver::CgroupDriver;
+use crate::registries::Registries;
+use skiff_base::error::ErrorChain;
+use skiff_base::fs::{FileError, is_disk_full, write_atomic};
+use skiff_base::problems::Problems;
+use skiff_base::service::Scope;
+pub use skiff_cri::client::dial;
+use skiff_cri::paths::Paths;
+pub use skiff_cri::paths::find_program;
+use skiff_cri::paths::search_path;
+
+/// How often to check an adopted containerd, which is not a child process.
+const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// A containerd that exits sooner has failed to start.
+const START_LIMIT: Duration = Duration::from_secs(15);
+
+/// Time between SIGTERM and giving up.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+
+/// What the node's configuration says about a containerd that skiff starts.
+#[derive(Clone)]
+pub struct Config {
+    pub data_dir: PathBuf,
+    pub paths: Paths,
+    pub registries: Registries,
+    /// `None` detects the driver.
+    pub cgroup_driver: Option<CgroupDriver>,
+    /// Runtime handler of pods without a RuntimeClass.
+    pub default_runtime: &'static str,
+    /// Overrides the built-in pause image.
+    pub pause_image: Option<String>,
+    pub options: Options,
+    pub problems: Problems,
+}
+
+/// Settings of a containerd that skiff starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// `None` is overlayfs where that works, else native.
+    pub snapshotter: Option<String>,
+    pub has_selinux: bool,
+    /// A device belongs to the user and the group of its container.
+    pub has_nonroot_devices: bool,
+    /// `None` is [`DROP_IN_DIR`].
+    pub drop_in_dir: Option<PathBuf>,
+}
+
+/// In the data directory, as with k3s.
+const DROP_IN_DIR: &str = "agent/etc/containerd/config.toml.d";
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    DropIn(#[from] drop_ins::DropInError),
+    #[error(
+        "containerd is not installed: install the packages containerd and runc, or name a running runtime with --container-runtime-endpoint"
+    )]
+    Missing,
+    #[error(transparent)]
+    Runtime(#[from] runtimes::MissingRuntime),
+    #[error("cannot write {}", path.display())]
+    Write { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("cannot start {}", program.display())]
+    Spawn { program: PathBuf, source: io::Error },
+    #[error("containerd exited ({status}); its log is {}", log.display())]
+    Ended { status: String, log: PathBuf },
+    #[error("containerd (pid {pid}) does not stop")]
+    Stuck { pid: i32 },
+}
+
+/// Keeps containerd running at [`Paths::containerd_socket`]. It is not stopped with the scope.
+///
+/// The returned token is cancelled once the socket no longer leads to a containerd that is about to be replaced.
+pub fn supervise(scope: &Scope, config: impl Into<Config>) -> CancellationToken {
+    let config: Config = config.into();
+    scope.supervise_with("containerd log", log::path(&config.paths), |path| Box::pin(log::keep_small(path)));
+
+    let settled = CancellationToken::new();
+    let waiting = settled.clone();
+    scope.supervise("containerd", move || {
+        let (config, unsettled) = (config.clone(), settled.clone().drop_guard());
+        async move { run(&config, unsettled).await.map_err(|error| ErrorChain(&error).to_string()) }
+    });
+    waiting
+}
+
+/// Adopts or starts containerd, and returns when it exits.
+async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
+    let Config { paths, registries, .. } = config;
+    let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
+    let program = find_program("containerd").ok_or(StartError::Missing)?;
+    runtimes::require(config.default_runtime)?;
+    let config_path = paths.run.join("containerd/config.toml");
+    let log = log::path(paths);
+
+    let for_probe = paths.clone();
+    let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
+    let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
+    let mut options = config.options.clone();
+    let drop_ins = drop_ins::read(&options.drop_in_dir.clone().unwrap_or_else(|| config.data_dir.join(DROP_IN_DIR)))?;
+    // k3s has some of these built in, so its configurations name them.
+    let is_missing = |name: &mut String| !config::SNAPSHOTTERS.contains(&name.as_str()) && !drop_ins.has_plugin(name);
+    if let Some(name) = options.snapshotter.take_if(is_missing) {
+        tracing::warn!(
+            "ignoring --snapshotter {name}: run it yourself, and add [proxy_plugins.{name}] in a drop-in file"
+        );
+    }
+    let rendered = config::render(paths, pause_image, config.default_runtime, &machine, &options);
+    let rendered = drop_ins.apply(rendered + &registries.credentials())?;
+
+    match registries.write_hosts(&paths.registries) {
+        Err(error) if is_disk_full(&error) => {
+            tracing::error!("disk full: changes of registries.yaml take effect when skiff is restarted");
+        }
+        written => written?,
+    }
+    let unchanged = fs::read_to_string(&config_path).is_ok_and(|old| old == rendered);
+    let environment = Environment::wanted();
+    if let Some(pid) = running(paths, &config_path) {
+        if unchanged && Environment::of_process(pid).is_equivalent(&environment) {
+            tracing::info!(pid, "adopted the running containerd");
+            drop(unsettled);
+            return watch_adopted(paths, &config_path).await;
+        }
+        tracing::info!(pid, "replacing containerd: its configuration or proxy settings changed");
+        stop(pid).await?;
+    }
+    drop(unsettled);
+
+    for dir in [&paths.containerd, &paths.cni_bin, &paths.cni_conf, &paths.registries, &paths.run.join("containerd")] {
+        write_error(dir, fs::create_dir_all(dir))?;
+    }
+    // It may contain credentials.
+    write_atomic(&config_path, rendered.as_bytes(), 0o600)?;
+    cni_cache::remove_damaged(Path::new(cni_cache::DIR));
+    let output = match fs::OpenOptions::new().create(true).append(true).open(&log) {
+        // Only a running containerd can remove images.
+        Err(error) if is_disk_full(&error) => fs::OpenOptions::new().write(true).open("/dev/null"),
+        opened => opened,
+    };
+    let output = write_error(&log, output)?;
+    let errors = write_error(&log, output.try_clone())?;
+
+    let mut command = Command::new(&program);
+    command.arg("--config").arg(&config_path).stdin(Stdio::null()).stdout(output).stderr(errors);
+    if let Some(level) = environment.log_level() {
+        command.arg("--log-level").arg(level);
+    }
+    command.env_clear().envs(environment.variables()).env("PATH", search_path()).process_group(0);
+    let mut command = tokio::process::Command::from(command);
+    command.kill_on_drop(false);
+    let mut child = command.spawn().map_err(|source| StartError::Spawn { program, source })?;
+    let pid = child.id().unwrap_or_default();
+    write_error(&pid_file(paths), fs::write(pid_file(paths), pid.to_string()))?;
+    tracing::info!(pid, "started containerd");
+
+    // The policy may have been extended for skiff, so only a failure shows that it is in the way.
+    let has_failed = tokio::time::timeout(START_LIMIT, child.wait()).await.is_ok();
+    config.problems.set(selinux::CONFINES_CONTAINERD, has_failed.then(selinux::problem).flatten());
+
+    let status = match child.wait().await {
+        Ok(status) => status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(StartError::Ended { status, log })
+}
+
+fn write_error<T>(path: &Path, result: io::Result<T>) -> Result<T, StartError> {
+    result.map_err(|source| StartError::Write { path: path.to_owned(), source })
+}
+
+fn pid_file(paths: &Paths) -> PathBuf {
+    paths.run.join("containerd/skiff.pid")
+}
+
+/// The pid in the pid file, if that process is containerd with our configuration file.
+fn running(paths: &Paths, config_path: &Path) -> Option<i32> {
+    let pid: i32 = fs::read_to_string(pid_file(paths)).ok()?.trim().parse().ok()?;
+    let cmdline = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let ours = config_path.as_os_str().as_encoded_bytes();
+    cmdline.split(|byte| *byte == 0).any(|argument| argument == ours).then_some(pid)
+}
+
+async fn watch_adopted(paths: &Paths, config_path: &Path) -> Result<(), StartError> {
+    while running(paths, config_path).is_some() {
+        tokio::time::sleep(ADOPTED_CHECK_PERIOD).await;
+    }
+    Err(StartError::Ended { status: "not our child".into(), log: log::path(paths) })
+}
+
+async fn stop(pid: i32) -> Result<(), StartError> {
+    let process = Pid::from_raw(pid);
+    let _ = kill(process, Signal::SIGTERM);
+    let ended = async {
+        while kill(process, None).is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(STOP_LIMIT, ended).await.map_err(|_| StartError::Stuck { pid })
+}
+
+fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver) -> Machine {
+    let (can_lower_oom_score, has_overlayfs) = (can_lower_oom_score(), has_overlayfs(&paths.containerd));
+    Machine { can_lower_oom_score, has_overlayfs, cgroup_driver, runtimes: runtimes::installed() }
+}
+
+/// Whether this process holds CAP_SYS_RESOURCE.
+pub fn can_lower_oom_score() -> bool {
+    const CAP_SYS_RESOURCE: u32 = 24;
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let bits = effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or_default();
+    bits >> CAP_SYS_RESOURCE & 1 == 1
+}
+
+/// Tests whether overlayfs can be mounted in `dir`.
+fn has_overlayfs(dir: &Path) -> bool {
+    let probe = dir.join(".overlay-probe");
+    let parts = ["lower", "upper", "work", "merged"].map(|name| probe.join(name));
+    let made = parts.iter().try_for_each(fs::create_dir_all);
+    let [lower, upper, work, merged] = &parts;
+    let options = format!("lowerdir={},upperdir={},workdir={}", lower.display(), upper.display(), work.display());
+    let mount =
+        || nix::mount::mount(Some("overlay"), merged, Some("overlay"), MsFlags::empty(), Some(options.as_str()));
+    let mounted = made.and_then(|()| Ok(mount()?));
+    if mounted.is_ok() {
+        let _ = nix::mount::umount2(merged, MntFlags::MNT_DETACH);
+    }
+    let _ = fs::remove_dir_all(&probe);
+
+    match mounted {
+        Ok(()) => true,
+        // That says nothing about overlayfs, and another snapshotter would have none of the images and containers.
+        Err(error) if is_disk_full(&error) => {
+            let was_used = |name: &str| dir.join(format!("io.containerd.snapshotter.v1.{name}/metadata.db")).exists();
+            was_used("overlayfs") || !was_used("native")
+        }
+        Err(_) => false,
+    }
+}

@@ -1,0 +1,51 @@
+//! What pulls, imports and copies of images need from their node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::records::PullRecords;
+use crate::registries::Registries;
+use skiff_base::clock::ClockRef;
+use skiff_client::{Cache, Client};
+use skiff_cri::client::Cri;
+use skiff_object::Timestamp;
+
+pub struct Context {
+    pub node_name: String,
+    pub data_dir: PathBuf,
+    pub sources: ImageSources,
+    /// For connections to the kubelets of other nodes.
+    pub to_kubelets: Arc<rustls::ClientConfig>,
+    pub cri: Cri,
+    pub client: Client,
+    pub cache: Arc<Cache>,
+    pub clock: ClockRef,
+    /// containerd's snapshotter; `None` if the runtime cannot mount image volumes.
+    pub snapshotter: Option<String>,
+    pub pull_records: PullRecords,
+    /// Locked while image archives are imported.
+    pub image_import: tokio::sync::Mutex<()>,
+}
+
+impl Context {
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::from_nanos(self.clock.wall_nanos())
+    }
+}
+
+/// Where images come from, besides the registries in their names.
+#[derive(Clone, Debug)]
+pub struct ImageSources {
+    pub registries: Registries,
+    /// Imported images also get a name in this registry.
+    pub default_registry: Option<String>,
+    /// Share images with other nodes.
+    pub has_peers: bool,
+}
+
+impl ImageSources {
+    /// Whether images of `registry` are copied from and served to other nodes.
+    pub fn shares(&self, registry: &str) -> bool {
+        self.has_peers && self.registries.is_shared(registry)
+    }
+}

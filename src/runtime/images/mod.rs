@@ -1,0 +1,14 @@
+//! Images from registries, archives and other nodes. The kubelet decides which pod may use one, and when it is removed.
+
+mod archive;
+pub mod auth;
+mod compression;
+pub mod context;
+pub mod folder;
+mod lists;
+mod naming;
+pub mod peers;
+pub mod providers;
+pub mod pull;
+pub mod records;
+pub mod reference;

@@ -1,0 +1,6 @@
+//! What CRI leaves open: runs and configures containerd, and gets images into it.
+
+pub mod cgroup_driver;
+pub mod containerd;
+pub mod images;
+pub mod registries;

@@ -1,0 +1,215 @@
+//! The running copies of local volumes, for clones and snapshots.
+//!
+//! A copy can take hours, so the provisioner repeats its request until it is done. It grows under another name and gets
+//! its own with the last request: a directory at that path is complete, also after a crash. One that nobody asks for any
+//! more stops, and `operations` removes it.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::copy::copy_tree;
+use super::volume_dir::VolumeDir;
+use crate::disk::Disk;
+use skiff_base::beneath::Dir;
+use skiff_base::service::Scope;
+
+const RUNNING_MAX: usize = 2;
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+/// A request waits this long, so that a small copy needs only one.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// A copy fails rather than leave less of its file system free, as that would evict pods.
+const FREE_PERCENT_MIN: u64 = 5;
+
+#[derive(Default)]
+pub struct Copies {
+    /// By the path that the copy will have.
+    jobs: Mutex<HashMap<PathBuf, Job>>,
+    changed: Condvar,
+}
+
+/// It stays for as long as its thread runs, so that no two threads work on one draft.
+struct Job {
+    source: PathBuf,
+    /// `None` once it is cancelled.
+    asked_at: Option<Instant>,
+    result: Option<io::Result<Draft>>,
+}
+
+/// A complete copy that does not have its name yet.
+struct Draft {
+    dir: Dir,
+    has_reflinks: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Progress {
+    Running,
+    Done { has_reflinks: bool },
+}
+
+impl Copies {
+    /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist.
+    pub fn advance(self: &Arc<Self>, source: &Path, path: &Path) -> io::Result<Progress> {
+        let target = VolumeDir::at(path)?;
+        if target.exists()? {
+            // The process that renamed it may not have got to this.
+            return target.sync().map(|()| Progress::Done { has_reflinks: false });
+        }
+
+        let mut jobs = self.lock();
+        if !jobs.contains_key(path) {
+            if jobs.values().filter(|job| job.result.is_none()).count() >= RUNNING_MAX {
+                return Ok(Progress::Running);
+            }
+            jobs.insert(
+                path.to_owned(),
+                Job { source: source.to_owned(), asked_at: Some(Instant::now()), result: None },
+            );
+            let copies = self.clone();
+            let source = source.to_owned();
+            let path = path.to_owned();
+            drop(Scope::blocking(move || copies.run(&source, &path)));
+        }
+
+        let is_running = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_none());
+        (jobs, _) =
+            self.changed.wait_timeout_while(jobs, ANSWER_WITHIN, is_running).unwrap_or_else(PoisonError::into_inner);
+        let Some(job) = jobs.get_mut(path) else { return Ok(Progress::Running) };
+        job.asked_at = Some(Instant::now());
+        let Some(result) = job.result.take() else { return Ok(Progress::Running) };
+
+        jobs.remove(path);
+        drop(jobs);
+        let Draft { dir, has_reflinks } = result?;
+        target.commit(&dir)?;
+        Ok(Progress::Done { has_reflinks })
+    }
+
+    /// Prepares the removal of `path`. Returns `false` while it is being copied, or a copy to it is still stopping.
+    pub fn release(&self, path: &Path) -> io::Result<bool> {
+        let is_read = self.lock().values().any(|job| job.result.is_none() && job.source.starts_with(path));
+        if is_read || !self.cancel(path) {
+            return Ok(false);
+        }
+        VolumeDir::find(path)?.map_or(Ok(()), |volume| volume.erase_leftovers()).map(|()| true)
+    }
+
+    /// Stops the copy to `path`, if any. Returns whether it has stopped.
+    pub(super) fn cancel(&self, path: &Path) -> bool {
+        let mut jobs = self.lock();
+        if let Some(job) = jobs.get_mut(path).filter(|job| job.result.is_none()) {
+            job.asked_at = None;
+            return false;
+        }
+        jobs.remove(path);
+        true
+    }
+
+    /// Whether the provisioner still asks for a copy to `path`.
+    pub(super) fn is_awaited(&self, path: &Path) -> bool {
+        self.lock().get(path).and_then(|job| job.asked_at).is_some_and(|at| at.elapsed() < ABANDONED_AFTER)
+    }
+
+    fn run(&self, source: &Path, path: &Path) {
+        let result = self.copy(source, path);
+        if result.is_err() {
+            // The error is that of the copy. Its record stays until nothing is left.
+            let _ = VolumeDir::at(path).and_then(|target| target.erase_leftovers());
+        }
+
+        if let Some(job) = self.lock().get_mut(path) {
+            job.result = Some(result);
+        }
+        self.changed.notify_all();
+    }
+
+    fn copy(&self, source: &Path, path: &Path) -> io::Result<Draft> {
+        if path.starts_with(source) {
+            return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
+        }
+        let source = VolumeDir::at(source)?;
+        let from = source.open()?;
+        let draft = VolumeDir::at(path)?.new_draft()?;
+
+        let go_on = |bytes: u64| {
+            if !self.is_awaited(path) {
+                return Err(io::Error::other("the copy was cancelled"));
+            }
+            let is_full = |disk: Disk| disk.available_bytes < bytes + disk.capacity_bytes / 100 * FREE_PERCENT_MIN;
+            if bytes > 0 && Disk::of(&draft.handle()).is_some_and(is_full) {
+                let why = format!("less than {FREE_PERCENT_MIN} % of the file system would stay free");
+                return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+            }
+            Ok(())
+        };
+        let has_reflinks = copy_tree(&from, &draft, &go_on)?;
+
+        // To the copy, an erasure looks like a pod that removes its files.
+        source.confirm(&from)?;
+        Ok(Draft { dir: draft, has_reflinks })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<PathBuf, Job>> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::volume_dir::id_of;
+
+    fn draft_of(path: &Path) -> PathBuf {
+        path.with_file_name(format!(".copy-{}", id_of(path)))
+    }
+
+    fn finish(copies: &Arc<Copies>, source: &Path, path: &Path) -> io::Result<()> {
+        while copies.advance(source, path)? == Progress::Running {}
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_copy_starts_over_after_a_crash_and_is_not_made_twice() {
+        let dir = tempfile::tempdir().unwrap();
+        let [source, path] = ["source", "copy"].map(|name| dir.path().join(name));
+        for (dir, file) in [(&source, "data"), (&draft_of(&path), "half")] {
+            fs::create_dir(dir).unwrap();
+            fs::write(dir.join(file), "monday").unwrap();
+        }
+
+        finish(&Arc::default(), &source, &path).unwrap();
+        fs::write(source.join("data"), "tuesday").unwrap();
+        finish(&Arc::default(), &source, &path).unwrap();
+
+        assert_eq!(fs::read(path.join("data")).unwrap(), b"monday");
+        assert!(!path.join("half").exists() && !draft_of(&path).exists());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_missing_source_does_not_yield_an_empty_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(finish(&Arc::default(), &dir.path().join("gone"), &dir.path().join("copy")).is_err());
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn neither_side_is_removed_while_the_copy_runs() {
+        let copies = Copies::default();
+        copies.lock().insert(
+            "/absent/copy".into(),
+            Job { source: "/absent/a".into(), asked_at: Some(Instant::now()), result: None },
+        );
+        assert!(!copies.release(Path::new("/absent/a")).unwrap());
+        assert!(copies.release(Path::new("/absent/b")).unwrap());
+
+        for _ in 0..2 {
+            assert!(!copies.release(Path::new("/absent/copy")).unwrap());
+        }
+        assert!(!copies.is_awaited(Path::new("/absent/copy")));
+    }
+}

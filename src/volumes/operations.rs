@@ -1,0 +1,127 @@
+//! Records on disk of the copies and erasures of local volumes that have begun.
+//!
+//! The provisioner repeats a request until it is done, but a restore or a forced deletion can take its object away. The
+//! node then finishes the erasure, or undoes the copy, on its own. It never touches a directory that has its own name.
+
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+
+use super::blocking;
+use super::copies::Copies;
+use super::quota::{self, Projects};
+use super::volume_dir::{VolumeDir, id_of, if_exists};
+use crate::context::Context;
+
+/// In the kubelet's directory. Each file has the path of a volume.
+const DIR: &str = "volume-operations";
+const SWEEP_PERIOD: Duration = Duration::from_secs(60);
+
+/// One operation at a time for a volume's directory.
+pub async fn lock(ctx: &Context, path: &Path) -> OwnedMutexGuard<()> {
+    ctx.volume_locks.lock(&format!("{DIR}/{}", id_of(path))).await
+}
+
+pub(super) fn begin(state: &Path, path: &Path) -> io::Result<()> {
+    let file = record_of(state, path);
+    if file.exists() {
+        return Ok(());
+    }
+    skiff_base::fs::private_dir(&state.join(DIR))
+        .and_then(|()| skiff_base::fs::write_atomic(&file, path.as_os_str().as_encoded_bytes(), 0o600))
+        .map_err(|error| error.into_parts().2)
+}
+
+pub(super) fn end(state: &Path, path: &Path) -> io::Result<()> {
+    if_exists(fs::remove_file(record_of(state, path))).map(drop)
+}
+
+pub async fn run(ctx: &Context) {
+    let mut logged = HashSet::new();
+    loop {
+        let errors = sweep(ctx).await;
+        for error in errors.difference(&logged) {
+            tracing::warn!(
+                error,
+                "cannot erase the rest of a deleted volume or a cancelled copy, in `.erase-*` beside this path; \
+                 retrying each minute. Unmount what is mounted in it, and check the disk"
+            );
+        }
+        logged = errors;
+        tokio::time::sleep(SWEEP_PERIOD).await;
+    }
+}
+
+/// Returns the messages of its failures.
+async fn sweep(ctx: &Context) -> HashSet<String> {
+    let paths = match blocking(&ctx.paths.kubelet, recorded).await {
+        Ok(paths) => paths,
+        Err(error) => return [error.to_string()].into(),
+    };
+
+    let mut errors = HashSet::new();
+    for path in paths {
+        let _alone = lock(ctx, &path).await;
+        let state = ctx.paths.kubelet.clone();
+        let copies = ctx.volume_copies.clone();
+        let settled = blocking(&path, move |path| settle(&state, path, &copies)).await;
+        errors.extend(settled.err().map(|error| error.to_string()));
+    }
+    errors
+}
+
+fn settle(state: &Path, path: &Path, copies: &Copies) -> io::Result<()> {
+    if copies.is_awaited(path) || !copies.cancel(path) {
+        return Ok(());
+    }
+    // Its disk may be mounted later.
+    let Some(volume) = VolumeDir::find(path)? else { return Ok(()) };
+
+    volume.erase_leftovers()?;
+    if !volume.exists()? {
+        quota::release(&path.components().collect::<PathBuf>(), &Projects::in_dir(state));
+    }
+    end(state, path)
+}
+
+fn recorded(state: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in if_exists(fs::read_dir(state.join(DIR)))?.into_iter().flatten() {
+        let file = entry?.path();
+        let path = if_exists(fs::read(&file))?.map(|bytes| PathBuf::from(&*String::from_utf8_lossy(&bytes)));
+        // The name is a checksum too.
+        paths.extend(path.filter(|path| record_of(state, path) == file));
+    }
+    Ok(paths)
+}
+
+fn record_of(state: &Path, path: &Path) -> PathBuf {
+    state.join(DIR).join(id_of(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_process_erases_what_an_operation_has_left_but_no_volume() {
+        let state = tempfile::tempdir().unwrap();
+        let base = tempfile::tempdir().unwrap();
+        let path = base.path().join("./volume");
+        for name in ["volume".to_owned(), format!(".copy-{}", id_of(&path)), format!(".erase-{}", id_of(&path))] {
+            fs::create_dir_all(base.path().join(name).join("data")).unwrap();
+        }
+        begin(state.path(), &path).unwrap();
+
+        for path in recorded(state.path()).unwrap() {
+            settle(state.path(), &path, &Copies::default()).unwrap();
+        }
+
+        assert_eq!(fs::read_dir(base.path()).unwrap().count(), 1);
+        assert!(path.join("data").exists() && recorded(state.path()).unwrap().is_empty());
+    }
+}

@@ -1,0 +1,290 @@
+//! Creates, copies, resizes and removes local volume directories (`rancher.io/local-path`) for the provisioner.
+//!
+//! Requests that this node cannot satisfy fail with the cause, which the provisioner reports on the claim.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+use super::copies::{Copies, Progress};
+use super::operations;
+use super::quota::{self, Projects};
+use super::volume_dir::{VolumeDir, base_of, if_exists};
+use skiff_base::beneath::Dir;
+use skiff_object::Quantity;
+use skiff_object::local_volume::{Action, Done, LocalVolume};
+
+const LISTED_MAX: usize = 20_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProvisionError {
+    #[error("invalid volume path {path:?}")]
+    Path { path: String },
+    #[error("the claim requests {wanted}, but the file system of {} has {size}", base.display())]
+    TooLarge { wanted: Quantity, size: Quantity, base: PathBuf },
+    #[error("the file system of {} is read-only", base.display())]
+    ReadOnly { base: PathBuf },
+    #[error("{} exists and is not a directory", path.display())]
+    NoDirectory { path: PathBuf },
+    #[error("{name} {value:?} is not a number")]
+    Number { name: &'static str, value: String },
+    #[error("cannot {what} {}: {source}", path.display())]
+    Io { what: &'static str, path: PathBuf, source: io::Error },
+}
+
+/// Executes the request. Idempotent and blocking. `state` is the directory that stores the quota project IDs and
+/// the records of operations.
+pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Result<Done, ProvisionError> {
+    // Never delete a top-level directory such as `/home`.
+    let path = checked(&request.path, 2)?;
+    // Unlike `path`, this says where the base ends.
+    let marked = Path::new(&request.path);
+    let projects = Projects::in_dir(state);
+    let in_progress = Done { is_in_progress: true, ..Done::default() };
+
+    let mut done = Done::default();
+    match request.action {
+        Action::Create => create_volume(&prepare_base(request, &path)?, &path, request)?,
+        Action::Copy => {
+            let from = checked(&request.source, 2)?;
+            let failed = |source| ProvisionError::Io { what: "copy", path: from.clone(), source };
+            create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path), request)?;
+
+            operations::begin(state, marked).map_err(failed)?;
+            match copies.advance(request.source.as_ref(), marked).map_err(failed)? {
+                Progress::Running => return Ok(in_progress),
+                Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
+            }
+            operations::end(state, marked).map_err(failed)?;
+        }
+        Action::Expand => check_space(&path, request.bytes)?,
+        Action::Delete => {
+            let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
+            // A full disk must not prevent an erasure. The volume's object stays until the end, and is a record too.
+            let _ = operations::begin(state, marked);
+            if !copies.release(marked).map_err(failed)? {
+                return Ok(in_progress);
+            }
+
+            if let Some(volume) = VolumeDir::find(marked).map_err(failed)? {
+                volume.erase().map_err(failed)?;
+            }
+            quota::release(&path, &projects);
+            operations::end(state, marked).map_err(failed)?;
+            return Ok(done);
+        }
+    }
+
+    let limit = if request.action == Action::Expand { quota::resize } else { quota::limit };
+    // A snapshot has no size: nothing writes to it.
+    if request.bytes > 0
+        && let Err(error) = limit(&path, request.bytes, &projects)
+    {
+        done.unlimited = error.to_string();
+    }
+    Ok(done)
+}
+
+/// The directories in those of `dirs` that exist. Blocks.
+pub fn list(dirs: &[PathBuf]) -> Result<Vec<String>, ProvisionError> {
+    let mut paths = Vec::new();
+    for dir in dirs {
+        let failed = |source| ProvisionError::Io { what: "list", path: dir.clone(), source };
+        for entry in if_exists(fs::read_dir(dir)).map_err(failed)?.into_iter().flatten().take(LISTED_MAX - paths.len())
+        {
+            let entry = entry.map_err(failed)?;
+            if entry.file_type().map_err(failed)?.is_dir() {
+                paths.push(entry.path().display().to_string());
+            }
+        }
+    }
+    Ok(paths)
+}
+
+fn prepare_base(request: &LocalVolume, path: &Path) -> Result<PathBuf, ProvisionError> {
+    // The base in the request for a snapshot is beside its volume, which may be far below the configured directory.
+    let base = checked(base_of(request.path.as_ref()).and_then(Path::to_str).unwrap_or(&request.base), 1)?;
+    if !path.starts_with(&base) || path == base {
+        return Err(ProvisionError::Path { path: request.path.clone() });
+    }
+    create_base(&base)?;
+    check_space(&base, request.bytes)?;
+    Ok(base)
+}
+
+/// Validates that `path` is absolute, has no `..`, and is at least `depth` levels below the root.
+fn checked(path: &str, depth: usize) -> Result<PathBuf, ProvisionError> {
+    let is_plain = |step: Component| matches!(step, Component::RootDir | Component::Normal(_));
+    let clean = Path::new(path);
+    match clean.is_absolute() && clean.components().all(is_plain) && clean.components().count() > depth {
+        true => Ok(clean.components().collect()),
+        false => Err(ProvisionError::Path { path: path.to_owned() }),
+    }
+}
+
+/// Creates the base directory if it is missing, accessible only to root because volumes are world-writable.
+fn create_base(base: &Path) -> Result<(), ProvisionError> {
+    if base.is_dir() {
+        return Ok(());
+    }
+    let missing = base.ancestors().take_while(|dir| !dir.exists()).count();
+    let sync = |()| base.ancestors().skip(1).take(missing).try_for_each(|dir| fs::File::open(dir)?.sync_all());
+
+    let created = base.parent().map_or(Ok(()), fs::create_dir_all);
+    match created.and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(base)).and_then(sync) {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+            Err(ProvisionError::ReadOnly { base: base.to_owned() })
+        }
+        Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory) => {
+            Err(ProvisionError::NoDirectory { path: base.to_owned() })
+        }
+        Err(source) => Err(ProvisionError::Io { what: "create", path: base.to_owned(), source }),
+    }
+}
+
+fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError> {
+    let stat = statvfs(base).map_err(|errno| ProvisionError::Io {
+        what: "stat the file system of",
+        path: base.to_owned(),
+        source: errno.into(),
+    })?;
+    if stat.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Err(ProvisionError::ReadOnly { base: base.to_owned() });
+    }
+    let size = stat.f_blocks.saturating_mul(stat.f_frsize);
+    if wanted > size {
+        let amount = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
+        let base = base.to_owned();
+        return Err(ProvisionError::TooLarge { wanted: amount(wanted), size: rounded(size), base });
+    }
+    Ok(())
+}
+
+/// Rounds down for display: to whole GiB, or to MiB below 10 GiB.
+fn rounded(bytes: u64) -> Quantity {
+    let unit = if bytes >= 10 << 30 { 1 << 30 } else { 1 << 20 };
+    Quantity::from_bytes(i64::try_from(bytes / unit * unit).unwrap_or(i64::MAX))
+}
+
+/// Creates the volume's directory, world-writable unless the request sets a mode.
+fn create_volume(base: &Path, path: &Path, request: &LocalVolume) -> Result<(), ProvisionError> {
+    let failed = |what| move |source| ProvisionError::Io { what, path: path.to_owned(), source };
+    let number = |name, value: &str| match value {
+        "" => Ok(None),
+        value => value.parse::<u32>().map(Some).map_err(|_| ProvisionError::Number { name, value: value.into() }),
+    };
+    let (user, group) = (number("user", &request.user)?, number("group", &request.group)?);
+    let mode = match request.mode.as_str() {
+        "" => 0o777,
+        text => u32::from_str_radix(text, 8)
+            .map_err(|_| ProvisionError::Number { name: "permissions", value: text.to_owned() })?,
+    };
+
+    let dir = create_dirs(base, path, request)?;
+    // An existing directory with data keeps its owner and permissions.
+    if fs::read_dir(dir.handle()).map_err(failed("read"))?.next().is_some() {
+        return Ok(());
+    }
+    dir.as_file().set_permissions(fs::Permissions::from_mode(mode)).map_err(failed("set the permissions of"))?;
+    if user.is_some() || group.is_some() {
+        fchown(&dir, user, group).map_err(failed("set the owner of"))?;
+    }
+    dir.as_file().sync_all().map_err(failed("sync"))
+}
+
+/// Durably: the PersistentVolume that names the directory survives a power cut too.
+fn create_dirs(base: &Path, path: &Path, request: &LocalVolume) -> Result<Dir, ProvisionError> {
+    let failed = |what| move |source| ProvisionError::Io { what, path: path.to_owned(), source };
+
+    // No link below the base is followed: with a pathPattern, the path may lead through a volume that a pod wrote.
+    let mut dir = base.canonicalize().and_then(|base| Dir::open(&base)).map_err(failed("create"))?;
+    let mut reached = base.to_owned();
+    for step in path.components().skip(base.components().count()) {
+        reached.push(step);
+        let entry = dir.at(step).map_err(failed("create"))?;
+        if fs::symlink_metadata(&entry).is_ok_and(|meta| !meta.is_dir()) {
+            return Err(ProvisionError::NoDirectory { path: reached });
+        }
+
+        let mode = if reached == Path::new(&request.base) { 0o700 } else { 0o777 };
+        fs::DirBuilder::new().recursive(true).mode(mode).create(&entry).map_err(failed("create"))?;
+        dir.as_file().sync_all().map_err(failed("sync"))?;
+        dir = dir.enter(step).map_err(failed("create"))?;
+    }
+    Ok(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn execute(request: &LocalVolume, state: &Path) -> Result<Done, ProvisionError> {
+        super::execute(request, state, &Arc::default())
+    }
+
+    fn request(action: Action, base: &Path, name: &str) -> LocalVolume {
+        LocalVolume {
+            action,
+            path: base.join(name).display().to_string(),
+            base: base.display().to_string(),
+            source: String::new(),
+            bytes: 1 << 20,
+            user: String::new(),
+            group: String::new(),
+            mode: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_volume_is_world_writable_and_deleted_with_its_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, base) = (dir.path().join("state"), dir.path().join("a/volumes"));
+        let run = |action| execute(&request(action, &base, "pvc-1"), &state);
+        run(Action::Create).unwrap();
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(&base), mode(&base.join("pvc-1"))), (0o700, 0o777));
+        fs::write(base.join("pvc-1/data"), "x").unwrap();
+        run(Action::Create).unwrap();
+        run(Action::Expand).unwrap();
+        assert!(base.join("pvc-1/data").exists());
+        run(Action::Delete).unwrap();
+        run(Action::Delete).unwrap();
+        assert!(base.exists() && !base.join("pvc-1").exists());
+    }
+
+    #[test]
+    fn invalid_requests_fail_with_the_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("file"), "").unwrap();
+        let message = |request: LocalVolume| execute(&request, &dir.path().join("state")).unwrap_err().to_string();
+        let large = LocalVolume { bytes: 1 << 60, ..request(Action::Create, dir.path(), "v") };
+        assert!(message(large).starts_with("the claim requests 1Ei, but the file system of "));
+        assert!(message(request(Action::Create, dir.path(), "file")).ends_with("file exists and is not a directory"));
+        assert!(message(request(Action::Create, &dir.path().join("file"), "v")).ends_with("not a directory"));
+        assert!(message(request(Action::Create, Path::new("/proc/volumes"), "v")).contains("/proc/volumes"));
+        let mode = LocalVolume { mode: "rwx".into(), ..request(Action::Create, dir.path(), "v") };
+        assert_eq!(message(mode), "permissions \"rwx\" is not a number");
+        for path in ["/", "/home", "/home/..", "relative/path", ""] {
+            let invalid = LocalVolume { path: path.into(), ..request(Action::Delete, dir.path(), "v") };
+            assert!(message(invalid).contains("invalid volume path"), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_link_in_a_retained_volume_leads_to_no_other_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let base = dir.path().join("volumes");
+        fs::create_dir_all(base.join("retained")).unwrap();
+        fs::create_dir_all(base.join("foreign/data")).unwrap();
+        std::os::unix::fs::symlink(base.join("foreign"), base.join("retained/link")).unwrap();
+
+        let create = |name| execute(&request(Action::Create, &base, name), &dir.path().join("state"));
+        assert!(create("retained/link/data").unwrap_err().to_string().ends_with("link exists and is not a directory"));
+        create("retained/new/data").unwrap();
+    }
+}

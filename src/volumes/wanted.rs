@@ -1,0 +1,138 @@
+//! A volume whose data outlives its pod or comes from a driver: a PersistentVolume, or its inline counterpart.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use super::ownership::{self, Owner};
+use super::{MountedVolume, VolumeError, blocking, fs_group};
+use crate::context::Context;
+use skiff_base::beneath::Dir;
+use skiff_object::kind::SECRET;
+use skiff_object::{Status, TreePath};
+use skiff_pod::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
+use skiff_pod::spec::{Pod, Volume};
+
+/// In the pod's directory. Backup tools find raw block volumes here.
+pub const DEVICES_DIR: &str = "volumeDevices";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wanted {
+    /// Of the PersistentVolume, or of the inline volume.
+    pub name: String,
+    /// `None` for an inline volume.
+    pub claim: Option<String>,
+    pub source: Source,
+    /// `volumeMode: Block`.
+    pub is_block: bool,
+    /// `ReadWriteOncePod`.
+    pub is_exclusive: bool,
+    pub access_modes: Vec<String>,
+    pub read_only: bool,
+    pub mount_options: Vec<String>,
+    /// Supplemental group for access to the volume.
+    pub group: Option<i64>,
+}
+
+/// Supported volume types.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    HostPath { path: PathBuf, kind: String },
+    Local { path: PathBuf, fs_type: String },
+    Nfs(NfsSource),
+    Iscsi(IscsiSource),
+    Csi(CsiSource),
+}
+
+impl Source {
+    pub fn is_read_only(&self) -> bool {
+        match self {
+            Self::HostPath { .. } | Self::Local { .. } => false,
+            Self::Nfs(source) => source.read_only,
+            Self::Iscsi(source) => source.read_only,
+            Self::Csi(source) => source.read_only,
+        }
+    }
+}
+
+impl Wanted {
+    pub fn of_pod(volume: &Volume) -> Option<Self> {
+        let nfs = volume.nfs.as_deref().cloned().map(Source::Nfs);
+        let iscsi = volume.iscsi.as_deref().cloned().map(Source::Iscsi);
+        let source = nfs.or(iscsi).or(volume.csi.as_deref().cloned().map(Source::Csi))?;
+        let read_only = source.is_read_only();
+        Some(Self::inline(&volume.name, source, read_only))
+    }
+
+    pub fn inline(name: &str, source: Source, read_only: bool) -> Self {
+        Self {
+            name: name.to_owned(),
+            claim: None,
+            source,
+            is_block: false,
+            is_exclusive: false,
+            access_modes: Vec::new(),
+            read_only,
+            mount_options: Vec::new(),
+            group: None,
+        }
+    }
+
+    pub fn mounted_at(&self, path: PathBuf) -> MountedVolume {
+        MountedVolume {
+            read_only: self.read_only,
+            is_device: self.is_block,
+            group: self.group,
+            ..MountedVolume::at(path)
+        }
+    }
+
+    /// `None` if no `fsGroup` is to be applied.
+    pub fn owner(&self, pod: &Pod) -> Option<Owner> {
+        let policy = pod.spec.security_context.fs_group_change_policy.as_deref();
+        let group = fs_group(pod).filter(|_| !self.read_only)?;
+        Some(Owner { group, only_on_root_mismatch: policy == Some("OnRootMismatch") })
+    }
+
+    pub async fn give_to_group(&self, pod: &Pod, dir: &Path) -> Result<(), VolumeError> {
+        let Some(owner) = self.owner(pod) else { return Ok(()) };
+        blocking(dir, move |dir| ownership::give(&Dir::open(&dir.canonicalize()?)?, owner)).await
+    }
+
+    pub async fn link_device(&self, ctx: &Context, pod: &Pod, plugin: &str, device: &Path) -> Result<(), VolumeError> {
+        let link = ctx.paths.pod(pod.uid()).join(DEVICES_DIR).join(plugin).join(&self.name);
+        let device = device.to_owned();
+        blocking(&link, move |link| {
+            fs::create_dir_all(link.parent().unwrap_or(link))?;
+            let _ = fs::remove_file(link);
+            symlink(device, link)
+        })
+        .await
+    }
+
+    /// The values of a Secret that the source names; none without a reference.
+    pub async fn secret(
+        &self,
+        ctx: &Context,
+        pod: &Pod,
+        reference: Option<&SecretRef>,
+    ) -> Result<BTreeMap<String, String>, Status> {
+        let Some(reference) = reference else { return Ok(BTreeMap::new()) };
+        // Only a PersistentVolume can name another namespace.
+        let is_elsewhere = self.claim.is_some() && !reference.namespace.is_empty();
+        let namespace = if is_elsewhere { &reference.namespace } else { pod.namespace() };
+        let secret = ctx.client.get(&SECRET, namespace, &reference.name).await?.tree();
+
+        let mut values = BTreeMap::new();
+        for (key, value) in secret.map("data").into_iter().flatten() {
+            let text = value.as_str().and_then(|value| String::from_utf8(BASE64.decode(value).ok()?).ok());
+            let binary = || Status::internal(format!("key {key} of Secret {namespace}/{} is not text", reference.name));
+            values.insert(key.to_string(), text.ok_or_else(binary)?);
+        }
+        Ok(values)
+    }
+}
