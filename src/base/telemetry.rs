@@ -17,26 +17,48 @@ const MOVED_MODULES: &[(&str, &[&str])] = &[
     ("proxy", &["skiff_network::proxy"]),
     ("cmd::config", &["skiff_config"]),
     ("cmd", &["skiff_cluster", "skiff_config"]),
-    ("kubelet", &["skiff_kubelet", "skiff_cri"]),
+    ("base::child", &["skiff_sandbox"]),
+    ("base::nft", &["skiff_network::nft"]),
+    ("base", &["skiff_base", "skiff_transport"]),
+    ("client::offline", &["skiff_offline", "skiff_client::outage"]),
+    ("kubelet::volumes", &["skiff_volumes"]),
+    ("kubelet::csi", &["skiff_volumes::csi"]),
+    ("kubelet", &["skiff_kubelet", "skiff_cri", "skiff_runtime"]),
 ];
 
 impl LogLevel {
     /// The filter for `tracing`, whose targets begin with the name of a crate.
     fn directives(&self) -> String {
+        // Of two directives for one target the last counts, so a module comes before its parts.
+        let mut given: Vec<&str> = self.0.split(',').collect();
+        given.sort_by_key(|directive| module_and_level(directive).map(|(module, _)| module.len()));
+
         let mut directives = Vec::new();
-        for directive in self.0.split(',') {
+        for directive in given {
             // As it is, too: for the root crate, and for events that name their target.
             directives.push(directive.to_owned());
-            let Some(module) = directive.strip_prefix("skiff::") else { continue };
+            let Some((module, level)) = module_and_level(directive) else { continue };
 
-            let moved = MOVED_MODULES.iter().find_map(|(name, crates)| Some((module.strip_prefix(name)?, crates)));
-            match moved {
-                Some((rest, crates)) => directives.extend(crates.iter().map(|name| format!("{name}{rest}"))),
-                None => directives.push(format!("skiff_{module}")),
+            if !MOVED_MODULES.iter().any(|(name, _)| below(name, module).is_some()) {
+                directives.push(format!("skiff_{module}={level}"));
+            }
+            for (name, targets) in MOVED_MODULES {
+                let Some(rest) = below(name, module).or(below(module, name).and(Some(""))) else { continue };
+                directives.extend(targets.iter().map(|target| format!("{target}{rest}={level}")));
             }
         }
         directives.join(",")
     }
+}
+
+/// Users write `skiff::NAME`, or copy `skiff_NAME` from the log.
+fn module_and_level(directive: &str) -> Option<(&str, &str)> {
+    directive.strip_prefix("skiff::").or(directive.strip_prefix("skiff_"))?.split_once('=')
+}
+
+/// The rest of `path`, if it is `module` or a part of it.
+fn below<'a>(module: &str, path: &'a str) -> Option<&'a str> {
+    path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
 impl fmt::Display for LogLevel {
@@ -124,5 +146,20 @@ mod tests {
         assert_eq!(directives("skiff::proxy=debug"), "skiff::proxy=debug,skiff_network::proxy=debug");
         assert!(directives("skiff::cmd::join=trace").contains(",skiff_cluster::join=trace"));
         assert_eq!(directives("warn,hyper=debug"), "warn,hyper=debug");
+    }
+
+    #[test]
+    fn levels_follow_modules_into_other_crates() {
+        for (text, target, level) in [
+            ("skiff::client=debug", "skiff_client=", "debug"),
+            ("skiff::client=debug", "skiff_offline=", "debug"),
+            ("skiff::base::child::keeper=off", "skiff_sandbox::keeper=", "off"),
+            ("skiff_kubelet::containerd=trace", "skiff_runtime::containerd=", "trace"),
+            ("skiff::kubelet::volumes=debug,skiff::kubelet=warn", "skiff_volumes=", "debug"),
+            ("skiff::kubelet::volumes=debug,skiff::kubelet=warn", "skiff_volumes::csi=", "warn"),
+        ] {
+            let filter = EnvFilter::new(text.parse::<LogLevel>().unwrap().directives()).to_string();
+            assert_eq!(filter.split(',').find_map(|one| one.strip_prefix(target)), Some(level), "{text}");
+        }
     }
 }
