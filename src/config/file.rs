@@ -157,9 +157,9 @@ pub fn read_limited(path: &Path) -> io::Result<String> {
 /// Numbers count by their value, as in k3s: `0x10` is 16.
 fn scalar(node: &Node) -> Result<String, Problem> {
     let text = node.text()?;
-    Ok(match (&node.value, serde_yaml::from_str(text)) {
-        (Value::Literal(_), Ok(serde_yaml::Value::Number(number))) => number.to_string(),
-        (Value::Literal(_), Ok(serde_yaml::Value::Bool(flag))) => flag.to_string(),
+    Ok(match (&node.value, node.number()) {
+        (_, Some(number)) => number.to_string(),
+        (Value::Literal(_), None) => text.to_ascii_lowercase(),
         _ => text.to_owned(),
     })
 }

@@ -96,12 +96,18 @@ pub fn flatten(mut pending: Vec<Tree>, source: &str) -> Result<Vec<Tree>> {
 
 /// Parses a stream of JSON or YAML documents.
 pub fn parse(text: &str) -> Result<Vec<Tree>> {
+    parse_with_strings(text, &[])
+}
+
+/// The words in `strings` need no quotes to be strings.
+pub(crate) fn parse_with_strings(text: &str, strings: &[&str]) -> Result<Vec<Tree>> {
     if text.trim_start().starts_with('{')
         && let Ok(documents) = serde_json::Deserializer::from_str(text).into_iter().collect()
     {
         return Ok(documents);
     }
-    yaml::documents(text.as_bytes())?.iter().map(|json| Ok(decode_untyped(json)?.tree)).collect()
+    let documents = yaml::documents_with_strings(text.as_bytes(), strings)?;
+    documents.iter().map(|json| Ok(decode_untyped(json)?.tree)).collect()
 }
 
 /// Parses one document; `null` if the text is empty.

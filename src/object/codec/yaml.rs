@@ -10,7 +10,7 @@ mod read;
 mod resolve;
 mod write;
 
-pub use read::{documents, repeated_keys, to_json};
+pub use read::{documents, documents_with_strings, repeated_keys, to_json};
 pub use write::to_yaml;
 
 #[cfg(test)]

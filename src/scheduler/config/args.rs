@@ -304,5 +304,7 @@ fn qualified_name<'d>(field: &Field<'d>) -> Result<&'d str> {
 
 /// Through JSON, for which the views' parsers are compiled anyway.
 fn view<T: DeserializeOwned>(field: &Field) -> Result<T> {
-    serde_json::to_vec(field.value).and_then(|json| serde_json::from_slice(&json)).map_err(|why| field.problem(why))
+    // The tree keeps one of the entries that several merged maps have.
+    let tree = serde_json::to_value(field.node);
+    tree.and_then(|tree| serde_json::from_slice(&serde_json::to_vec(&tree)?)).map_err(|why| field.problem(why))
 }

@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_yaml::Value;
+use skiff_object::codec::yaml::located::{Node, Value};
+
+static ABSENT: Node = Node { line: 0, value: Value::Null };
 
 /// What is wrong with a configuration, or has no effect in it.
 #[derive(Debug, thiserror::Error)]
@@ -14,72 +15,66 @@ pub struct Problem(String);
 
 pub type Result<T> = std::result::Result<T, Problem>;
 
-pub struct Document<'t> {
-    text: &'t str,
-    root: Value,
+pub struct Document {
+    root: Node,
     pub warnings: RefCell<Vec<Problem>>,
 }
 
 /// A value of a document. One that is absent reads like `null`.
 #[derive(Clone)]
 pub struct Field<'d> {
-    document: &'d Document<'d>,
-    path: Vec<Step<'d>>,
-    pub value: &'d Value,
+    document: &'d Document,
+    /// Such as `.profiles[0].plugins`.
+    path: String,
+    /// For an absent field, that of the nearest parent.
+    line: usize,
+    pub node: &'d Node,
 }
 
-#[derive(Clone, Copy)]
-enum Step<'d> {
-    Key(&'d str),
-    Index(usize),
-}
-
-impl<'t> Document<'t> {
-    pub fn parse(text: &'t str) -> Result<Self> {
-        let invalid = |error: serde_yaml::Error| {
-            let line = error.location().map(|at| format!("line {}: ", at.line())).unwrap_or_default();
-            Problem(format!("{line}invalid YAML: {error}"))
-        };
-        let mut root: Value = serde_yaml::from_str(text).map_err(invalid)?;
-        root.apply_merge().map_err(invalid)?;
-        Ok(Self { text, root, warnings: RefCell::default() })
+impl Document {
+    pub fn parse(text: &str) -> Result<Self> {
+        let root = Node::parse_strict(text).map_err(|problem| Problem(problem.to_string()))?;
+        Ok(Self { root, warnings: RefCell::default() })
     }
 
     pub fn root(&self) -> Field<'_> {
-        Field { document: self, path: Vec::new(), value: &self.root }
+        Field { document: self, path: String::new(), line: 1, node: &self.root }
     }
 }
 
 impl<'d> Field<'d> {
-    pub fn get(&self, key: &'d str) -> Self {
-        self.child(Step::Key(key), &self.value[key])
+    pub fn get(&self, key: &str) -> Self {
+        let entry = self.node.entries().into_iter().flatten().rfind(|entry| entry.key == key);
+        let (line, node) = entry.map_or((self.line, &ABSENT), |entry| (entry.line, &entry.node));
+        Self { document: self.document, path: format!("{}.{key}", self.path), line, node }
     }
 
     pub fn is_set(&self) -> bool {
-        !self.value.is_null()
+        !matches!(self.node.value, Value::Null)
     }
 
     /// Checks that it is a map with no other keys than these.
     pub fn only(&self, keys: &[&str]) -> Result<()> {
-        let map = self.read("a map", Value::as_mapping)?;
-        for (key, value) in map.into_iter().flatten() {
-            let key = key.as_str().ok_or_else(|| self.problem("expected strings as keys"))?;
-            if !keys.contains(&key) {
-                let why = format!("unknown field; expected one of {}", keys.join(", "));
-                return Err(self.child(Step::Key(key), value).problem(why));
-            }
-        }
-        Ok(())
+        let entries = self.node.entries().map_err(|_| self.problem("expected a map"))?;
+        let Some(unknown) = entries.iter().find(|entry| !keys.contains(&entry.key.as_str())) else { return Ok(()) };
+        Err(self.get(&unknown.key).problem(format!("unknown field; expected one of {}", keys.join(", "))))
     }
 
     pub fn items(&self) -> Result<Vec<Self>> {
-        let items = self.read("a list", Value::as_sequence)?.into_iter().flatten();
-        Ok(items.enumerate().map(|(index, value)| self.child(Step::Index(index), value)).collect())
+        let (Value::List(_) | Value::Null) = self.node.value else { return Err(self.problem("expected a list")) };
+        let items = self.node.items().iter().enumerate();
+        Ok(items
+            .map(|(n, node)| Self { path: format!("{}[{n}]", self.path), line: node.line, node, ..*self })
+            .collect())
     }
 
     /// Empty if absent.
     pub fn text(&self) -> Result<&'d str> {
-        Ok(self.read("a string", Value::as_str)?.unwrap_or(""))
+        match &self.node.value {
+            Value::Null => Ok(""),
+            Value::Text(text) => Ok(text),
+            _ => Err(self.problem("expected a string")),
+        }
     }
 
     pub fn required_text(&self) -> Result<&'d str> {
@@ -97,18 +92,13 @@ impl<'d> Field<'d> {
     }
 
     pub fn flag(&self) -> Result<bool> {
-        // Upstream reads YAML 1.1.
-        let read = |value: &Value| match value.as_str().map(str::to_ascii_lowercase).as_deref() {
-            Some("yes" | "on") => Some(true),
-            Some("no" | "off") => Some(false),
-            _ => value.as_bool(),
-        };
-        Ok(self.read("true or false", read)?.unwrap_or(false))
+        self.node.boolean().map_err(|_| self.problem("expected true or false"))
     }
 
     /// A `default` outside of the range makes the field required.
     pub fn number(&self, range: RangeInclusive<i64>, default: i64) -> Result<i64> {
-        let number = self.read("an integer", Value::as_i64)?.unwrap_or(default);
+        let number = if self.is_set() { self.node.number().and_then(|number| number.as_i64()) } else { Some(default) };
+        let number = number.ok_or_else(|| self.problem("expected an integer"))?;
         match range.contains(&number) {
             true => Ok(number),
             false => Err(self.problem(format!("expected an integer from {} to {}", range.start(), range.end()))),
@@ -132,97 +122,7 @@ impl<'d> Field<'d> {
     }
 
     pub fn problem(&self, why: impl fmt::Display) -> Problem {
-        let name = |step: &Step| match step {
-            Step::Key(key) => format!(".{key}"),
-            Step::Index(index) => format!("[{index}]"),
-        };
-        let path: String = self.path.iter().map(name).collect();
-        let path = path.strip_prefix('.').unwrap_or("the document");
-        Problem(format!("line {}: {path}: {why}", self.line()))
-    }
-
-    /// The parser tells positions only with errors, so this reads the text again and fails at the field. For one that
-    /// is absent, it fails at the nearest parent.
-    fn line(&self) -> usize {
-        let find = |steps: usize| {
-            let parser = serde_yaml::Deserializer::from_str(self.document.text);
-            FailAt(&self.path[..steps]).deserialize(parser).err()?.location()
-        };
-        (1..=self.path.len()).rev().find_map(find).map_or(1, |at| at.line())
-    }
-
-    fn child(&self, step: Step<'d>, value: &'d Value) -> Self {
-        Self { document: self.document, path: [&self.path[..], &[step]].concat(), value }
-    }
-
-    fn read<T>(&self, expected: &str, read: impl FnOnce(&'d Value) -> Option<T>) -> Result<Option<T>> {
-        match self.is_set() {
-            true => read(self.value).map(Some).ok_or_else(|| self.problem(format!("expected {expected}"))),
-            false => Ok(None),
-        }
-    }
-}
-
-/// Follows a path. It also fails at a scalar on the way.
-struct FailAt<'p>(&'p [Step<'p>]);
-
-/// Tells whether a key is the next of a path, and fails if it is the last.
-struct IsNext<'p>(&'p [Step<'p>]);
-
-impl<'de> DeserializeSeed<'de> for FailAt<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<(), D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for FailAt<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str("a map or a list")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<(), A::Error> {
-        let [_, rest @ ..] = self.0 else { return Err(Error::custom("found")) };
-        while let Some(is_next) = map.next_key_seed(IsNext(self.0))? {
-            if is_next { map.next_value_seed(FailAt(rest))? } else { map.next_value::<IgnoredAny>().map(drop)? }
-        }
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> std::result::Result<(), A::Error> {
-        let [Step::Index(index), rest @ ..] = self.0 else { return Err(Error::custom("found")) };
-        for _ in 0..*index {
-            list.next_element::<IgnoredAny>()?;
-        }
-        list.next_element_seed(FailAt(rest))?;
-        while list.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(())
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for IsNext<'_> {
-    type Value = bool;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<bool, D::Error> {
-        deserializer.deserialize_str(self)
-    }
-}
-
-impl Visitor<'_> for IsNext<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str("a key")
-    }
-
-    fn visit_str<E: Error>(self, key: &str) -> std::result::Result<bool, E> {
-        match self.0 {
-            [Step::Key(last)] if *last == key => Err(E::custom("found")),
-            [Step::Key(next), ..] => Ok(*next == key),
-            _ => Ok(false),
-        }
+        let path = self.path.strip_prefix('.').unwrap_or("the document");
+        Problem(format!("line {}: {path}: {why}", self.line))
     }
 }

@@ -61,7 +61,7 @@ fn problems_have_their_line_with_any_line_ending() {
         line 4: extenders[0].weight: expected an integer from 1 to 2147483647
         line 4: extenders[0].urlPrefix: expected an http or https URL without a user or a query
         line 6: extenders[0].tlsConfig.caFile: cannot read /nonexistent/ca.pem: No such file or directory (os error 2)
-        line 5: invalid YAML: did not find expected key at line 5 column 2, while parsing a block mapping
+        line 5: not YAML: did not find expected key
         warning: line 3: parallelism: has no effect: one task evaluates the nodes
         warning: line 7: profiles[0].plugins.preScore.disabled[1]: has no effect: there is no plugin "Old"
         warning: line 6: profiles[0].plugins.preScore: still runs for the enabled filter or score of NodeAffinity

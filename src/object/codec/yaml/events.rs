@@ -19,8 +19,14 @@ const AFTER_TAG: &str = "did not find expected whitespace or line break";
 
 /// Invalid YAML, in upstream's wording.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct SyntaxError(String);
+#[error("{}{problem}", upstream_line.map(|line| format!("line {line}: ")).unwrap_or_default())]
+pub struct SyntaxError {
+    pub problem: &'static str,
+    /// Where the parser stopped. It has no position for a character that YAML forbids.
+    pub mark: Option<Mark>,
+    /// Often the line before.
+    upstream_line: Option<u64>,
+}
 
 pub struct Events<'t> {
     parser: Parser<Chain<&'t [u8], &'static [u8]>>,
@@ -54,7 +60,8 @@ impl<'t> Events<'t> {
     pub fn next(&mut self) -> Result<Event, SyntaxError> {
         // No input is known to panic, but a controller that reads a user's YAML must survive one.
         let parsed = std::panic::catch_unwind(AssertUnwindSafe(|| self.parser.parse()));
-        let parsed = parsed.map_err(|_| SyntaxError("the parser failed".into()))?;
+        let parsed =
+            parsed.map_err(|_| SyntaxError { problem: "the parser failed", mark: None, upstream_line: None })?;
         let mut event = parsed.map_err(|error| self.describe(&error))?;
 
         if let EventData::Scalar { value, style: ScalarStyle::Literal | ScalarStyle::Folded, .. } = &mut event.data
@@ -79,10 +86,8 @@ impl<'t> Events<'t> {
         let line_of = |mark: Option<Mark>| mark.map(|mark| mark.line).filter(|line| *line != 0);
         let is_scanner = error.kind() == ErrorKind::Scanner;
         let problem_line = line_of(problem_mark).map(|line| line + u64::from(is_scanner));
-        SyntaxError(match problem_line.or_else(|| line_of(error.context_mark())) {
-            Some(line) => format!("line {line}: {}", error.problem()),
-            None => error.problem().to_owned(),
-        })
+        let upstream_line = problem_line.or_else(|| line_of(error.context_mark()));
+        SyntaxError { problem: error.problem(), mark: problem_mark, upstream_line }
     }
 }
 

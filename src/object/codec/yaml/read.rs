@@ -18,7 +18,7 @@ use skiff_base::text::to_utf8;
 /// Maximum JSON output for one document.
 const BYTES_MAX: usize = 16 << 20;
 /// By how much the JSON that aliases and merges copy may exceed the length of the stream.
-const COPIED_BYTES_MAX: usize = 4 << 20;
+pub const COPIED_BYTES_MAX: usize = 4 << 20;
 const TEXT_TAG: &str = "tag:yaml.org,2002:str";
 
 /// The first document as JSON text; `null` if there is none.
@@ -39,8 +39,13 @@ pub fn repeated_keys(text: &[u8]) -> Vec<String> {
 
 /// Every document that is not empty, as JSON text.
 pub fn documents(text: &[u8]) -> Result<Vec<Vec<u8>>, DecodeError> {
+    documents_with_strings(text, &[])
+}
+
+/// Like [`documents`], but the words in `strings` count as quoted, in upper and lower case.
+pub fn documents_with_strings(text: &[u8], strings: &[&str]) -> Result<Vec<Vec<u8>>, DecodeError> {
     let decoded = to_utf8(text);
-    let mut reader = Reader::over(&decoded);
+    let mut reader = Reader { strings, ..Reader::over(&decoded) };
     let mut documents = Vec::new();
     while let Some(document) = reader.document()? {
         if document != b"null" {
@@ -54,6 +59,7 @@ type Read<T> = Result<T, DecodeError>;
 
 struct Reader<'r> {
     events: Events<'r>,
+    strings: &'r [&'r str],
     out: Vec<u8>,
     anchors: Anchors,
     repeated: Vec<String>,
@@ -69,6 +75,7 @@ impl<'r> Reader<'r> {
     fn over(text: &'r [u8]) -> Self {
         Self {
             events: Events::of(text),
+            strings: &[],
             out: Vec::new(),
             anchors: Anchors::default(),
             repeated: Vec::new(),
@@ -111,7 +118,7 @@ impl<'r> Reader<'r> {
                 None
             }
             EventData::Scalar { anchor, tag, value, style, .. } => {
-                self.scalar(&value, style == ScalarStyle::Plain && tag.as_deref() != Some(TEXT_TAG))?;
+                self.scalar(&value, self.is_plain(&value, style, tag.as_deref()))?;
                 anchor
             }
             EventData::SequenceStart { anchor, .. } => {
@@ -128,6 +135,11 @@ impl<'r> Reader<'r> {
             self.anchors.insert(anchor, start..self.out.len());
         }
         Ok(())
+    }
+
+    fn is_plain(&self, text: &str, style: ScalarStyle, tag: Option<&str>) -> bool {
+        let is_string = tag == Some(TEXT_TAG) || self.strings.iter().any(|word| word.eq_ignore_ascii_case(text));
+        style == ScalarStyle::Plain && !is_string
     }
 
     fn scalar(&mut self, text: &str, is_plain: bool) -> Read<()> {
@@ -165,7 +177,7 @@ impl<'r> Reader<'r> {
             let (key, is_merge) = match event.data {
                 EventData::MappingEnd => break,
                 EventData::Scalar { anchor, value, style, tag, .. } => {
-                    let is_plain = style == ScalarStyle::Plain && tag.as_deref() != Some(TEXT_TAG);
+                    let is_plain = self.is_plain(&value, style, tag.as_deref());
                     if let Some(anchor) = anchor {
                         let before = self.out.len();
                         self.scalar(&value, is_plain)?;

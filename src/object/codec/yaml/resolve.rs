@@ -13,7 +13,7 @@ pub enum Scalar {
     Text,
 }
 
-const NULLS: &[&str] = &["", "~", "null", "Null", "NULL"];
+pub const NULLS: &[&str] = &["", "~", "null", "Null", "NULL"];
 const TRUES: &[&str] = &["y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON"];
 const FALSES: &[&str] = &["n", "N", "no", "No", "NO", "false", "False", "FALSE", "off", "Off", "OFF"];
 const NO_NUMBERS: &[&str] =
