@@ -6,6 +6,7 @@ pub mod address;
 pub mod backoff;
 pub mod beneath;
 pub mod clock;
+pub mod duration;
 pub mod error;
 pub mod escape;
 pub mod expiring;

@@ -57,7 +57,7 @@ impl FromStr for DurationValue {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|span| Duration::try_from(span).ok());
+        let parsed = skiff_base::duration::parse_setting(text);
         parsed.map(Self).ok_or_else(|| "expected a duration such as 30s or 1h30m".into())
     }
 }

@@ -1,6 +1,8 @@
 //! Times as Kubernetes writes them: RFC 3339 in UTC, whole seconds or microseconds.
 
 use super::quote::Quoted;
+pub use skiff_base::duration::show_nanos as show_go_duration;
+use skiff_base::duration::{self, ParseError};
 use std::fmt;
 use std::time::Duration;
 
@@ -146,66 +148,12 @@ pub fn human_duration(secs: i64) -> String {
 
 /// Nanoseconds of a duration as Go reads it (`1h30m`, `-1.5s`); the error is Go's.
 pub fn go_duration(text: &str) -> Result<i64, String> {
-    const UNITS: &[(&str, f64)] = &[
-        ("ns", 1.0),
-        ("us", 1e3),
-        ("\u{b5}s", 1e3),
-        ("\u{3bc}s", 1e3),
-        ("ms", 1e6),
-        ("s", 1e9),
-        ("m", 60e9),
-        ("h", 3_600e9),
-    ];
     let quoted = Quoted(text);
-    let invalid = || format!("time: invalid duration {quoted}");
-    let (sign, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1.0, rest),
-        None => (1.0, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut nanos = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let (unit, after) = rest.split_at(letters);
-        if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {quoted}"));
-        }
-        let known = UNITS.iter().find(|(name, _)| *name == unit);
-        let (_, size) = known.ok_or_else(|| format!("time: unknown unit {} in duration {quoted}", Quoted(unit)))?;
-        nanos += number * size;
-        rest = after;
-    }
-    if nanos >= i64::MAX as f64 { Err(invalid()) } else { Ok((sign * nanos) as i64) }
-}
-
-/// A duration as Go prints it: `1h30m0s`, `1.5s`, `20ms`.
-pub fn show_go_duration(nanos: i64) -> String {
-    let size = nanos.unsigned_abs();
-    let sign = if nanos < 0 { "-" } else { "" };
-    let fraction = |unit: u64| format!("{}", size as f64 / unit as f64);
-    match size {
-        0 => "0s".into(),
-        1..1_000 => format!("{sign}{size}ns"),
-        1_000..1_000_000 => format!("{sign}{}\u{b5}s", fraction(1_000)),
-        1_000_000..1_000_000_000 => format!("{sign}{}ms", fraction(1_000_000)),
-        _ => {
-            let (minutes, rest) = (size / 60_000_000_000, size % 60_000_000_000);
-            let secs = rest as f64 / 1e9;
-            match (minutes / 60, minutes % 60) {
-                (0, 0) => format!("{sign}{secs}s"),
-                (0, minutes) => format!("{sign}{minutes}m{secs}s"),
-                (hours, minutes) => format!("{sign}{hours}h{minutes}m{secs}s"),
-            }
-        }
-    }
+    duration::parse_nanos(text).map_err(|error| match error {
+        ParseError::Invalid => format!("time: invalid duration {quoted}"),
+        ParseError::MissingUnit => format!("time: missing unit in duration {quoted}"),
+        ParseError::UnknownUnit(unit) => format!("time: unknown unit {} in duration {quoted}", Quoted(unit)),
+    })
 }
 
 #[cfg(test)]

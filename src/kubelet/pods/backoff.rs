@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+pub use skiff_base::duration::show_secs as go_duration;
 use skiff_object::Timestamp;
 
 const FIRST: Duration = Duration::from_secs(10);
@@ -66,16 +67,6 @@ impl BackOff {
 impl Entry {
     fn is_forgotten(&self, failed_at: Timestamp) -> bool {
         failed_at.since(self.updated_at) > FORGOTTEN_AFTER
-    }
-}
-
-/// Formats whole seconds like Go: `10s`, `1m20s`, `5m0s`.
-pub fn go_duration(duration: Duration) -> String {
-    let secs = duration.as_secs();
-    match (secs / 3600, secs % 3600 / 60, secs % 60) {
-        (0, 0, s) => format!("{s}s"),
-        (0, m, s) => format!("{m}m{s}s"),
-        (h, m, s) => format!("{h}h{m}m{s}s"),
     }
 }
 

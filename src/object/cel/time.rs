@@ -6,15 +6,6 @@ use crate::time::Timestamp;
 type Outcome = Result<Value, String>;
 
 const SECOND: i128 = 1_000_000_000;
-const UNITS: &[(&str, i128)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ms", 1_000_000),
-    ("s", SECOND),
-    ("m", 60 * SECOND),
-    ("h", 3_600 * SECOND),
-];
 
 /// Nanoseconds since 1970 of an RFC 3339 text.
 pub fn timestamp(text: &str) -> Option<i128> {
@@ -24,24 +15,7 @@ pub fn timestamp(text: &str) -> Option<i128> {
 
 /// Nanoseconds of a Go duration such as `1h30m` or `-1.5s`.
 pub fn duration(text: &str) -> Option<i128> {
-    let (sign, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1, rest),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0i128;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..end].parse().ok()?;
-        let tail = &rest[end..];
-        let unit_len = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (_, unit) = UNITS.iter().find(|(name, _)| *name == &tail[..unit_len])?;
-        total += (number * *unit as f64).round() as i128;
-        rest = &tail[unit_len..];
-    }
-    (!text.is_empty()).then_some(sign * total)
+    skiff_base::duration::parse_nanos(text).ok().map(i128::from)
 }
 
 pub fn show_timestamp(nanos: i128) -> String {

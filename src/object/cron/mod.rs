@@ -55,9 +55,10 @@ impl Schedule {
         let zoned = text.starts_with("TZ=") || text.starts_with("CRON_TZ=");
         let text = if zoned { text.split_once(' ').map_or("", |(_, rest)| rest.trim()) } else { text };
         if let Some(period) = text.strip_prefix("@every ") {
-            let seconds = duration_seconds(period)
-                .ok_or_else(|| format!("failed to parse duration {text}: time: invalid duration {period:?}"))?;
-            return Ok(Self { every_seconds: Some(seconds.max(1)), ..Self::of("* * * * *")? });
+            let nanos =
+                crate::time::go_duration(period).map_err(|why| format!("failed to parse duration {text}: {why}"))?;
+            let seconds = (nanos / 1_000_000_000).max(1).unsigned_abs();
+            return Ok(Self { every_seconds: Some(seconds), ..Self::of("* * * * *")? });
         }
         if text.starts_with('@') {
             let named = NAMED.iter().find(|(name, _)| *name == text);
@@ -133,22 +134,6 @@ fn integer(text: &str) -> Result<u32, String> {
         .parse()
         .map_err(|_| format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax"))?;
     u32::try_from(number).map_err(|_| format!("negative number ({number}) not allowed: {text}"))
-}
-
-/// A Go duration in whole seconds: `1h30m`.
-fn duration_seconds(text: &str) -> Option<u64> {
-    const UNITS: &[(&str, f64)] =
-        &[("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("h", 3600.0), ("m", 60.0), ("s", 1.0)];
-    let (mut rest, mut seconds) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let (unit, factor) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit))?;
-        seconds += number * factor;
-        rest = &rest[unit.len()..];
-    }
-    (!text.is_empty()).then_some(seconds as u64)
 }
 
 #[cfg(test)]

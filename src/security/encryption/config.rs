@@ -241,15 +241,7 @@ impl FileKms {
 }
 
 fn seconds(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
-    let number: f64 = number.parse().ok()?;
-    let millis = match unit {
-        "ms" => number,
-        "s" => number * 1e3,
-        "m" => number * 6e4,
-        _ => return None,
-    };
-    (1.0..=3.6e6).contains(&millis).then(|| Duration::from_millis(millis as u64))
+    skiff_base::duration::parse_setting(text).filter(|timeout| (1..=3_600_000).contains(&timeout.as_millis()))
 }
 
 fn is_pattern(name: &str) -> bool {

@@ -92,7 +92,7 @@ fn value_of(out: &mut Writer, number: u32, value: &Tree, schema: Schema<'_>) {
                 out.varint(2, time.as_nanos().rem_euclid(1_000_000_000) as i64);
             }
         }),
-        Shape::Duration => out.message(number, |out| out.varint(1, duration_nanos(text))),
+        Shape::Duration => out.message(number, |out| out.varint(1, crate::time::go_duration(text).unwrap_or(0))),
         Shape::Any(_) => out.message(number, |out| out.bytes(1, &to_json(value, None))),
         Shape::SchemaOr { schema: inner, other } => {
             let inner = schema.to(*inner);
@@ -130,22 +130,4 @@ fn schema_or(out: &mut Writer, value: &Tree, schema: Schema<'_>, other: SchemaOr
             texts.for_each(|text| out.bytes(2, text.as_bytes()));
         }
     }
-}
-
-/// Nanoseconds of a Go duration such as `1h30m0.5s`, or 0 if it is invalid.
-fn duration_nanos(text: &str) -> i64 {
-    const UNITS: &[(&str, f64)] =
-        &[("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
-    let (sign, mut rest) = text.strip_prefix('-').map_or((1.0, text), |rest| (-1.0, rest));
-    let mut nanos = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(digits);
-        let unit = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit);
-        let Some((_, size)) = UNITS.iter().find(|(name, _)| *name == unit) else { return 0 };
-        nanos += number.parse::<f64>().unwrap_or_default() * size;
-        rest = after;
-    }
-    (sign * nanos) as i64
 }
