@@ -2,8 +2,7 @@
 //!
 //! It knows upstream's URL formats, but not which resources exist. It does not handle bodies, headers or users.
 
-use std::borrow::Cow;
-
+use skiff_base::escape::{decode, decode_query};
 use skiff_object::{Target, Verb};
 
 /// A parsed request line.
@@ -92,13 +91,12 @@ pub fn truth(value: &str) -> bool {
 
 /// Parses a query into decoded names and values.
 pub fn read_query(query: &str) -> Vec<(String, String)> {
-    let unescape = |text: &str| decode(&text.replace('+', " ")).into_owned();
     query
         .split('&')
         .filter(|part| !part.is_empty())
         .map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            (unescape(name), unescape(value))
+            (decode_query(name), decode_query(value))
         })
         .collect()
 }
@@ -156,29 +154,6 @@ fn read_target(path: &str) -> Option<(Target, String, bool)> {
         tail.push('/');
     }
     Some((target, tail, watch_prefix))
-}
-
-/// Percent-decodes. Invalid UTF-8 is replaced, and so matches nothing.
-fn decode(text: &str) -> Cow<'_, str> {
-    if !text.contains('%') {
-        return Cow::Borrowed(text);
-    }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, tail)) = rest.split_first() {
-        let hex = tail.get(..2).and_then(|pair| std::str::from_utf8(pair).ok());
-        match hex.and_then(|pair| u8::from_str_radix(pair, 16).ok()) {
-            Some(byte) if first == b'%' => {
-                bytes.push(byte);
-                rest = &tail[2..];
-            }
-            _ => {
-                bytes.push(first);
-                rest = tail;
-            }
-        }
-    }
-    Cow::Owned(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::expression::{Budget, Expression, has_start};
 use crate::spelling::may_ascend;
+use skiff_base::escape::{self, decode_query};
 
 #[derive(Clone)]
 pub enum PathMatch {
@@ -144,19 +145,12 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
 /// The decoded first value of a query parameter.
 pub fn query_value(query: &str, name: &str) -> Option<String> {
     let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    let decode = |text: &str| decode(&text.replace('+', " "));
-    pairs.find(|(key, _)| decode(key) == name).map(|(_, value)| decode(value))
+    pairs.find(|(key, _)| decode_query(key) == name).map(|(_, value)| decode_query(value))
 }
 
 /// Decodes all escapes.
 pub fn decode(text: &str) -> String {
-    let (mut decoded, mut rest) = (Vec::new(), text.as_bytes());
-    while let Some(&first) = rest.first() {
-        let (byte, len) = escape(rest).map_or((first, 1), |byte| (byte, 3));
-        decoded.push(byte);
-        rest = &rest[len..];
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+    escape::decode(text).into_owned()
 }
 
 /// The byte that a leading `%XX` stands for.
@@ -174,11 +168,7 @@ fn escaped_non_ascii(text: &[u8]) -> Option<(char, usize)> {
 
 /// For a URL that is made of a normalized path.
 pub fn escape_non_ascii(text: String) -> String {
-    if text.is_ascii() {
-        return text;
-    }
-    let escaped = |byte: u8| if byte.is_ascii() { char::from(byte).into() } else { format!("%{byte:02X}") };
-    text.bytes().map(escaped).collect()
+    if text.is_ascii() { text } else { escape::encode_unless(&text, |_| true) }
 }
 
 fn expand(template: &str, groups: &[String]) -> String {

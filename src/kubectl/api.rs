@@ -301,6 +301,5 @@ pub async fn next_chunk(body: &mut Incoming) -> Result<Option<Bytes>> {
 
 /// Percent-encodes a path segment or a query value.
 pub fn escape(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes().map(|byte| if is_plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
+    skiff_base::escape::encode(text, "")
 }

@@ -14,6 +14,7 @@ use crate::outgoing::pool::{Peer, Pool};
 use crate::pipeline::Api;
 use crate::subresources::connect::Dialer;
 use skiff_base::error::ErrorChain;
+use skiff_base::escape::encode_header_name;
 use skiff_base::service::Scope;
 use skiff_object::tree::Tree;
 use skiff_object::{Reason, Status, User};
@@ -73,35 +74,8 @@ pub fn set_user_headers(headers: &mut HeaderMap, user: &User) {
     }
     user.groups.iter().for_each(|group| add("group", group));
     for (key, values) in &user.extra {
-        values.iter().for_each(|value| add(&format!("extra-{}", escape(key)), value));
+        values.iter().for_each(|value| add(&format!("extra-{}", encode_header_name(key)), value));
     }
-}
-
-/// Percent-encodes a key for use in a header name.
-fn escape(key: &str) -> String {
-    let mut out = String::new();
-    for byte in key.bytes() {
-        match byte {
-            b'a'..=b'z'
-            | b'0'..=b'9'
-            | b'-'
-            | b'_'
-            | b'.'
-            | b'~'
-            | b'!'
-            | b'#'
-            | b'$'
-            | b'&'
-            | b'\''
-            | b'*'
-            | b'+'
-            | b'^'
-            | b'`'
-            | b'|' => out.push(byte.into()),
-            other => out.push_str(&format!("%{other:02x}")),
-        }
-    }
-    out
 }
 
 /// Sends an idempotent request as `user`.

@@ -255,23 +255,7 @@ fn wrong_extra(key: &str, values: &[String]) -> Option<String> {
 
 /// Decodes percent escapes. Invalid ones are left unchanged.
 pub(super) fn unescape(key: &str) -> String {
-    let mut bytes = Vec::with_capacity(key.len());
-    let mut rest = key.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let escaped = tail.get(..2).filter(|_| *first == b'%').and_then(|hex| std::str::from_utf8(hex).ok());
-        match (escaped.and_then(|hex| u8::from_str_radix(hex, 16).ok()), *first) {
-            (Some(byte), _) => {
-                bytes.push(byte);
-                rest = &tail[2..];
-            }
-            (None, b'%') => return key.to_owned(),
-            (None, plain) => {
-                bytes.push(plain);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8(bytes).unwrap_or_else(|_| key.to_owned())
+    skiff_base::escape::decode_strict(key).unwrap_or(key.into()).into_owned()
 }
 
 /// Formats a user like Go's `%#v`, as in upstream's responses.

@@ -6,6 +6,7 @@ use md5::{Digest, Md5};
 use ring::digest::{SHA256, digest};
 use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
+pub use skiff_base::escape::encode as escape;
 use skiff_base::hex::hex;
 use skiff_object::Timestamp;
 
@@ -37,18 +38,6 @@ pub fn query(pairs: &[(&str, &str)]) -> String {
     pairs.sort();
     let pairs: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
     pairs.join("&")
-}
-
-/// Percent-encodes everything but letters, digits, `-._~` and the characters in `plain`.
-pub fn escape(text: &str, plain: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || plain.as_bytes().contains(&byte) {
-            true => out.push(char::from(byte)),
-            false => out += &format!("%{byte:02X}"),
-        }
-    }
-    out
 }
 
 /// The headers that authenticate a request, besides `host`.

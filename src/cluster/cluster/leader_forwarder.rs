@@ -10,6 +10,7 @@ use http_body_util::Full;
 use super::PeerClient;
 use super::peer_client::PROXY;
 use skiff_apiserver::leader_forwarder::{HANDED_OVER, LeaderForwarder, NoAnswer, Request, is_not_leader};
+use skiff_base::escape::encode_header_name;
 use skiff_client::remote::reply;
 use skiff_client::remote::request::Wire;
 use skiff_object::{Answer, Call, Reason, Status, User};
@@ -120,13 +121,6 @@ fn name_user(headers: &mut HeaderMap, user: &User) {
     }
     user.groups.iter().for_each(|group| add("x-remote-group", group));
     for (key, values) in &user.extra {
-        values.iter().for_each(|value| add(&format!("x-remote-extra-{}", escape(key)), value));
+        values.iter().for_each(|value| add(&format!("x-remote-extra-{}", encode_header_name(key)), value));
     }
-}
-
-/// Percent-encodes what header names cannot contain, as upstream does.
-fn escape(key: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!#$&'*+^`|".contains(&byte);
-    let shown = |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    key.bytes().map(shown).collect()
 }

@@ -143,7 +143,7 @@ fn escape(part: &[u8], place: Place, to: &mut Vec<u8>) {
         let valid = chunk.valid().bytes().map(|byte| (byte, is_refused(byte, place)));
         for (byte, needs_escape) in valid.chain(chunk.invalid().iter().map(|byte| (*byte, true))) {
             if needs_escape {
-                to.extend_from_slice(format!("%{byte:02X}").as_bytes());
+                to.extend_from_slice(skiff_base::escape::encode_byte(byte).as_bytes());
             } else {
                 to.push(byte);
             }

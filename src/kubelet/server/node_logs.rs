@@ -31,7 +31,7 @@ pub async fn serve(root: PathBuf, path: &str, query: &Query) -> Result<Answer, F
     if query.get("query").is_some() {
         return Err(Failure::bad_request("log queries are not supported; request /logs/FILE"));
     }
-    let path = String::from_utf8_lossy(&escape::unescape(path, b'%', 2, 16)).into_owned();
+    let path = escape::decode(path).into_owned();
     let mut answer = match Scope::blocking(move || open(&root, &path)).await {
         Ok(Content::Listing(html)) => bytes(StatusCode::OK, "text/html; charset=utf-8", html.into()),
         Ok(Content::File(file)) => stream(file.into()),
@@ -57,20 +57,12 @@ fn list(directory: &Path) -> io::Result<String> {
     let link = |entry: fs::DirEntry| {
         let slash = if entry.file_type().is_ok_and(|kind| kind.is_dir()) { "/" } else { "" };
         let name = entry.file_name().to_string_lossy().into_owned();
-        let href: String = name.bytes().map(percent_encode).collect();
+        let href = escape::encode(&name, "");
         format!("<a href=\"{href}{slash}\">{}{slash}</a>\n", name.replace('&', "&amp;").replace('<', "&lt;"))
     };
     let mut links: Vec<String> = fs::read_dir(directory)?.flatten().take(ENTRIES_MAX).map(link).collect();
     links.sort();
     Ok(format!("<pre>\n{}</pre>\n", links.concat()))
-}
-
-fn percent_encode(byte: u8) -> String {
-    if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        char::from(byte).into()
-    } else {
-        format!("%{byte:02X}")
-    }
 }
 
 fn stream(file: tokio::fs::File) -> Answer {

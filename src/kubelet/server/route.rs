@@ -1,6 +1,6 @@
 //! Routes of the kubelet's API. Pure.
 
-use skiff_base::escape;
+use skiff_base::escape::decode_query;
 
 /// A request target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Query {
     pub fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(key), decode(value))
+            (decode_query(key), decode_query(value))
         });
         Self(pairs.collect())
     }
@@ -109,10 +109,6 @@ impl Query {
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.parse().ok()
     }
-}
-
-fn decode(text: &str) -> String {
-    String::from_utf8_lossy(&escape::unescape(&text.replace('+', " "), b'%', 2, 16)).into_owned()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::context::RequestContext;
 use crate::pipeline::Api;
 use crate::request::RequestLine;
 use skiff_base::address;
+use skiff_base::escape::encode;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{GroupResource, Key, ObjectRef, Reason, Status, Target};
 use skiff_store::{KeyRange, State};
@@ -338,7 +339,7 @@ pub fn to_folder(context: &RequestContext) -> Option<String> {
     let mut query = Query::default();
     context.line.query.iter().for_each(|(key, value)| query.add(key, value));
     let is_bare = is_read && context.line.rest.is_empty();
-    is_bare.then(|| query.behind(&format!("{}/", escape(&context.line.path, b"/:@!$&'()*+,;=-._~"))))
+    is_bare.then(|| query.behind(&format!("{}/", encode(&context.line.path, "/:@!$&'()*+,;="))))
 }
 
 /// The path after `/proxy`, with the client's query.
@@ -346,7 +347,7 @@ fn proxied_path(line: &RequestLine) -> String {
     let mut query = Query::default();
     line.query.iter().for_each(|(key, value)| query.add(key, value));
     let rest = if line.rest.is_empty() { "/" } else { line.rest.as_str() };
-    query.behind(&escape(rest, b"/:@!$&'()*+,;=-._~"))
+    query.behind(&encode(rest, "/:@!$&'()*+,;="))
 }
 
 /// A query string builder.
@@ -356,25 +357,12 @@ struct Query(String);
 impl Query {
     fn add(&mut self, name: &str, value: &str) {
         let and = if self.0.is_empty() { "" } else { "&" };
-        let _ = write!(self.0, "{and}{}={}", escape(name, b"-._~"), escape(value, b"-._~"));
+        let _ = write!(self.0, "{and}{}={}", encode(name, ""), encode(value, ""));
     }
 
     fn behind(self, path: &str) -> String {
         if self.0.is_empty() { path.to_owned() } else { format!("{path}?{}", self.0) }
     }
-}
-
-/// Escapes everything but letters, digits and what is `plain`.
-fn escape(text: &str, plain: &[u8]) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || plain.contains(&byte) {
-            escaped.push(byte as char);
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]
@@ -387,7 +375,7 @@ mod tests {
         assert_eq!(split_name("web"), (false, "web".into(), String::new()));
         assert_eq!(split_name("web:http"), (false, "web".into(), "http".into()));
         assert_eq!(split_name("https:web:"), (true, "web".into(), String::new()));
-        assert_eq!(escape("/a b/%", b"/"), "/a%20b/%25");
+        assert_eq!(encode("/a b/%", "/"), "/a%20b/%25");
     }
 
     #[test]
