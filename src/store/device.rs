@@ -3,39 +3,29 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use skiff_base::mounts::{self, Mount};
+
 /// The device and its mount point, if known: `mmcblk0p2 at /var`.
 pub(super) fn of(folder: &Path) -> String {
     let Ok(data) = std::fs::metadata(folder) else { return "an unknown device".to_owned() };
     let number = format!("{}:{}", nix::sys::stat::major(data.dev()), nix::sys::stat::minor(data.dev()));
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = mounts::read().unwrap_or_default();
     let mount = folder.canonicalize().ok().and_then(|folder| mount_of(&mounts, &number, &folder));
     let block = std::fs::canonicalize(format!("/sys/dev/block/{number}")).ok();
     let block = block.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     match (block, mount) {
-        (Some(name), Some(mount)) => format!("{name} at {}", mount.point),
+        (Some(name), Some(mount)) => format!("{name} at {}", mount.point.display()),
         (Some(name), None) => name,
-        (None, Some(mount)) => format!("{} at {}", mount.source, mount.point),
+        (None, Some(mount)) => format!("{} at {}", mount.source, mount.point.display()),
         (None, None) => format!("device {number}"),
     }
 }
 
-#[derive(Debug, PartialEq)]
-struct Mount {
-    source: String,
-    point: String,
-}
-
 /// The mount that contains `folder`: the one with device `number`, or else the innermost one above it, because some
 /// file systems report a different number than their mount.
-fn mount_of(mountinfo: &str, number: &str, folder: &Path) -> Option<Mount> {
-    let mounts = mountinfo.lines().filter_map(|line| {
-        let (left, right) = line.split_once(" - ")?;
-        let left: Vec<&str> = left.split(' ').collect();
-        let source = right.split(' ').nth(1)?.to_owned();
-        Some((*left.get(2)?, Mount { source, point: left.get(4)?.replace("\\040", " ") }))
-    });
-    let above = mounts.filter(|(_, mount)| folder.starts_with(&mount.point));
-    above.max_by_key(|(device, mount)| (*device == number, mount.point.len())).map(|(_, mount)| mount)
+fn mount_of<'t>(table: &'t str, number: &str, folder: &Path) -> Option<Mount<'t>> {
+    let above = mounts::parse(table).filter(|mount| folder.starts_with(&mount.point));
+    above.max_by_key(|mount| (mount.device == number, mount.point.iter().count()))
 }
 
 #[cfg(test)]
@@ -51,10 +41,8 @@ mod tests {
 ";
         let mount = |number: &str, folder: &str| mount_of(table, number, folder.as_ref()).unwrap();
         assert_eq!(mount("179:2", "/home/x").source, "/dev/mmcblk0p2");
-        assert_eq!(
-            mount("259:1", "/var/my disk/x"),
-            Mount { source: "/dev/nvme0n1p1".into(), point: "/var/my disk".into() }
-        );
+        let inner = mount("259:1", "/var/my disk/x");
+        assert_eq!((inner.source, inner.point), ("/dev/nvme0n1p1", "/var/my disk".into()));
         assert_eq!(mount("0:99", "/var/lib").source, "tmpfs");
         assert!(!of(Path::new("/proc")).is_empty());
     }

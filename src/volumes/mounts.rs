@@ -9,7 +9,7 @@ use nix::mount::{MntFlags, mount, umount2};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use skiff_base::beneath::Dir;
-use skiff_base::escape;
+use skiff_base::mounts;
 
 /// An unknown mount option, or one that bind mounts do not support.
 #[derive(Debug, thiserror::Error)]
@@ -91,16 +91,11 @@ fn restrictions(point: &Path) -> nix::Result<Flags> {
 /// Whether `dir` was mounted with `ro`. Not so a file system that the kernel has made read-only after an error.
 pub(super) fn is_mounted_read_only(dir: &Path) -> io::Result<bool> {
     let Some(dir) = real(dir)? else { return Ok(false) };
-    Ok(has_read_only_mount(&mount_table()?, &dir))
+    Ok(has_read_only_mount(&mounts::read()?, &dir))
 }
 
 fn has_read_only_mount(table: &str, dir: &Path) -> bool {
-    let options = table.lines().rev().find_map(|line| {
-        let mut fields = line.split(' ').skip(4);
-        let point = unescape(fields.next()?);
-        fields.next().filter(|_| Path::new(&point) == dir)
-    });
-    options.is_some_and(|options| options.split(',').any(|option| option == "ro"))
+    mounts::parse(table).rfind(|mount| mount.point == dir).is_some_and(|mount| mount.is_read_only)
 }
 
 pub(super) fn has_mounts_below(dir: &Path) -> io::Result<bool> {
@@ -160,7 +155,7 @@ pub fn unmount_now(dir: &Path) -> io::Result<()> {
 pub fn share(path: &Path) -> io::Result<()> {
     // The runtime creates a missing directory.
     let Some(path) = path.ancestors().find_map(|existing| existing.canonicalize().ok()) else { return Ok(()) };
-    match private_mount_of(&mount_table()?, &path) {
+    match private_mount_of(&mounts::read()?, &path) {
         Some(point) => Ok(mount(None::<&str>, &point, None::<&str>, Flags::MS_SHARED, None::<&str>)?),
         None => Ok(()),
     }
@@ -168,11 +163,7 @@ pub fn share(path: &Path) -> io::Result<()> {
 
 /// The mount point above `path`, unless that mount is shared.
 fn private_mount_of(table: &str, path: &Path) -> Option<PathBuf> {
-    let mounts = table.lines().filter_map(|line| Some((PathBuf::from(unescape(line.split(' ').nth(4)?)), line)));
-    let (point, line) =
-        mounts.filter(|(point, _)| path.starts_with(point)).max_by_key(|(point, _)| point.iter().count())?;
-    let mut tags = line.split(' ').skip(6).take_while(|field| *field != "-");
-    (!tags.any(|tag| tag.starts_with("shared:"))).then_some(point)
+    mounts::containing(table, path).filter(|mount| !mount.is_shared).map(|mount| mount.point)
 }
 
 /// Unmounts everything in `dir` and removes it. Never removes files in mounted file systems.
@@ -194,19 +185,9 @@ fn real(dir: &Path) -> io::Result<Option<PathBuf>> {
     }
 }
 
-fn mount_table() -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?).into_owned())
-}
-
 /// All mount points, in mount order.
 fn mount_points() -> io::Result<Vec<PathBuf>> {
-    let table = mount_table()?;
-    Ok(table.lines().filter_map(|line| line.split(' ').nth(4)).map(|field| PathBuf::from(unescape(field))).collect())
-}
-
-/// Decodes the octal escapes of `/proc/mounts`.
-fn unescape(field: &str) -> String {
-    String::from_utf8_lossy(&escape::unescape(field, b'\\', 3, 8)).into_owned()
+    Ok(mounts::parse(&mounts::read()?).map(|mount| mount.point).collect())
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use skiff_base::escape;
 use skiff_base::fs::{self, FileError};
+use skiff_base::mounts;
 
 const PROGRAM: &str = "xfs_quota";
 /// Above the IDs that administrators assign manually and those that the upstream kubelet uses.
@@ -113,7 +113,7 @@ fn free_project_id(known: &BTreeMap<String, u32>) -> u32 {
     (FIRST_PROJECT..).find(is_free).unwrap_or(FIRST_PROJECT)
 }
 
-/// A file system with project quotas: its line of `/proc/self/mounts`, and where it is mounted.
+/// A file system with project quotas: its line in the format of fstab, and where it is mounted.
 #[derive(Debug, PartialEq, Eq)]
 struct Mount {
     line: String,
@@ -122,23 +122,15 @@ struct Mount {
 
 fn mount_of(path: &Path) -> Option<Mount> {
     let path = path.canonicalize().ok()?;
-    quota_mount(&String::from_utf8_lossy(&std::fs::read("/proc/self/mounts").ok()?), &path)
+    quota_mount(&mounts::read().ok()?, &path)
 }
 
 /// The file system that contains `path`, if it has project quotas. Later mounts shadow earlier ones.
-fn quota_mount(mounts: &str, path: &Path) -> Option<Mount> {
-    let mut found: Option<(Mount, bool)> = None;
-    for line in mounts.lines() {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let [_, point, _, options, ..] = fields.as_slice() else { continue };
-        let point = PathBuf::from(String::from_utf8_lossy(&escape::unescape(point, b'\\', 3, 8)).into_owned());
-        let is_deeper = found.as_ref().is_none_or(|(known, _)| point.starts_with(&known.point));
-        if path.starts_with(&point) && is_deeper {
-            let has_quotas = options.split(',').any(|option| matches!(option, "prjquota" | "pquota"));
-            found = Some((Mount { line: line.to_owned(), point }, has_quotas));
-        }
-    }
-    found.filter(|(_, has_quotas)| *has_quotas).map(|(mount, _)| mount)
+fn quota_mount(table: &str, path: &Path) -> Option<Mount> {
+    let mount = mounts::containing(table, path)?;
+    let has_quotas = mount.fs_options.split(',').any(|option| matches!(option, "prjquota" | "pquota"));
+    let line = format!("{} {} {} {} 0 0", mount.source, mount.escaped_point, mount.fs_type, mount.fs_options);
+    has_quotas.then_some(Mount { line, point: mount.point })
 }
 
 /// Runs a command with a mount table of only this file system: `xfs_quota` inspects every mount that it knows, and
@@ -172,15 +164,15 @@ mod tests {
     #[test]
     fn the_innermost_mount_must_have_project_quotas() {
         let mounts = "\
-/dev/a / ext4 rw,relatime 0 0
-/dev/b /data ext4 rw,prjquota 0 0
-/dev/c /data/more\\040room xfs rw,noquota 0 0
-/dev/d /data xfs rw,usrquota,prjquota 0 0
+1 0 0:1 / / rw - ext4 /dev/a rw,relatime
+1 0 0:1 / /data rw - ext4 /dev/b rw,prjquota
+1 0 0:1 / /data/more\\040room rw - xfs /dev/c rw,noquota
+1 0 0:1 / /data rw - xfs /dev/d rw,usrquota,prjquota
 ";
         let at = |path: &str| quota_mount(mounts, Path::new(path)).map(|mount| mount.line);
         assert_eq!(at("/data/volumes/a").as_deref(), Some("/dev/d /data xfs rw,usrquota,prjquota 0 0"));
         assert_eq!((at("/srv"), at("/database")), (None, None));
-        let plain = quota_mount(&mounts.replace("/dev/d /data ", "/dev/d /other "), Path::new("/data/more room/x"));
+        let plain = quota_mount(&mounts.replace("/data rw - xfs", "/other rw - xfs"), Path::new("/data/more room/x"));
         assert_eq!(plain, None);
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::amounts::{PERIOD_US, ResourceConfig};
 use super::huge_pages;
+use skiff_base::mounts;
 
 /// Controllers of cgroup v1.
 const CONTROLLERS: &[&str] = &[
@@ -38,24 +39,20 @@ pub enum Hierarchy {
 impl Hierarchy {
     /// Reads the mount table; `None` if no cgroup file system is mounted.
     pub fn detect() -> Option<Self> {
-        Self::from_mounts(&fs::read_to_string("/proc/mounts").ok()?)
+        Self::from_mounts(&mounts::read().ok()?)
     }
 
-    /// Parses `/proc/mounts`. A hybrid hierarchy counts as v1.
-    fn from_mounts(mounts: &str) -> Option<Self> {
+    /// A hybrid hierarchy counts as v1.
+    fn from_mounts(table: &str) -> Option<Self> {
         let mut split = Vec::new();
         let mut unified = None;
-        for line in mounts.lines() {
-            let mut fields = line.split(' ').skip(1);
-            let (Some(path), Some(kind), Some(options)) = (fields.next(), fields.next(), fields.next()) else {
-                continue;
-            };
-            match kind {
+        for mount in mounts::parse(table) {
+            match mount.fs_type {
                 "cgroup" => {
-                    let controllers = options.split(',').filter(|option| CONTROLLERS.contains(option));
-                    split.extend(controllers.map(|controller| (controller.to_owned(), PathBuf::from(path))));
+                    let controllers = mount.fs_options.split(',').filter(|option| CONTROLLERS.contains(option));
+                    split.extend(controllers.map(|controller| (controller.to_owned(), mount.point.clone())));
                 }
-                "cgroup2" => unified = Some(PathBuf::from(path)),
+                "cgroup2" => unified = Some(mount.point),
                 _ => (),
             }
         }
@@ -192,12 +189,12 @@ mod tests {
 
     #[test]
     fn a_hybrid_machine_counts_as_version_one() {
-        let hybrid = "cgroup /sys/fs/cgroup/cpu cgroup rw,relatime,cpu 0 0\n\
-                      cgroup /sys/fs/cgroup/systemd cgroup rw,relatime,name=systemd 0 0\n\
-                      cgroup2 /sys/fs/cgroup/unified cgroup2 rw,relatime 0 0\n";
+        let hybrid = "1 0 0:1 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,relatime,cpu\n\
+                      1 0 0:1 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,relatime,name=systemd\n\
+                      1 0 0:1 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw,relatime\n";
         let Some(Hierarchy::Split(found)) = Hierarchy::from_mounts(hybrid) else { panic!("two trees") };
         assert_eq!(found.len(), 2);
-        let pure = "cgroup2 /sys/fs/cgroup cgroup2 rw,nosuid 0 0\n";
+        let pure = "1 0 0:1 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nosuid\n";
         assert_eq!(Hierarchy::from_mounts(pure), Some(Hierarchy::Unified("/sys/fs/cgroup".into())));
     }
 
@@ -234,7 +231,7 @@ mod tests {
     fn missing_controllers_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("cgroup.controllers"), "cpu memory\n").unwrap();
-        let split = Hierarchy::from_mounts("cgroup /m cgroup rw,memory 0 0").unwrap();
+        let split = Hierarchy::from_mounts("1 0 0:1 / /m rw - cgroup cgroup rw,memory").unwrap();
         for hierarchy in [Hierarchy::Unified(dir.path().into()), split] {
             assert!(hierarchy.has_controller("memory") && !hierarchy.has_controller("hugetlb"));
         }

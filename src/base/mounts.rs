@@ -1,0 +1,71 @@
+//! The mount table of this process.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// A line of `/proc/self/mountinfo`. Only `point` is unescaped.
+pub struct Mount<'t> {
+    /// `MAJOR:MINOR`
+    pub device: &'t str,
+    pub point: PathBuf,
+    pub escaped_point: &'t str,
+    /// Of this mount. A file system that the kernel has made read-only says so in `fs_options`.
+    pub is_read_only: bool,
+    pub is_shared: bool,
+    pub fs_type: &'t str,
+    pub source: &'t str,
+    pub fs_options: &'t str,
+}
+
+/// The text of the table. Somebody else's mount point that is not UTF-8 is no error.
+pub fn read() -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
+}
+
+/// The mounts in the order in which they were made.
+pub fn parse(table: &str) -> impl DoubleEndedIterator<Item = Mount<'_>> {
+    table.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        let device = fields.nth(2)?;
+        let escaped_point = fields.nth(1)?;
+        let is_read_only = fields.next()?.split(',').any(|option| option == "ro");
+        let tags = fields.by_ref().take_while(|field| *field != "-");
+        Some(Mount {
+            device,
+            point: OsString::from_vec(crate::escape::unescape(escaped_point, b'\\', 3, 8)).into(),
+            escaped_point,
+            is_read_only,
+            is_shared: tags.filter(|tag| tag.starts_with("shared:")).count() > 0,
+            fs_type: fields.next()?,
+            source: fields.next()?,
+            fs_options: fields.next()?,
+        })
+    })
+}
+
+/// The innermost mount above a path without symbolic links. Of several at one point, the last hides the others.
+pub fn containing<'t>(table: &'t str, path: &Path) -> Option<Mount<'t>> {
+    parse(table).filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.iter().count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_escapes_and_an_empty_source_shift_no_field() {
+        let table =
+            "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 /x /a\\040-\\011b ro shared:2 master:1 - tmpfs  rw,size=4k\n";
+        let mount = containing(table, Path::new("/a -\tb/c")).unwrap();
+        assert_eq!([mount.device, mount.fs_type, mount.source, mount.fs_options], ["0:9", "tmpfs", "", "rw,size=4k"]);
+        assert!(mount.is_read_only && mount.is_shared);
+    }
+
+    #[test]
+    fn no_line_of_the_kernel_is_skipped() {
+        let table = read().unwrap();
+        assert_eq!(parse(&table).count(), table.lines().count());
+    }
+}
