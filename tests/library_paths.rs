@@ -9,6 +9,13 @@ mod base {
     use skiff::base::{telemetry, text, turns, version, websocket, work_queue};
 }
 
+mod readers {
+    use skiff::base::escape::{escape, unescape};
+    use skiff::kubelet::located::{Entry, Node, Problem, Value};
+    use skiff::kubelet::pods::backoff::go_duration;
+    use skiff::object::time::show_go_duration;
+}
+
 mod client {
     use skiff::client::offline::{Setup, Storage, Uplink, is_kept, is_outage, log_failure};
     use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};

@@ -10,9 +10,10 @@ use skiff_apiserver::Api;
 use skiff_apiserver::authn::oidc::{Config, Issuers};
 use skiff_base::service::Scope;
 use skiff_base::text;
+use skiff_base::watch::Watch;
 use skiff_config::AuthenticationConfig;
 
-/// How often the file is checked for changes.
+/// How often the file is read without an event: after a failure, and for network file systems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Authenticates the tokens of the configured issuers in `scope`.
@@ -33,8 +34,9 @@ pub fn start(
     let reloader = AuthenticationReloader { api, own_issuers, scope: scope.clone(), issuer_tasks, text };
     scope.supervise_with("authentication configuration", (reloader, path), |(reloader, path)| {
         Box::pin(async {
+            let mut watch = Watch::of_file(path);
             loop {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                watch.file_changed(path, CHECK_INTERVAL).await;
                 reloader.reload_if_changed(path).await;
             }
         })

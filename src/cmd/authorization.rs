@@ -18,10 +18,11 @@ use skiff_base::clock::ClockRef;
 use skiff_base::hex::hex;
 use skiff_base::service::Scope;
 use skiff_base::text;
+use skiff_base::watch::Watch;
 use skiff_config::{AuthorizationConfig, TokenWebhookConfig, check_file};
 use skiff_security::kubeconfig::Kubeconfig;
 
-/// How often the file is checked for changes.
+/// How often the file is read without an event: after a failure, and for network file systems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Timeout of a TokenReview request.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,8 +67,9 @@ pub fn start(
         (reloader, path, authorizer_tasks),
         |(reloader, path, tasks)| {
             Box::pin(async {
+                let mut watch = Watch::of_file(path);
                 loop {
-                    tokio::time::sleep(CHECK_INTERVAL).await;
+                    watch.file_changed(path, CHECK_INTERVAL).await;
                     reloader.reload_if_changed(path, tasks).await;
                 }
             })

@@ -7,10 +7,11 @@ use std::time::Duration;
 use super::now_secs;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_base::watch::Watch;
 use skiff_security::encryption::config::Config;
 use skiff_security::encryption::{EncryptionError, Keyring};
 
-/// How often the file is checked for changes.
+/// How often the file is read without an event: after a failure, and for network file systems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Plugins are checked every sixth time (each minute, as upstream does), and every time while one is unhealthy.
 const PLUGIN_CHECK_ROUNDS: u32 = 6;
@@ -21,9 +22,10 @@ pub fn watch(scope: &Scope, keyring: Arc<Keyring>, path: PathBuf) {
 }
 
 async fn follow(keyring: &Keyring, path: &Path) {
+    let mut watch = Watch::of_file(path);
     let mut seen = std::fs::read(path).ok();
     for round in 1u32.. {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        watch.file_changed(path, CHECK_INTERVAL).await;
         let found = std::fs::read(path).ok();
         let is_settled = found == seen || reload(keyring, path).await;
         if is_settled {

@@ -47,6 +47,7 @@ use shipped::Packaged;
 
 /// The field manager of applied objects.
 const MANAGER: &str = "skiff-addons";
+/// Not `skiff_base::watch`: what may be deleted depends on the mounts in the folder, and inotify reports no new mount.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// How often all files are read and synced although nothing seems to have changed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);

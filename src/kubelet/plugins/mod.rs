@@ -18,14 +18,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
-use rustix::fs::inotify::WatchFlags;
 
 pub use self::connection::REGISTRY;
 use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
 use crate::{csi, devices, dra};
 use skiff_base::backoff::Backoff;
-use skiff_base::watch::Watch;
+use skiff_base::watch::{Watch, WatchFlags};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A socket exists a moment before it listens.

@@ -11,14 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::inotify::WatchFlags;
-
 pub use self::manifest::Manifest;
 use crate::context::Context;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_base::watch::Watch;
+use skiff_base::watch::{WRITTEN, Watch};
 
 /// In the data directory, as with k3s.
 const DEFAULT_DIR: &str = "agent/pod-manifests";
@@ -62,12 +60,9 @@ pub async fn run(ctx: &Context, pods: &Arc<Pods>) {
 
 fn watch(path: &Path) -> Watch {
     let mut watch = Watch::new();
-    let written = WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB;
-    watch.add(path, written);
-
-    let links = folder::list(path).unwrap_or_default().into_iter().filter(|file| file.is_symlink());
-    for target in links.filter_map(|link| link.canonicalize().ok()) {
-        watch.add(&target, written);
+    watch.add(path, WRITTEN);
+    for link in folder::list(path).unwrap_or_default().into_iter().filter(|file| file.is_symlink()) {
+        watch.add(&link, WRITTEN);
     }
     watch
 }

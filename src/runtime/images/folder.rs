@@ -5,20 +5,18 @@
 //! garbage collection keeps the images for as long as their archive is there.
 
 use std::collections::{BTreeMap, HashSet};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde::{Deserialize, Serialize};
-use tokio::net::unix::pipe::Receiver;
 
 use super::context::Context;
 use super::{archive, lists, naming};
 use crate::containerd::store::{ImageError, Store};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs;
+use skiff_base::watch::{Watch, WatchFlags};
 
 /// The last three are found only to be reported as unsupported.
 const EXTENSIONS: &[&str] = &["tar", "gz", "tgz", "zst", "zstd", "tzst", "xz", "bz2", "lz4"];
@@ -40,17 +38,12 @@ pub async fn run(ctx: &Context) {
     let dir = ctx.data_dir.join("agent/images");
     let mut retry = RETRY_MIN;
     loop {
-        // Watching starts first, so that no change is missed.
-        let watch = watch(&dir).inspect_err(|error| {
-            tracing::warn!(%error, "cannot watch {}; check fs.inotify.max_user_instances", dir.display());
-        });
-        let is_done = import_all(ctx, &dir).await && watch.is_ok();
-        let changed = async {
-            match &watch {
-                Ok(watch) => drop(watch.readable().await),
-                Err(_) => std::future::pending().await,
-            }
-        };
+        // If this fails, the directory is awaited.
+        let _ = std::fs::create_dir_all(&dir);
+        let mut watch = Watch::new();
+        watch.add(&dir, WatchFlags::CLOSE_WRITE);
+        let is_done = import_all(ctx, &dir).await && !watch.is_polling();
+
         // A change interrupts the pulls, so that a slow registry does not delay an archive.
         let failed = async {
             if Box::pin(lists::pull_all(ctx, &dir)).await && is_done {
@@ -59,9 +52,10 @@ pub async fn run(ctx: &Context) {
             tokio::time::sleep(retry).await;
         };
         tokio::select! {
-            () = changed => retry = RETRY_MIN,
-            () = failed => retry = (retry * 2).min(RETRY_MAX),
-        }
+                    // Polling would interrupt every long pull.
+        () = watch.changed(), if !watch.is_polling() => retry = RETRY_MIN,
+                    () = failed => retry = (retry * 2).min(RETRY_MAX),
+                }
     }
 }
 
@@ -69,15 +63,6 @@ pub async fn run(ctx: &Context) {
 pub fn pinned(ctx: &Context) -> HashSet<String> {
     let listed = lists::names(&ctx.data_dir.join("agent/images"));
     read_state(ctx).into_values().flat_map(|imported| imported.images).chain(listed).collect()
-}
-
-fn watch(dir: &Path) -> io::Result<Receiver> {
-    std::fs::create_dir_all(dir)?;
-    let watch = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-    let removed = WatchFlags::DELETE | WatchFlags::DELETE_SELF | WatchFlags::MOVE_SELF;
-    inotify::add_watch(&watch, dir, WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::MOVE | removed)?;
-    // Not a pipe, but it becomes readable like one.
-    Receiver::from_owned_fd_unchecked(watch)
 }
 
 fn state_file(ctx: &Context) -> PathBuf {

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::inotify::WatchFlags;
 use serde::{Deserialize, Serialize};
 
 use self::selector::Selector;
@@ -16,7 +15,7 @@ use super::proto::{Access, DeviceSpec};
 use super::{Device, Inventory, Resource, Resources, Source};
 use crate::context::Context;
 use skiff_base::service::Scope;
-use skiff_base::watch::Watch;
+use skiff_base::watch::{Watch, WatchFlags};
 
 /// Of resources that are configured without a domain.
 pub const PREFIX: &str = "devices.skiff.io/";

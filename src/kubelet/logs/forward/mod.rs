@@ -9,11 +9,8 @@ pub(super) mod encode;
 pub(super) mod reader;
 mod reply;
 
-use std::io;
 use std::time::Duration;
 
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::delivery::Delivery;
@@ -22,13 +19,12 @@ use self::reader::Reader;
 use super::files::LogFiles;
 use crate::context::ContextRef;
 use skiff_base::service::Scope;
+use skiff_base::watch::{Watch, WatchFlags};
 
 /// How long lines are gathered for a batch.
 const GATHER: Duration = Duration::from_secs(1);
 /// Minimum pause between writes of the offsets, which would wear flash storage. A crash repeats this much.
 const SAVE_PAUSE: Duration = Duration::from_secs(60);
-/// Used only if inotify fails.
-const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 /// Forwards logs until it is dropped, if there is a destination.
 pub async fn run(ctx: ContextRef, scope: Scope) {
@@ -36,12 +32,11 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
     let files = &ctx.log_history.files;
     let mut reader = Reader::new(files.clone(), ctx.paths.kubelet.join("log-offsets.json"));
     let mut retired = ctx.log_history.changed.subscribe();
-    let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).map_err(io::Error::from);
-    let events = events.and_then(Receiver::from_owned_fd_unchecked).ok();
+    let mut watch = Watch::new();
     let (mut with_retired, mut next_save) = (true, Instant::now());
     let mut delivery = Delivery::new(destination.to_string());
     loop {
-        let watching = events.as_ref().filter(|events| watch(events, files).is_ok());
+        watch_logs(&mut watch, files);
         with_retired |= retired.borrow_and_update().has_changed();
         (reader, ()) = blocking(reader, move |reader| reader.scan(with_retired)).await;
         loop {
@@ -59,15 +54,9 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
             delivery.deliver(lines.len(), send).await;
             reader.commit(&batch);
         }
-        let written = async {
-            match watching {
-                Some(events) => drop(events.readable().await),
-                None => sleep(POLL_PERIOD).await,
-            }
-        };
         with_retired = tokio::select! {
             _ = retired.changed() => true,
-            () = written => false,
+            () = watch.changed() => false,
             () = sleep_until(next_save), if reader.is_dirty() => false,
         };
         sleep(GATHER).await;
@@ -85,21 +74,17 @@ async fn blocking<T: Send + 'static>(
     done.await
 }
 
-/// Makes `events` readable at the next write to any log.
-fn watch(events: &Receiver, files: &LogFiles) -> io::Result<()> {
-    while events.try_read(&mut [0; 4096]).is_ok() {}
-    // One event per directory is enough, however much is written.
-    let add = |dir| inotify::add_watch(events, dir, WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::ONESHOT);
-    std::fs::create_dir_all(&files.0)?;
-    add(files.0.clone())?;
+/// Makes `watch` report the next write to any log.
+fn watch_logs(watch: &mut Watch, files: &LogFiles) {
+    watch.reset();
+    watch.add(&files.0, WatchFlags::MODIFY);
     for pod in files.current_pods() {
         let dir = files.0.join(pod.dir());
-        add(dir.clone())?;
+        watch.add(&dir, WatchFlags::MODIFY);
         for container in files.containers(&pod) {
-            add(dir.join(container))?;
+            watch.add(&dir.join(container), WatchFlags::MODIFY);
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
