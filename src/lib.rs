@@ -23,6 +23,7 @@ pub use skiff_security as security;
 #[cfg(feature = "sim")]
 pub use skiff_sim as sim;
 pub use skiff_store as store;
+pub use skiff_transport as transport;
 pub use skiff_tunnel as tunnel;
 pub use skiff_upgrade as upgrade;
 
@@ -32,6 +33,7 @@ pub mod base {
     pub use skiff_base::*;
     pub use skiff_network::nft;
     pub use skiff_sandbox as child;
+    pub use skiff_transport::{http1, listener, resolver, spdy, websocket};
 }
 
 pub mod client {

@@ -20,7 +20,7 @@ const FENCED_CRATES: &[(&str, &[&str])] = &[
     ("containerd_client", &["src/runtime/containerd/", "src/cri/client.rs"]),
     ("k8s_cri", &["src/kubelet/", "src/cri/", "src/runtime/", "src/kubectl/crictl.rs"]),
     ("hickory_proto", &["src/network/dns/message.rs"]),
-    ("hickory_resolver", &["src/base/resolver/name_server.rs"]),
+    ("hickory_resolver", &["src/transport/resolver/name_server.rs"]),
     ("landlock", &["src/sandbox/sandbox.rs"]),
     ("seccompiler", &["src/sandbox/seccomp.rs"]),
     ("zbus", &["src/kubelet/cgroups/systemd.rs", "src/kubelet/shutdown/logind.rs"]),
@@ -42,13 +42,13 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     ("from_os_rng", &["src/base/rand.rs"]),
     ("unsafe {", &[]),
     // Given a name, these call `getaddrinfo`, which crashes the static binary. The files here pass only IP addresses;
-    // names go through `skiff_base::resolver`. clippy.toml forbids the other ways into NSS.
+    // names go through `skiff_transport::resolver`. clippy.toml forbids the other ways into NSS.
     (
         "TcpStream::connect",
         &[
             "src/apiserver/outgoing/test_webhook.rs",
             "src/sandbox/runtime.rs",
-            "src/base/resolver/",
+            "src/transport/resolver/",
             "src/ingress/server/pool.rs",
             "src/runtime/images/peers.rs",
             "src/network/",
@@ -71,7 +71,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     (
         "UdpSocket::bind",
         &[
-            "src/base/resolver/",
+            "src/transport/resolver/",
             "src/config/addresses.rs",
             "src/ingress/closed.rs",
             "src/kubelet/logs/forward/destination.rs",

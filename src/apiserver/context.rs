@@ -14,9 +14,9 @@ use http::{Method, Uri};
 use hyper::upgrade::OnUpgrade;
 use rustls_pki_types::CertificateDer;
 
-use skiff_base::listener::{Class, Place, Source};
 use skiff_object::{Status, User};
 use skiff_security::pki::SERVER_USER;
+use skiff_transport::listener::{Class, Place, Source};
 
 use super::authn::ANONYMOUS;
 use super::authz::is_node;

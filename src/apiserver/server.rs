@@ -33,10 +33,10 @@ use super::context::Peer;
 use super::pipeline::Api;
 use super::router;
 use super::streams::{self, Streams};
-use skiff_base::listener::{Budget, Limits, Metered, Place, rarely};
 use skiff_base::service::Scope;
 use skiff_object::User;
 use skiff_security::pki::SERVER_USER;
+use skiff_transport::listener::{Budget, Limits, Metered, Place, rarely};
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const HEADERS_MAX: Duration = Duration::from_secs(32);

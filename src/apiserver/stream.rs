@@ -9,10 +9,10 @@ use futures_util::stream::Fuse;
 use futures_util::{Stream, StreamExt};
 use http::header::{self, HeaderValue};
 
-use skiff_base::listener::rarely;
 use skiff_object::tree::{Tree, json};
 use skiff_object::{Call, Encoding, Event, ObjectRef, Revision, Status, Verb};
 use skiff_resources::Resource;
+use skiff_transport::listener::rarely;
 
 use super::answer::{Answer, LongRunningResponse, write};
 use super::body::{Body, BoxError};

@@ -19,12 +19,12 @@ use tokio_rustls::TlsConnector;
 use super::cluster::{Member, PeerClient};
 use skiff_apiserver::subresources::connect::{BoxWire, Dialer};
 use skiff_base::address;
-use skiff_base::resolver;
 use skiff_client::remote::read;
 use skiff_config::NodeConfig;
 use skiff_object::Status;
 use skiff_security::pki::Pki;
 use skiff_security::{SecurityError, tls};
+use skiff_transport::resolver;
 use skiff_tunnel::{CONNECT, HAS_NODE, KUBELET, NODE_NAME, Sessions, TARGET, body_of, bytes_of, connection, writer};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use skiff_base::listener::{Limits, PER_SOURCE_DEFAULT};
 use skiff_base::memory;
 use skiff_object::quantity::Quantity;
+use skiff_transport::listener::{Limits, PER_SOURCE_DEFAULT};
 
 const CHILD_BYTES_MIN: u64 = 32 << 20;
 const CHILD_DEFAULT_BYTES_MIN: u64 = 128 << 20;

@@ -22,11 +22,11 @@ use super::http_proxy::HttpProxy;
 use super::kubeconfig::{SERVER_KUBECONFIG, Target};
 use super::prelude::*;
 use super::{credentials, output};
-use skiff_base::http1;
-use skiff_base::resolver;
 use skiff_base::service::Scope;
 use skiff_object::schema::decode_untyped;
 use skiff_object::time::go_duration;
+use skiff_transport::http1;
+use skiff_transport::resolver;
 
 /// Limit for a response that is not streamed, for one watch event and for one input file.
 pub const BODY_BYTES_MAX: usize = 512 << 20;

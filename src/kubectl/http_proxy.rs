@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::fields::to_base64;
 use super::prelude::*;
 use skiff_base::escape::unescape;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
 

@@ -40,7 +40,7 @@ pub struct Config {
     pub logging: Option<super::logs::history::Config>,
     /// Address of the kubelet's HTTPS server.
     pub listen: SocketAddr,
-    pub connection_limits: skiff_base::listener::Limits,
+    pub connection_limits: skiff_transport::listener::Limits,
     pub tls: ServingTls,
     pub pods_max: u32,
     pub settings: super::settings::Settings,

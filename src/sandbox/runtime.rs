@@ -171,7 +171,7 @@ fn confine_and_serve(kind: &Kind, prepare: fn(), start: fn(Context) -> io::Resul
 /// We and hickory use different versions of that crate.
 fn open_random_sources() {
     SystemRand::shared().next_u64();
-    skiff_base::resolver::seed_query_ids();
+    skiff_transport::resolver::seed_query_ids();
 }
 
 impl ResidentMemory {

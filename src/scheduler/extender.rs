@@ -23,10 +23,11 @@ use super::info::{NodeId, PodRef};
 use super::preempt::Preemption;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_base::{http1, resolver, text};
+use skiff_base::text;
 use skiff_client::ObjectView;
 use skiff_object::ObjectRef;
 use skiff_object::view::Node;
+use skiff_transport::{http1, resolver};
 
 /// A response may repeat the nodes of its request, so it may be this much longer than that.
 const RESPONSE_EXTRA_BYTES_MAX: usize = 16 << 20;

@@ -6,8 +6,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 
 use super::{ANONYMOUS, AUTHENTICATED, Refused, impersonate};
-use skiff_base::websocket;
 use skiff_object::User;
+use skiff_transport::websocket;
 
 /// A token in a WebSocket's list of protocols, for browsers, which cannot set headers.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";

@@ -12,9 +12,9 @@ use rustls::ClientConfig;
 
 use crate::subresources::connect::BoxWire;
 use skiff_base::error::ErrorChain;
-use skiff_base::resolver;
 use skiff_base::service::Scope;
 use skiff_security::tls;
+use skiff_transport::resolver;
 
 use pool::{Dial, Peer, Pool};
 

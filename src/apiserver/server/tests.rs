@@ -19,8 +19,8 @@ use tokio_rustls::TlsConnector;
 use super::*;
 use crate::body::Parts;
 use crate::loopback;
-use skiff_base::listener::PER_SOURCE_DEFAULT;
 use skiff_security::tls;
+use skiff_transport::listener::PER_SOURCE_DEFAULT;
 
 /// Answers `/sized/N` and `/chunked/N` with N bytes.
 struct Filler;

@@ -23,9 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::answer::{Answer, read_body_up_to};
 use crate::context::RequestContext;
 use crate::pipeline::Api;
-use skiff_base::{http1, websocket};
 use skiff_object::{Reason, Status};
 use skiff_resources::Resource;
+use skiff_transport::{http1, websocket};
 
 pub use location::Location;
 

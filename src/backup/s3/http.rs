@@ -15,10 +15,10 @@ use tokio_rustls::TlsConnector;
 use super::{S3Config, S3Error, xml};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
-use skiff_base::http1;
-use skiff_base::resolver;
 use skiff_base::service::Scope;
 use skiff_security::tls;
+use skiff_transport::http1;
+use skiff_transport::resolver;
 
 const TRIES_MAX: u32 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));

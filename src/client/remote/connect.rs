@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Endpoint;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

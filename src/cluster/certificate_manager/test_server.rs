@@ -14,12 +14,12 @@ use skiff_apiserver::answer::{Answer, read_body_up_to, text};
 use skiff_apiserver::context::Peer;
 use skiff_apiserver::server::{App, RequestHandler, serve};
 use skiff_base::clock::SystemClock;
-use skiff_base::listener::{Limits, PER_SOURCE_DEFAULT};
 use skiff_base::service::Scope;
 use skiff_client::remote::{Endpoint, RemoteBackend};
 use skiff_security::pki::Pki;
 use skiff_security::tls::{self, ChainVerifier};
 use skiff_security::x509;
+use skiff_transport::listener::{Limits, PER_SOURCE_DEFAULT};
 
 /// Handles join requests; `None` rejects them.
 pub type Join = Box<dyn Fn(&[u8]) -> Option<String> + Send + Sync>;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, PROXY_USER, predecessor};
 use skiff_base::clock::SystemClock;
-use skiff_base::{fs, resolver};
+use skiff_base::fs;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
@@ -29,6 +29,7 @@ use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
 use skiff_security::pki::{FORMER_HASHES, node_client};
 use skiff_security::{Identity, ca, hex, random_bytes, tls, x509};
+use skiff_transport::resolver;
 use skiff_tunnel::ServerPool;
 
 /// Maximum difference between the clocks of agent and server.

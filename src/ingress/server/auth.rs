@@ -23,9 +23,9 @@ use super::headers::{self, Origin};
 use super::report::RequestRecord;
 use skiff_base::escape::escape;
 use skiff_base::expiring::Expiring;
-use skiff_base::listener::Source;
 use skiff_base::service::compute;
 use skiff_base::turns::Turns;
+use skiff_transport::listener::Source;
 
 const VERIFIED_MAX: usize = 1024;
 const VERIFIED_TTL: Duration = Duration::from_secs(300);

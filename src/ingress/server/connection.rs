@@ -18,8 +18,8 @@ use super::super::table::{PortProtocol, Session, Tls};
 use super::escaping::Escaping;
 use super::tls::Hello;
 use super::{Executor, HEAD_BYTES_MAX, Server, filters, forward, headers, proxy_protocol, request};
-use skiff_base::listener::{Class, Place, Source, rarely};
 use skiff_base::service::Scope;
+use skiff_transport::listener::{Class, Place, Source, rarely};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection without a request during one whole such interval is closed.

@@ -12,8 +12,8 @@ use tokio::net::TcpListener;
 use super::super::settings::contains;
 use super::super::table::Table;
 use super::{Server, connection};
-use skiff_base::listener::Source;
 use skiff_base::service::{OwnedScope, Scope};
+use skiff_transport::listener::Source;
 
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// What a connection holds besides its requests.

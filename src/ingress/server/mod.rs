@@ -35,10 +35,10 @@ pub(crate) use report::forget_deleted_routes;
 pub use report::{Reporter, add_error_metrics, node_reference, write_metrics};
 
 use super::table::Table;
-use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::service::{Scope, compute};
 use skiff_base::turns::Turns;
 use skiff_sandbox::ResidentMemory;
+use skiff_transport::listener::{Budget, Limits, WhenFull};
 
 /// Client connections of a node.
 const CONNECTIONS_MAX: usize = 10_000;

@@ -14,10 +14,10 @@ use super::super::translate::route_kinds;
 use super::connection::Connection;
 use super::forward::ForwardError;
 use skiff_base::error::ErrorChain;
-use skiff_base::listener::InFlight;
 use skiff_base::metrics::{Counter, Family, Histogram};
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::view::Reference;
+use skiff_transport::listener::InFlight;
 
 /// Time between events with the same object and reason, so that traffic cannot cause many writes.
 const EVENT_INTERVAL: Duration = Duration::from_secs(600);

@@ -21,7 +21,7 @@ use super::forward::{self, ForwardError};
 use super::report::RequestRecord;
 use super::routing::{self, Outcome};
 use super::{Server, auth, headers};
-use skiff_base::listener::rarely;
+use skiff_transport::listener::rarely;
 
 /// Requests with a larger body, or one of unknown size, are not mirrored.
 const MIRROR_BYTES_MAX: u64 = 64 << 10;

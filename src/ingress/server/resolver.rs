@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use skiff_base::address::is_global_unicast;
 use skiff_base::expiring::Expiring;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 const NAMES_MAX: usize = 256;
 /// Lookups in flight, with two sockets each.

@@ -22,8 +22,8 @@ use crate::rule::{Backend, HeaderEdit, Rule, Upstream};
 use crate::snippet::{self, Pass, Verdict};
 use crate::table::{Route, Table};
 use crate::template::Values;
-use skiff_base::listener::Source;
 use skiff_base::service::compute;
+use skiff_transport::listener::Source;
 
 /// How long a costly request waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::api::Api;
 use crate::prelude::*;
 use crate::stream::{self, CHUNK_BYTES, PING_INTERVAL};
-use skiff_base::spdy::{self, Frame};
+use skiff_transport::spdy::{self, Frame};
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "port-forward",

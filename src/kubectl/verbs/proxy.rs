@@ -21,8 +21,8 @@ use crate::api::escape;
 use crate::manifests;
 use crate::prelude::*;
 use skiff_base::escape::unescape;
-use skiff_base::resolver;
 use skiff_object::regexp::Regexp;
+use skiff_transport::resolver;
 
 pub const COMMANDS: &[Command] = &[Command {
     name: "proxy",

@@ -7,7 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
 use skiff_base::address;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckRequest {

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 
 use crate::spec::container::HttpHeader;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 /// Maximum size of a response body.
 const BODY_BYTES_MAX: usize = 10 << 10;

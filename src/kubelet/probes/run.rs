@@ -10,8 +10,8 @@ use crate::pods::expand::{Budget, TooLarge};
 use crate::spec::container::{ContainerPort, EnvVar, HttpGet, port_number};
 use crate::spec::{Container, Probe};
 use skiff_base::address;
-use skiff_base::resolver;
 use skiff_object::Tree;
+use skiff_transport::resolver;
 
 const USER_AGENT: &str = concat!("kube-probe/1.", skiff_base::kubernetes_minor!());
 

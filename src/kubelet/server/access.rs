@@ -12,11 +12,11 @@ use sha2::{Digest, Sha256};
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
-use skiff_base::listener::Source;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree, TreePath};
 use skiff_security::x509;
+use skiff_transport::listener::Source;
 
 const MASTERS: &str = "system:masters";
 const TOKEN_REVIEW: Kind = Kind::fixed("authentication.k8s.io", "v1", "TokenReview", "tokenreviews", false);

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
-use skiff_base::spdy::{self, Frame};
+use skiff_transport::spdy::{self, Frame};
 
 const READ_BYTES: usize = 32 << 10;
 /// Prefix of containerd's connection errors.

@@ -45,10 +45,10 @@ use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::spec::Pod;
 use super::usage::stats;
-use skiff_base::listener::{self, Budget, Class};
 use skiff_base::service::{Scope, status};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_transport::listener::{self, Budget, Class};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Also the time that a connection may be idle.

@@ -14,10 +14,10 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 use super::answer::{Answer, Failure, empty};
 use super::forward;
 use super::websocket::{self, Wanted};
-use skiff_base::http1;
-use skiff_base::resolver;
 use skiff_base::service::Scope;
-use skiff_base::websocket as handshake;
+use skiff_transport::http1;
+use skiff_transport::resolver;
+use skiff_transport::websocket as handshake;
 
 const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
 /// Streaming protocol for WebSocket clients.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::config::{Forward, Policy, Target};
 use skiff_base::host_files::{self, RESOLV_CONF, RESOLVED_CONF};
-use skiff_base::resolver::name_servers;
+use skiff_transport::resolver::name_servers;
 
 /// Timeout per server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use super::config::{self, CONFIG_MAP};
 use super::resolver::{Resolution, Resolver};
 use skiff_base::host_files::{RESOLV_CONF, RESOLVED_CONF};
-use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::metrics;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_client::Snapshot;
 use skiff_client::mirror::{self, Mirror};
 use skiff_object::kind;
 use skiff_sandbox::{Context, Endpoint, Entry, Kind, Protocol, Service, Update};
+use skiff_transport::listener::{Budget, Limits, WhenFull};
 
 /// The ID follows that of the ingress.
 pub static KIND: Kind =

@@ -22,8 +22,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::model::{Health, Model};
-use skiff_base::listener::{Budget, Limits, WhenFull};
 use skiff_base::service::Scope;
+use skiff_transport::listener::{Budget, Limits, WhenFull};
 
 /// For each port.
 const LIMITS: Limits = Limits::anonymous(64, 16, WhenFull::CloseOldest);

@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint as Settings};
 
 use super::error::EtcdErrorKind;
 use skiff_base::address;
-use skiff_base::resolver;
+use skiff_transport::resolver;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd closes connections that send keepalives more often than every 5 s.

@@ -19,8 +19,8 @@ use crate::answer::Answer;
 use crate::body;
 use crate::flow::Seat;
 use crate::pipeline::Api;
-use skiff_base::websocket;
 use skiff_object::Status;
+use skiff_transport::websocket;
 
 const BINARY: &str = "binary.k8s.io";
 const BASE64_TEXT: &str = "base64.binary.k8s.io";

@@ -17,11 +17,11 @@ use super::encode::{self, Line};
 use super::reply::{self, Reply};
 use skiff_base::address::join_host_port;
 use skiff_base::error::ErrorChain;
-use skiff_base::http1;
-use skiff_base::resolver;
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_security::tls;
+use skiff_transport::http1;
+use skiff_transport::resolver;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The status alone decides if the body of a response is later or longer than this.

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 pub use place::{InFlight, Metered, Place};
 
 use self::pool::{Pool, Slot};
-use crate::memory;
-use crate::metrics::metrics;
+use skiff_base::memory;
+use skiff_base::metrics::metrics;
 
 /// Handshakes count, and all clients behind a NAT reconnect at once after a restart.
 pub const PER_SOURCE_DEFAULT: usize = 2_048;

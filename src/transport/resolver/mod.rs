@@ -20,8 +20,8 @@ use tokio::net::TcpStream;
 use self::config::ResolvConf;
 use self::name_server::QueryError;
 pub use self::name_server::seed_query_ids;
-use crate::host_files;
-use crate::text;
+use skiff_base::host_files;
+use skiff_base::text;
 
 const DNS_PORT: u16 = 53;
 

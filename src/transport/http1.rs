@@ -7,7 +7,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::service::Scope;
+use skiff_base::service::Scope;
 
 /// Sends requests over `stream`. A task of `scope` drives the connection until the sender is dropped and the last response
 /// has been read, or until the connection is upgraded.
