@@ -48,11 +48,8 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         &[
             "src/apiserver/outgoing/test_webhook.rs",
             "src/sandbox/runtime.rs",
-            "src/transport/resolver/",
-            "src/ingress/server/pool.rs",
-            "src/runtime/images/peers.rs",
+            "src/transport/connector.rs",
             "src/network/",
-            "src/tunnel/agent.rs",
         ],
     ),
     (
@@ -66,6 +63,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
             "src/kubectl/verbs/proxy.rs",
             "src/kubelet/server/mod.rs",
             "src/network/",
+            "src/tunnel/relay.rs",
         ],
     ),
     (
@@ -80,6 +78,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     ),
     ("ToSocketAddrs", &[]),
     ("HttpConnector", &[]),
+    ("TlsConnector", &["src/transport/connector.rs"]),
     ("std::process::exit", &["src/main.rs", "src/kubectl/output.rs", "src/cmd/"]),
 ];
 

@@ -44,7 +44,7 @@ async fn open_session(State(api): State<Arc<Api>>, context: RequestContext) -> R
 /// Opens the dashboard in a browser, or prints the sign-in URL if there is no browser or `prints_url` is set.
 pub async fn open(kubeconfig: Option<&Path>, prints_url: bool) -> Result<()> {
     let path = kubeconfig.map_or_else(default_kubeconfig, Path::to_owned);
-    let kubeconfig = admin::read_kubeconfig(&path).await?;
+    let kubeconfig = admin::login(&path).await?;
     let token = match kubeconfig.token {
         Some(token) => token,
         None => String::from_utf8(admin::send(&path, Method::POST, SESSION, Bytes::new()).await?.to_vec())?,

@@ -12,9 +12,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, select, select_ok};
 use http::{Request, StatusCode};
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::cluster::{Member, PeerClient};
 use skiff_apiserver::subresources::connect::{BoxWire, Dialer};
@@ -24,7 +22,7 @@ use skiff_config::NodeConfig;
 use skiff_object::Status;
 use skiff_security::pki::Pki;
 use skiff_security::{SecurityError, tls};
-use skiff_transport::resolver;
+use skiff_transport::{self as transport, Connector, Route, Scheme};
 use skiff_tunnel::{CONNECT, HAS_NODE, KUBELET, NODE_NAME, Sessions, TARGET, body_of, bytes_of, connection, writer};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -163,7 +161,7 @@ impl Dialer for ClusterDialer {
                 Some(wire) => (wire?, node),
                 None => match self.own.as_ref().filter(|own| own.name == node) {
                     Some(own) => (connect_address(own.kubelet).await?, node),
-                    None => (connect(host, port).await?, host),
+                    None => (connect(host, port, Route::Direct).await?, host),
                 },
             };
             secure(self.kubelets.clone(), name, wire).await
@@ -174,7 +172,11 @@ impl Dialer for ClusterDialer {
         Box::pin(with_connect_timeout(async move {
             let wire = match self.through_tunnel(node, &address::join_host_port(host, port)).await {
                 Some(wire) => wire?,
-                None => connect(host, port).await?,
+                // Endpoints are addresses. A name is that of a webhook's URL or of an ExternalName Service.
+                None if node.is_empty() && host.parse::<IpAddr>().is_err() => {
+                    connect(host, port, Route::External(Scheme::Https)).await?
+                }
+                None => connect(host, port, Route::Direct).await?,
             };
             if tls { secure(self.unverified.clone(), host, wire).await } else { Ok(wire) }
         }))
@@ -188,18 +190,15 @@ pub fn own_kubelet(node: &NodeConfig) -> SocketAddr {
 }
 
 async fn secure(config: Arc<ClientConfig>, name: &str, wire: BoxWire) -> io::Result<BoxWire> {
-    let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-    Ok(Box::new(TlsConnector::from(config).connect(name, wire).await?))
+    Ok(Box::new(transport::secure(config, name, wire).await?))
 }
 
 async fn connect_address(address: SocketAddr) -> io::Result<BoxWire> {
-    connect(&address.ip().to_string(), address.port()).await
+    Ok(Box::new(transport::tcp(address).await?))
 }
 
-async fn connect(host: &str, port: u16) -> io::Result<BoxWire> {
-    let stream = resolver::connect(host, port).await?;
-    stream.set_nodelay(true)?;
-    Ok(Box::new(stream))
+async fn connect(host: &str, port: u16, route: Route) -> io::Result<BoxWire> {
+    Ok(Box::new(Connector { route, ..Connector::new(host, port) }.connect().await?))
 }
 
 async fn with_connect_timeout(connecting: impl Future<Output = io::Result<BoxWire>>) -> io::Result<BoxWire> {

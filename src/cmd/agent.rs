@@ -84,6 +84,8 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
+    super::no_proxy::exempt_cluster(&joined.network);
+    super::no_proxy::exempt_nodes(&cache);
     quarantine::start_reporting(root, cache.clone(), recorder);
     let servers = pool.clone();
     let ips = addresses::follow_with(root, &config.node, &joined.network.cluster_cidrs, move || servers.disconnect());
@@ -92,6 +94,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
     let cluster = Cache::start(root, reader, clock.clone(), policies);
     let own = OwnNode { node: config.node.clone(), cache: cache.clone() };
     tunnel::Agent::new(pool.clone(), &node_user.name, Box::new(move |target| own.resolve(target))).start(root);
+    let api_relay = tunnel::start_relay(root, pool.clone(), joined.network.cluster_cidrs.clone());
     root.supervise_with("servers", (config.clone(), pool, cache.clone()), |(config, pool, cache)| {
         Box::pin(follow_servers(config, pool, cache))
     });
@@ -112,6 +115,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
         clock,
         ips,
         children,
+        api_relay,
     };
     Ok(setup.start(root))
 }

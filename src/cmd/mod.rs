@@ -18,6 +18,7 @@ mod local_storage;
 mod manifests;
 mod metrics;
 mod migrate;
+mod no_proxy;
 mod node;
 mod notify;
 mod packaged;

@@ -66,6 +66,7 @@ pub struct Setup {
     /// Current IP addresses of the node.
     pub ips: watch::Receiver<Vec<IpAddr>>,
     pub children: Arc<Children>,
+    pub api_relay: proxy::ApiRelay,
 }
 
 /// Takes over the ingress and the DNS server of the previous process, which keep serving until the node starts.
@@ -117,7 +118,8 @@ impl Setup {
             self.clock.clone(),
             network_failure,
         );
-        proxy::start(scope, self.cache.clone(), plan.proxies(&self.ips.borrow()), plan.nftables.clone());
+        let proxies = plan.proxies(&self.ips.borrow());
+        proxy::start_with_relay(scope, self.cache.clone(), proxies, plan.nftables.clone(), self.api_relay);
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {

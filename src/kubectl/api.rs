@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,19 +13,18 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::args::Args;
 use super::error::ApiError;
-use super::http_proxy::HttpProxy;
 use super::kubeconfig::{SERVER_KUBECONFIG, Target};
+use super::kuberc::Kuberc;
+use super::output;
 use super::prelude::*;
-use super::{credentials, output};
 use skiff_base::service::Scope;
 use skiff_object::schema::decode_untyped;
 use skiff_object::time::go_duration;
-use skiff_transport::http1;
-use skiff_transport::resolver;
+use skiff_security::kubeconfig::{Kubeconfig, Stdin};
+use skiff_transport::{Connector, Proxy, Route, Scheme, http1};
 
 /// Limit for a response that is not streamed, for one watch event and for one input file.
 pub const BODY_BYTES_MAX: usize = 512 << 20;
@@ -50,10 +48,9 @@ pub struct Api {
     /// Limit for each request, including its response.
     pub timeout: Duration,
     server: Uri,
-    server_name: String,
-    proxy: Option<HttpProxy>,
-    tls: TlsConnector,
-    headers: Vec<(String, String)>,
+    kubeconfig: Kubeconfig,
+    stdin: Stdin,
+    connector: Connector,
     verbosity: i64,
     scope: Scope,
     idle: RefCell<Option<SendRequest<Full<Bytes>>>>,
@@ -117,15 +114,34 @@ impl Api {
         let limit = or(args.text("request-timeout"), "0");
         let nanos = go_duration(limit).or_else(|_| go_duration(&format!("{limit}s")));
         let nanos = nanos.map_err(|_| anyhow!("Invalid timeout value {limit:?}: expected a duration such as 30s"))?;
-        let (tls, headers) = credentials::load(target, args)?;
+
+        ensure!(
+            !target.user.has("auth-provider"),
+            "auth-provider in the kubeconfig is not supported: use an exec plugin"
+        );
+        let kubeconfig = Kubeconfig::of(&target.cluster, &target.user)?;
+        if let Some(plugin) = kubeconfig.plugin() {
+            Kuberc::load(args)?.check_plugin(plugin)?;
+        }
+        let reads_stdin = args.list("filename").contains(&"-") || args.words.iter().any(|word| word == "-");
+        let stdin =
+            if reads_stdin { Stdin::Unavailable("used by stdin resource manifest reader") } else { Stdin::Free };
+
+        // As in the stock kubectl, a proxy is used for private addresses too, and there is no way around it.
+        let mut connector = kubeconfig.login(stdin)?.connector(Route::Direct)?;
+        let scheme = if connector.tls.is_some() { Scheme::Https } else { Scheme::Http };
+        if let Route::Direct = connector.route
+            && let Some(proxy) = Proxy::from_environment(scheme, &connector.host, connector.port)
+        {
+            connector.route = Route::Through(proxy?);
+        }
         Ok(Self {
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
             timeout: if nanos > 0 { Duration::from_nanos(nanos as u64) } else { Duration::MAX },
-            proxy: HttpProxy::choose(target.cluster.text("proxy-url"), &server)?,
             server,
-            server_name: target.cluster.show("tls-server-name"),
-            tls: Arc::new(tls).into(),
-            headers,
+            kubeconfig,
+            stdin,
+            connector,
             verbosity: args.int("v").unwrap_or(0),
             scope: Scope::root("kubectl"),
             idle: RefCell::default(),
@@ -205,14 +221,14 @@ impl Api {
         let path = format!("{}{path}", self.server.path().trim_end_matches('/'));
         let url = format!("{}://{}{path}", self.server.scheme_str().unwrap_or_default(), self.authority());
         let mut subject = format!(" verb=\"{}\" url={url:?}", request.method());
-        let proxy = self.proxy.as_ref().filter(|_| self.is_plain());
+        let proxy = self.forwarding_proxy();
         *request.uri_mut() = if proxy.is_some() { url } else { path }.parse()?;
         let headers = request.headers_mut();
         headers.insert("host", self.authority().parse()?);
-        headers.extend(proxy.map(|proxy| proxy.headers.clone()).unwrap_or_default());
-        for (name, value) in &self.headers {
+        headers.extend(proxy.and_then(|proxy| Some((http::header::PROXY_AUTHORIZATION, proxy.authorization.clone()?))));
+        for (name, value) in &self.kubeconfig.login(self.stdin)?.headers()? {
             if name != "authorization" || !headers.contains_key(name) {
-                headers.append(name.parse::<http::HeaderName>()?, value.parse()?);
+                headers.append(name, value.clone());
             }
         }
         if self.verbosity >= 7 {
@@ -240,12 +256,20 @@ impl Api {
             None => self.connect().await?,
         };
         let response = sender.send_request(request).await.context("the request failed")?;
-        self.idle.replace(Some(sender));
+        if response.status() == 401 {
+            self.kubeconfig.logout();
+        } else {
+            self.idle.replace(Some(sender));
+        }
         Ok(response)
     }
 
-    fn is_plain(&self) -> bool {
-        self.server.scheme_str() == Some("http")
+    /// Requests without TLS go to a proxy as they are: few proxies allow `CONNECT` to port 80.
+    fn forwarding_proxy(&self) -> Option<&Proxy> {
+        match &self.connector {
+            Connector { route: Route::Through(proxy), tls: None, .. } => Some(proxy),
+            _ => None,
+        }
     }
 
     fn authority(&self) -> &str {
@@ -253,31 +277,25 @@ impl Api {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
-        let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
-        let is_plain = self.is_plain();
-        let port = self.server.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let connecting = async {
-            let stream = match &self.proxy {
-                None => resolver::connect(host, port).await?,
-                Some(proxy) if is_plain => proxy.connect().await?,
-                Some(proxy) => proxy.tunnel(&format!("{}:{port}", self.server.host().unwrap_or_default())).await?,
-            };
-            stream.set_nodelay(true)?;
-            if is_plain {
-                return Ok(http1::client(&self.scope, stream).await?);
+        let connector = match self.forwarding_proxy() {
+            Some(proxy) => Connector::new(&proxy.host, proxy.port),
+            // The plugin may have issued another certificate.
+            None if self.kubeconfig.plugin().is_some() => {
+                self.kubeconfig.login(self.stdin)?.connector(self.connector.route.clone())?
             }
-            let stream = self.tls.connect(or(&self.server_name, host).to_owned().try_into()?, stream).await?;
-            Ok(http1::client(&self.scope, stream).await?)
+            None => self.connector.clone(),
         };
-        timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(anyhow!("i/o timeout"))).map_err(|error| {
+        let stream = Connector { timeout: CONNECT_TIMEOUT, ..connector }.connect().await.map_err(|error| {
             let server = self.authority();
-            anyhow!(Verbatim(match error.downcast_ref().map(std::io::Error::kind) {
-                Some(std::io::ErrorKind::ConnectionRefused) => format!(
+            anyhow!(Verbatim(match self.forwarding_proxy() {
+                Some(proxy) => format!("Unable to connect to the server: {server}: {proxy}: {error}"),
+                None if error.kind() == std::io::ErrorKind::ConnectionRefused => format!(
                     "The connection to the server {server} was refused - did you specify the right host or port?"
                 ),
-                _ => format!("Unable to connect to the server: {server}: {error:#}"),
+                None => format!("Unable to connect to the server: {server}: {error}"),
             }))
-        })
+        })?;
+        Ok(http1::client(&self.scope, stream).await?)
     }
 
     fn warn(&self, header: &str) {

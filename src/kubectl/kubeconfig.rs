@@ -1,31 +1,23 @@
-//! Finds, merges and writes kubeconfig files. They are kept untyped, so that a change preserves unknown fields.
+//! Finds and writes kubeconfig files, and applies the flags that override them.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use super::args::Args;
-use super::manifests;
 use super::prelude::*;
 use skiff_base::{fs, text};
 use skiff_object::codec::yaml::to_yaml;
+use skiff_security::kubeconfig::files::{FILE_FIELDS, File, SECTIONS, merge};
 
 /// Written by `skiff server`. Used if the user has no kubeconfig.
 pub const SERVER_KUBECONFIG: &str = "/etc/skiff/skiff.yaml";
 /// The credentials of a pod.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-pub const SECTIONS: [&str; 3] = ["clusters", "contexts", "users"];
-/// Fields that name a file, relative to the kubeconfig. Each has a variant with the suffix `-data`.
-pub const FILE_FIELDS: [&str; 3] = ["cluster.certificate-authority", "user.client-certificate", "user.client-key"];
 
 /// At least one file, in order of precedence.
 pub struct Kubeconfig {
     pub files: Vec<File>,
-}
-
-pub struct File {
-    pub path: PathBuf,
-    pub content: Tree,
 }
 
 /// The selected context, with the flags applied.
@@ -41,29 +33,13 @@ impl Kubeconfig {
         let home = skiff_base::home::directory().unwrap_or_default().join(".kube/config");
         let listed = std::env::var("KUBECONFIG").unwrap_or_default();
         let paths = paths(args.text("kubeconfig"), &listed, &home, || super::local::get().kubeconfig.clone());
-        Ok(Self { files: paths.into_iter().map(File::read).collect::<Result<_>>()? })
+        Ok(Self { files: paths.into_iter().map(read).collect::<Result<_>>()? })
     }
 
     /// All files as one. The first entry with a name wins.
     pub fn merged(&self, resolve_paths: bool) -> Tree {
-        let mut merged = empty();
-        for file in &self.files {
-            for (key, value) in file.content.entries().into_iter().filter(|(key, _)| !SECTIONS.contains(key)) {
-                if (merged[key].is_null() || merged[key] == "") && *value != json!({}) {
-                    merged[key] = value.clone();
-                }
-            }
-            for section in SECTIONS {
-                for mut entry in file.content.items(section).iter().cloned() {
-                    if resolve_paths {
-                        file.resolve_paths(&mut entry);
-                    }
-                    if merged.find(section, "name", entry.text("name")).is_null() {
-                        merged.push(section, entry);
-                    }
-                }
-            }
-        }
+        let mut merged =
+            merge(self.files.iter().map(|file| if resolve_paths { file.resolved() } else { file.content.clone() }));
         sort(&mut merged);
         merged
     }
@@ -141,6 +117,10 @@ impl Kubeconfig {
                 || FILE_FIELDS.iter().any(|field| target.has(field) || target.has(&format!("{field}-data")));
             target.set("cluster.server", format!("{}://{server}", if has_tls { "https" } else { "http" }));
         }
+        if target.is("cluster.insecure-skip-tls-verify") || server.starts_with("http://") {
+            target.unset("cluster.certificate-authority");
+            target.unset("cluster.certificate-authority-data");
+        }
         let namespace = or(args.text("namespace"), or(context.text("namespace"), "default")).to_owned();
         Ok(Target { cluster: target["cluster"].take(), user: target["user"].take(), namespace })
     }
@@ -153,52 +133,40 @@ impl Kubeconfig {
     }
 }
 
-impl File {
-    fn read(path: PathBuf) -> Result<Self> {
-        let content = match text::read(&path) {
-            Ok(text) => manifests::parse_one(&text),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Tree::Null),
-            Err(error) if error.kind() == ErrorKind::PermissionDenied && path == super::local::get().kubeconfig => {
-                Err(anyhow!("permission denied: use sudo, or start the server with --write-kubeconfig-mode"))
-            }
-            Err(error) => Err(error.into()),
-        };
-        let content = content.with_context(|| format!("error loading config file {path:?}"))?;
-        ensure!(
-            content.is_null() || content.is_object() && matches!(content.text("apiVersion"), "" | "v1"),
-            "error loading config file {path:?}: not a kubeconfig"
-        );
-        Ok(Self { path, content: if content.is_null() { empty() } else { content } })
-    }
-
-    fn resolve_paths(&self, entry: &mut Tree) {
-        let command = entry.text("user.exec.command").contains('/').then_some("user.exec.command");
-        for field in FILE_FIELDS.into_iter().chain(["user.tokenFile"]).chain(command) {
-            if !entry.text(field).is_empty() {
-                let resolved = self.path.with_file_name(entry.text(field));
-                entry.set(field, resolved.to_string_lossy());
-            }
+fn read(path: PathBuf) -> Result<File> {
+    let text = match text::read(&path) {
+        Ok(text) => Ok(text),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && path == super::local::get().kubeconfig => {
+            Err(anyhow!("permission denied: use sudo, or start the server with --write-kubeconfig-mode"))
         }
-    }
+        Err(error) => Err(error.into()),
+    };
+    let file = text.and_then(|text| Ok(File::parse(path.clone(), &text)?));
+    let file = file.with_context(|| format!("error loading config file {path:?}"))?;
+    ensure!(
+        matches!(file.content.text("apiVersion"), "" | "v1"),
+        "error loading config file {path:?}: not a kubeconfig"
+    );
+    Ok(file)
+}
 
-    /// Replaces the file atomically. Its mode, its owner and symbolic links to it are kept.
-    pub fn save(&mut self) -> Result<()> {
-        sort(&mut self.content);
-        let path = self.path.canonicalize().or_else(|_| std::path::absolute(&self.path))?;
-        let before = path.metadata().ok();
-        ensure!(before.is_none() || path.is_file(), "{} is not a regular file", path.display());
-        std::fs::create_dir_all(path.with_file_name(""))
-            .with_context(|| format!("cannot create {}", path.display()))?;
-        fs::write_atomic(
-            &path,
-            to_yaml(&self.content).as_bytes(),
-            before.as_ref().map_or(0o600, |file| file.mode() & 0o777),
-        )?;
-        if let Some(before) = before.filter(|_| nix::unistd::geteuid().is_root()) {
-            chown(&path, Some(before.uid()), Some(before.gid()))?;
-        }
-        Ok(())
+/// Replaces the file atomically. Its mode, its owner and symbolic links to it are kept.
+pub fn save(file: &mut File) -> Result<()> {
+    sort(&mut file.content);
+    let path = file.path.canonicalize().or_else(|_| std::path::absolute(&file.path))?;
+    let before = path.metadata().ok();
+    ensure!(before.is_none() || path.is_file(), "{} is not a regular file", path.display());
+    std::fs::create_dir_all(path.with_file_name("")).with_context(|| format!("cannot create {}", path.display()))?;
+    fs::write_atomic(
+        &path,
+        to_yaml(&file.content).as_bytes(),
+        before.as_ref().map_or(0o600, |file| file.mode() & 0o777),
+    )?;
+    if let Some(before) = before.filter(|_| nix::unistd::geteuid().is_root()) {
+        chown(&path, Some(before.uid()), Some(before.gid()))?;
     }
+    Ok(())
 }
 
 fn paths(flag: &str, variable: &str, home: &Path, fallback: impl Fn() -> PathBuf) -> Vec<PathBuf> {
@@ -212,10 +180,6 @@ fn paths(flag: &str, variable: &str, home: &Path, fallback: impl Fn() -> PathBuf
     } else {
         vec![fallback()]
     }
-}
-
-fn empty() -> Tree {
-    json!({"apiVersion": "v1", "kind": "Config", "clusters": null, "contexts": null, "users": null, "current-context": ""})
 }
 
 fn sort(config: &mut Tree) {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::args::{self, Args};
 use super::prelude::*;
 use super::{manifests, plugins};
+use skiff_security::kubeconfig::files::File;
 
 pub const API_VERSION: &str = "kubectl.config.k8s.io/v1beta1";
 pub const POLICY: &str = "credentialPluginPolicy";
@@ -82,7 +83,7 @@ impl Kuberc {
     pub fn save(&self) -> Result<()> {
         let path = self.path.clone().context("kuberc is disabled")?;
         ensure!(!self.has_other_documents, "{} has documents of other versions: use an editor", path.display());
-        super::kubeconfig::File { path: path.clone(), content: self.content.clone() }.save()?;
+        super::kubeconfig::save(&mut File { path: path.clone(), content: self.content.clone() })?;
         outln!("Updated {}", path.display());
         Ok(())
     }

@@ -14,7 +14,6 @@ use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use serde_json::{Value, json};
-use tokio_rustls::TlsConnector;
 
 use super::config::ExtenderConfig;
 use super::cycle::Feasible;
@@ -27,7 +26,7 @@ use skiff_base::text;
 use skiff_client::ObjectView;
 use skiff_object::ObjectRef;
 use skiff_object::view::Node;
-use skiff_transport::{http1, resolver};
+use skiff_transport::{Connector, http1};
 
 /// A response may repeat the nodes of its request, so it may be this much longer than that.
 const RESPONSE_EXTRA_BYTES_MAX: usize = 16 << 20;
@@ -299,16 +298,10 @@ impl Extender {
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
         let ExtenderConfig { url, tls, .. } = &self.config;
-        let host = url.host().unwrap_or("").trim_matches(['[', ']']);
-        let stream = resolver::connect(host, url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 })).await?;
-        stream.set_nodelay(true)?;
-        Ok(match tls {
-            Some((config, name)) => {
-                let stream = TlsConnector::from(config.clone()).connect(name.clone(), stream).await?;
-                http1::client(&self.scope, stream).await?
-            }
-            None => http1::client(&self.scope, stream).await?,
-        })
+        let (tls, name) = tls.clone().unzip();
+        let connector = Connector::external(url.authority().ok_or("the URL has no host")?, tls);
+        let connector = Connector { server_name: name.map(|name| name.to_str().into()), ..connector };
+        Ok(http1::client(&self.scope, connector.connect().await?).await?)
     }
 }
 

@@ -219,12 +219,8 @@ impl Agent {
 
     async fn connect(&self, target: &str) -> Result<TcpStream, String> {
         let address = (self.resolve)(target)?;
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => {
-                let _ = stream.set_nodelay(true);
-                Ok(stream)
-            }
-            Ok(Err(error)) => Err(format!("connect: {error}")),
+        match timeout(CONNECT_TIMEOUT, skiff_transport::tcp(address)).await {
+            Ok(connected) => connected.map_err(|error| format!("connect: {error}")),
             Err(_) => Err("i/o timeout".into()),
         }
     }

@@ -17,6 +17,7 @@ mod agent;
 mod choice;
 mod failover;
 mod pool;
+mod relay;
 mod sessions;
 mod stream;
 
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use agent::{Agent, Resolve};
 pub use pool::ServerPool;
+pub use relay::start_relay;
 pub use sessions::{Session, Sessions};
 pub use stream::{Connection, body_of, bytes_of, connection, forward, outgoing, writer};
 

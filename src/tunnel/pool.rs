@@ -22,7 +22,7 @@ type ServerCall<T> = for<'a> fn(&'a RemoteBackend, &'a Call) -> BoxFuture<'a, Re
 /// only if it is a read.
 pub struct ServerPool {
     node: String,
-    seed: Endpoint,
+    pub(super) seed: Endpoint,
     logins: Vec<Login>,
     /// The advertised servers, and the clients for them and `seed` in order of preference.
     known: ArcSwap<(Vec<Endpoint>, Vec<Arc<Server>>)>,
@@ -101,6 +101,14 @@ impl ServerPool {
         let find = |endpoint: &Endpoint| known.1.iter().find(|server| server.endpoint == *endpoint);
         let is_up = |endpoint: &Endpoint| find(endpoint).is_some_and(|server| server.is_up.load(Ordering::Relaxed));
         to_hold(&self.seed, &known.0, is_up).iter().filter_map(find).cloned().collect()
+    }
+
+    pub(super) fn advertised(&self) -> Vec<Endpoint> {
+        self.known.load().0.clone()
+    }
+
+    pub(super) fn has_session(&self) -> bool {
+        self.known.load().1.iter().any(|server| server.is_up.load(Ordering::Relaxed))
     }
 
     pub(super) fn changes(&self) -> watch::Receiver<u64> {

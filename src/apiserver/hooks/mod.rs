@@ -7,18 +7,20 @@ pub mod access;
 mod authorizer;
 pub mod token;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use tokio::sync::Mutex;
 
-use super::outgoing::{self, Outgoing, TransportError};
+use super::outgoing::{Outgoing, TransportError};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_object::tree::{Tree, TreePath};
-use skiff_security::kubeconfig::Kubeconfig;
-use skiff_security::tls;
+use skiff_security::kubeconfig::{Kubeconfig, KubeconfigError, Stdin};
+use skiff_transport::{Route, Scheme};
 
 pub use authorizer::wait_for;
 
@@ -31,11 +33,31 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The client for one webhook.
 pub struct Hook {
-    outgoing: Outgoing,
+    kubeconfig: Arc<Kubeconfig>,
+    /// Locked during a login, so that one plugin runs at a time.
+    login: Arc<Mutex<Login>>,
     url: Uri,
-    /// `Bearer …`, if configured.
-    authorization: Option<HeaderValue>,
+    scope: Scope,
+    timeout: Duration,
     clock: ClockRef,
+}
+
+/// The current credentials, and the connections that present the certificate.
+struct Login {
+    headers: HeaderMap,
+    certificate: Option<String>,
+    outgoing: Outgoing,
+}
+
+impl Login {
+    fn new(to: &Kubeconfig, scope: &Scope, timeout: Duration) -> Result<Self, KubeconfigError> {
+        let connector = to.connector(Route::External(Scheme::Https))?;
+        Ok(Self {
+            headers: to.headers()?,
+            certificate: to.identity.clone().map(|identity| identity.certificate),
+            outgoing: Outgoing::like(connector, scope.clone(), timeout, ANSWER_BYTES_MAX),
+        })
+    }
 }
 
 /// The result label of an attempt in metrics.
@@ -51,37 +73,45 @@ pub struct Failed {
 impl Hook {
     /// Creates a client for the server in `to`, with `timeout` per attempt. The error is shown to the user.
     pub fn new(to: &Kubeconfig, scope: &Scope, timeout: Duration, clock: ClockRef) -> Result<Self, String> {
-        let authorities = match &to.authorities {
-            Some(pem) => pem.clone(),
-            None => outgoing::system_roots()?,
-        };
-        let tls = tls::client_config(&authorities, to.identity.as_ref());
-        let tls = tls.map_err(|error| ErrorChain(&error).to_string())?;
-        let authorization = match &to.token {
-            Some(token) => {
-                let value = HeaderValue::from_str(&format!("Bearer {token}"));
-                let mut value = value.map_err(|error| format!("invalid token: {error}"))?;
-                value.set_sensitive(true);
-                Some(value)
-            }
-            None => None,
-        };
         let url: Uri = to.server.parse().map_err(|error| format!("invalid server URL: {error}"))?;
-        Ok(Self { outgoing: Outgoing::new(tls, scope.clone(), timeout, ANSWER_BYTES_MAX), url, authorization, clock })
+        let login = Arc::new(Login::new(to, scope, timeout).map_err(|error| ErrorChain(&error).to_string())?.into());
+        Ok(Self { kubeconfig: Arc::new(to.clone()), login, url, scope: scope.clone(), timeout, clock })
+    }
+
+    async fn login(&self) -> Result<(Outgoing, HeaderMap), KubeconfigError> {
+        let mut login = self.login.clone().lock_owned().await;
+        if self.kubeconfig.needs_login() {
+            let kubeconfig = self.kubeconfig.clone();
+            // The thread keeps the lock also if this request times out.
+            let (held, current) =
+                Scope::blocking(move || (login, kubeconfig.login(Stdin::Unavailable("closed")))).await;
+            let current = current?;
+            login = held;
+            login.headers = current.headers()?;
+            if login.certificate.as_ref() != current.identity.as_ref().map(|identity| &identity.certificate) {
+                *login = Login::new(&current, &self.scope, self.timeout)?;
+            }
+        }
+        Ok((login.outgoing.clone(), login.headers.clone()))
     }
 
     /// Posts a JSON body without retries.
     pub async fn post(&self, body: Bytes) -> Result<(StatusCode, Bytes), TransportError> {
-        let mut request = Request::builder()
+        let login = tokio::time::timeout(self.timeout, self.login()).await.or(Err(TransportError::TimedOut))?;
+        let (outgoing, headers) = login.map_err(|error| ErrorChain(&error).to_string())?;
+        let request = Request::builder()
             .method(Method::POST)
             .uri(self.url.clone())
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*");
-        if let Some(authorization) = &self.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
+        let mut request = request.body(body).map_err(|error| error.to_string())?;
+        request.headers_mut().extend(headers);
+
+        let (code, body) = outgoing.send(request).await?;
+        if code == StatusCode::UNAUTHORIZED {
+            self.kubeconfig.logout();
         }
-        let request = request.body(body).map_err(|error| error.to_string())?;
-        self.outgoing.send(request).await
+        Ok((code, body))
     }
 
     /// Sends `review`, retrying transient failures. `on_attempt` receives the outcome and duration of each attempt.

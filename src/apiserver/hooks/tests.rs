@@ -42,7 +42,7 @@ impl TestWebhook {
         let scope = Scope::root("webhook");
         scope.spawn("webhook", working);
         let server = format!("{url}/review");
-        let kubeconfig = Kubeconfig { server, authorities: Some(authority), identity: None, token: None };
+        let kubeconfig = Kubeconfig { server, authorities: Some(authority), ..Kubeconfig::default() };
         let clock = ManualClock::starting_at(0);
         Self { kubeconfig, asked, clock, metrics: Arc::new(Metrics::new(0)), scope }
     }

@@ -14,29 +14,36 @@ use crate::subresources::connect::BoxWire;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_security::tls;
-use skiff_transport::resolver;
+use skiff_transport::{Connector, Route, Scheme};
 
 use pool::{Dial, Peer, Pool};
+
+const NOT_HTTPS: &str = "URL scheme must be https";
 
 /// An HTTPS client that trusts given CAs. Clones share connections.
 #[derive(Clone)]
 pub struct Outgoing {
     pool: Pool,
+    server_name: Option<String>,
     timeout: Duration,
     answer_bytes_max: usize,
 }
 
 impl Outgoing {
     pub fn new(tls: ClientConfig, scope: Scope, timeout: Duration, answer_bytes_max: usize) -> Self {
-        let dial: Dial = Box::new(|peer| {
-            let (host, port) = (peer.address.clone(), peer.port);
-            Box::pin(async move {
-                let stream = resolver::connect(&host, port).await?;
-                stream.set_nodelay(true)?;
-                Ok(Box::new(stream) as BoxWire)
-            })
+        let like = Connector { route: Route::External(Scheme::Https), tls: Some(tls.into()), ..Connector::new("", 0) };
+        Self::like(like, scope, timeout, answer_bytes_max)
+    }
+
+    /// With the route and the TLS settings of `connector`. Each request names its own host.
+    pub(crate) fn like(connector: Connector, scope: Scope, timeout: Duration, answer_bytes_max: usize) -> Self {
+        let Connector { route, tls, server_name, .. } = connector;
+        let dial: Dial = Box::new(move |peer| {
+            let connector = Connector { route: route.clone(), ..Connector::new(&peer.address, peer.port) };
+            Box::pin(async move { Ok(Box::new(connector.connect().await?) as BoxWire) })
         });
-        Self { pool: Pool::new(scope, dial, Box::new(move |_| Ok(tls.clone()))), timeout, answer_bytes_max }
+        let pool = Pool::new(scope, dial, Box::new(move |_| Ok(tls.as_deref().ok_or(NOT_HTTPS)?.clone())));
+        Self { pool, server_name, timeout, answer_bytes_max }
     }
 
     /// Sends an idempotent request to an absolute `https` URL.
@@ -49,12 +56,12 @@ impl Outgoing {
     async fn round_trip(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
         let uri = request.uri().clone();
         if uri.scheme_str() != Some("https") {
-            return Err("URL scheme must be https".to_owned().into());
+            return Err(NOT_HTTPS.to_owned().into());
         }
         let authority = uri.authority().ok_or_else(|| "the URL has no host".to_owned())?.clone();
         let (host, port) = (authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(443));
-        let (node, trust) = (String::new(), String::new());
-        let peer = Peer { address: host.into(), port, node, name: host.into(), trust };
+        let name = self.server_name.as_deref().unwrap_or(host).into();
+        let peer = Peer { address: host.into(), port, node: String::new(), name, trust: String::new() };
         let host = HeaderValue::from_str(authority.as_str()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(header::HOST, host);
         let response = self.pool.send(&peer, request).await?;

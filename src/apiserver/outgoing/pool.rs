@@ -18,9 +18,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::TransportError;
 use super::connection::{self, PooledConnection};
@@ -29,6 +27,7 @@ use crate::subresources::connect::BoxWire;
 use skiff_base::address;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_transport::secure;
 
 /// Connections that were idle for longer are not reused.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -88,7 +87,7 @@ struct Clients {
 struct Connector {
     peer: Arc<Peer>,
     dial: Arc<Dial>,
-    tls: TlsConnector,
+    tls: Arc<ClientConfig>,
 }
 
 impl Pool {
@@ -130,8 +129,7 @@ impl Pool {
         }
         let mut tls = (self.0.tls)(&peer.trust)?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let connector =
-            Connector { peer: Arc::new(peer.clone()), dial: self.0.dial.clone(), tls: Arc::new(tls).into() };
+        let connector = Connector { peer: Arc::new(peer.clone()), dial: self.0.dial.clone(), tls: Arc::new(tls) };
         let [idempotent, once] = [IDLE_MAX, IDLE_BEFORE_WRITE_MAX].map(|idle_max| {
             Client::builder(TokioExecutor::new())
                 .set_host(false)
@@ -170,8 +168,7 @@ impl tower_service::Service<Uri> for Connector {
         let Self { peer, dial, tls } = self.clone();
         let connect = async move {
             let wire = dial(&peer).await.map_err(|error| format!("dial tcp {}: {error}", peer.authority()))?;
-            let name = ServerName::try_from(peer.name.clone()).map_err(|error| error.to_string())?;
-            tls.connect(name, wire).await.map(PooledConnection::new).map_err(|error| format!("tls: {error}"))
+            secure(tls, &peer.name, wire).await.map(PooledConnection::new).map_err(|error| format!("tls: {error}"))
         };
         Box::pin(async move { timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|_| Err("i/o timeout".into())) })
     }

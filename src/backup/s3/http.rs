@@ -8,17 +8,13 @@ use http::uri::Authority;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 
 use super::{S3Config, S3Error, xml};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_security::tls;
-use skiff_transport::http1;
-use skiff_transport::resolver;
+use skiff_transport::{Connector, http1};
 
 const TRIES_MAX: u32 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
@@ -29,9 +25,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Transport {
     /// As configured, for error messages.
     endpoint: String,
-    host: String,
-    port: u16,
-    tls: Option<TlsConnector>,
+    connector: Connector,
     scope: Scope,
 }
 
@@ -84,14 +78,9 @@ impl Transport {
             }
         };
         let tls_config = tls_config.transpose().map_err(|error| failed(ErrorChain(&error).to_string()))?;
-        let tls = tls_config.map(|config| TlsConnector::from(Arc::new(config)));
-        Ok(Self {
-            endpoint: config.endpoint.clone(),
-            host: address.host().trim_matches(['[', ']']).to_owned(),
-            port: address.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 }),
-            tls,
-            scope: Scope::root("s3"),
-        })
+        let connector =
+            Connector { timeout: CONNECT_TIMEOUT, ..Connector::external(address, tls_config.map(Arc::new)) };
+        Ok(Self { endpoint: config.endpoint.clone(), connector, scope: Scope::root("s3") })
     }
 
     /// Sends the request that `make` creates, and reads up to `limit` bytes of the response. Retries transient errors.
@@ -146,25 +135,8 @@ impl Transport {
 
     /// Sends a request once. The caller reads the body.
     async fn send_once(&self, request: SignedRequest) -> Result<Response<Incoming>, S3Error> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, resolver::connect(&self.host, self.port));
-        let stream =
-            connecting.await.map_err(|late| self.unreachable(late))?.map_err(|error| self.unreachable(error))?;
-        match &self.tls {
-            None => self.exchange(stream, request).await,
-            Some(tls) => {
-                let name = ServerName::try_from(self.host.clone()).map_err(|error| self.unreachable(error))?;
-                let stream = tls.connect(name, stream).await.map_err(|error| self.unreachable(error))?;
-                self.exchange(stream, request).await
-            }
-        }
-    }
-
-    async fn exchange<S>(&self, stream: S, request: SignedRequest) -> Result<Response<Incoming>, S3Error>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let mut sender =
-            http1::client::<_, Full<Bytes>>(&self.scope, stream).await.map_err(|error| self.unreachable(error))?;
+        let stream = self.connector.clone().connect().await.map_err(|error| self.unreachable(error))?;
+        let mut sender = http1::client(&self.scope, stream).await.map_err(|error| self.unreachable(error))?;
         sender.send_request(request).await.map_err(|error| self.unreachable(error))
     }
 

@@ -13,31 +13,27 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
-use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::Endpoint;
-use skiff_transport::resolver;
+use skiff_transport as transport;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to the endpoint, whatever host the URI contains.
 #[derive(Clone)]
 pub struct Connector {
-    endpoint: Endpoint,
-    tls: Arc<rustls::ClientConfig>,
+    server: transport::Connector,
     /// Cancelling it closes the existing connections.
     closing: Arc<ArcSwap<CancellationToken>>,
 }
 
 impl Connector {
-    pub fn new(endpoint: Endpoint, tls: Arc<rustls::ClientConfig>) -> Self {
-        let mut tls = Arc::unwrap_or_clone(tls);
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Self { endpoint, tls: Arc::new(tls), closing: Arc::default() }
+    pub fn new(mut server: transport::Connector) -> Self {
+        server.timeout = CONNECT_TIMEOUT;
+        if let Some(tls) = &mut server.tls {
+            Arc::make_mut(tls).alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
+        Self { server, closing: Arc::default() }
     }
 
     /// Makes all existing connections fail.
@@ -46,18 +42,15 @@ impl Connector {
     }
 
     async fn connect(self) -> io::Result<TlsIo> {
-        let Endpoint { host, port } = &self.endpoint;
+        let host = self.server.host.clone();
         let closed = Box::pin(self.closing.load().child_token().cancelled_owned());
-        let stream = resolver::connect(host, *port).await?;
-        stream.set_nodelay(true)?;
-        let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.tls).connect(name, stream).await;
-        Ok(TlsIo(TokioIo::new(stream.map_err(|error| with_remedy(error, host))?), closed))
+        let stream = self.server.connect().await.map_err(|error| with_remedy(error, &host))?;
+        Ok(TlsIo(TokioIo::new(stream), closed))
     }
 }
 
 fn with_remedy(error: io::Error, host: &str) -> io::Error {
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+    match transport::tls_error(&error) {
         Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
             io::Error::new(error.kind(), format!("{error}; start the server with --tls-san {host}"))
         }
@@ -75,16 +68,15 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.clone().connect());
-        Box::pin(async move { connecting.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) })
+        Box::pin(self.clone().connect())
     }
 }
 
-pub struct TlsIo(TokioIo<TlsStream<TcpStream>>, Pin<Box<WaitForCancellationFutureOwned>>);
+pub struct TlsIo(TokioIo<transport::Connection>, Pin<Box<WaitForCancellationFutureOwned>>);
 
 impl Connection for TlsIo {
     fn connected(&self) -> Connected {
-        let is_http2 = self.0.inner().get_ref().1.alpn_protocol() == Some(b"h2");
+        let is_http2 = matches!(self.0.inner(), transport::Connection::Right(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2"));
         if is_http2 { Connected::new().negotiated_h2() } else { Connected::new() }
     }
 }

@@ -18,7 +18,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use http::{HeaderValue, Request, Response, header};
+use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HttpClient;
@@ -32,6 +32,7 @@ use request::Wire;
 use skiff_base::address;
 use skiff_object::node_sync::SYNC;
 use skiff_object::{Answer, Call, Reason, Status, Verb};
+use skiff_transport::{self as transport, Route};
 use unsent::{RequestBody, never_began};
 
 pub use unsent::StreamBody;
@@ -65,6 +66,10 @@ impl Endpoint {
     pub fn authority(&self) -> String {
         address::join_host_port(&self.host, self.port)
     }
+
+    pub fn connector(&self, route: Route) -> transport::Connector {
+        transport::Connector { route, ..transport::Connector::new(&self.host, self.port) }
+    }
 }
 
 /// A request without a response.
@@ -78,6 +83,9 @@ pub struct Undelivered {
 pub struct RemoteBackend {
     endpoint: Endpoint,
     identities: HashMap<String, Identity>,
+    /// Added to each request.
+    path_prefix: String,
+    headers: HeaderMap,
 }
 
 /// The connections of one user.
@@ -99,18 +107,36 @@ pub struct Login {
 impl RemoteBackend {
     /// `identities` are user names and their TLS configurations.
     pub fn new(endpoint: Endpoint, identities: impl IntoIterator<Item = (String, rustls::ClientConfig)>) -> Self {
+        Self::by_route(endpoint, Route::Server, identities)
+    }
+
+    pub fn by_route(
+        endpoint: Endpoint,
+        route: Route,
+        identities: impl IntoIterator<Item = (String, rustls::ClientConfig)>,
+    ) -> Self {
         let logins = identities.into_iter().map(|(user, tls)| Login { user, tls, ping_interval: PING_INTERVAL });
-        Self::with_logins(endpoint, logins)
+        Self::of(endpoint, route, logins)
     }
 
     pub fn with_logins(endpoint: Endpoint, logins: impl IntoIterator<Item = Login>) -> Self {
+        Self::of(endpoint, Route::Server, logins)
+    }
+
+    /// For the user of a kubeconfig, who may authenticate with headers, and whose server may be under a path.
+    pub fn for_user(user: &str, server: transport::Connector, path_prefix: &str, headers: HeaderMap) -> Self {
+        let endpoint = Endpoint { host: server.host.clone(), port: server.port };
+        let identities = [(user.to_owned(), Identity::new(server, PING_INTERVAL))].into();
+        Self { endpoint, identities, path_prefix: path_prefix.trim_end_matches('/').into(), headers }
+    }
+
+    fn of(endpoint: Endpoint, route: Route, logins: impl IntoIterator<Item = Login>) -> Self {
         let connect = |Login { user, tls, ping_interval }| {
-            let connector = Connector::new(endpoint.clone(), Arc::new(tls));
-            let http = ArcSwap::from_pointee(http_client(connector.clone(), ping_interval));
-            (user, Identity { http, connector, ping_interval })
+            let server = transport::Connector { tls: Some(Arc::new(tls)), ..endpoint.connector(route.clone()) };
+            (user, Identity::new(server, ping_interval))
         };
         let identities = logins.into_iter().map(connect).collect();
-        Self { endpoint, identities }
+        Self { endpoint, identities, path_prefix: String::new(), headers: HeaderMap::new() }
     }
 
     /// Uses new connections, which authenticate with the current certificates, for later requests. Running requests
@@ -148,11 +174,12 @@ impl RemoteBackend {
             was_sent: false,
         })?;
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        let uri = format!("https://{}{path}", self.endpoint.authority()).parse();
+        let uri = format!("https://{}{}{path}", self.endpoint.authority(), self.path_prefix).parse();
         *request.uri_mut() = uri.map_err(|error| Undelivered {
             status: Status::bad_request(format!("invalid path {path:?}: {error}")),
             was_sent: false,
         })?;
+        request.headers_mut().extend(self.headers.clone());
         let http = identity.http.load_full();
         http.request(request).await.map_err(|error| {
             let why = skiff_base::error::ErrorChain(&error).to_string();
@@ -236,6 +263,11 @@ impl RemoteBackend {
 }
 
 impl Identity {
+    fn new(server: transport::Connector, ping_interval: Duration) -> Self {
+        let connector = Connector::new(server);
+        Self { http: ArcSwap::from_pointee(http_client(connector.clone(), ping_interval)), connector, ping_interval }
+    }
+
     fn reconnect(&self) {
         self.http.store(Arc::new(http_client(self.connector.clone(), self.ping_interval)));
     }

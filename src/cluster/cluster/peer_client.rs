@@ -18,6 +18,7 @@ use skiff_object::{Reason, Status};
 use skiff_security::pki::Pki;
 use skiff_security::{SecurityError, tls};
 use skiff_store::{Network, NetworkError, PeerRequest};
+use skiff_transport::Route;
 
 /// Identities: the server itself, and a proxy that forwards requests of users.
 const SERVER: &str = "server";
@@ -175,7 +176,7 @@ impl PeerClient {
             endpoint(address).ok_or_else(|| unsent(Status::internal(format!("invalid address {address:?}"))))?;
         let identities = [(SERVER, &own.server), (PROXY, &own.proxy), (STREAMS, &own.server)]
             .map(|(who, tls)| (who.to_owned(), tls.clone()));
-        let remote = Arc::new(RemoteBackend::new(endpoint, identities));
+        let remote = Arc::new(RemoteBackend::by_route(endpoint, Route::Direct, identities));
         remotes.insert(address.to_owned(), remote.clone());
         Ok(remote)
     }

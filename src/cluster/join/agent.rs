@@ -29,7 +29,7 @@ use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
 use skiff_security::pki::{FORMER_HASHES, node_client};
 use skiff_security::{Identity, ca, hex, random_bytes, tls, x509};
-use skiff_transport::resolver;
+use skiff_transport::{Connector, Route};
 use skiff_tunnel::ServerPool;
 
 /// Maximum difference between the clocks of agent and server.
@@ -167,8 +167,8 @@ impl JoinedNode {
 
 /// Pods should not wait for the timeouts of a dead link.
 async fn is_any_listening(servers: &[Endpoint]) -> bool {
-    let connections = servers.iter().map(|server| Box::pin(resolver::connect(&server.host, server.port)));
-    tokio::time::timeout(CONNECT_TIMEOUT, select_ok(connections)).await.is_ok_and(|connected| connected.is_ok())
+    let connectors = servers.iter().map(|it| Connector { timeout: CONNECT_TIMEOUT, ..it.connector(Route::Server) });
+    select_ok(connectors.map(Connector::connect)).await.is_ok()
 }
 
 /// Where the agent keeps its copy of the cluster's objects. Removes one that is not wanted.
@@ -372,7 +372,8 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     let body = Bytes::from(serde_json::to_vec(&request)?);
     let (trusted, mut failed) = (files.at(AUTHORITY), Status::new(Reason::Timeout, "no server responded"));
     for server in &servers {
-        let asking = ask_as((token.as_ref(), client_identity.as_ref()), server, &trusted, NODE, body.clone());
+        let asking =
+            ask_as((token.as_ref(), client_identity.as_ref()), server, Route::Server, &trusted, NODE, body.clone());
         match tokio::time::timeout(limit, asking).await {
             Ok(Ok(answer)) => {
                 if password_file == NEXT_PASSWORD {
@@ -389,7 +390,7 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     Err(JoinError::Unreachable(failed))
 }
 
-/// Sends `body` to a server after verifying it with the token. `trusted` is the file for its CA certificate.
+/// Sends `body` to a peer after verifying it with the token. `trusted` is the file for its CA certificate.
 pub async fn ask_with_token(
     endpoint: &Endpoint,
     token: &JoinToken,
@@ -397,33 +398,40 @@ pub async fn ask_with_token(
     path: &str,
     body: Bytes,
 ) -> Result<Bytes, JoinError> {
-    ask_as((Some(token), None), endpoint, trusted, path, body).await
+    ask_as((Some(token), None), endpoint, Route::Direct, trusted, path, body).await
 }
 
 /// As [`ask_with_token`], with a token, a certificate or both.
 async fn ask_as(
     (token, client_identity): (Option<&JoinToken>, Option<&Identity>),
     endpoint: &Endpoint,
+    route: Route,
     trusted: &Path,
     path: &str,
     body: Bytes,
 ) -> Result<Bytes, JoinError> {
-    let authority = authority(endpoint, token, trusted).await?;
-    let server = RemoteBackend::new(
+    let authority = authority(endpoint, route.clone(), token, trusted).await?;
+    let server = RemoteBackend::by_route(
         endpoint.clone(),
+        route,
         [(ANONYMOUS.to_owned(), tls::client_config(&authority, client_identity)?)],
     );
     send(&server, Method::POST, path, token.map(JoinToken::reveal).as_deref(), body).await
 }
 
 /// The server's CA certificate: the saved one, or the one that matches the token's hash.
-async fn authority(endpoint: &Endpoint, token: Option<&JoinToken>, file: &Path) -> Result<String, JoinError> {
+async fn authority(
+    endpoint: &Endpoint,
+    route: Route,
+    token: Option<&JoinToken>,
+    file: &Path,
+) -> Result<String, JoinError> {
     let folder = file.parent().unwrap_or(file);
     if let Some(known) = saved_authority(token, file)? {
         return Ok(known);
     }
     let token = token.with_context(|| format!("{} is missing: set --token to join again", file.display()))?;
-    let pem = fetch_authority(endpoint, token).await?;
+    let pem = fetch_authority(endpoint, route, token).await?;
 
     // What is left of another cluster.
     fs::remove_if_exists(&folder.join(FORMER_HASHES))?;
@@ -441,9 +449,12 @@ fn saved_authority(token: Option<&JoinToken>, file: &Path) -> Result<Option<Stri
 }
 
 /// The CA certificate of the server, if it matches the token's hash.
-async fn fetch_authority(endpoint: &Endpoint, token: &JoinToken) -> Result<String, JoinError> {
-    let unverified =
-        RemoteBackend::new(endpoint.clone(), [(ANONYMOUS.to_owned(), tls::unverified_client_config(None)?)]);
+async fn fetch_authority(endpoint: &Endpoint, route: Route, token: &JoinToken) -> Result<String, JoinError> {
+    let unverified = RemoteBackend::by_route(
+        endpoint.clone(),
+        route,
+        [(ANONYMOUS.to_owned(), tls::unverified_client_config(None)?)],
+    );
     let request = http::Request::builder().uri(AUTHORITIES).body(Full::default())?;
     let response = unverified.send(ANONYMOUS, request).await.map_err(JoinError::Unreachable)?;
     compare_clocks(response.headers(), SystemClock::shared().wall_nanos())?;

@@ -77,6 +77,8 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     let reader = Client::new(Arc::new(NodeBackend(backend.clone())), Arc::new(client.user().clone()), "kube-apiserver");
     let cache = Cache::start(&scope, reader, clock.clone(), WatchSelector::built_in());
     cache.follow_custom_resources();
+    crate::cmd::no_proxy::exempt_cluster(&config.network);
+    crate::cmd::no_proxy::exempt_nodes(&cache);
     let recorder = EventRecorder::start(&scope, client.clone(), clock.clone(), "skiff", &config.node.name);
     quarantine::start_reporting(&scope, cache.clone(), recorder);
 
@@ -115,6 +117,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         cache,
         clock: clock.clone(),
         children,
+        api_relay: tokio::sync::watch::channel(None).1,
         ips: addresses::follow(scope, &config.node, &config.network.cluster_cidrs),
     };
     Ok(setup.start(scope))

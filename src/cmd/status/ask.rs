@@ -146,6 +146,8 @@ async fn of_process(process: &Process, now: Timestamp) -> Report {
 
 /// The inner error is the server's refusal.
 async fn ask_server(kubeconfig: &Path) -> Result<Result<Report, Status>> {
+    // An exec plugin may wait for the user, so it runs outside the time limit.
+    admin::login(kubeconfig).await?;
     match in_time(admin::exchange(kubeconfig, Method::GET, PATH, Bytes::new())).await? {
         Ok(bytes) => Ok(Ok(serde_json::from_slice(&bytes).context("unexpected response from the server")?)),
         Err(status) => Ok(Err(status)),

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use super::super::rule::{External, Policy, Protocol, Upstream};
 use super::body::{Download, RequestBody, Timeouts};
 use super::headers;
-use super::pool::{self, Lease, Pool};
+use super::pool::{Lease, Pool};
 use skiff_base::hex::hex;
 
 /// The header of RFC 8586, in which proxies list themselves.
@@ -100,7 +100,7 @@ pub async fn connect(pool: &Pool, upstream: &Upstream, policy: &Policy) -> Resul
     let mut failure = ForwardError::NoEndpoints;
     let endpoints = endpoints(pool, upstream, policy).await?;
     for address in candidates(upstream, &endpoints, None).take(policy.tries) {
-        match connect_in_time(address, policy, pool::tcp(address)).await {
+        match connect_in_time(address, policy, skiff_transport::tcp(address)).await {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,
         }

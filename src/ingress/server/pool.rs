@@ -12,8 +12,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::super::rule::Protocol;
 use super::super::trust::{BackendTls, Fingerprint};
@@ -23,6 +21,7 @@ use super::resolver::Resolver;
 use super::{Executor, HEAD_BYTES_MAX};
 use skiff_base::service::Scope;
 use skiff_security::tls;
+use skiff_transport::{secure, tcp};
 
 const IDLE_MAX: usize = 1024;
 /// Connections close after one to two such intervals without use: before the 5 s after which many servers close them.
@@ -86,11 +85,13 @@ impl Pool {
         let mut stream: Stream = Box::new(tcp(address).await?);
         if matches!(protocol, Protocol::Https | Protocol::H2) {
             let (mut config, name) = match tls {
-                Some(tls) => (tls.config()?, tls.server_name.clone().try_into().map_err(io::Error::other)?),
-                None => (TLS.clone().ok_or_else(|| io::Error::other("cannot configure TLS"))?, address.ip().into()),
+                Some(tls) => (tls.config()?, tls.server_name.clone()),
+                None => {
+                    (TLS.clone().ok_or_else(|| io::Error::other("cannot configure TLS"))?, address.ip().to_string())
+                }
             };
             config.alpn_protocols.extend((protocol == Protocol::H2).then(|| b"h2".to_vec()));
-            stream = Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?);
+            stream = Box::new(secure(Arc::new(config), &name, stream).await?);
         }
         // Errors of a connection also reach its requests.
         if matches!(protocol, Protocol::Http | Protocol::Https) {
@@ -176,10 +177,4 @@ impl Drop for Lease {
             self.pool.keep(self.endpoint, Sender::Http1(sender));
         }
     }
-}
-
-pub async fn tcp(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }

@@ -2,10 +2,11 @@
 
 use super::create::pair;
 use crate::fields::{from_base64, to_base64};
-use crate::kubeconfig::{FILE_FIELDS, Kubeconfig, SECTIONS};
+use crate::kubeconfig::{Kubeconfig, save};
 use crate::prelude::*;
 use crate::print::{NO_HEADERS, columns};
 use crate::{args, manifests};
+use skiff_security::kubeconfig::files::{FILE_FIELDS, SECTIONS};
 
 macro_rules! command {
     ($name:literal, $usage:literal, $about:literal, $flags:expr, $run:expr) => {
@@ -124,7 +125,7 @@ fn current_context(cx: &Context) -> Result<()> {
 fn set_current(config: &mut Kubeconfig, name: &str) -> Result<()> {
     let file = config.file_for("", "");
     file.content["current-context"] = name.into();
-    file.save()
+    save(file)
 }
 
 fn use_context(cx: &Context) -> Result<()> {
@@ -186,7 +187,7 @@ fn change_entry(
     change(&mut entry)?;
     file.content.retain(&section, &|other| other["name"] != name);
     file.content.push(&section, entry);
-    file.save().map(|()| existed)
+    save(file).map(|()| existed)
 }
 
 fn set_entry(cx: &Context, kind: &str) -> Result<()> {
@@ -283,7 +284,7 @@ fn remove_entry(config: &mut Kubeconfig, kind: &str, name: &str) -> Result<Strin
         file.path.display()
     );
     file.content.retain(&section, &|entry| entry["name"] != name);
-    file.save().map(|()| file.path.display().to_string())
+    save(file).map(|()| file.path.display().to_string())
 }
 
 fn set(cx: &Context) -> Result<()> {

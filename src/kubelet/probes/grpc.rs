@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
 use skiff_base::address;
-use skiff_transport::resolver;
+use skiff_transport::Connector;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckRequest {
@@ -28,15 +29,8 @@ pub async fn check(host: &str, port: u16, service: &str, limit: Duration) -> Res
     let address = address::join_host_port(host, port);
     let run = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
-        let host = host.to_owned();
-        let connector = tower::service_fn(move |_: http::Uri| {
-            let host = host.clone();
-            async move {
-                let stream = resolver::connect(&host, port).await?;
-                stream.set_nodelay(true)?;
-                std::io::Result::Ok(TokioIo::new(stream))
-            }
-        });
+        let pod = Connector::new(host, port);
+        let connector = tower::service_fn(move |_: http::Uri| pod.clone().connect().map_ok(TokioIo::new));
         let channel = endpoint
             .connect_with_connector(connector)
             .await

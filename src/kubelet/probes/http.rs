@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 
 use crate::spec::container::HttpHeader;
-use skiff_transport::resolver;
+use skiff_transport::{resolver, secure};
 
 /// Maximum size of a response body.
 const BODY_BYTES_MAX: usize = 10 << 10;
@@ -91,9 +91,7 @@ impl Request {
         if !self.is_https {
             return self.exchange(TokioIo::new(tcp)).await;
         }
-        let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
-        let tls = tokio_rustls::TlsConnector::from(Arc::new(unverified()?));
-        let stream = tls.connect(name, tcp).await.map_err(|error| tls_error(&error))?;
+        let stream = secure(Arc::new(unverified()?), &self.host, tcp).await.map_err(|error| tls_error(&error))?;
         self.exchange(TokioIo::new(stream)).await
     }
 
@@ -173,8 +171,7 @@ pub fn dial_error(address: &str, error: &std::io::Error) -> String {
 pub const PLAIN_ANSWER: &str = "http: server gave HTTP response to HTTPS client";
 
 fn tls_error(error: &std::io::Error) -> String {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match inner {
+    match skiff_transport::tls_error(error) {
         Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => PLAIN_ANSWER.to_owned(),
         _ => error.to_string(),
     }

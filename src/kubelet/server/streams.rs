@@ -143,7 +143,6 @@ async fn upgrade(scope: &Scope, url: &str, headers: HeaderMap) -> Result<(Upgrad
     let host = uri.authority().map(ToString::to_string).unwrap_or_default();
     let tcp = resolver::connect(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80)).await;
     let tcp = tcp.map_err(|error| failed(error.to_string()))?;
-    let _ = tcp.set_nodelay(true);
     let mut sender = http1::client::<_, Empty<Bytes>>(scope, tcp).await.map_err(|error| failed(error.to_string()))?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let method = if handshake::is_upgrade(&headers) { http::Method::GET } else { http::Method::POST };

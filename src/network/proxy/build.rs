@@ -38,6 +38,8 @@ struct Location {
 #[derive(Default)]
 pub struct Builder {
     pub model: Model,
+    /// A port of this node that replaces the endpoints of the Service `kubernetes`.
+    pub api_relay: Option<u16>,
     /// `None` before the first update.
     location: Option<Location>,
     /// The Service whose ports have each slice's endpoints.
@@ -94,7 +96,10 @@ impl Builder {
             None => self.model.pool_addresses.remove(&name),
         };
 
-        let ports = service.map(|service| self.add_service(snap, node, location, &service)).unwrap_or_default();
+        let mut ports = service.map(|service| self.add_service(snap, node, location, &service)).unwrap_or_default();
+        if let ("default/kubernetes", Some(port), [https]) = (name.as_str(), self.api_relay, &mut ports[..]) {
+            https.endpoints.cluster = vec![Endpoint { ip: *location.ips.first().unwrap_or(&node.ip), port }];
+        }
         self.model.services.splice(self.model.ports_of(&name), ports);
         name
     }

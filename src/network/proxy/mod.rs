@@ -47,12 +47,26 @@ metrics! { Kubelet:
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
 pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes) {
-    scope.supervise_with("proxy", (scope.clone(), cache, nodes, kernel.own), |(scope, cache, nodes, removals)| {
-        Box::pin(run(scope, cache, nodes.clone(), removals))
+    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1);
+}
+
+/// While it is set, the Service `kubernetes` leads to this port of the node.
+pub type ApiRelay = watch::Receiver<Option<u16>>;
+
+pub fn start_with_relay(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes, relay: ApiRelay) {
+    let state = (scope.clone(), cache, nodes, kernel.own, relay);
+    scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay)| {
+        Box::pin(run(scope, cache, nodes.clone(), removals, relay))
     });
 }
 
-async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut watch::Receiver<()>) {
+async fn run(
+    scope: &Scope,
+    cache: &Arc<Cache>,
+    nodes: Vec<Node>,
+    removals: &mut watch::Receiver<()>,
+    relay: &mut ApiRelay,
+) {
     let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
     cache.synced().await;
@@ -72,6 +86,7 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut
         let snap = cache.snapshot();
         progress.send_modify(|progress| _ = progress.pending_since.get_or_insert(snap.now()));
         for rules in &mut tables {
+            rules.builder.api_relay = *relay.borrow();
             rules.update(&snap, &pending);
         }
         pending = Vec::new();
@@ -99,6 +114,7 @@ async fn run(scope: &Scope, cache: &Arc<Cache>, nodes: Vec<Node>, removals: &mut
         };
         tokio::select! {
             _ = timeout(patience, changed) => (),
+            Ok(()) = relay.changed() => pending.push(kind::SERVICE.key("default", "kubernetes")),
             Ok(()) = removals.changed() => next_check = Instant::now(),
         }
         if !pending.is_empty() {

@@ -4,6 +4,7 @@
 //! stands for is taken on trust.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +13,7 @@ use futures_util::stream::{self, FuturesUnordered};
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use k8s_cri::v1::Image;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::context::Context;
 use super::naming;
@@ -25,6 +24,7 @@ use skiff_object::TreePath;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Options};
+use skiff_transport::{secure, tcp};
 
 /// `?name=IMAGE` lists the blobs of an image, its index or manifest first; `&digest=DIGEST` returns one.
 pub const PATH: &str = "/sharedImages";
@@ -38,7 +38,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(30);
 struct Peer {
     node: String,
     address: SocketAddr,
-    tls: TlsConnector,
+    tls: Arc<rustls::ClientConfig>,
 }
 
 /// Returns `None` if sharing is disabled or no node delivers the image.
@@ -77,7 +77,7 @@ async fn holders(ctx: &Context, name: &str) -> Vec<String> {
 
 /// Ready nodes of this architecture, the `holders` first.
 fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
-    let tls = TlsConnector::from(ctx.to_kubelets.clone());
+    let tls = &ctx.to_kubelets;
     let snap = ctx.cache.snapshot();
     let own = snap.find::<Node>("", &ctx.node_name)?.object().tree();
     let mut peers = Vec::new();
@@ -150,10 +150,9 @@ impl Peer {
         let request = http::Request::get(format!("{PATH}?name={name}&digest={digest}"));
         let request =
             request.header("Host", self.address.to_string()).body(Empty::<Bytes>::new()).map_err(ImageError::of)?;
-        let tcp = TcpStream::connect(self.address).await.map_err(ImageError::of)?;
+        let tcp = tcp(self.address).await.map_err(ImageError::of)?;
         // A node's addresses may have changed since its certificate was issued; its name has not.
-        let server = self.node.clone().try_into().map_err(ImageError::of)?;
-        let tls = self.tls.connect(server, tcp).await.map_err(ImageError::of)?;
+        let tls = secure(self.tls.clone(), &self.node, tcp).await.map_err(ImageError::of)?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(tls)).await.map_err(ImageError::of)?;
         // Driven along with the response, which reports its errors, so that it ends when the stream is dropped.

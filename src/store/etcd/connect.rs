@@ -1,20 +1,15 @@
 //! Connections to an etcd endpoint, with or without TLS.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint as Settings};
 
 use super::error::EtcdErrorKind;
 use skiff_base::address;
-use skiff_transport::resolver;
+use skiff_transport::{Connector, tls_error};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd closes connections that send keepalives more often than every 5 s.
@@ -51,9 +46,13 @@ pub(super) fn channel(endpoint: &Endpoint, tls: Option<&rustls::ClientConfig>) -
     let tls = tls.filter(|_| endpoint.is_tls).map(|config| {
         let mut config = config.clone();
         config.alpn_protocols = vec![b"h2".to_vec()];
-        TlsConnector::from(Arc::new(config))
+        Arc::new(config)
     });
-    let connector = Connector { endpoint: Arc::new(endpoint.clone()), tls };
+    let etcd = Connector { tls, timeout: CONNECT_TIMEOUT, ..Connector::new(&endpoint.host, endpoint.port) };
+    let connector = tower::service_fn(move |_: http::Uri| {
+        let connecting = etcd.clone().connect();
+        async { connecting.await.map(TokioIo::new).map_err(classify) }
+    });
     // The connector does TLS, so the channel only sees plain connections. The name is not resolved.
     Settings::from_static("http://etcd")
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
@@ -62,59 +61,20 @@ pub(super) fn channel(endpoint: &Endpoint, tls: Option<&rustls::ClientConfig>) -
         .connect_with_connector_lazy(connector)
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-#[derive(Clone)]
-struct Connector {
-    endpoint: Arc<Endpoint>,
-    tls: Option<TlsConnector>,
-}
-
-impl Connector {
-    async fn connect(self) -> Result<TokioIo<Box<dyn Stream>>, ConnectError> {
-        let connecting = async {
-            let unreachable =
-                |why: std::io::Error| ConnectError { kind: EtcdErrorKind::Unreachable, why: why.to_string() };
-            let plain = resolver::connect(&self.endpoint.host, self.endpoint.port).await.map_err(unreachable)?;
-            plain.set_nodelay(true).map_err(unreachable)?;
-            let Some(tls) = self.tls else { return Ok(TokioIo::new(Box::new(plain) as Box<dyn Stream>)) };
-            let name = ServerName::try_from(self.endpoint.host.clone())
-                .map_err(|error| ConnectError { kind: EtcdErrorKind::Tls, why: error.to_string() })?;
-            let stream = tls.connect(name, plain).await.map_err(|error| handshake_error(&error))?;
-            Ok(TokioIo::new(Box::new(stream) as Box<dyn Stream>))
-        };
-        let late = |_| {
-            Err(ConnectError {
-                kind: EtcdErrorKind::Unreachable,
-                why: format!("no response within {CONNECT_TIMEOUT:?}"),
-            })
-        };
-        tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(late)
-    }
-}
-
-/// Why a TLS handshake failed.
-fn handshake_error(error: &std::io::Error) -> ConnectError {
-    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    let kind = match cause {
+fn classify(error: io::Error) -> ConnectError {
+    let kind = match tls_error(&error) {
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => EtcdErrorKind::Untrusted,
         Some(rustls::Error::AlertReceived(_)) => EtcdErrorKind::Certificate,
-        _ => EtcdErrorKind::Tls,
+        Some(_) => EtcdErrorKind::Tls,
+        // An etcd without TLS hangs up during the handshake.
+        None if matches!(
+            error.kind(),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+        ) =>
+        {
+            EtcdErrorKind::Tls
+        }
+        None => EtcdErrorKind::Unreachable,
     };
     ConnectError { kind, why: error.to_string() }
-}
-
-impl tower_service::Service<http::Uri> for Connector {
-    type Response = TokioIo<Box<dyn Stream>>;
-    type Error = ConnectError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, ConnectError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        Box::pin(self.clone().connect())
-    }
 }

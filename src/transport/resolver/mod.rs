@@ -43,7 +43,7 @@ enum LookupError {
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut first_error = None;
     for address in lookup(host, port).await? {
-        match TcpStream::connect(address).await {
+        match crate::tcp(address).await {
             Ok(stream) => return Ok(stream),
             Err(error) => _ = first_error.get_or_insert(error),
         }

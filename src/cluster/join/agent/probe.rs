@@ -20,6 +20,7 @@ use skiff_object::{Reason, Status};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::JoinToken;
 use skiff_security::{Identity, tls};
+use skiff_transport::Route;
 
 /// Time limit for each server.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,7 +104,7 @@ impl Credentials {
             Some(saved) => saved.clone(),
             None => {
                 let token = self.token.as_ref().context("the CA certificate is missing: set --token to join again")?;
-                fetch_authority(server, token).await?
+                fetch_authority(server, Route::Server, token).await?
             }
         };
         let tls = tls::client_config(&authority, self.identity.as_ref())?;

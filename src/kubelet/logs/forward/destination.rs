@@ -8,20 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
-use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
+use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::net::UdpSocket;
-use tokio_rustls::TlsConnector;
 
 use super::encode::{self, Line};
 use super::reply::{self, Reply};
-use skiff_base::address::join_host_port;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_security::tls;
-use skiff_transport::http1;
-use skiff_transport::resolver;
+use skiff_transport::{Connector, Route, http1, resolver};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The status alone decides if the body of a response is later or longer than this.
@@ -47,15 +43,10 @@ enum Protocol {
 #[derive(Clone, Debug)]
 pub struct Destination {
     protocol: Protocol,
-    host: String,
-    port: u16,
+    connector: Connector,
     path: String,
     headers: HeaderMap,
-    tls: Option<Arc<rustls::ClientConfig>>,
 }
-
-trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 impl Destination {
     pub fn new(url: &str, headers: HeaderMap, ca_pem: Option<String>) -> Result<Self, String> {
@@ -76,16 +67,16 @@ impl Destination {
         }
         let tls = has_tls.then(|| tls::client_config(&ca_pem.map_or_else(tls::system_roots, Ok)?, None));
         let tls = tls.transpose().map_err(|error| format!("CA certificate: {}", ErrorChain(&error)))?;
+        let tls = tls.map(|mut config| {
+            config.alpn_protocols.clear();
+            Arc::new(config)
+        });
+        let connector = Connector { port: authority.port_u16().unwrap_or(port), ..Connector::external(authority, tls) };
         Ok(Self {
             protocol,
-            host: authority.host().trim_matches(['[', ']']).into(),
-            port: authority.port_u16().unwrap_or(port),
+            connector,
             path: url.path_and_query().map(|it| it.as_str()).filter(|it| *it != "/").unwrap_or("/v1/logs").into(),
             headers,
-            tls: tls.map(|mut config| {
-                config.alpn_protocols.clear();
-                Arc::new(config)
-            }),
         })
     }
 
@@ -102,21 +93,14 @@ impl Destination {
         sent.unwrap_or_else(|error| Reply::Failed { message: error.to_string(), retry_after: Duration::ZERO })
     }
 
-    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
-        let tcp = resolver::connect(&self.host, self.port).await?;
-        tcp.set_nodelay(true)?;
-        let Some(config) = &self.tls else { return Ok(Box::new(tcp)) };
-        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
-        Ok(Box::new(TlsConnector::from(config.clone()).connect(name, tcp).await?))
-    }
-
     async fn post(&self, scope: &Scope, body: Vec<u8>, now: Timestamp) -> io::Result<Reply> {
         let request = Request::post(&self.path).header(header::HOST, self.to_string());
         let request = request.header(header::CONTENT_TYPE, "application/x-protobuf").body(Full::new(Bytes::from(body)));
         let mut request = request.map_err(io::Error::other)?;
         request.headers_mut().extend(self.headers.clone());
 
-        let mut sender = http1::client(scope, self.connect().await?).await.map_err(io::Error::other)?;
+        let mut sender =
+            http1::client(scope, self.connector.clone().connect().await?).await.map_err(io::Error::other)?;
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => body.to_bytes(),
@@ -127,7 +111,8 @@ impl Destination {
 
     /// Syslog has no acknowledgments, but a receiver that closes its side after ours has read everything.
     async fn send_stream(&self, node: &str, lines: &[Line<'_>]) -> io::Result<()> {
-        let mut connection = BufWriter::new(self.connect().await?);
+        let direct = Connector { route: Route::Direct, ..self.connector.clone() };
+        let mut connection = BufWriter::new(direct.connect().await?);
         for line in lines {
             for message in encode::syslog(node, *line) {
                 connection.write_all(format!("{} {message}", message.len()).as_bytes()).await?;
@@ -142,7 +127,8 @@ impl Destination {
     }
 
     async fn send_datagrams(&self, node: &str, lines: &[Line<'_>]) -> io::Result<()> {
-        let address = resolver::lookup(&self.host, self.port).await?.into_iter().next().ok_or(ErrorKind::NotFound)?;
+        let addresses = resolver::lookup(&self.connector.host, self.connector.port).await?;
+        let address = addresses.into_iter().next().ok_or(ErrorKind::NotFound)?;
         let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
         socket.connect(address).await?;
         for line in lines {
@@ -156,6 +142,6 @@ impl Destination {
 
 impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&join_host_port(&self.host, self.port))
+        f.write_str(&self.connector.authority())
     }
 }
