@@ -164,7 +164,16 @@ fn service_port(
     let candidates = candidates(slices, &port.name);
     let affinity = || spec.session_affinity_config.as_ref()?.client_ip.as_ref()?.timeout_seconds?.try_into().ok();
     let protocol = Protocol::parse(&port.protocol)?;
-    let is_serving = |candidate: &&Candidate| protocol == Protocol::Udp && candidate.serving;
+
+    let cluster = nearest(&candidates, &node.name, &location.zone).unwrap_or_else(|| choose(candidates.iter()));
+    let local = choose(candidates.iter().filter(|candidate| candidate.node == node.name));
+    // A pod of an unreachable autonomous node is serving for good, also if the node is dead.
+    let keeps_flows = |it: &&Candidate| {
+        let is_chosen = || cluster.contains(&it.endpoint) || local.contains(&it.endpoint);
+        protocol == Protocol::Udp && it.serving && (it.ready || it.terminating || is_chosen())
+    };
+    let serving = candidates.iter().filter(keeps_flows).map(|candidate| candidate.endpoint).collect();
+
     Some(ServicePort {
         service: format!("{}/{}", service.namespace(), service.name()),
         protocol,
@@ -173,11 +182,7 @@ fn service_port(
         external_ips: addresses(&spec.external_ips, family),
         load_balancer: load_balancer(service, node.ip, &location.ips),
         node_port: (port.node_port != 0).then_some(port.node_port),
-        endpoints: Endpoints {
-            cluster: nearest(&candidates, &node.name, &location.zone).unwrap_or_else(|| choose(candidates.iter())),
-            local: choose(candidates.iter().filter(|candidate| candidate.node == node.name)),
-            serving: candidates.iter().filter(is_serving).map(|candidate| candidate.endpoint).collect(),
-        },
+        endpoints: Endpoints { cluster, local, serving },
         internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
         external_local: spec.external_traffic_policy == "Local",
         affinity_secs: (spec.session_affinity == "ClientIP").then(|| affinity().unwrap_or(AFFINITY_SECS_DEFAULT)),
@@ -221,8 +226,9 @@ struct Candidate<'a> {
     node: &'a str,
     hints: Option<&'a EndpointHints>,
     ready: bool,
-    /// Terminating but still serving. Used as a fallback.
+    /// Used as a fallback if none is ready.
     serving: bool,
+    terminating: bool,
 }
 
 fn candidates<'a>(slices: &'a [ObjectView<EndpointSlice>], port_name: &str) -> Vec<Candidate<'a>> {
@@ -240,6 +246,7 @@ fn candidates<'a>(slices: &'a [ObjectView<EndpointSlice>], port_name: &str) -> V
                 hints: endpoint.hints.as_ref(),
                 ready,
                 serving: conditions.serving.unwrap_or(ready),
+                terminating: conditions.terminating == Some(true),
             });
         }
     }

@@ -297,3 +297,13 @@ fn the_built_in_load_balancer_is_on_the_node_or_in_a_pool_and_reads_annotated_ra
         assert_eq!((balancer.is_on_node, balancer.sources.len(), model.pool_addresses.len()), (is_on_node, 2, pooled));
     }
 }
+
+#[test]
+fn udp_flows_leave_an_unreachable_endpoint_unless_it_is_the_last() {
+    let all = ["10.42.2.2@n3 unreachable", "10.42.1.3@n2 ready"];
+    for some in [&all[..], &all[..1]] {
+        let found = endpoints(json!({"ports": [{"name": "http", "port": 80, "protocol": "UDP"}]}), some);
+        assert_eq!(found.serving.len(), 1);
+        assert_eq!(found.serving, found.cluster);
+    }
+}
