@@ -60,6 +60,7 @@ pub struct Setup {
     pub cache: Arc<Cache>,
     /// Sources of network policies and of the pods of other nodes.
     pub policies: policy::Sources,
+    pub server_predates_policies: bool,
     /// Knows the ConfigMap of the DNS server.
     pub config_maps: Arc<Cache>,
     pub clock: ClockRef,
@@ -133,6 +134,7 @@ impl Setup {
                 table,
                 socket,
                 state_dir: plan.state_dir.clone(),
+                server_predates_policies: self.server_predates_policies,
                 ingress,
             };
             policy::start(scope, self.policies, config, plan.nftables.clone());
@@ -266,7 +268,6 @@ impl NetworkPlan {
                 external_ips: setup.node.external_ips.clone(),
                 cluster_cidrs: setup.network.cluster_cidrs.clone(),
                 suffix,
-                previous_mtu: network::cni::install::installed_mtu(&paths.cni_conf),
             },
             paths,
             problems,
@@ -358,7 +359,9 @@ impl NetworkPlan {
         let pod_cidrs = &self.pod_cidrs(cache, failure).await;
         let set_up = || async move {
             let ips = ips.borrow().clone();
-            PodNetwork::set_up(self.config(pod_cidrs), overlay::pod_mtu(&self.overlay, &ips).await).await
+            let previous = network::cni::install::installed_mtu(&self.paths.cni_conf);
+            PodNetwork::set_up(self.config(pod_cidrs), overlay::pod_mtu_after(&self.overlay, &ips, previous).await)
+                .await
         };
         let pods = until_done(failure, set_up).await;
         tracing::info!(?pod_cidrs, bridge = self.bridge, mtu = pods.mtu(), "pod network is up");

@@ -64,6 +64,7 @@ pub struct JoinedNode {
     pub server_ca: String,
     pub client_ca: String,
     pub network: NetworkConfig,
+    pub server_predates_policies: bool,
     pub components: Components,
     pub images: ClusterImages,
     /// All this is from an earlier start.
@@ -554,6 +555,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
         },
         server_ca: authority,
         client_ca: answer.client_ca,
+        server_predates_policies: answer.network.has_policies.is_none(),
         network: answer.network.into(),
         components: answer.disabled,
         images: answer.images,

@@ -74,12 +74,9 @@ pub struct ClusterNetwork {
     /// Servers of older versions do not send it.
     #[serde(default)]
     backend: Backend,
-    #[serde(default = "yes")]
-    has_policies: bool,
-}
-
-fn yes() -> bool {
-    true
+    /// `None` from a server that knows no policies. The node enforces them once that is upgraded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    has_policies: Option<bool>,
 }
 
 impl From<&NetworkConfig> for ClusterNetwork {
@@ -91,7 +88,7 @@ impl From<&NetworkConfig> for ClusterNetwork {
             cluster_dns: config.cluster_dns.clone(),
             cluster_domain: config.cluster_domain.clone(),
             backend: config.backend,
-            has_policies: config.has_policies,
+            has_policies: Some(config.has_policies),
         }
     }
 }
@@ -107,6 +104,7 @@ impl From<ClusterNetwork> for NetworkConfig {
             backend,
             has_policies,
         } = network;
+        let has_policies = has_policies.unwrap_or(true);
         Self { cluster_cidrs, service_cidrs, node_ports, cluster_dns, cluster_domain, backend, has_policies }
     }
 }

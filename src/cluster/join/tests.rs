@@ -151,3 +151,11 @@ async fn an_agent_follows_a_ca_rotation_with_its_old_token() {
     assert!(!new.server_ca.anchors().contains(old.server_ca.der()));
     scope.stop(LIFE).await;
 }
+
+#[test]
+fn a_saved_response_still_tells_that_its_server_knew_no_policies() {
+    let old = r#"{"clusterCidrs":[],"serviceCidrs":[],"nodePorts":[1,2],"clusterDns":[],"clusterDomain":""}"#;
+    let network: super::ClusterNetwork = serde_json::from_str(old).unwrap();
+    assert!(!serde_json::to_string(&network).unwrap().contains("hasPolicies"));
+    assert!(NetworkConfig::from(network).has_policies);
+}

@@ -85,7 +85,11 @@ pub struct Env {
     pub ifname: String,
     /// The pod's UID, if the runtime passes it.
     pub pod_uid: Option<String>,
-    pub pod_namespace: Option<String>,
+}
+
+/// The value that follows `start` in `CNI_ARGS`.
+pub(super) fn argument(all: &str, start: &str) -> Option<String> {
+    all.split(';').find_map(|pair| pair.strip_prefix(start).map(str::to_owned))
 }
 
 /// Maximum length of an interface name (`IFNAMSIZ` without the NUL).
@@ -95,15 +99,12 @@ impl Env {
     /// Reads `CNI_*`; `netns` may be empty only for a DEL of a namespace that is gone already.
     pub fn read(var: impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let get = |name: &str| var(name).unwrap_or_default();
-        let argument =
-            |start: &str| get("CNI_ARGS").split(';').find_map(|it| it.strip_prefix(start).map(str::to_owned));
         let env = Self {
             command: get("CNI_COMMAND"),
             container_id: get("CNI_CONTAINERID"),
             netns: get("CNI_NETNS").into(),
             ifname: get("CNI_IFNAME"),
-            pod_uid: argument("K8S_POD_UID="),
-            pod_namespace: argument("K8S_POD_NAMESPACE="),
+            pod_uid: argument(&get("CNI_ARGS"), "K8S_POD_UID="),
         };
         if matches!(env.command.as_str(), "ADD" | "DEL" | "CHECK") {
             let plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);

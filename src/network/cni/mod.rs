@@ -93,9 +93,10 @@ fn add(request: &Request, env: &Env, network: &Network) -> Result<serde_json::Va
     let addresses = allocate(env, network, &request.previous_ips())?;
     // The runtime must send DEL after a failed ADD, which cleans up.
     if let (Some(socket), Some(uid)) = (&network.policy_socket, &env.pod_uid) {
+        let namespace = std::env::var("CNI_ARGS").ok().and_then(|all| config::argument(&all, "K8S_POD_NAMESPACE="));
         let pod = StartingPod {
             uid: uid.clone(),
-            namespace: env.pod_namespace.clone().unwrap_or_default(),
+            namespace: namespace.unwrap_or_default(),
             ips: addresses.iter().map(IpNet::addr).collect(),
             wants_ack: request.gate_acks,
         };

@@ -59,7 +59,6 @@ impl<'a> ProbePod<'a> {
             netns: format!("/proc/self/fd/{}", namespace.as_raw_fd()).into(),
             ifname: "eth0".into(),
             pod_uid: None,
-            pod_namespace: None,
         };
 
         let pod = Self { env, network, namespace };

@@ -64,8 +64,6 @@ pub struct Config {
     pub cluster_cidrs: Vec<IpNet>,
     /// Suffix of link names, so that several instances can share a machine.
     pub suffix: String,
-    /// The MTU of pods before this start. Pods keep theirs, so it must also fit an interface that comes up later.
-    pub previous_mtu: Option<u32>,
 }
 
 /// The overlay's access to the API.
@@ -79,11 +77,16 @@ pub struct Api {
 
 /// The initial MTU of pods.
 pub async fn pod_mtu(config: &Config, node_ips: &[IpAddr]) -> u32 {
+    pod_mtu_after(config, node_ips, None).await
+}
+
+/// Pods keep their MTU, so it must also fit an interface that comes up later. `previous` is that of the last start.
+pub async fn pod_mtu_after(config: &Config, node_ips: &[IpAddr], previous: Option<u32>) -> u32 {
     const ETHERNET_MTU: u32 = 1500;
-    match Underlay::find(config, node_ips).await {
+    match Underlay::find(config, node_ips, previous).await {
         Ok(underlay) => underlay.pod_mtu(config.backend),
         // The overlay hits the same error and reports it.
-        Err(_) => config.previous_mtu.unwrap_or(ETHERNET_MTU),
+        Err(_) => previous.unwrap_or(ETHERNET_MTU),
     }
 }
 
@@ -254,7 +257,7 @@ impl Overlay {
     }
 
     async fn connect(&mut self, node_ips: &[IpAddr], problems: &mut Vec<Problem>) -> Result<(), OverlayError> {
-        let underlay = Underlay::find(&self.config, node_ips).await?;
+        let underlay = Underlay::find(&self.config, node_ips, Some(self.pods.mtu())).await?;
         let mtu = underlay.pod_mtu(self.config.backend);
         if mtu != self.pods.mtu() {
             tracing::info!(mtu, "the MTU of the pod network has changed");

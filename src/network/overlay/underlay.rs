@@ -30,14 +30,14 @@ pub enum UnderlayError {
 impl Underlay {
     /// Detects the underlay from `--flannel-iface`, or else from the node's addresses. WireGuard also reaches nodes
     /// behind NAT, by their external addresses.
-    pub async fn find(config: &Config, node_ips: &[IpAddr]) -> Result<Self, UnderlayError> {
+    pub async fn find(config: &Config, node_ips: &[IpAddr], pod_mtu: Option<u32>) -> Result<Self, UnderlayError> {
         let (mut endpoints, mtu) = Self::find_interface(config.iface.as_deref(), node_ips).await?;
         if config.backend == Backend::Wireguard && !config.external_ips.is_empty() {
             endpoints = one_of_each_family(&config.external_ips);
         }
 
         let overhead = endpoints.first().map_or(0, |main| config.backend.overhead(*main));
-        let assumed = config.previous_mtu.map_or(ETHERNET_MTU, |mtu| ETHERNET_MTU.min(mtu.saturating_add(overhead)));
+        let assumed = pod_mtu.map_or(ETHERNET_MTU, |mtu| ETHERNET_MTU.min(mtu.saturating_add(overhead)));
         Ok(Self { endpoints, mtu: mtu.unwrap_or(assumed) })
     }
 

@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -57,6 +58,8 @@ pub struct Config {
     pub socket: PathBuf,
     /// Directory of the address allocations.
     pub state_dir: PathBuf,
+    /// Whether the node has joined a server of a version without network policies.
+    pub server_predates_policies: bool,
     /// `None` if the built-in ingress is disabled.
     pub ingress: Option<Ingress>,
 }
@@ -80,6 +83,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         table: ruleset::table(&config.table),
         name: config.table.as_str().into(),
         node: config.node,
+        server_predates_policies: config.server_predates_policies,
         ingress: config.ingress,
         nodes: None,
         peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
@@ -96,6 +100,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
 
 struct Enforcer {
     node: String,
+    server_predates_policies: bool,
     ingress: Option<Ingress>,
     /// Only while a policy selects the ingress.
     nodes: Option<Subscription>,
@@ -124,21 +129,26 @@ impl Enforcer {
         // After a restart, the rules in the kernel are better than rules without peers.
         self.peer_pods(&own.snapshot(), &cluster.snapshot(), &[], INITIAL_SYNC_TIMEOUT).await;
         let mut next_check = Instant::now() + CHECK_INTERVAL;
+        let mut asked = BTreeSet::new();
+        let mut answers = stream::empty().boxed();
         loop {
             let started = Instant::now();
-            let mut is_applied = self.enforce().await;
+            let is_applied = self.enforce().await;
             // Batch more changes when a sync is expensive.
             let pause = DEBOUNCE.max(started.elapsed());
-            // Only now, so that no new rule waits for a server.
-            if !self.to_confirm.is_empty() {
-                self.tracker.release(&self.sources, &self.to_confirm).await;
-                is_applied = self.enforce().await;
+            // The question outlasts a pass, so that neither new rules nor new pods wait for a server.
+            if asked != self.to_confirm {
+                asked.clone_from(&self.to_confirm);
+                answers = tracker::answers(&self.sources, &self.node, &asked);
             }
 
-            let again = if is_applied && self.to_confirm.is_empty() { next_check } else { Instant::now() + RETRY };
+            let again = if is_applied { next_check } else { Instant::now() + RETRY };
             tokio::select! {
                 // A waiting pod triggers a sync immediately.
                 Some(waiting) = requests.recv() => self.admit(waiting),
+                Some(snap) = answers.next() => {
+                    self.tracker.sandboxes.release(&Declared { pods: snap.pods_on_node(&self.node), cluster: &snap });
+                }
                 () = relevant_change(&mut own_pods, &mut changes, &self.node, &self.needed) => sleep(pause).await,
                 () = self.peers.changed() => sleep(pause).await,
                 () = address_change(&mut self.nodes) => sleep(pause).await,
@@ -169,14 +179,16 @@ impl Enforcer {
             return;
         }
         tracing::warn!(
-            "network policies are not known: the API server does not answer, or is older than this node and has to be \
-             upgraded first; the existing rules stay until then"
+            "network policies are not known: no server answers, it is too old, or it lacks the ClusterRoleBinding \
+             skiff:network-policy, which a restart of the servers restores; the existing rules stay until then"
         );
         loop {
             tokio::select! {
                 () = &mut known => return,
                 Some((pod, done)) = requests.recv() => {
-                    let may_start = may_start_unprotected(&self.sources, &self.node, &pod.uid).await;
+                    // A static pod must not need a server.
+                    let is_static = own.snapshot().pods_on_node(&self.node).iter().all(|it| it.uid() != pod.uid);
+                    let may_start = is_static || (self.server_predates_policies && hides_policies(&cluster).await);
                     self.tracker.starting.push(pod);
                     if self.tracker.read_allocations().is_ok() && may_start {
                         self.tracker.save();
@@ -279,16 +291,10 @@ impl Enforcer {
     }
 }
 
-/// Whether a pod may start while no policy is known.
-async fn may_start_unprotected(sources: &Sources, node: &str, uid: &str) -> bool {
-    // A static pod must not need a server.
-    if sources.own.snapshot().pods_on_node(node).iter().all(|pod| pod.uid() != uid) {
-        return true;
-    }
-
-    // A server that does not let nodes read policies is of a version that has none in force.
+/// An old server does so until it is upgraded. From any other, the same answer only means that a role is missing.
+async fn hides_policies(cluster: &Cache) -> bool {
     let one = Options { limit: Some(1), ..Options::default() };
-    let listed = timeout(INITIAL_SYNC_TIMEOUT, sources.cluster.client().list(&NETWORK_POLICY, "", one)).await;
+    let listed = timeout(INITIAL_SYNC_TIMEOUT, cluster.client().list(&NETWORK_POLICY, "", one)).await;
     matches!(listed, Ok(Err(status)) if status.is(Reason::Forbidden))
 }
 
