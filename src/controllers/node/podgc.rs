@@ -12,7 +12,7 @@ use skiff_client::{Change, DeleteOptions, ObjectView, Snapshot};
 use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::view::{Node, Pod};
-use skiff_object::{Key, PatchKind};
+use skiff_object::{Key, PatchKind, Timestamp};
 
 pub static CONTROLLER: Controller = Controller {
     name: "pod-garbage-collector",
@@ -24,6 +24,8 @@ pub static CONTROLLER: Controller = Controller {
 
 /// How long the API server gets to finish a deletion by itself.
 const REMOVAL_WAIT: Duration = Duration::from_secs(3);
+/// How long a deleted Node gets to be registered again, as upstream.
+const QUARANTINE: Duration = Duration::from_secs(40);
 
 fn pods_of_lost_node(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let is_lost = change.after.as_ref().is_none_or(|node| is_off(&node.view::<Node>()));
@@ -38,6 +40,7 @@ fn is_off(node: &Node) -> bool {
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
+    let orphaned_at = plan.take_memo::<Option<Timestamp>>();
     let Some(pod) = snap.get::<Pod>(key) else { return };
     if pod.is_deleting() && pod.meta().deletion_grace_period_seconds() == Some(0) {
         return finish_deletion(snap, &pod, plan);
@@ -58,6 +61,14 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         }
         return;
     }
+
+    let orphaned_at = orphaned_at.map_or(snap.now(), |at| at.min(snap.now()));
+    plan.keep_memo(Some(orphaned_at));
+    let due = orphaned_at + QUARANTINE;
+    if snap.now() < due && !pod.is_deleting() {
+        return plan.again_after(due.since(snap.now()));
+    }
+
     // The cache may see the pod before its node: confirm with the API server that the node does not exist.
     plan.steps.push(Step::EndIfAny(vec![(NODE.clone(), NODE.key("", node_name), String::new())]));
     if !pod.is_terminal() {
@@ -96,14 +107,14 @@ fn delete_now(pod: &ObjectView<Pod>, plan: &mut Plan) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::check;
+    use crate::testing::{NOW, check, situation};
     use expect_test::expect;
 
     #[test]
     fn pods_of_missing_nodes_are_failed_and_deleted() {
         check(
             &CONTROLLER,
-            "pod web node=gone phase=Running",
+            "pod web node=gone phase=Running deleting",
             expect![[r#"
             abort if exists: node/gone
             patch pod/web/status {"metadata":{"uid":"pod-web"},"status":{"conditions":[{"lastTransitionTime":"2027-01-15T08:00:00Z","message":"PodGC: node no longer exists","reason":"DeletionByPodGC","status":"True","type":"DisruptionTarget"}],"phase":"Failed"}}
@@ -155,5 +166,16 @@ mod tests {
                 assert_eq!(crate::testing::plan_of(&CONTROLLER, &POD.key("default", "web"), &situation), expected);
             }
         }
+    }
+
+    #[test]
+    fn a_deleted_node_gets_time_to_return_each_time() {
+        let mut plan = Plan::default();
+        for (secs, node) in [(0, ""), (39, ""), (40, "node n1"), (50, ""), (89, ""), (90, "")] {
+            assert!(plan.steps.is_empty(), "before {secs} s: {plan}");
+            let objects = situation(&format!("pod web node=n1 phase=Running\n {node}"));
+            reconcile(&Snapshot::of(objects, Timestamp::from_secs(NOW + secs)), &POD.key("default", "web"), &mut plan);
+        }
+        assert!(["DeletionByPodGC", "delete pod/web grace=0"].iter().all(|step| plan.to_string().contains(step)));
     }
 }

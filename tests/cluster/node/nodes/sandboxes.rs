@@ -18,7 +18,7 @@ fn sandboxes_follow_the_pod_cidr_and_keep_their_policies() {
 fn pods_move_to_another_cidr(site: &mut Site, target: &str) {
     site.run_pod("moved", "n2", "sleep 1000");
 
-    // Controllers would delete the pods together with the Node.
+    // Controllers would delete the pods if the Node were slow to return.
     site.kill(1);
     site.configure(1, "--disable-controller-manager");
     site.launch(1);
