@@ -4,12 +4,17 @@
 //! the API server confirms it. Foreground deletion keeps an owner until its blocking dependents are gone. Orphaning
 //! removes the references first.
 
+use std::time::Duration;
+
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::unlisted;
 use skiff_client::{Change, DeleteOptions, Propagation, Snapshot};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::{Key, Kind, ObjectRef, OwnerReference, PatchKind, TreePath};
+
+/// How long after the start foreground deletions wait for custom resources that are not listed yet.
+const LIST_WAIT: Duration = Duration::from_secs(30);
 
 pub static CONTROLLER: Controller = Controller {
     name: "generic-garbage-collector",
@@ -165,9 +170,12 @@ fn orphan_dependents(snap: &Snapshot, kind: &Kind, object: &ObjectRef, plan: &mu
 }
 
 fn remove_finalizer(snap: &Snapshot, kind: &Kind, object: &ObjectRef, name: &str, plan: &mut Plan) {
-    // A dependent that is missed now would be collected as soon as it is listed.
-    let namespace = object.key().namespace();
-    unlisted::kinds(snap, namespace).for_each(|kind| plan.confirm_none(kind, namespace));
+    // A dependent that is missed now is collected as soon as it is listed. That loses an orphan, but only upsets the
+    // order of a foreground deletion, which a broken conversion webhook must not block for good.
+    if name == ORPHAN || plan.observing_since.is_none_or(|start| snap.now() < start + LIST_WAIT) {
+        let namespace = object.key().namespace();
+        unlisted::kinds(snap, namespace).for_each(|kind| plan.confirm_none(kind, namespace));
+    }
 
     let kept: Vec<&String> = object.meta().finalizers.iter().filter(|finalizer| *finalizer != name).collect();
     patch_meta(kind, object, "finalizers", to_tree(&kept), plan);

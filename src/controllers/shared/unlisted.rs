@@ -20,7 +20,7 @@ mod tests {
     use skiff_object::Timestamp;
     use skiff_object::kind::CONFIG_MAP;
 
-    fn plan(controller: &Controller, object: &str, listed_at: Revision) -> String {
+    fn plan(controller: &Controller, object: &str, listed_at: Revision, uptime_secs: i64) -> String {
         let object = situation(object).remove(0);
         let mut state = State::default();
         state.reach(&CONFIG_MAP, Revision(1));
@@ -28,7 +28,12 @@ mod tests {
         state.replace(object.clone(), Timestamp::UNIX_EPOCH);
 
         let mut plan = Plan::default();
-        (controller.reconcile)(&Snapshot::new(state.into(), Timestamp::UNIX_EPOCH), object.key(), &mut plan);
+        plan.observing_since = Some(Timestamp::UNIX_EPOCH);
+        (controller.reconcile)(
+            &Snapshot::new(state.into(), Timestamp::from_secs(uptime_secs)),
+            object.key(),
+            &mut plan,
+        );
         plan.to_string()
     }
 
@@ -39,10 +44,11 @@ mod tests {
             (&crate::gc::CONTROLLER, "configmap a/c deleting finalizer=foregroundDeletion"),
             (&crate::namespace::CONTROLLER, r#"ns a deleting spec.finalizers=["kubernetes"]"#),
         ] {
-            let unlisted = plan(controller, object, Revision::ZERO);
+            let unlisted = plan(controller, object, Revision::ZERO, 0);
             let (_, guarded) = unlisted.split_once("abort if cache of dbs in a").expect(&unlisted);
             assert!(guarded.contains("finalize"), "{unlisted}");
-            assert!(!plan(controller, object, Revision(5)).contains("dbs"));
+            assert!(!plan(controller, object, Revision(5), 0).contains("dbs"));
+            assert_eq!(plan(controller, object, Revision::ZERO, 30).contains("dbs"), !object.contains("foreground"));
         }
     }
 }
