@@ -42,6 +42,7 @@ const CONFIG: (&str, &str) = ("kube-system", "local-path-config");
 const PROVISIONING: &str = "local.path.provisioner/provisioning";
 /// A node that hangs must not take up the turns of others for good.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
+const SWEEP_PERIOD: Duration = Duration::from_secs(300);
 const PARALLEL_KEYS_MAX: usize = 8;
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 /// How often to ask for the end of a copy.
@@ -129,6 +130,7 @@ impl Provisioner {
         let mut queue = WorkQueue::default();
         let mut failures: HashMap<Key, u32> = HashMap::new();
         let mut running = FuturesUnordered::new();
+        let mut sweep_timer = std::pin::pin!(tokio::time::sleep(SWEEP_PERIOD));
         loop {
             let now = self.cache.elapsed();
             while running.len() < PARALLEL_KEYS_MAX {
@@ -175,6 +177,11 @@ impl Provisioner {
                             queue.add_at(key, self.cache.elapsed() + RETRY.delay(*count));
                         }
                     }
+                }
+                () = &mut sweep_timer => {
+                    let keys = to_sweep(&self.cache.snapshot());
+                    keys.into_iter().filter(|key| !failures.contains_key(key)).for_each(|key| queue.add(key));
+                    sweep_timer.set(tokio::time::sleep(SWEEP_PERIOD));
                 }
                 () = tokio::time::sleep(timer.unwrap_or(Duration::MAX)), if timer.is_some() => (),
             }
@@ -494,6 +501,19 @@ fn is_deletion(change: &Change) -> bool {
 fn has_become_ready(change: &Change) -> bool {
     let is_ready = |node: &ObjectRef| node.view::<Node>().is_ready();
     change.after.as_ref().is_some_and(is_ready) && !change.before.as_ref().is_some_and(is_ready)
+}
+
+/// All that may have work, without what would only repeat an Event.
+fn to_sweep(snap: &Snapshot) -> Vec<Key> {
+    let all = |kind: &Kind| snap.range(&kind.resource().prefix()).map(|it| it.key().clone()).collect::<Vec<_>>();
+    let is_work = |step| !matches!(step, snapshot::Step::Nothing | snapshot::Step::Warn { .. });
+
+    let mut keys = all(&PERSISTENT_VOLUME);
+    keys.retain(|key| snap.get(key).is_some_and(|volume| reclaim::is_unwanted(snap, &volume)));
+    keys.extend(all(&PERSISTENT_VOLUME_CLAIM));
+    keys.extend(all(&VOLUME_SNAPSHOT).into_iter().filter(|key| is_work(snapshot::next_for_snapshot(snap, key))));
+    keys.extend(all(&SNAPSHOT_CONTENT).into_iter().filter(|key| is_work(snapshot::next_for_content(snap, key))));
+    keys
 }
 
 /// Claims without a volume.

@@ -450,4 +450,11 @@ mod tests {
             assert_eq!(sources::pending_snapshot(&snap, &claim).is_some(), is_needed, "{snapshot}");
         }
     }
+
+    #[test]
+    fn the_sweep_finds_work_and_repeats_no_warning() {
+        let swept = |snap| super::super::to_sweep(&snap).iter().map(|key| key.name().to_owned()).collect::<Vec<_>>();
+        assert_eq!(swept(cluster(Some(&snapshot()), None)), ["data", "monday"]);
+        assert_eq!(swept(cluster(None, Some(&content()))), ["data"]);
+    }
 }
