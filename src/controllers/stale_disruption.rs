@@ -24,7 +24,9 @@ const CONDITION: &str = "DisruptionTarget";
 const STALE_AFTER: Duration = Duration::from_secs(120);
 
 fn if_targeted(_: &Snapshot, change: &Change) -> Vec<Key> {
-    let pod = change.after.as_ref().and_then(ObjectView::<Pod>::new);
+    // Every change of every pod comes here, and a search costs far less than parsing.
+    let pod = change.after.as_ref().filter(|pod| str::from_utf8(&pod.bytes()).is_ok_and(|it| it.contains(CONDITION)));
+    let pod = pod.and_then(ObjectView::<Pod>::new);
     pod.filter(|pod| pending_disruption(pod).is_some()).map(|pod| pod.key().clone()).into_iter().collect()
 }
 
@@ -69,5 +71,14 @@ mod tests {
         assert_eq!(plan("EvictionByEvictionAPI", 120, "deleting"), "");
         assert_eq!(plan("EvictionByEvictionAPI", 120, "phase=Failed"), "");
         assert_eq!(plan("TerminationByKubelet", 120, ""), "");
+    }
+
+    #[test]
+    fn only_a_pod_with_the_condition_is_looked_at() {
+        for (kind, keys) in [(CONDITION, 1), ("Ready", 0)] {
+            let pod = format!("pod web status.conditions=[{}]", json!({"type": kind, "status": "True"}));
+            let change = Change { before: None, after: crate::testing::situation(&pod).pop() };
+            assert_eq!(if_targeted(&crate::testing::snapshot(&pod), &change).len(), keys);
+        }
     }
 }

@@ -161,7 +161,7 @@ impl Driver {
                     }
                     if let Some(delay) = turn.again_after {
                         queue.add_at(turn.key.clone(), due_at(now, delay));
-                    } else if self.cache.snapshot().object(&turn.key).is_none() {
+                    } else if timer.is_some() && self.cache.snapshot().object(&turn.key).is_none() {
                         // The deadline or TTL of a deleted object may be months away.
                         queue.cancel_timer(&turn.key);
                     }
