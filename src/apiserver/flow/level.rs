@@ -29,7 +29,7 @@ pub struct Level {
 
 pub struct Inner {
     pub queues: QueueSet<Waiter>,
-    /// By schema, in order of first use.
+    /// By schema. Requests hold indexes, so the place of a deleted schema stays, without a name, until it is reused.
     pub schema_counters: Vec<(Box<str>, SchemaCounters)>,
     pub bounds: Bounds,
     pub demand: Demand,
@@ -116,14 +116,23 @@ impl Level {
         self.width_max.load(Ordering::Relaxed)
     }
 
+    pub(super) fn retain_counters(&self, is_current: impl Fn(&str) -> bool) {
+        for (name, counters) in self.lock().schema_counters.iter_mut().filter(|(name, _)| !is_current(name)) {
+            *name = Box::default();
+            counters.reset();
+        }
+    }
+
     /// The index of a schema's counters.
     pub fn counters_index(&self, schema: &str) -> usize {
-        let mut inner = self.lock();
-        let known = inner.schema_counters.iter().position(|(name, _)| **name == *schema);
-        known.unwrap_or_else(|| {
-            inner.schema_counters.push((schema.into(), SchemaCounters::default()));
-            inner.schema_counters.len() - 1
-        })
+        let all = &mut self.lock().schema_counters;
+        let known = [schema, ""].into_iter().find_map(|wanted| all.iter().position(|(name, _)| **name == *wanted));
+        let index = known.unwrap_or_else(|| {
+            all.push(Default::default());
+            all.len() - 1
+        });
+        all[index].0 = schema.into();
+        index
     }
 
     /// Waits for seats, at most until `deadline`.

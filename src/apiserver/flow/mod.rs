@@ -288,6 +288,7 @@ impl Flow {
             let running =
                 known.cloned().unwrap_or_else(|| Arc::new(Level::new(level, self.clock.clone(), self.timer.clone())));
             running.configure(level, bounds, known.is_none());
+            running.retain_counters(|name| config.schemas.iter().any(|(schema, _)| schema.metadata.name == name));
             levels.push(running);
         }
         let uid = |uid: &str| HeaderValue::from_str(uid).unwrap_or(HeaderValue::from_static(""));

@@ -185,7 +185,7 @@ impl Flow {
 fn each_schema(levels: &[Arc<Level>], mut each: impl FnMut(&str, &SchemaCounters)) {
     for level in levels {
         let schema_counters = level.look(|inner| inner.schema_counters.clone());
-        for (schema, counters) in &schema_counters {
+        for (schema, counters) in schema_counters.iter().filter(|(name, _)| !name.is_empty()) {
             each(&format!("flow_schema=\"{schema}\",priority_level=\"{}\"", level.name), counters);
         }
     }

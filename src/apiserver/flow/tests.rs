@@ -168,3 +168,27 @@ async fn long_running_requests_have_a_separate_limit() {
     drop(held);
     assert!(flow.last(None, Requester::Other).is_ok());
 }
+
+#[tokio::test]
+async fn the_counters_of_a_deleted_schema_are_hidden_and_reused() {
+    let world = busy_world().await;
+    let flow = &world.api.flow;
+    let is_reported = |schema: &str| {
+        controller::use_stored(&world.api);
+        let mut page = String::new();
+        flow.render(&mut page);
+        page.contains(&format!("flow_schema={schema:?}"))
+    };
+    let busy = TestClient::named("busy");
+    let seat = busy.enter(flow, Duration::from_secs(60)).await.unwrap();
+    assert!(is_reported("busy"));
+
+    world.ok(&format!("DELETE {BASE}/flowschemas/busy"), Tree::Null).await;
+    assert!(!is_reported("busy") && !is_reported(""));
+
+    put(&world, "flowschemas", schema("next", "narrow", "busy")).await;
+    assert!(is_reported("next"));
+    drop(seat);
+    let all = flow.class(&busy.digest()).level.look(|inner| inner.schema_counters.clone());
+    assert_eq!(all.iter().map(|(_, it)| (it.dispatched, it.running)).collect::<Vec<_>>(), [(0, 0)]);
+}
