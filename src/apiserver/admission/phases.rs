@@ -23,7 +23,7 @@ impl Api {
         self.validate_by_hooks(on, object, warnings).await
     }
 
-    /// Admits a Binding, an Eviction or a TokenRequest as a CREATE. `prepare` completes and checks it between the phases.
+    /// Admits what is not stored, such as a Binding, as a CREATE. `prepare` completes and checks it between the phases.
     pub(crate) async fn admit_posted(
         &self,
         resolved: &mut ResolvedRequest,

@@ -278,3 +278,19 @@ async fn a_pod_gets_labels_from_its_binding_but_not_from_other_subresources() {
         assert_eq!(pod["metadata"]["labels"], json!({"a": "b", "topology.kubernetes.io/zone": "z"}));
     }
 }
+
+#[tokio::test]
+async fn reviews_reach_webhooks_but_no_policy() {
+    let world = world().await;
+    let hook = observer(&world).await;
+    add_policy(&world, "validating", rule("*"), json!({"validations": [{"expression": "false"}]})).await;
+
+    let access = json!({"user": "u", "resourceAttributes": {"namespace": "missing"}});
+    for (path, spec) in [
+        ("authentication.k8s.io/v1/tokenreviews", json!({"token": "t"})),
+        ("authorization.k8s.io/v1/namespaces/missing/localsubjectaccessreviews", access),
+    ] {
+        ok(&world, &format!("POST /apis/{path}"), json!({"spec": spec})).await;
+        assert_eq!(hook.take_reviews().len(), 2, "{path}");
+    }
+}

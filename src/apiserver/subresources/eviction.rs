@@ -289,3 +289,31 @@ fn with_disruption_target(mut pod: Tree, now: Timestamp) -> Tree {
     pod.set("status.conditions", conditions);
     pod
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::User;
+
+    #[tokio::test]
+    async fn a_node_cannot_evict_a_foreign_pod_that_appeared_after_admission() {
+        let world = crate::testing::world().await;
+        let target = Target {
+            group: String::new(),
+            version: "v1".into(),
+            resource: "pods".into(),
+            namespace: "default".into(),
+            name: "p".into(),
+            subresource: "eviction".into(),
+        };
+        let mut call = own_call(Verb::Create, target, Body::None);
+        call.user = User::named("system:node:n1", &["system:nodes"]);
+        let mut resolved = ResolvedRequest::find(&world.api.registry, call).unwrap();
+        admit(&world.api, &mut resolved).await.unwrap();
+
+        let spec = json!({"nodeName": "n2", "containers": [{"name": "c", "image": "i"}]});
+        world.ok("POST /api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}})).await;
+        world.ok("POST /api/v1/namespaces/default/pods", json!({"metadata": {"name": "p"}, "spec": spec})).await;
+        assert!(current_pod(&world.api, &resolved).unwrap_err().message.contains("can only evict pods"));
+    }
+}

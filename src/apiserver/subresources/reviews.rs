@@ -24,6 +24,8 @@ pub async fn run(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Sta
     metadata::wipe_system_fields(&mut review);
     metadata::match_namespace(&mut review, resolved.namespace())?;
     api.track_fields(&resolved, &mut review);
+    api.admit_posted(&mut resolved, &mut review, |_, _| Ok(())).await?;
+
     let user = resolved.call.user.clone();
     match resolved.resource.name.resource() {
         "selfsubjectaccessreviews" => access(api, &mut review, user).await?,

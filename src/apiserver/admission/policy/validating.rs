@@ -401,7 +401,9 @@ pub(super) fn match_request(
     let empty = Tree::Null;
     let constraints = constraints.unwrap_or(&empty);
     let policy = constraints.text("matchPolicy");
-    if !rules::selected(constraints, on, object)? {
+    // Reviews reach webhooks only, as upstream.
+    let is_review = matches!(&*on.resource.group, "authentication.k8s.io" | "authorization.k8s.io");
+    if (is_review && !on.resource.is_custom) || !rules::selected(constraints, on, object)? {
         return Ok(None);
     }
     // The path of a creation has no name, but `resourceNames` apply to it too.
