@@ -130,6 +130,15 @@ impl Api {
     /// Waits until the local state has reached the resource version `version`, or all acknowledged writes if it is
     /// empty.
     pub async fn fresh(&self, version: &str) -> Result<(), Status> {
+        const BEHIND: &str = "this server cannot confirm with a leader that its state is current; try again";
+        self.catch_up(version).await.map_err(|status| match is_not_leader(&status) {
+            true => Status::new(Reason::ServiceUnavailable, BEHIND),
+            false => status,
+        })
+    }
+
+    /// Like [`Api::fresh`] for a write, which is repeated at the next leader if it fails with [`NOT_LEADER`].
+    pub(crate) async fn catch_up(&self, version: &str) -> Result<(), Status> {
         if self.store.is_alone() || reads_stale() {
             return Ok(());
         }

@@ -119,7 +119,8 @@ async fn stale_state_is_served_only_without_a_quorum() {
 
     // Until it knows that it is cut off, it answers nothing.
     assert!(old.has_quorum());
-    assert_eq!(world.send(&read("new"), Tree::Null).await.0, 503);
+    let (code, refusal) = world.send(&read("new"), Tree::Null).await;
+    assert!(code == 503 && !refusal.to_string().contains("does not lead"), "{refusal}");
 
     old.until_quorum_is(false).await;
     assert!(new.has_quorum());

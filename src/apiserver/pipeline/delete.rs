@@ -184,7 +184,7 @@ impl Api {
 
     pub(super) async fn delete_collection(&self, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
         let options = self.read_delete_options(&mut resolved)?;
-        self.fresh("").await?; // a stale state would miss objects
+        self.catch_up("").await?; // a stale state would miss objects
         let mut list = self.select(&resolved)?;
         if resolved.resource.is_custom {
             list.items = CustomView::of(&resolved).selected(self, list.items).await?;

@@ -21,7 +21,7 @@ const YEAR_SECS: i64 = 365 * 24 * 3_600;
 
 pub async fn request(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer, Status> {
     // A token is not stored, so no failed write would stop a leader that has been cut off.
-    api.fresh("").await?;
+    api.catch_up("").await?;
 
     let mut request = api.decode_as(&mut resolved, "authentication.k8s.io/v1", "TokenRequest")?;
     let wanted_uid = request.text("metadata.uid").to_owned();
