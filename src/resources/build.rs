@@ -1,9 +1,5 @@
 //! Extracts the descriptions of API fields from the crate `k8s-openapi`.
 //!
-//! The crate's sources are read, not compiled, which would take a minute: they contain the JSON schema of each type in a
-//! regular form. Cargo downloads them for the tests. Without them, the server is built without descriptions, with a
-//! warning.
-//!
 //! `descriptions.deflate` contains every description once, separated by NUL; then a byte 1, a line for each type (`NAME
 //! NUMBER`, with the number of its description), and an indented line for each of its fields. `columns.txt` is the source
 //! file of the same name, with `=TYPE FIELD` replaced by the description of the field.
@@ -11,32 +7,25 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::{env, fs, io};
 
-const CRATE: &str = "k8s-openapi";
-/// Directory of this Kubernetes version in the crate's sources.
-const VERSION_DIR: &str = "src/v1_36";
+use k8s_openapi::schemars::SchemaGenerator;
+use k8s_openapi::serde_json::{Map, Value};
+
 const COLUMNS: &str = "columns.txt";
+
+k8s_openapi::k8s_if_1_36! { const MINOR: &str = "36"; }
 
 fn main() -> io::Result<()> {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed={COLUMNS}");
-    println!("cargo:rustc-env=SKIFF_DESCRIPTIONS_DIR={VERSION_DIR}");
+    println!("cargo:rustc-env=SKIFF_DESCRIPTIONS_MINOR={MINOR}");
     let mut table = Table::default();
-    match crate_dir() {
-        Some(dir) => {
-            for file in sources(&dir.join(VERSION_DIR))? {
-                table.read(&fs::read_to_string(file)?);
-            }
-        }
-        None => {
-            println!(
-                "cargo:warning=the sources of {CRATE} are missing: `kubectl explain` and tables will have no descriptions"
-            )
-        }
+    for (name, schema) in schemas() {
+        table.read(name.trim_start_matches("io.k8s."), &schema);
     }
+
     let mut packed = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::best());
     packed.write_all(table.text().as_bytes())?;
     let packed = packed.finish()?;
@@ -46,43 +35,62 @@ fn main() -> io::Result<()> {
     fs::write(out.join("columns.txt"), table.columns(&fs::read_to_string(COLUMNS)?)?)
 }
 
-/// Path of the crate's sources.
-fn crate_dir() -> Option<PathBuf> {
-    let cargo = env::var_os("CARGO")?;
-    let manifest = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR")?).join("Cargo.toml");
-    [&["--offline"][..], &[]].iter().find_map(|more| {
-        let asked = Command::new(&cargo)
-            .args(["metadata", "--format-version", "1", "--locked", "--manifest-path"])
-            .arg(&manifest)
-            .args(*more)
-            .output()
-            .ok()?;
-        let text = String::from_utf8(asked.stdout).ok()?;
-        // Only paths of manifests end like this.
-        let end = text.match_indices("/Cargo.toml\"").map(|(at, _)| at);
-        let paths = end.filter_map(|end| Some(&text[text[..end].rfind('"')? + 1..end]));
-        paths.map(Path::new).find(|path| is_wanted(path)).map(Path::to_owned)
-    })
-}
-
-fn is_wanted(path: &Path) -> bool {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    name.strip_prefix(CRATE).is_some_and(|rest| rest.is_empty() || rest.starts_with("-0."))
-        && path.join(VERSION_DIR).is_dir()
-}
-
-fn sources(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            found.extend(sources(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
-        }
+/// The JSON schemas of all kinds and of the types in them, by name.
+fn schemas() -> Map<String, Value> {
+    let mut generator = SchemaGenerator::default();
+    macro_rules! add {
+        ($($($module:ident)::+ => $($kind:ty),+;)+) => {$({
+            use k8s_openapi::$($module)::+::*;
+            $(generator.subschema_for::<$kind>();)+
+        })+};
     }
-    found.sort();
-    Ok(found)
+    add! {
+        api::admissionregistration::v1 => MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding,
+            MutatingWebhookConfiguration, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
+            ValidatingWebhookConfiguration;
+        api::admissionregistration::v1alpha1 => MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding;
+        api::admissionregistration::v1beta1 => MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding;
+        api::apiserverinternal::v1alpha1 => StorageVersion;
+        api::apps::v1 => ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet;
+        api::authentication::v1 => SelfSubjectReview, TokenRequest, TokenReview;
+        api::authorization::v1 => LocalSubjectAccessReview, SelfSubjectAccessReview, SelfSubjectRulesReview,
+            SubjectAccessReview;
+        api::autoscaling::v1 => HorizontalPodAutoscaler, Scale;
+        api::autoscaling::v2 => HorizontalPodAutoscaler;
+        api::batch::v1 => CronJob, Job;
+        api::certificates::v1 => CertificateSigningRequest;
+        api::certificates::v1alpha1 => ClusterTrustBundle;
+        api::certificates::v1beta1 => ClusterTrustBundle, PodCertificateRequest;
+        api::coordination::v1 => Lease;
+        api::coordination::v1alpha2 => LeaseCandidate;
+        api::coordination::v1beta1 => LeaseCandidate;
+        api::core::v1 => Binding, ComponentStatus, ConfigMap, Endpoints, Event, LimitRange, Namespace, Node,
+            PersistentVolume, Pod, PodTemplate, ReplicationController, ResourceQuota, Secret, Service, ServiceAccount;
+        api::discovery::v1 => EndpointSlice;
+        api::events::v1 => Event;
+        api::flowcontrol::v1 => FlowSchema, PriorityLevelConfiguration;
+        api::networking::v1 => IPAddress, Ingress, IngressClass, NetworkPolicy, ServiceCIDR;
+        api::networking::v1beta1 => IPAddress, ServiceCIDR;
+        api::node::v1 => RuntimeClass;
+        api::policy::v1 => Eviction, PodDisruptionBudget;
+        api::rbac::v1 => ClusterRole, ClusterRoleBinding, Role, RoleBinding;
+        api::resource::v1 => DeviceClass, ResourceClaim, ResourceClaimTemplate, ResourceSlice;
+        api::resource::v1alpha3 => DeviceTaintRule, ResourcePoolStatusRequest;
+        api::resource::v1beta1 => DeviceClass, ResourceClaim, ResourceClaimTemplate, ResourceSlice;
+        api::resource::v1beta2 => DeviceClass, DeviceTaintRule, ResourceClaim, ResourceClaimTemplate, ResourceSlice;
+        api::scheduling::v1 => PriorityClass;
+        api::scheduling::v1alpha2 => PodGroup, Workload;
+        api::storage::v1 => CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
+            VolumeAttributesClass;
+        api::storage::v1beta1 => VolumeAttributesClass;
+        api::storagemigration::v1beta1 => StorageVersionMigration;
+        apiextensions_apiserver::pkg::apis::apiextensions::v1 => CustomResourceDefinition;
+        apimachinery::pkg::apis::meta::v1 => APIGroupList, APIResourceList, APIVersions, Patch, Status,
+            WatchEvent<()>;
+        apimachinery::pkg::version => Info;
+        kube_aggregator::pkg::apis::apiregistration::v1 => APIService;
+    }
+    generator.take_definitions(false)
 }
 
 #[derive(Default)]
@@ -99,39 +107,24 @@ impl Table {
         format!("{}\u{1}{}", self.texts.join("\0"), self.lines)
     }
 
-    /// Reads the schemas in one source file. The indentation distinguishes types from fields.
-    fn read(&mut self, source: &str) {
-        let mut name = None;
-        let mut field = None;
-        for line in source.lines() {
-            let text = line.trim_start();
-            let indent = line.len() - text.len();
-            if let Some(found) = text.strip_prefix("\"io.k8s.").and_then(|rest| rest.strip_suffix("\".into()")) {
-                name = Some(found);
-                field = None;
-            } else if indent == 16 && text.starts_with('"') {
-                field = text[1..].split('"').next();
-            } else if let Some(description) = description(text) {
-                match (indent, name, field) {
-                    (12, Some(name), None) => drop(self.add("", name, description)),
-                    (20, Some(name), Some(field)) => {
-                        let number = self.add("\t", field, description);
-                        self.fields.insert(format!("{name} {field}"), number);
-                    }
-                    _ => (),
-                }
+    fn read(&mut self, name: &str, schema: &Value) {
+        self.add("", name, schema["description"].as_str().unwrap_or_default().to_owned());
+
+        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+            if let Some(description) = schema["description"].as_str() {
+                let number = self.add("\t", field, description.to_owned());
+                self.fields.insert(format!("{name} {field}"), number);
             }
         }
     }
 
-    /// The lines of `columns.txt` with descriptions. A missing field is an error, unless the crate is missing.
+    /// The lines of `columns.txt` with descriptions. A missing field is an error.
     fn columns(&self, lines: &str) -> io::Result<String> {
         let in_words = |line: &str| {
             let Some((column, field)) = line.split_once("\t=") else { return Ok(format!("{line}\n")) };
             match self.fields.get(field) {
                 Some(number) => Ok(format!("{column}\t{}\n", self.texts[*number].replace('\n', "\\n"))),
-                None if self.texts.is_empty() => Ok(String::new()),
-                None => Err(io::Error::other(format!("{COLUMNS}: {CRATE} has no field {field}"))),
+                None => Err(io::Error::other(format!("{COLUMNS}: k8s-openapi has no field {field}"))),
             }
         };
         lines.lines().map(in_words).collect()
@@ -146,30 +139,5 @@ impl Table {
         });
         let _ = writeln!(self.lines, "{indent}{name} {number}");
         number
-    }
-}
-
-/// The description in a line of a schema.
-fn description(line: &str) -> Option<String> {
-    let literal = line
-        .strip_prefix("\"description\": ")
-        .or_else(|| line.strip_prefix("schema_obj.ensure_object().insert(\"description\".into(), "))?;
-    let mut text = String::new();
-    let mut chars = literal.strip_prefix('"')?.chars();
-    loop {
-        match chars.next()? {
-            '"' => return Some(text),
-            '\\' => match chars.next()? {
-                'n' => text.push('\n'),
-                't' => text.push('\t'),
-                'r' => text.push('\r'),
-                'u' => {
-                    let code: String = chars.by_ref().skip(1).take_while(|c| *c != '}').collect();
-                    text.push(u32::from_str_radix(&code, 16).ok().and_then(char::from_u32)?);
-                }
-                other => text.push(other),
-            },
-            c => text.push(c),
-        }
     }
 }

@@ -63,7 +63,7 @@ impl Descriptions {
 
     fn find(&self, name: &str, field: &str) -> Option<&str> {
         let number = *self.types.get(name)?.get(field)?;
-        self.texts.get(number).map(|text| &**text)
+        self.texts.get(number).map(|text| &**text).filter(|text| !text.is_empty())
     }
 }
 
