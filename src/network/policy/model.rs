@@ -18,17 +18,12 @@ use skiff_object::view::{
     IntOrPercent, LabelSelector, Namespace, NetworkPolicy, Pod, PolicyPeer, PolicyPort, PolicyRule,
 };
 
+pub use crate::proxy::model::Protocol;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Direction {
     Ingress,
     Egress,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-    Sctp,
 }
 
 /// What one node has to enforce.
@@ -119,17 +114,6 @@ impl PeerNamespaces {
         match self {
             Self::All => true,
             Self::Only(names) => names.contains(namespace),
-        }
-    }
-}
-
-impl Protocol {
-    pub fn parse(name: &str) -> Option<Self> {
-        match name {
-            "" | "TCP" => Some(Self::Tcp),
-            "UDP" => Some(Self::Udp),
-            "SCTP" => Some(Self::Sctp),
-            _ => None,
         }
     }
 }

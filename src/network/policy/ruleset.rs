@@ -252,16 +252,6 @@ impl PortMatch {
     }
 }
 
-impl Protocol {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-}
-
 impl Rule {
     fn statements(&self) -> Vec<Statement<'_>> {
         match self {
