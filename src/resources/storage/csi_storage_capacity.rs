@@ -2,7 +2,7 @@
 
 use crate::check::{Field, at, immutable};
 use crate::{ResourceDef, Rules, Version};
-use crate::{labels, names, quantities};
+use crate::{labels, names, node_labels, quantities};
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::Tree;
 
@@ -34,7 +34,28 @@ impl Rules for CSIStorageCapacity {
         }
     }
 
+    fn warnings(&self, new: &Tree, _old: Option<&Tree>) -> Vec<String> {
+        let mut warnings = Vec::new();
+        node_labels::warn_of_selector(&Field::root(new).child("nodeTopology"), &mut warnings);
+        warnings
+    }
+
     fn unconditional_update(&self) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::tree::json;
+
+    #[test]
+    fn a_deprecated_label_in_the_topology_is_warned_of() {
+        let capacity = json!({"nodeTopology": {"matchLabels": {"app.kubernetes.io/created-by": "a", "rack": "b"}}});
+        assert_eq!(
+            CSIStorageCapacity.warnings(&capacity, None),
+            ["nodeTopology.matchLabels.app.kubernetes.io/created-by: deprecated since v1.9"]
+        );
     }
 }
