@@ -11,6 +11,7 @@ use kube::api::{
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Error, ResourceExt};
 use serde_json::json;
+use skiff_harness::wait::Wait;
 
 use crate::server::Server;
 
@@ -129,11 +130,7 @@ async fn define_boats(client: kube::Client) -> (ApiResource, Api<DynamicObject>)
     let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk("it.example", "v1", "Boat"), "boats");
     let boats: Api<DynamicObject> = Api::namespaced_with(client, "default", &resource);
     // The resource is served shortly after the CRD becomes Established.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while boats.list(&ListParams::default()).await.is_err() {
-        assert!(Instant::now() < deadline, "boats are not served");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    Wait::secs(10).until("boats are served", async || boats.list(&ListParams::default()).await.is_ok()).await;
     (resource, boats)
 }
 
@@ -152,11 +149,8 @@ async fn custom_resources_are_defaulted_pruned_and_validated() {
 
 /// Waits until the boat is gone.
 async fn sinks(boats: &Api<DynamicObject>, name: &str) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while boats.get_opt(name).await.unwrap_or_default().is_some() {
-        assert!(Instant::now() < deadline, "{name} is still there");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let is_gone = async || boats.get_opt(name).await.unwrap_or_default().is_none();
+    Wait::secs(20).until(&format!("{name} is gone"), is_gone).await;
 }
 
 #[tokio::test]

@@ -4,18 +4,15 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Error;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
+use skiff_harness::wait::Wait;
 
 use crate::loopback::{Loopback, serve};
 use crate::server::Server;
-
-/// The server checks the file every fifteen seconds.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Allows `ann`, denies `bob` and has no opinion on others. Records the reviewed users.
 async fn webhook(folder: &Path) -> Arc<Mutex<BTreeSet<String>>> {
@@ -99,11 +96,8 @@ async fn webhook_configuration_is_applied_and_reloaded() {
         page.lines().any(|line| line.starts_with(family) && line.contains(&format!("status=\"{result}\"")))
     };
     let waited = async |result: &str| {
-        let deadline = Instant::now() + PATIENCE;
-        while !reloaded(result).await {
-            assert!(Instant::now() < deadline, "timed out waiting for reload {result}");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        // The server checks the file every fifteen seconds.
+        Wait::secs(60).every_ms(200).until(&format!("reload {result}"), async || reloaded(result).await).await;
     };
     waited("failure").await;
     lists(&server, "ann").await.unwrap();

@@ -5,20 +5,21 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use serde_json::json;
+use skiff_harness::process::Process;
+use skiff_harness::wait::Wait;
 
 use crate::server::Server;
 
 const BUCKET: &str = "skiff";
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::secs(60).every_ms(200);
 
 struct S3Server {
-    child: Child,
+    _process: Process,
     endpoint: String,
     access_key: String,
     secret_key: String,
@@ -29,22 +30,22 @@ impl S3Server {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let own = root.join("target/moto/bin/python3");
         let default = if own.exists() { own.into() } else { "python3".into() };
-        let mut child = Command::new(std::env::var_os("SKIFF_MOTO_PYTHON").unwrap_or(default))
+        let mut command = Command::new(std::env::var_os("SKIFF_MOTO_PYTHON").unwrap_or(default));
+        command
             .arg(root.join("tests/api/s3_server.py"))
             .arg(BUCKET)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("python3 starts");
+            .stderr(Stdio::null());
+        let mut process = Process::spawn(&mut command);
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("an output")).read_line(&mut line).expect("a line");
+        BufReader::new(process.stdout()).read_line(&mut line).expect("a line");
         let words: Vec<&str> = line.split_whitespace().collect();
         let [port, access_key, secret_key] = words[..] else {
             panic!("moto does not start: run tests/run.sh, or `pip install 'moto[s3]' flask flask-cors`")
         };
         let (access_key, secret_key) = (access_key.to_owned(), secret_key.to_owned());
-        Self { child, endpoint: format!("127.0.0.1:{port}"), access_key, secret_key }
+        Self { _process: process, endpoint: format!("127.0.0.1:{port}"), access_key, secret_key }
     }
 
     fn flags(&self) -> Vec<String> {
@@ -60,13 +61,6 @@ impl S3Server {
             format!("--s3-access-key={}", self.access_key),
             format!("--s3-secret-key={secret}"),
         ]
-    }
-}
-
-impl Drop for S3Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -86,14 +80,6 @@ fn names(listing: &str) -> Vec<String> {
     listing.lines().filter_map(|line| line.split_whitespace().last().map(str::to_owned)).collect()
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_snapshots_are_taken_and_pruned_locally_and_in_s3() {
     let s3 = S3Server::start();
@@ -105,8 +91,14 @@ async fn scheduled_snapshots_are_taken_and_pruned_locally_and_in_s3() {
     assert!(said.contains("uploaded to s3://skiff/by-hand-it-"), "{said}");
     let listed = || names(&done(&["snapshot", "list"], &flags));
     let first = listed().into_iter().filter(|name| name.starts_with("tick-")).max();
-    until("a later one is there", || listed().into_iter().filter(|name| name.starts_with("tick-")).max() > first).await;
-    until("no more than two are kept", || listed().iter().filter(|name| name.starts_with("tick-")).count() == 2).await;
+    WAIT.until("a later one is there", async || {
+        listed().into_iter().filter(|name| name.starts_with("tick-")).max() > first
+    })
+    .await;
+    WAIT.until("no more than two are kept", async || {
+        listed().iter().filter(|name| name.starts_with("tick-")).count() == 2
+    })
+    .await;
     assert!(
         listed().iter().any(|name| name.starts_with("by-hand-it-")),
         "retention applies only to scheduled snapshots"

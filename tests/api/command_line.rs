@@ -1,7 +1,9 @@
 //! The small parts of the command line: version, completions, `$KUBECONFIG`, trying a server, and the first start.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+
+use skiff_harness::binary;
+use skiff_harness::wait::Wait;
 
 use super::server::Server;
 use super::servers;
@@ -20,7 +22,7 @@ fn bash_completes_commands_and_flags() {
             "source <(\"$0\" completion bash); COMP_WORDS=(skiff {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
              _skiff skiff \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"${{COMPREPLY[*]}}\""
         );
-        let done = Command::new("bash").args(["-c", &script, env!("CARGO_BIN_EXE_skiff")]).output().unwrap();
+        let done = Command::new("bash").args(["-c", &script, binary()]).output().unwrap();
         String::from_utf8(done.stdout).unwrap().trim().to_owned()
     };
     assert_eq!(["sta", "kub", "server --tls-s"].map(complete), ["status", "kubectl", "--tls-san"]);
@@ -36,7 +38,7 @@ async fn commands_use_the_kubeconfig_variable() {
     let server = Server::start().await;
     let listed = std::env::join_paths([server.path("missing"), server.kubeconfig_path()]).unwrap();
     for args in ["status", "member list", "token list", "secrets-encrypt status", "snapshot save", "ui --print-url"] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+        let mut command = Command::new(binary());
         command.args(args.split(' ')).env_clear().env("KUBECONFIG", &listed).env("SKIFF_CONFIG_FILE", "/dev/null");
         let done = command.env("SKIFF_DATA_DIR", server.path("elsewhere")).output().unwrap();
         assert!(done.status.success(), "{args}: {done:?}");
@@ -76,15 +78,13 @@ async fn the_first_start_logs_the_next_steps_but_no_token() {
     let root = tempfile::tempdir().unwrap();
     let port = skiff_base::test_port::reserve();
     let server = servers::Server::spawn_at(root.path(), 1, port, servers::Server::command_at(root.path(), 1, port));
-    let log = || std::fs::read_to_string(server.dir.join("log")).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !log().contains("open the dashboard: skiff ui --kubeconfig") {
-        assert!(Instant::now() < deadline, "{}", log());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let log = || std::fs::read_to_string(server.instance.dir.join("log")).unwrap();
+    let has_hint =
+        async || if log().contains("open the dashboard: skiff ui --kubeconfig") { Ok(()) } else { Err(log()) };
+    Wait::secs(60).until_ok("the hints", has_hint).await;
 
-    let token = std::fs::read_to_string(server.dir.join("data/server/token")).unwrap();
-    assert!(log().contains(&format!("export KUBECONFIG={}/kubeconfig", server.dir.display())));
+    let token = std::fs::read_to_string(server.instance.dir.join("data/server/token")).unwrap();
+    assert!(log().contains(&format!("export KUBECONFIG={}/kubeconfig", server.instance.dir.display())));
     assert!(
         log().contains("skiff agent --server https://") && !log().contains(token.trim().rsplit(':').next().unwrap())
     );

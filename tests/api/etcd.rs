@@ -8,11 +8,13 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{Api, ListParams, PostParams, WatchEvent, WatchParams};
 use kube::{Error, ResourceExt};
 use serde_json::json;
+use skiff_harness::binary;
+use skiff_harness::wait::Wait;
 
 use crate::etcd_server::EtcdServer;
 use crate::server::Server;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::secs(60);
 
 fn config_map(name: &str) -> ConfigMap {
     serde_json::from_value(json!({"metadata": {"name": name}, "data": {"key": "value"}})).unwrap()
@@ -24,16 +26,6 @@ fn endpoint(etcd: &EtcdServer) -> String {
 
 async fn maps(server: &Server) -> Api<ConfigMap> {
     Api::namespaced(server.admin().await, "default")
-}
-
-/// Waits until `is_so` returns true. Returns the elapsed time.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Duration {
-    let started = Instant::now();
-    while !is_so().await {
-        assert!(started.elapsed() < PATIENCE, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    started.elapsed()
 }
 
 #[tokio::test]
@@ -65,13 +57,15 @@ async fn two_servers_share_an_etcd_and_one_takes_over_when_the_other_is_killed()
 
     one.kill();
     let created = async || at_two.create(&PostParams::default(), &config_map("c")).await.is_ok();
-    let outage = until("the other server accepts writes", created).await;
+    let waiting_since = Instant::now();
+    WAIT.until("the other server accepts writes", created).await;
+    let outage = waiting_since.elapsed();
     println!("first write {outage:?} after the kill");
     let namespaces: Api<Namespace> = Api::all(two.admin().await);
     let later = serde_json::from_value(json!({"metadata": {"name": "later"}})).unwrap();
     namespaces.create(&PostParams::default(), &later).await.unwrap();
     let in_later: Api<ConfigMap> = Api::namespaced(two.admin().await, "later");
-    until("its loops run", async || in_later.get("kube-root-ca.crt").await.is_ok()).await;
+    WAIT.until("its loops run", async || in_later.get("kube-root-ca.crt").await.is_ok()).await;
 
     one.launch().await;
     let there: Vec<String> =
@@ -100,12 +94,12 @@ async fn an_etcd_outage_fails_writes_but_not_cached_reads() {
     tokio::time::sleep(Duration::from_secs(10).saturating_sub(killed.elapsed())).await;
     etcd.launch();
     let made = async || maps.create(&PostParams::default(), &config_map("c")).await.is_ok();
-    until("it writes again", made).await;
+    WAIT.until("it writes again", made).await;
     assert!(server.is_running());
 }
 
 fn skiff(args: &[&str]) -> (Output, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_skiff")).args(args).env_clear().output().expect("the program runs");
+    let output = Command::new(binary()).args(args).env_clear().output().expect("the program runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
     (output, said)
 }

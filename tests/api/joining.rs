@@ -1,10 +1,10 @@
 //! Joining a cluster: error messages, witnesses, and restarts with new addresses.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use super::servers::{PORTS, Server, config_map, ports, until};
 use skiff::object::kind::CONFIG_MAP;
+use skiff_harness::wait::Wait;
 
 /// Starts a server that is expected to fail. Returns its log.
 fn refusal(root: &Path, number: u16, arguments: &[String]) -> String {
@@ -12,16 +12,10 @@ fn refusal(root: &Path, number: u16, arguments: &[String]) -> String {
     let mut command = Server::command_at(root, number, port);
     command.args(arguments);
     let mut server = Server::spawn_at(root, number, port, command);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let status = loop {
-        match server.child.try_wait().expect("a server") {
-            Some(status) => break status,
-            None if Instant::now() > deadline => panic!("the server did not exit"),
-            None => std::thread::sleep(Duration::from_millis(100)),
-        }
-    };
+    let mut process = server.instance.process.take().expect("a server");
+    let status = Wait::secs(60).block_until_ok("the server to exit", || process.exit_status().ok_or_else(String::new));
     assert!(!status.success());
-    std::fs::read_to_string(server.dir.join("log")).expect("a log")
+    std::fs::read_to_string(server.instance.dir.join("log")).expect("a log")
 }
 
 fn at_first() -> String {
@@ -79,7 +73,8 @@ async fn two_servers_and_a_witness_survive_leader_failure() {
     let goes_on = async || client.create(&CONFIG_MAP, config_map("after")).await.is_ok();
     until("the others accept writes", goes_on).await;
     assert!(client.find(&CONFIG_MAP, "default", "before").await.expect("a response").is_some());
-    let status = std::fs::read_to_string(format!("/proc/{}/status", witness.child.id())).expect("a process");
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", witness.instance.running().pid())).expect("a process");
     let line = status.lines().find(|line| line.starts_with("VmRSS")).expect("its memory");
     println!("the witness: {line}");
 }

@@ -8,7 +8,6 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Response};
@@ -17,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
+use skiff_harness::wait::Wait;
 use tokio::net::UnixListener;
 
 use crate::encryption::{found, read, value_of, write};
@@ -168,11 +168,8 @@ async fn kms_encryption_handles_key_rotation_and_plugin_outages() {
     // Rotate the plugin's key. Changing the file avoids waiting a minute for the next poll.
     *plugin.key_id.lock().expect("a key") = "kek-2".into();
     std::fs::write(&rules, format!("{text}# once more\n")).expect("a file");
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while server.administer(&["secrets-encrypt", "status"]).matches("  key kms:vault:").count() < 2 {
-        assert!(Instant::now() < deadline, "timed out waiting for the new key");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    let keys_in_use = || server.administer(&["secrets-encrypt", "status"]).matches("  key kms:vault:").count();
+    Wait::secs(60).every_ms(500).until("the new key", async || keys_in_use() >= 2).await;
     server.administer(&["secrets-encrypt", "reencrypt"]);
     let keys = std::fs::read_to_string(server.data().join("server/encryption-keys.json")).expect("keys");
     assert!(keys.contains("kek-1") && keys.contains("kek-2") && !keys.contains("\"plain\""), "only encrypted keys");
@@ -211,9 +208,5 @@ async fn is_well(server: &Server) -> bool {
 }
 
 async fn until_well(server: &Server, wanted: bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while is_well(server).await != wanted {
-        assert!(Instant::now() < deadline, "timed out waiting for the KMS health check");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    Wait::secs(60).every_ms(500).until("the KMS health check", async || is_well(server).await == wanted).await;
 }

@@ -6,16 +6,16 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::Server;
+use skiff_harness::binary;
 
-const SKIFF: &str = env!("CARGO_BIN_EXE_skiff");
+use crate::server::Server;
 
 async fn check(transcript: &str, program: &str) {
     let (server, home) = (Server::start().await, tempfile::tempdir().unwrap());
     let (home, sources) = (home.path(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/kubectl"));
     assert!(Command::new("cp").arg("-r").arg(sources.join("files/.")).arg(home).status().unwrap().success());
     std::os::unix::fs::symlink(program, home.join("kubectl")).unwrap();
-    std::os::unix::fs::symlink(SKIFF, home.join("skiff")).unwrap();
+    std::os::unix::fs::symlink(binary(), home.join("skiff")).unwrap();
     let (file, mut actual) = (sources.join(transcript), String::new());
     for command in std::fs::read_to_string(&file).unwrap().lines().filter_map(|line| line.strip_prefix("$ ")) {
         let output = Command::new("timeout")
@@ -38,7 +38,7 @@ async fn check(transcript: &str, program: &str) {
 }
 
 fn kubectl() -> String {
-    std::env::var("STOCK_KUBECTL").unwrap_or(SKIFF.into())
+    std::env::var("STOCK_KUBECTL").unwrap_or(binary().into())
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn generators_kustomize_and_config_print_what_kubectl_does() {
 
 #[tokio::test]
 async fn unusual_input_works_or_is_an_error_that_names_the_cause() {
-    check("own.txt", SKIFF).await;
+    check("own.txt", binary()).await;
 }
 
 #[tokio::test]

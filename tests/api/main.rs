@@ -2,8 +2,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
-#[path = "../common/admin.rs"]
-mod admin;
 mod api;
 mod authorization;
 mod backup;
@@ -28,13 +26,9 @@ mod node_identity;
 mod objects;
 mod restore;
 mod scheduler;
-mod server;
 mod servers;
 mod status;
 mod upgrade;
-#[path = "../common/watch.rs"]
-mod watch;
-#[path = "../common/writer.rs"]
-mod writer;
 
 use skiff_apiserver::loopback;
+use skiff_harness::{server, watch, writer};

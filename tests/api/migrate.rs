@@ -3,12 +3,11 @@
 
 use std::process::Command;
 
+use skiff_harness::binary;
+
 fn run(script: &str, scenario: &str) {
     let script = format!("{}/tests/api/migrate/{script}", env!("CARGO_MANIFEST_DIR"));
-    let done = Command::new("python3")
-        .args(["-B", &script, scenario])
-        .env("SKIFF_BINARY", env!("CARGO_BIN_EXE_skiff"))
-        .output();
+    let done = Command::new("python3").args(["-B", &script, scenario]).env("SKIFF_BINARY", binary()).output();
     let done = done.expect("python3 starts");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&[done.stdout, done.stderr].concat()));
 }

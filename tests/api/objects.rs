@@ -1,10 +1,7 @@
 //! Reads and writes objects of any kind by their path.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
-
-const PATIENCE: Duration = Duration::from_secs(120);
+use skiff_harness::wait;
 
 pub struct Objects(pub kube::Client);
 
@@ -39,15 +36,11 @@ impl Objects {
     }
 
     pub async fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let look = async || {
             let object = self.get(path).await;
-            if holds(&object) {
-                return object;
-            }
-            assert!(Instant::now() < deadline, "timed out waiting for {path}: {object}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            if holds(&object) { Ok(object) } else { Err(object.to_string()) }
+        };
+        wait::DEFAULT.until_ok(path, look).await
     }
 
     /// Waits until the object's JSON contains `text`.

@@ -1,16 +1,16 @@
 //! The scheduler of a real server: a second profile, an HTTPS extender with all four verbs, and nominations.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, from_value, json};
+use skiff_harness::wait::Wait;
 
 use crate::loopback::{Loopback, serve};
 use crate::server::Server;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::secs(60);
 
 /// Rejects `n1`, prefers `n3`, and allows preemption only on `n2`. It records bindings without making them.
 fn respond(path: &str, request: &Value, bindings: &Mutex<Vec<String>>) -> (u16, String) {
@@ -32,14 +32,6 @@ fn respond(path: &str, request: &Value, bindings: &Mutex<Vec<String>>) -> (u16, 
         }
     };
     (200, response.to_string())
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 #[tokio::test]
@@ -86,24 +78,24 @@ async fn an_extender_filters_scores_binds_and_chooses_victims() {
     let condition = async |name: &str, field: &str| read(name).await["status"]["conditions"][0][field].to_string();
 
     create("unlucky", 1, json!({})).await;
-    until("the error", async || condition("unlucky", "reason").await.contains("SchedulerError")).await;
+    WAIT.until("the error", async || condition("unlucky", "reason").await.contains("SchedulerError")).await;
     assert!(condition("unlucky", "message").await.contains("filter: status 500"));
 
     create("licensed", 1, json!({"schedulerName": "second"})).await;
-    until("the binding", async || !bindings.lock().unwrap().is_empty()).await;
+    WAIT.until("the binding", async || !bindings.lock().unwrap().is_empty()).await;
     assert_eq!(*bindings.lock().unwrap(), [r#"/x/bind "licensed" "n3""#]);
 
     for node in ["n2", "n4"] {
         create(&format!("on-{node}"), 0, json!({"nodeName": node})).await;
     }
     create("urgent", 1, json!({"priorityClassName": "system-cluster-critical"})).await;
-    until("the eviction", async || read("on-n2").await["metadata"]["deletionTimestamp"].is_string()).await;
+    WAIT.until("the eviction", async || read("on-n2").await["metadata"]["deletionTimestamp"].is_string()).await;
     assert_eq!(read("urgent").await["status"]["nominatedNodeName"], "n2");
     assert!(condition("urgent", "message").await.contains("1 no licence, 3 Too many pods"));
 
     // The extender is not asked about a pod without its resource.
     create("plain", 0, json!({})).await;
-    until("the plain pod's node", async || read("plain").await["spec"]["nodeName"] == "n1").await;
+    WAIT.until("the plain pod's node", async || read("plain").await["spec"]["nodeName"] == "n1").await;
 
     server.kill();
     std::fs::write(&path, "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\nprofile: []")
@@ -135,14 +127,14 @@ async fn pods_whose_nominated_room_was_taken_do_not_block_each_other() {
     }
     for name in ["first", "second"] {
         create(name, json!({"priorityClassName": "system-cluster-critical"})).await;
-        until("the nomination", async || read(name).await["status"]["nominatedNodeName"] == "n1").await;
+        WAIT.until("the nomination", async || read(name).await["status"]["nominatedNodeName"] == "n1").await;
     }
 
     create("intruder", json!({"nodeName": "n1", "priorityClassName": "system-node-critical"})).await;
     for name in ["victim-1", "victim-2"] {
         pods.delete(name, &DeleteParams::default().grace_period(0)).await.unwrap();
     }
-    until("one pod to be bound, and the other to lose its nomination", async || {
+    WAIT.until("one pod to be bound, and the other to lose its nomination", async || {
         let both = [read("first").await, read("second").await];
         both.iter().filter(|pod| pod["spec"]["nodeName"] == "n1").count() == 1
             && both.iter().all(|pod| pod["status"]["nominatedNodeName"].is_null())

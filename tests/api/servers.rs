@@ -5,22 +5,20 @@
 //! `SKIFF_SERVER_PORTS` the first port.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use skiff::client::remote::RemoteBackend;
 use skiff::client::{Backend, Client};
 use skiff::object::kind::CONFIG_MAP;
 use skiff::object::tree::json;
-use skiff::object::{Event, Options, Tree, User};
+use skiff::object::{Event, Options, Tree};
+use skiff_harness::binary;
+use skiff_harness::server::Instance;
+pub use skiff_harness::wait::until;
 
-use crate::admin::{self, ADMIN};
 use crate::watch;
-
-const READY_MAX: Duration = Duration::from_secs(120);
 
 thread_local! {
     /// Port offset, different for each concurrent test. Servers are started on the test's thread.
@@ -34,9 +32,11 @@ pub fn ports() -> u16 {
 }
 
 pub struct Server {
-    pub dir: PathBuf,
-    port: u16,
-    pub child: Child,
+    pub instance: Instance,
+}
+
+fn instance(root: &std::path::Path, number: u16, port: u16) -> Instance {
+    Instance::new(&root.join(number.to_string()), &format!("server-{number}"), port)
 }
 
 impl Server {
@@ -44,9 +44,7 @@ impl Server {
     pub fn start(root: &std::path::Path, number: u16) -> Self {
         let mut command = Self::command(root, number);
         if number > 1 {
-            let token = root.join("1/data/server/token");
-            command.arg(format!("--server=https://127.0.0.1:{}", ports() + 1));
-            command.arg(format!("--token={}", std::fs::read_to_string(token).expect("a token").trim()));
+            command.args(instance(root, 1, ports() + 1).join_flags());
         }
         Self::spawn(root, number, command)
     }
@@ -57,17 +55,9 @@ impl Server {
     }
 
     pub fn command_at(root: &std::path::Path, number: u16, port: u16) -> Command {
-        let dir = root.join(number.to_string());
-        std::fs::create_dir_all(&dir).expect("a directory");
-        let binary = std::env::var("SKIFF_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_skiff").to_owned());
-        let mut command = Command::new(binary);
-        command.args(["server", "--disable-agent"]);
-        command.args(["--cluster-cidr=10.67.0.0/16", "--service-cidr=10.68.0.0/16"]);
-        command.args([format!("--https-listen-port={port}"), format!("--node-name=server-{number}")]);
-        command.arg(format!("--data-dir={}", dir.join("data").display()));
-        command.arg(format!("--write-kubeconfig={}", dir.join("kubeconfig").display()));
-        std::fs::write(dir.join("config.yaml"), "").expect("an empty configuration file");
-        command.arg(format!("--config={}", dir.join("config.yaml").display())).env_clear();
+        let instance = instance(root, number, port);
+        let mut command = instance.command(Command::new(binary()), &instance.isolating_flags());
+        command.env_clear();
         command
     }
 
@@ -75,55 +65,31 @@ impl Server {
         Self::spawn_at(root, number, ports() + number, command)
     }
 
-    pub fn spawn_at(root: &std::path::Path, number: u16, port: u16, mut command: Command) -> Self {
-        let dir = root.join(number.to_string());
-        let log = std::fs::File::options().create(true).append(true).open(dir.join("log")).expect("a log");
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone().expect("a log")).stderr(log).spawn();
-        Self { dir, port, child: child.expect("a server") }
+    pub fn spawn_at(root: &std::path::Path, number: u16, port: u16, command: Command) -> Self {
+        let mut instance = instance(root, number, port);
+        instance.spawn(command);
+        Self { instance }
     }
 
     pub fn kill(&mut self) {
-        self.child.kill().expect("a running server");
-        self.child.wait().expect("the server exits");
-    }
-
-    fn remote(&self) -> Option<RemoteBackend> {
-        admin::remote(&self.dir.join("kubeconfig"), "127.0.0.1", self.port)
+        self.instance.process = None;
     }
 
     pub fn client(&self) -> Option<Client> {
-        Some(Client::new(Arc::new(self.remote()?), User::named(ADMIN, &[]), "test"))
+        self.instance.client()
     }
 
     pub async fn get(&self, path: &str) -> Option<(u16, Tree)> {
-        admin::get(self.remote(), path).await
+        self.instance.get(path).await
     }
 
     /// The leader's name and the number of voters, according to this server.
     pub async fn members(&self) -> Option<(String, usize)> {
-        let (_, members) = self.get("/v1-skiff/members").await?;
-        let members = members.as_array()?;
-        let leader = members.iter().find(|it| it["isLeader"] == true)?["name"].as_str()?.to_owned();
-        Some((leader, members.iter().filter(|it| it["isVoter"] == true).count()))
+        self.instance.members().await.map(|(leader, voters)| (leader, voters.len()))
     }
 
     pub async fn ready(&self) {
-        until("a server is ready", async || self.get("/readyz").await.is_some_and(|(code, _)| code == 200)).await;
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + READY_MAX;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        until("a server is ready", async || self.instance.is_ready().await).await;
     }
 }
 
@@ -210,7 +176,7 @@ async fn acknowledged_writes_survive_repeated_leader_kills() {
         }
         // Watch from the first write, across all leader changes.
         let call = watch::config_maps("default", first.0);
-        let remote = servers[&number].remote().expect("a kubeconfig");
+        let remote = servers[&number].instance.remote().expect("a kubeconfig");
         let mut events = remote.watch(call).await.expect("the revision is not compacted");
         let mut last = first.0;
         for _ in 0..acknowledged.len() {

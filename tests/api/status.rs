@@ -2,16 +2,17 @@
 
 use std::io::Read;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, Secret};
 use serde_json::{Value, json};
+use skiff_harness::binary;
+use skiff_harness::wait::Wait;
 
 use super::server::Server;
 
 /// The exit code and the report on the machine of `server`.
 fn status(server: &Server) -> (Option<i32>, Value) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+    let mut command = Command::new(binary());
     command.args(["status", "-o", "json", "--config=/dev/null", "--data-dir"]).arg(server.data());
     let done = command.output().unwrap();
     (done.status.code(), serde_json::from_slice(&done.stdout).unwrap_or_else(|_| panic!("{done:?}")))
@@ -25,16 +26,13 @@ fn errors(report: &Value) -> Vec<String> {
 }
 
 async fn until_errors(server: &Server, expected: &[&str]) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let (code, report) = status(server);
-        if errors(&report) == expected {
-            assert_eq!(code, Some(i32::from(!expected.is_empty())));
-            return report;
-        }
-        assert!(Instant::now() < deadline, "expected {expected:?}: {report:#}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let look = async || match status(server) {
+        (code, report) if errors(&report) == expected => Ok((code, report)),
+        (_, report) => Err(format!("{report:#}")),
+    };
+    let (code, report) = Wait::secs(60).every_ms(100).until_ok(&format!("the errors {expected:?}"), look).await;
+    assert_eq!(code, Some(i32::from(!expected.is_empty())));
+    report
 }
 
 async fn create<K>(api: kube::Api<K>, object: Value)
@@ -89,12 +87,8 @@ async fn every_member_tells_who_is_missing() {
     let first = Server::with("a", &[]).await;
     let mut second = first.joined_by("b").await;
     let mut witness = first.witnessed_by("w").await;
-    let deadline = Instant::now() + Duration::from_secs(60);
     let all_vote = |report: Value| report["servers"][1]["role"] == "voter" && report["servers"][2]["role"] == "witness";
-    while !all_vote(status(&first).1) {
-        assert!(Instant::now() < deadline, "the witness does not vote");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    Wait::secs(60).every_ms(100).until("the witness votes", async || all_vote(status(&first).1)).await;
     for member in [&first, &second, &witness] {
         assert_eq!(until_errors(member, &[]).await["servers"].as_array().unwrap().len(), 3);
     }

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use skiff_harness::command;
+
 use super::image;
 use super::machine::Machine;
 use super::steps::{IMAGE, binary, http_get};
@@ -56,7 +58,5 @@ pub fn run(m: &Machine) {
 fn write_image(archive: &Path) {
     let mut python = Command::new("python3");
     python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/image.py"));
-    let output =
-        python.args(["--arch", "x86_64", "--tag", "test", "--root", "/"]).arg(binary()).arg(archive).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    command::run(python.args(["--arch", "x86_64", "--tag", "test", "--root", "/"]).arg(binary()).arg(archive));
 }

@@ -4,10 +4,13 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use skiff_harness::command::{outcome, output, printed, run};
+use skiff_harness::wait::Wait;
 
 /// How long anything may take on an emulated processor.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT: Wait = Wait::secs(300).every_ms(1000);
 /// For the storage steps. They go into the disk image when that is built.
 const PACKAGES: &str = "nfs-kernel-server,tgt,open-iscsi,e2fsprogs";
 /// The default has no USB.
@@ -56,11 +59,7 @@ impl Machine {
         let pid = std::fs::read_to_string(self.file("pid")).unwrap();
         action();
 
-        let deadline = Instant::now() + PATIENCE;
-        while is_running(pid.trim()) {
-            assert!(Instant::now() < deadline, "machine {} is still on", self.number);
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        WAIT.every_ms(200).block_until(&format!("machine {} to be off", self.number), || !is_running(pid.trim()));
     }
 
     /// Plugs in a USB serial adapter.
@@ -85,11 +84,9 @@ impl Machine {
         self.script(&["boot", &self.number]);
     }
 
-    fn script(&self, args: &[&str]) -> Output {
+    fn script(&self, args: &[&str]) -> String {
         let image = [("SKIFF_VM_PACKAGES", PACKAGES), ("SKIFF_VM_KERNEL", KERNEL)];
-        let output = Command::new(&self.script).args(args).envs(image).output().unwrap();
-        assert!(output.status.success(), "{} {args:?}: {}", self.script.display(), said(&output));
-        output
+        run(Command::new(&self.script).args(args).envs(image))
     }
 
     /// Copies files into a folder of the machine.
@@ -101,40 +98,28 @@ impl Machine {
 
     /// What a shell command prints; a failure fails the step.
     pub fn run(&self, command: &str) -> String {
-        let output = self.output(command);
-        assert!(output.status.success(), "{command}\n{}", said(&output));
-        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+        outcome(&self.output(command)).unwrap_or_else(|printed| panic!("{command}\n{printed}"))
     }
 
     fn output(&self, command: &str) -> Output {
         let command = format!("export KUBECONFIG=/etc/skiff/skiff.yaml; {command}");
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let output = Command::new(&self.script).args(["sh", &self.number, &command]).output().unwrap();
+        WAIT.block_until_ok("ssh", || {
+            let output = output(Command::new(&self.script).args(["sh", &self.number, &command]), None);
             // A busy machine misses the timeout of ssh. The command has not started then.
-            if !said(&output).starts_with("Connection timed out during banner exchange") || Instant::now() > deadline {
-                return output;
-            }
-        }
+            let text = printed(&output);
+            if text.starts_with("Connection timed out during banner exchange") { Err(text) } else { Ok(output) }
+        })
     }
 
     /// Repeats a shell command until it succeeds.
     pub fn wait(&self, command: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let output = self.output(command);
-            if output.status.success() {
-                return String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
-            }
-            assert!(Instant::now() < deadline, "waited too long for: {command}\n{}", said(&output));
-            std::thread::sleep(Duration::from_secs(1));
-        }
+        WAIT.block_until_ok(command, || outcome(&self.output(command)))
     }
 
     /// What somebody who reads a failed run needs.
     pub fn describe_failure(&self) {
         for command in ["kubectl get pods,events -A -o wide", "journalctl -u skiff -n 50 --no-pager"] {
-            println!("--- {command}\n{}", said(&self.output(command)));
+            println!("--- {command}\n{}", printed(&self.output(command)));
         }
     }
 }
@@ -168,8 +153,4 @@ impl Drop for Machine {
 fn is_running(pid: &str) -> bool {
     let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { return false };
     !(status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
-}
-
-fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }

@@ -8,8 +8,6 @@ mod cluster;
 mod container;
 mod containment;
 mod edge;
-#[path = "../cluster/e2e/image.rs"]
-mod image;
 mod machine;
 mod node;
 mod offline;
@@ -21,6 +19,8 @@ mod storage;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Instant;
+
+use skiff_harness::image;
 
 use machine::Machine;
 use steps::{STEPS, Step};

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use skiff_harness::command::run;
+
 use super::image;
 use super::machine::Machine;
 use super::steps::{IMAGE, binary};
@@ -30,8 +32,7 @@ pub fn publish(dir: &Path, script: &str) {
     let script = format!("openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out key\n{script}");
     let mut shell = Command::new("sh");
     shell.args(["-ec", &script]).current_dir(dir).env("BINARY", fs::canonicalize(binary()).unwrap());
-    let output = shell.env("SOURCES", env!("CARGO_MANIFEST_DIR")).env("URL", URL).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    run(shell.env("SOURCES", env!("CARGO_MANIFEST_DIR")).env("URL", URL));
 }
 
 /// The two lines of the README.

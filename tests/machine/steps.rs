@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+pub use skiff_harness::image::IMAGE;
+
 use super::machine::Machine;
 use super::{cluster, container, containment, edge, image, node, offline, recovery, release, storage};
 
-pub const IMAGE: &str = "skiff.test/busybox:1";
 /// Where the release's files lie on the machine.
 pub const RELEASE: &str = "/root/release";
 

@@ -1,87 +1,57 @@
 //! One running skiff, and kubectl pointed at it.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Output};
 
-use super::image;
+use nix::sys::signal::Signal;
+use skiff_harness::cluster::node;
+use skiff_harness::command::{outcome, output, printed, run};
+pub use skiff_harness::image::IMAGE;
+use skiff_harness::process::{Process, tail};
+use skiff_harness::wait::Wait;
+use skiff_harness::{binary, require_root};
 
-pub const IMAGE: &str = "skiff.test/busybox:1";
 pub const IMAGE_TWO: &str = "skiff.test/busybox:2";
-/// Timeout for each wait.
-pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
     dir: tempfile::TempDir,
-    server: Option<Child>,
-    binary: PathBuf,
+    server: Option<Process>,
     kubectl: String,
     namespace: String,
 }
 
-/// The suffix in the names of sockets, interfaces and cgroups of a non-default data directory.
-pub fn digest_of(data_dir: &Path) -> String {
-    use sha2::Digest;
-    let digest = sha2::Sha256::digest(data_dir.as_os_str().as_encoded_bytes());
-    digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Runs `ctr` against the containerd that belongs to `data_dir`.
-pub fn ctr(data_dir: &Path, args: &[&str]) -> String {
-    let socket = format!("/run/skiff-{}/containerd/containerd.sock", digest_of(data_dir));
-    let output = Command::new("ctr").args(["-a", &socket, "-n", "k8s.io"]).args(args).output().unwrap();
-    assert!(output.status.success(), "ctr {args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
 impl Cluster {
     pub fn start() -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests run containers: run them as root");
-        let default = PathBuf::from(env!("CARGO_BIN_EXE_skiff"));
-        let binary = std::env::var_os("SKIFF_BINARY").map_or(default, PathBuf::from);
-        assert!(binary.exists(), "{} does not exist", binary.display());
+        require_root();
         let dir = tempfile::Builder::new().prefix("skiff-e2e-").tempdir().unwrap();
         let kubectl = std::env::var("KUBECTL").unwrap_or_else(|_| "kubectl".into());
-        let mut cluster = Self { dir, server: None, binary, kubectl, namespace: "default".into() };
+        let mut cluster = Self { dir, server: None, kubectl, namespace: "default".into() };
         cluster.launch();
         cluster.wait("the node to be Ready", |cluster| {
             cluster.try_kubectl("get nodes -o jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}")
                 == Some("True".into())
         });
-        cluster.import_images();
+        node::import_busybox(&cluster.data_dir(), &[IMAGE, IMAGE_TWO]);
         cluster
     }
 
     /// Starts the server with the existing data directory.
     pub fn launch(&mut self) {
-        let log = File::options().create(true).append(true).open(self.log()).unwrap();
-        let server = Command::new(&self.binary)
+        let mut command = Command::new(binary());
+        command
             .args(["server", "--https-listen-port", "26443", "--kubelet-port", "21250", "--node-name", "walker"])
             .arg("--data-dir")
             .arg(self.data_dir())
             .arg("--write-kubeconfig")
             .arg(self.kubeconfig())
-            .env_remove("KUBECONFIG")
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap();
-        self.server = Some(server);
+            .env_remove("KUBECONFIG");
+        self.server = Some(Process::logged(&mut command, &self.log()));
     }
 
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
-        let mut server = self.server.take().expect("a running server");
-        server.kill().unwrap();
-        server.wait().unwrap();
-    }
-
-    /// The program under test.
-    pub fn binary(&self) -> &Path {
-        &self.binary
+        drop(self.server.take().expect("a running server"));
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -101,13 +71,7 @@ impl Cluster {
     }
 
     pub fn ctr(&self, args: &[&str]) -> String {
-        ctr(&self.data_dir(), args)
-    }
-
-    fn import_images(&self) {
-        let archive = self.scratch("busybox.tar");
-        image::write_busybox(&archive, &[IMAGE, IMAGE_TWO]);
-        self.ctr(&["images", "import", archive.to_str().unwrap()]);
+        node::ctr(&self.data_dir(), args)
     }
 
     /// Creates a namespace for a step and makes it the current one.
@@ -132,18 +96,9 @@ impl Cluster {
     /// Runs kubectl with `input` on its standard input.
     pub fn output(&self, line: &str, input: Option<&str>) -> Output {
         let args: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
-        let mut child = self
-            .command(&args)
-            .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        if let Some(input) = input {
-            // Without `---`, kubectl parses YAML that starts with a brace as JSON.
-            child.stdin.take().unwrap().write_all(format!("---\n{input}").as_bytes()).unwrap();
-        }
-        child.wait_with_output().unwrap()
+        // Without `---`, kubectl parses YAML that starts with a brace as JSON.
+        let input = input.map(|input| format!("---\n{input}"));
+        output(&mut self.command(&args), input.as_deref())
     }
 
     /// Runs kubectl with the words of `line` and returns its output. Panics if it fails.
@@ -157,16 +112,12 @@ impl Cluster {
     }
 
     fn kubectl_with(&self, line: &str, input: Option<&str>) -> String {
-        let output = self.output(line, input);
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success(), "kubectl {line}\n{out}{err}");
-        out.trim_end().to_owned()
+        outcome(&self.output(line, input)).unwrap_or_else(|printed| panic!("kubectl {line}\n{printed}"))
     }
 
     /// kubectl's output, if it succeeds.
     pub fn try_kubectl(&self, line: &str) -> Option<String> {
-        let output = self.output(line, None);
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+        outcome(&self.output(line, None)).ok()
     }
 
     /// kubectl's error output. Panics if it succeeds.
@@ -178,54 +129,30 @@ impl Cluster {
 
     /// Runs a shell command inside a pod.
     pub fn exec(&self, pod: &str, script: &str) -> String {
-        let output = self.command(&["exec", pod, "--", "sh", "-c", script]).output().unwrap();
-        let err = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "exec {pod}: {script}\n{err}");
-        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+        run(&mut self.command(&["exec", pod, "--", "sh", "-c", script]))
     }
 
     /// Waits until `holds` returns true. Panics on timeout.
     pub fn wait(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds(self) {
-            assert!(Instant::now() < deadline, "timed out waiting for {what}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        Wait::secs(60).every_ms(100).block_until(what, || holds(self));
     }
 
     /// Prints pods, events and the end of the server's log.
     pub fn describe_failure(&self) {
         for line in ["get pods -o wide", "get events"] {
-            let output = self.output(line, None);
-            println!(
-                "--- kubectl {line}\n{}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
+            println!("--- kubectl {line}\n{}", printed(&self.output(line, None)));
         }
-        let log = fs::read_to_string(self.log()).unwrap_or_default();
-        let tail: Vec<&str> = log.lines().rev().take(30).collect();
-        println!("--- the server's log\n{}", tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
+        println!("--- the server's log\n{}", tail(&self.log(), 30));
     }
 
     /// Stops the server, then cleans up its containers with `skiff-killall.sh`.
     pub fn stop(mut self) {
-        if let Some(mut server) = self.server.take() {
-            let pid = nix::unistd::Pid::from_raw(server.id() as i32);
-            let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
-            let _ = server.wait();
+        if let Some(server) = self.server.take() {
+            server.stop(Signal::SIGTERM);
         }
         if let Ok(keep) = std::env::var("E2E_KEEP_LOG") {
             let _ = fs::copy(self.log(), keep);
         }
-        let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("install.sh");
-        let killall = Command::new("sh")
-            .arg(script)
-            .arg("print-killall")
-            .env("SKIFF_DATA_DIR", self.data_dir())
-            .output()
-            .unwrap();
-        let status = Command::new("sh").arg("-c").arg(String::from_utf8(killall.stdout).unwrap()).status().unwrap();
-        assert!(status.success(), "killall failed");
+        assert!(node::kill_all(&self.data_dir(), Command::new("sh")), "killall failed");
     }
 }

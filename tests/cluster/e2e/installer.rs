@@ -4,8 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::cluster::{Cluster, IMAGE, ctr, digest_of};
-use super::image;
+use skiff_harness::binary;
+use skiff_harness::cluster::node::{ctr, digest_of, import_busybox};
+use skiff_harness::command::{printed, run};
+
+use super::cluster::{Cluster, IMAGE};
 
 /// Settings that avoid conflicts with other installations.
 const SETTINGS: &[(&str, &str)] = &[
@@ -24,26 +27,24 @@ struct Installation {
 }
 
 impl Installation {
-    fn install(&self, c: &Cluster) {
+    fn install(&self) {
         let output = Command::new("sh")
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh"))
             .envs(SETTINGS.iter().copied())
             .env_remove("SKIFF_BINARY")
-            .env("SKIFF_INSTALL_BINARY", c.binary())
+            .env("SKIFF_INSTALL_BINARY", binary())
             .env("SKIFF_INSTALL_BIN_DIR", &self.bin_dir)
             .env("SKIFF_DATA_DIR", &self.data_dir)
             .output()
             .unwrap();
-        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let printed = printed(&output);
         assert!(output.status.success() && printed.contains("ready. Next:"), "{printed}");
     }
 
     fn kubectl(&self, line: &str) -> String {
         let mut command = Command::new("kubectl");
         command.arg("--kubeconfig").arg(self.data_dir.join("skiff.yaml")).args(line.split(' '));
-        let output = command.env("HOME", &self.bin_dir).output().unwrap();
-        assert!(output.status.success(), "kubectl {line}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+        run(command.env("HOME", &self.bin_dir))
     }
 
     /// Leftovers of the installation on this machine.
@@ -74,17 +75,15 @@ impl Installation {
 pub fn install_upgrade_uninstall(c: &mut Cluster) {
     let it = Installation { data_dir: c.scratch("installed"), bin_dir: c.scratch("bin") };
     fs::create_dir_all(&it.bin_dir).unwrap();
-    it.install(c);
+    it.install();
     assert!(it.kubectl("get nodes").contains("installed"));
-    let archive = c.scratch("installer.tar");
-    image::write_busybox(&archive, &[IMAGE]);
-    ctr(&it.data_dir, &["images", "import", archive.to_str().unwrap()]);
+    import_busybox(&it.data_dir, &[IMAGE]);
     it.kubectl(&format!("create deployment kept --image={IMAGE} -- sleep 3600"));
     it.kubectl("rollout status deployment/kept --timeout=60s");
     let container = "get pods -l app=kept -o jsonpath={.items[*].status.containerStatuses[*].containerID}";
     let before = it.kubectl(container);
 
-    it.install(c);
+    it.install();
     assert_eq!(it.kubectl(container), before, "an upgrade stops no container");
     assert!(ctr(&it.data_dir, &["tasks", "list"]).contains(before.trim_start_matches("containerd://")));
 

@@ -6,7 +6,6 @@
 
 mod cluster;
 mod components;
-mod image;
 mod installer;
 mod node;
 mod registry;
@@ -20,6 +19,8 @@ use cluster::Cluster;
 
 fn main() -> ExitCode {
     let only = std::env::var("E2E_ONLY").unwrap_or_default();
+    assert!(steps::STEPS.iter().any(|(name, _)| name.contains(&only)), "E2E_ONLY={only} matches no step");
+
     let mut cluster = Cluster::start();
     let (mut passed, mut failed) = (0, Vec::new());
     for (name, step) in steps::STEPS.iter().filter(|(name, _)| name.contains(&only)) {

@@ -7,24 +7,26 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::cluster::{Cluster, IMAGE, digest_of};
+use skiff_harness::cluster::node::digest_of;
+use skiff_harness::process::Process;
+
+use super::cluster::{Cluster, IMAGE};
 use super::steps::{get, web};
 
 /// A connection that the pod resets does not end the port-forward.
 pub fn reset_connection(c: &mut Cluster) {
     c.kubectl(&format!("run resets --image={IMAGE} --restart=Never -- nc -ll -p 8080 -e echo imok"));
     c.kubectl("wait --for=condition=Ready pod/resets --timeout=60s");
-    let mut forward = c.command(&["port-forward", "pod/resets", "18081:8080"]).stdout(Stdio::piped()).spawn().unwrap();
-    BufReader::new(forward.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut forward = Process::spawn(c.command(&["port-forward", "pod/resets", "18081:8080"]).stdout(Stdio::piped()));
+    BufReader::new(forward.stdout()).read_line(&mut String::new()).unwrap();
     let mut stream = TcpStream::connect("127.0.0.1:18081").unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     // The pod closes the connection without reading this.
     let _ = stream.write_all(&[0; 300_000]);
     let _ = stream.read_to_end(&mut Vec::new());
     std::thread::sleep(Duration::from_secs(1));
-    let ended = forward.try_wait().unwrap();
-    let _ = forward.kill();
-    forward.wait().unwrap();
+    let ended = forward.exit_status();
+    drop(forward);
     assert!(ended.is_none(), "the port-forward ended: {ended:?}");
 }
 

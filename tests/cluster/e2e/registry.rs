@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+
+use skiff_harness::process::Process;
 
 use super::cluster::{Cluster, IMAGE};
 
@@ -13,36 +15,19 @@ const HTPASSWD: &str = "walker:$2b$05$abcdefghijklmnopqrstuupWDwJQeCHYIBQy8WvkVB
 const USER: &str = "walker:swordfish";
 
 /// A `docker-registry` process, killed on drop.
-struct Registry(Child);
-
-impl Registry {
-    fn start(c: &Cluster, address: &str, auth: &str) -> Self {
-        let dir = c.scratch(&format!("registry-{}", address.replace([':', '.'], "-")));
-        fs::create_dir_all(&dir).unwrap();
-        let config = dir.join("config.yml");
-        let root = dir.display();
-        fs::write(
-            &config,
-            format!("version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {root}}}}}\nhttp: {{addr: '{address}'}}\n{auth}"),
-        )
-        .unwrap();
-        let child = Command::new("docker-registry")
-            .arg("serve")
-            .arg(&config)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("docker-registry is installed");
-        c.wait("the registry to listen", |_| TcpStream::connect(address).is_ok());
-        Self(child)
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_registry(c: &Cluster, address: &str, auth: &str) -> Process {
+    let dir = c.scratch(&format!("registry-{}", address.replace([':', '.'], "-")));
+    fs::create_dir_all(&dir).unwrap();
+    let config = dir.join("config.yml");
+    let root = dir.display();
+    fs::write(
+        &config,
+        format!("version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {root}}}}}\nhttp: {{addr: '{address}'}}\n{auth}"),
+    )
+    .unwrap();
+    let registry = Process::logged(Command::new("docker-registry").arg("serve").arg(&config), &dir.join("log"));
+    c.wait("the registry to listen", |_| TcpStream::connect(address).is_ok());
+    registry
 }
 
 fn push(c: &Cluster, image: &str, user: &[&str]) {
@@ -67,11 +52,11 @@ spec:
 }
 
 pub fn pull(c: &mut Cluster) {
-    let _open = Registry::start(c, OPEN, "");
+    let _open = start_registry(c, OPEN, "");
     let htpasswd = c.scratch("htpasswd");
     fs::write(&htpasswd, format!("{HTPASSWD}\n")).unwrap();
     let auth = format!("auth: {{htpasswd: {{realm: walk, path: '{}'}}}}\n", htpasswd.display());
-    let _closed = Registry::start(c, CLOSED, &auth);
+    let _closed = start_registry(c, CLOSED, &auth);
     let (open, closed) = (format!("{OPEN}/box:1"), format!("{CLOSED}/box:1"));
     push(c, &open, &[]);
     push(c, &closed, &["--user", USER]);

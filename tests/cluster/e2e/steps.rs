@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::Duration;
 
+use skiff_harness::process::Process;
+
 use super::cluster::{Cluster, IMAGE, IMAGE_TWO};
 use super::node;
 
@@ -149,11 +151,9 @@ fn logs_and_exec(c: &mut Cluster) {
     assert_eq!(c.kubectl("logs talker --tail=1 --limit-bytes=5").len(), 4);
     assert!(c.kubectl("logs talker --timestamps --tail=1").contains('T'));
 
-    let mut follow = c.command(&["logs", "-f", "talker"]).stdout(Stdio::piped()).spawn().unwrap();
-    let lines: Vec<String> =
-        BufReader::new(follow.stdout.take().unwrap()).lines().take(12).map(Result::unwrap).collect();
-    follow.kill().unwrap();
-    follow.wait().unwrap();
+    let mut follow = Process::spawn(c.command(&["logs", "-f", "talker"]).stdout(Stdio::piped()));
+    let lines: Vec<String> = BufReader::new(follow.stdout()).lines().take(12).map(Result::unwrap).collect();
+    drop(follow);
     assert!(lines.contains(&"tick 9".to_owned()), "{lines:?}");
 
     assert_eq!(c.exec("talker", "echo out; echo err >&2"), "out");
@@ -181,12 +181,11 @@ fn port_forward(c: &mut Cluster) {
     c.apply("apply -f -", &web(1));
     c.kubectl("rollout status deployment/web --timeout=60s");
     let mut forward =
-        c.command(&["port-forward", "deployment/web", "18080:8080"]).stdout(Stdio::piped()).spawn().unwrap();
+        Process::spawn(c.command(&["port-forward", "deployment/web", "18080:8080"]).stdout(Stdio::piped()));
     let mut said = String::new();
-    BufReader::new(forward.stdout.as_mut().unwrap()).read_line(&mut said).unwrap();
+    BufReader::new(forward.stdout()).read_line(&mut said).unwrap();
     let pages: Vec<_> = (0..3).map(|_| get("127.0.0.1:18080")).collect();
-    forward.kill().unwrap();
-    forward.wait().unwrap();
+    drop(forward);
     assert!(pages.iter().all(|page| page.as_ref().is_some_and(|page| page.contains("web-"))), "{said}{pages:?}");
 }
 

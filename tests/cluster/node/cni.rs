@@ -8,6 +8,9 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use serde_json::{Value, json};
 use skiff::network::netlink::{self, Links};
+use skiff_harness::binary;
+use skiff_harness::network::{self, ip};
+use skiff_harness::require_root;
 
 /// Two pods, a bridge of their own, and the plugin under its name.
 struct Fixture {
@@ -20,14 +23,14 @@ struct Fixture {
 impl Fixture {
     /// The bridges are in the machine's namespace, so tests that share a subnet would take each other's packets.
     fn new(pods: usize, subnet: &'static str) -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests make network namespaces: run them as root");
+        require_root();
         static MADE: AtomicU32 = AtomicU32::new(0);
         let id = format!("{}{}", std::process::id() % 100_000, char::from(b'a' + MADE.fetch_add(1, Relaxed) as u8));
         let dir = tempfile::tempdir().unwrap();
-        symlink(env!("CARGO_BIN_EXE_skiff"), dir.path().join("skiff-cni")).unwrap();
+        symlink(binary(), dir.path().join("skiff-cni")).unwrap();
         let pods: Vec<String> = (0..pods).map(|n| format!("skt{id}-{n}")).collect();
         for pod in &pods {
-            ip(&["netns", "add", pod]);
+            network::add_namespace(pod);
         }
         Self { dir, bridge: format!("skt{id}"), subnet, pods }
     }
@@ -60,14 +63,10 @@ impl Fixture {
 impl Drop for Fixture {
     fn drop(&mut self) {
         for pod in &self.pods {
-            let _ = Command::new("ip").args(["netns", "del", pod]).status();
+            network::remove_namespace(pod);
         }
         let _ = Command::new("ip").args(["link", "del", &self.bridge]).stderr(Stdio::null()).status();
     }
-}
-
-fn ip(args: &[&str]) {
-    assert!(Command::new("ip").args(args).status().unwrap().success(), "ip {args:?}");
 }
 
 #[test]

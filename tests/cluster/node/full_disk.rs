@@ -3,18 +3,18 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use nix::mount::{MntFlags, MsFlags};
-
-const SKIFF: &str = env!("CARGO_BIN_EXE_skiff");
+use skiff_harness::binary;
+use skiff_harness::process::Process;
+use skiff_harness::wait::Wait;
 
 /// A server whose data directory is a small tmpfs.
 struct Server {
     dir: tempfile::TempDir,
     port: u16,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Server {
@@ -31,19 +31,16 @@ impl Server {
     }
 
     fn start(&mut self, args: &[&str]) {
-        let mut command = Command::new(SKIFF);
+        let mut command = Command::new(binary());
         command.args(["server", "--disable-agent", "--bind-address=127.0.0.1", "--node-name=full"]).args(args);
         command.arg(format!("--https-listen-port={}", self.port)).arg("--data-dir").arg(self.dir.path());
         // The log is on a full disk too.
         command.stderr(File::options().write(true).open("/dev/full").unwrap());
-        self.process = Some(command.spawn().unwrap());
+        self.process = Some(Process::spawn(&mut command));
     }
 
     fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().unwrap();
-            process.wait().unwrap();
-        }
+        self.process = None;
     }
 
     fn fill(&self) {
@@ -52,17 +49,15 @@ impl Server {
     }
 
     fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_so(self) {
-            assert_eq!(self.process.as_mut().unwrap().try_wait().unwrap(), None, "the server ended before: {what}");
-            assert!(Instant::now() < deadline, "timed out: {what}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        Wait::secs(60).every_ms(100).block_until(what, || {
+            assert_eq!(self.process.as_mut().unwrap().exit_status(), None, "the server ended before: {what}");
+            is_so(self)
+        });
     }
 
     fn until_kubectl(&mut self, args: &str) {
         self.until(args, |server| {
-            let mut command = Command::new(SKIFF);
+            let mut command = Command::new(binary());
             command.arg("kubectl").args(args.split(' ')).env("KUBECONFIG", server.path("skiff.yaml"));
             command.output().unwrap().status.success()
         });

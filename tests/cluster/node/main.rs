@@ -2,18 +2,14 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
-#[path = "../../common/admin.rs"]
-mod admin;
 mod clock;
 mod cni;
 mod full_disk;
-#[path = "../e2e/image.rs"]
-mod image;
 mod installer;
 mod nodes;
 mod releases;
 mod services;
 mod three;
 mod tunnel;
-#[path = "../../common/watch.rs"]
-mod watch;
+
+use skiff_harness::{admin, image, watch};

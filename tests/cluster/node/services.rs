@@ -6,7 +6,6 @@ use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -17,6 +16,8 @@ use skiff::network::cni::config::Network;
 use skiff::network::{dns, host, netlink};
 use skiff::proxy::model::{Endpoint, Endpoints, HostPort, LoadBalancer, Model, Node, Protocol, ServicePort};
 use skiff::proxy::ruleset::{self, Ruleset};
+use skiff_harness::network::{self, ip};
+use skiff_harness::require_root;
 
 const PODS: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 98, 1, 2), Ipv4Addr::new(10, 98, 1, 3)];
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);
@@ -30,13 +31,12 @@ struct Lan {
 
 impl Lan {
     fn new() -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests make network namespaces: run them as root");
+        require_root();
         static MADE: AtomicU32 = AtomicU32::new(0);
         let name = format!("sks{}-{}", std::process::id(), MADE.fetch_add(1, Relaxed));
         let lan = Self { name, table: RefCell::new(Some(ruleset::table(&node()))) };
         for place in ["node", "outside", "pod0", "pod1"] {
-            ip(&["netns", "add", &lan.space(place)]);
-            ip(&["-n", &lan.space(place), "link", "set", "lo", "up"]);
+            network::add_host(&lan.space(place));
         }
         let (node, outside) = (lan.space("node"), lan.space("outside"));
         ip(&["-n", &node, "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", &outside]);
@@ -79,7 +79,7 @@ impl Lan {
     }
 
     fn path(&self, place: &str) -> PathBuf {
-        PathBuf::from("/run/netns").join(self.space(place))
+        network::path(&self.space(place))
     }
 
     /// Runs `work` on a thread of its own in the namespace of `place`.
@@ -151,13 +151,9 @@ impl Lan {
 impl Drop for Lan {
     fn drop(&mut self) {
         for place in ["node", "outside", "pod0", "pod1"] {
-            let _ = Command::new("ip").args(["netns", "del", &self.space(place)]).status();
+            network::remove_namespace(&self.space(place));
         }
     }
-}
-
-fn ip(args: &[&str]) {
-    assert!(Command::new("ip").args(args).status().unwrap().success(), "ip {args:?}");
 }
 
 fn node() -> Node {

@@ -1,22 +1,24 @@
 //! Agents behind a firewall that lets nothing in: three servers reach them through the connections that the agents
 //! made, whatever befalls these. Real containers in network namespaces: needs root, containerd and kubectl.
 
-use std::fs::File;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::json;
+use skiff_harness::binary;
+use skiff_harness::cluster::node;
+use skiff_harness::command::{output, run};
+use skiff_harness::image::IMAGE;
+use skiff_harness::process::{Process, tail};
 
-use crate::image;
 use crate::three::found;
 use crate::three::lan::Lan;
-use crate::three::machine::{Machine, PORT, binary, until};
+use crate::three::machine::{Machine, PORT, until};
 
 const SERVERS: usize = 3;
-const IMAGE: &str = "skiff.test/busybox:1";
 /// As far away as a satellite, both ways.
 const DELAY: Duration = Duration::from_millis(250);
 const LOSS_PERCENT: u64 = 5;
@@ -26,7 +28,7 @@ struct Agent {
     number: usize,
     lan: Lan,
     dir: PathBuf,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Agent {
@@ -37,7 +39,7 @@ impl Agent {
         let rules = "add table inet wall; add chain inet wall in { type filter hook input priority 0; policy drop; }; \
                      add rule inet wall in iif lo accept; add rule inet wall in iifname \"skiff*\" accept; \
                      add rule inet wall in ct state established,related accept";
-        assert!(lan.command(number, "nft").arg(rules).status().expect("nft").success());
+        run(lan.command(number, "nft").arg(rules));
         Self { number, lan: lan.clone(), dir, child: None }
     }
 
@@ -50,38 +52,24 @@ impl Agent {
     }
 
     fn start(&mut self, server: &str, token: Option<&str>) {
-        let log = File::options().create(true).append(true).open(self.dir.join("log")).expect("a log");
-        let mut command = self.lan.command(self.number, &binary());
+        let mut command = self.lan.command(self.number, binary());
         command.args(["agent", "--node-name", &self.name(), "--node-ip", &self.lan.address(self.number)]);
         command.arg(format!("--server=https://{server}:{PORT}")).args(token.map(|token| format!("--token={token}")));
         command.arg(format!("--data-dir={}", self.data_dir().display()));
         command.arg(format!("--config={}", self.dir.join("config.yaml").display()));
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("a log")).stderr(log);
-        self.child = Some(command.spawn().expect("an agent"));
+        self.child = Some(Process::logged(&mut command, &self.dir.join("log")));
     }
 
     fn kill(&mut self) {
-        let mut child = self.child.take().expect("a running agent");
-        child.kill().expect("a running agent");
-        child.wait().expect("an ended agent");
+        drop(self.child.take().expect("a running agent"));
     }
 
     fn import_image(&self) {
-        use sha2::Digest;
-        let archive = self.dir.join("busybox.tar");
-        image::write_busybox(&archive, &[IMAGE]);
-        let digest = sha2::Sha256::digest(self.data_dir().as_os_str().as_encoded_bytes());
-        let digest: String = digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        let socket = format!("/run/skiff-{digest}/containerd/containerd.sock");
-        let done = Command::new("ctr").args(["-a", &socket, "-n", "k8s.io", "images", "import"]).arg(archive).output();
-        let done = done.expect("ctr");
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        node::import_busybox(&self.data_dir(), &[IMAGE]);
     }
 
     fn log(&self) -> String {
-        let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(40)..].join("\n")
+        tail(&self.dir.join("log"), 40)
     }
 }
 
@@ -91,28 +79,18 @@ impl Drop for Agent {
             println!("--- {}\n{}", self.name(), self.log());
         }
         if let Some(child) = self.child.take() {
-            let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM);
-            let _ = { child }.wait();
+            child.stop(Signal::SIGTERM);
         }
-        // Containers go on without skiff; this is how a user ends them.
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh");
-        let killall =
-            Command::new("sh").arg(script).arg("print-killall").env("SKIFF_DATA_DIR", self.data_dir()).output();
-        let killall = String::from_utf8(killall.expect("the script").stdout).expect("a script");
-        let _ = self.lan.command(self.number, "sh").args(["-c", &killall]).status();
+        node::kill_all(&self.data_dir(), self.lan.command(self.number, "sh"));
     }
 }
 
 /// What kubectl prints when it asks a server; none if it fails.
 fn kubectl(server: &Machine, args: &[&str], input: &str) -> Option<String> {
-    use std::io::Write as _;
     let mut command = Command::new("kubectl");
     command.arg("--kubeconfig").arg(server.kubeconfig()).arg("--request-timeout=20s").args(args);
     command.env("HOME", server.kubeconfig().with_file_name("home"));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("kubectl");
-    child.stdin.take().expect("its input").write_all(input.as_bytes()).expect("its input");
-    let output = child.wait_with_output().expect("kubectl");
+    let output = output(&mut command, Some(input));
     if !output.status.success() {
         println!("kubectl {args:?} at {}: {}", server.name(), String::from_utf8_lossy(&output.stderr).trim());
     }

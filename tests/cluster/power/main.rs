@@ -6,8 +6,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
-#[path = "../../common/admin.rs"]
-mod admin;
 mod disk;
 mod fuse;
 mod ledger;
@@ -15,19 +13,15 @@ mod one;
 mod server;
 mod store;
 mod three;
-#[path = "../../common/writer.rs"]
-mod writer;
 
 use std::time::Duration;
+
+use skiff_harness::{setting, writer};
 
 /// Readiness timeout, sufficient for a debug build on a busy machine.
 const READY_MAX: Duration = Duration::from_secs(120);
 /// Number of rounds between progress reports.
 const TELL_EVERY: u64 = 10;
-
-fn number(name: &str, usual: u64) -> u64 {
-    std::env::var(name).ok().map_or(usual, |text| text.parse().expect("a number"))
-}
 
 /// The simulated disks are FUSE file systems.
 fn check_requirements() {

@@ -6,16 +6,16 @@ use skiff::base::service::Scope;
 
 use super::ledger::Ledger;
 use super::server::{Began, Machine};
-use super::{READY_MAX, TELL_EVERY, check_requirements, number};
+use super::{READY_MAX, TELL_EVERY, check_requirements, setting};
 
 const WRITERS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_on_one_server_survive_power_cuts() {
     check_requirements();
-    let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
+    let (cuts, seed) = (setting("SKIFF_POWER_CUTS", 10), setting("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
-    let mut machine = Machine::new(root.path(), 0, number("SKIFF_POWER_PORT", 22_443) as u16, seed);
+    let mut machine = Machine::new(root.path(), 0, setting("SKIFF_POWER_PORT", 22_443) as u16, seed);
     let ledger = Ledger::default();
     let (mut in_writing, mut at_start) = (0, 0);
     let begun = Instant::now();

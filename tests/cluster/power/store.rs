@@ -9,12 +9,12 @@ use super::disk::Disk;
 use super::fuse::Mounted;
 use super::server::unmount;
 use super::writer::{self, Seen};
-use super::{READY_MAX, TELL_EVERY, check_requirements, number};
+use super::{READY_MAX, TELL_EVERY, check_requirements, setting};
 
 #[test]
 fn frequent_checkpoints_survive_power_cuts() {
     check_requirements();
-    let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
+    let (cuts, seed) = (setting("SKIFF_POWER_CUTS", 10), setting("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
     let disk = Mounted(Arc::new(Mutex::new(Disk::new(seed))));
     let mut seen = Seen::default();

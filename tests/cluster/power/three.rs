@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use skiff::base::service::Scope;
 use skiff::client::Client;
+use skiff_harness::wait::until;
 
 use super::ledger::Ledger;
 use super::server::{Began, Machine};
-use super::{READY_MAX, TELL_EVERY, check_requirements, number};
+use super::{TELL_EVERY, check_requirements, setting};
 
 const SERVERS: u16 = 3;
 const WRITERS: usize = 6;
@@ -18,9 +19,9 @@ const CUT_BY: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_on_three_servers_survive_power_cuts() {
     check_requirements();
-    let (cuts, seed) = (number("SKIFF_POWER_CUTS", 10), number("SKIFF_POWER_SEED", 1));
+    let (cuts, seed) = (setting("SKIFF_POWER_CUTS", 10), setting("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
-    let mut machines = found(root.path(), number("SKIFF_POWER_PORT", 22_443) as u16 + 1, seed).await;
+    let mut machines = found(root.path(), setting("SKIFF_POWER_PORT", 22_443) as u16 + 1, seed).await;
     let clients: Vec<Client> = machines.iter().map(Machine::client).collect();
     let ledger = Ledger::default();
     let mut done = Done::default();
@@ -76,7 +77,7 @@ async fn found(root: &std::path::Path, port: u16, seed: u64) -> Vec<Machine> {
     for number in 0..SERVERS {
         let mut machine = Machine::new(root, number, port, seed * 1_000 + u64::from(number));
         if let Some(first) = machines.first() {
-            machine.joins = vec![format!("--server={}", first.url()), format!("--token={}", first.token())];
+            machine.joins = first.server.join_flags();
         }
         machine.start();
         assert_eq!(machine.begun().await, Began::Ready);
@@ -87,11 +88,7 @@ async fn found(root: &std::path::Path, port: u16, seed: u64) -> Vec<Machine> {
 }
 
 async fn all_vote(machine: &Machine) {
-    let deadline = Instant::now() + READY_MAX;
-    while machine.voters().await != usize::from(SERVERS) {
-        assert!(Instant::now() < deadline, "timed out waiting for three voters");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until("three voters", async || machine.voters().await == usize::from(SERVERS)).await;
 }
 
 async fn round_of(machines: &mut [Machine], clients: &[Client], ledger: &Ledger, round: u64, done: &mut Done) {

@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use skiff_harness::process::Process;
 
 use super::site::Site;
 use super::{start_web, unreachable};
@@ -67,13 +68,12 @@ fn children_are_confined_restarted_and_handed_over() {
 }
 
 fn a_taken_port_is_reported_and_opened_later(site: &Site) {
-    let mut other = site.command(1, "busybox").args(["httpd", "-f", "-p", "80", "-h", "/proc/sys/fs"]).spawn().unwrap();
+    let other = Process::spawn(site.command(1, "busybox").args(["httpd", "-f", "-p", "80", "-h", "/proc/sys/fs"]));
     site.wait("another server", |site| site.curl("http://192.0.2.1/").contains("404"));
     site.kubectl("create ingress early --class=skiff --rule=early.test/*=web:80");
     site.wait("an Event", |site| site.kubectl("get events").contains("cannot listen on port 80"));
 
-    other.kill().unwrap();
-    other.wait().unwrap();
+    drop(other);
     route(site, "web.test");
 }
 
@@ -148,10 +148,9 @@ fn children_end_when_they_are_not_wanted(site: &mut Site) {
 
     // A version without children opens the kubelet's port, and adopts nobody.
     site.kill(1);
-    let mut older = site.command(1, "busybox").args(["httpd", "-f", "-p", "10250"]).spawn().unwrap();
+    let older = Process::spawn(site.command(1, "busybox").args(["httpd", "-f", "-p", "10250"]));
     site.wait("the end of the DNS server", |_| !is_alive(dns));
-    older.kill().unwrap();
-    older.wait().unwrap();
+    drop(older);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Images from archives, mirrors and other nodes, on machines without a route to anywhere else.
 
 use std::fs;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
+
+use skiff_harness::process::Process;
 
 use super::site::Site;
 use crate::image;
@@ -11,33 +13,22 @@ const USER: &str = "walker:swordfish";
 const HTPASSWD: &str = "walker:$2b$05$abcdefghijklmnopqrstuupWDwJQeCHYIBQy8WvkVB6ImhZ476YYy";
 
 /// A registry with TLS and a password on the first machine.
-struct Registry(Child);
-
-impl Registry {
-    fn start(site: &Site) -> Self {
-        let dir = site.data_dir(1);
-        let config = format!(
-            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\nauth: {{htpasswd: {{realm: a, path: htpasswd}}}}\n\
-             http: {{addr: '{MIRROR}', tls: {{certificate: mirror.crt, key: mirror.key}}}}"
-        );
-        let tls = rcgen::generate_simple_self_signed(["192.0.2.1".to_owned()]).unwrap();
-        fs::write(dir.join("mirror.crt"), tls.cert.pem()).unwrap();
-        fs::write(dir.join("mirror.key"), tls.signing_key.serialize_pem()).unwrap();
-        fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
-        fs::write(dir.join("registry.yml"), config).unwrap();
-        let mut command = site.command(1, "docker-registry");
-        command.args(["serve", "registry.yml"]).current_dir(dir).stdout(Stdio::null()).stderr(Stdio::null());
-        let registry = Self(command.spawn().unwrap());
-        site.wait("the registry", |site| status(site, 1, &format!("https://{MIRROR}/v2/")) == "401");
-        registry
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_registry(site: &Site) -> Process {
+    let dir = site.data_dir(1);
+    let config = format!(
+        "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\nauth: {{htpasswd: {{realm: a, path: htpasswd}}}}\n\
+         http: {{addr: '{MIRROR}', tls: {{certificate: mirror.crt, key: mirror.key}}}}"
+    );
+    let tls = rcgen::generate_simple_self_signed(["192.0.2.1".to_owned()]).unwrap();
+    fs::write(dir.join("mirror.crt"), tls.cert.pem()).unwrap();
+    fs::write(dir.join("mirror.key"), tls.signing_key.serialize_pem()).unwrap();
+    fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
+    fs::write(dir.join("registry.yml"), config).unwrap();
+    let mut command = site.command(1, "docker-registry");
+    command.args(["serve", "registry.yml"]).current_dir(dir).stdout(Stdio::null()).stderr(Stdio::null());
+    let registry = Process::spawn(&mut command);
+    site.wait("the registry", |site| status(site, 1, &format!("https://{MIRROR}/v2/")) == "401");
+    registry
 }
 
 /// Runs a script in the data directory of a machine, with `ctr` pointed at its containerd.
@@ -78,7 +69,7 @@ fn restart(site: &mut Site, number: usize, flags: &[&str]) {
 #[test]
 fn images_arrive_from_archives_other_nodes_and_mirrors() {
     let mut site = Site::start_without_image(1, &["--embedded-registry", "--system-default-registry=own.test"]);
-    let _registry = Registry::start(&site);
+    let _registry = start_registry(&site);
     let (file, ca) = (site.data_dir(2).join("registries.yaml"), site.data_dir(1).join("mirror.crt"));
     let registries = format!(
         "mirrors:\n  '*': {{endpoint: ['{MIRROR}']}}\n  moved.test: {{endpoint: ['{MIRROR}'], rewrite: {{'^old/(.*)': 'new/$1'}}}}\n\

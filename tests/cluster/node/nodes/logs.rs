@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::net::TcpListener;
 
+use skiff_harness::binary;
+
 use super::site::{IMAGE, Site};
 
 /// Exit code, output and errors of `skiff logs`.
 fn logs(site: &Site, line: &str) -> (i32, String, String) {
-    let mut command = site.command(1, env!("CARGO_BIN_EXE_skiff"));
+    let mut command = site.command(1, binary());
     let output = command.args(["logs", "--kubeconfig"]).arg(site.kubeconfig()).args(line.split(' ')).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     (output.status.code().unwrap(), text(&output.stdout), text(&output.stderr))

@@ -22,11 +22,10 @@ mod servers;
 mod services;
 mod settings;
 mod shutdown;
-mod site;
 mod snapshots;
 mod static_pods;
 
-use site::{IMAGE, Site};
+use skiff_harness::cluster::site::{self, IMAGE, Site};
 
 /// A pod on every node that answers with the node's name, and a Service for all of them.
 fn web() -> String {

@@ -4,6 +4,9 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use skiff_harness::binary;
+use skiff_harness::command::printed;
+
 /// Process 1. When its input ends, all processes of the machine end.
 const INIT: &str = r#"set -e
 mkdir etc bin site tools
@@ -102,9 +105,9 @@ impl Machine {
             |name: &str| ["PATH", "HOME", "CARGO_", "RUSTUP_"].iter().any(|start| name.starts_with(start));
         command.env_clear().envs(std::env::vars().filter(|(name, _)| is_inherited(name)));
         command.env("ROOT", self.dir.path()).env("SOURCES", env!("CARGO_MANIFEST_DIR"));
-        command.env("REAL", env!("CARGO_BIN_EXE_skiff"));
+        command.env("REAL", binary());
         let output = command.args(["bash", "-c", &format!("{PRELUDE}{script}")]).output().unwrap();
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim_end().to_owned();
+        let text = printed(&output).trim_end().to_owned();
         (output.status.success(), text)
     }
 }

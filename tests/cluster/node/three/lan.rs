@@ -11,6 +11,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use skiff::base::rand::{RandRef, SystemRand};
+use skiff_harness::network::{self, ip};
+use skiff_harness::require_root;
 
 use super::tap;
 
@@ -57,7 +59,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Lan {
     /// A network of `servers` namespaces, and of this one as number 0.
     pub fn new(servers: usize, seed: u64) -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests make network namespaces: run them as root");
+        require_root();
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let id = std::process::id() + 83 * COUNT.fetch_add(1, Ordering::Relaxed);
         let (name, subnet) = (format!("skl{}", id % 100_000), id % 250);
@@ -66,22 +68,18 @@ impl Lan {
             let device = format!("{name}c{number}");
             taps.push(tap::open(&device).expect("a TAP device: does /dev/net/tun exist?"));
             let hardware = format!("02:5f:00:00:00:{number:02x}");
-            run("ip", &["link", "set", &device, "address", &hardware]);
-            let mut ip: Vec<String> = Vec::new();
+            ip(&["link", "set", &device, "address", &hardware]);
+
+            let space = format!("{name}-{number}");
+            let mut place = Vec::new();
             if number != CLIENT {
-                let space = format!("{name}-{number}");
-                run("ip", &["netns", "add", &space]);
-                run("ip", &["link", "set", &device, "netns", &space]);
-                ip = ["-n", &space].map(str::to_owned).to_vec();
-                run("ip", &["-n", &space, "link", "set", "lo", "up"]);
+                network::add_host(&space);
+                ip(&["link", "set", &device, "netns", &space]);
+                place = vec!["-n", &space];
             }
             let address = format!("10.213.{subnet}.{}/24", 10 + number);
-            let with = |rest: &[&str]| {
-                let all: Vec<&str> = ip.iter().map(String::as_str).chain(rest.iter().copied()).collect();
-                run("ip", &all);
-            };
-            with(&["address", "add", &address, "dev", &device]);
-            with(&["link", "set", &device, "up"]);
+            ip(&[&place[..], &["address", "add", &address, "dev", &device]].concat());
+            ip(&[&place[..], &["link", "set", &device, "up"]].concat());
         }
         let rand = SystemRand::seeded(seed);
         let impairments = Impairments {
@@ -103,12 +101,9 @@ impl Lan {
         Self(inner)
     }
 
-    /// Runs a command in a server's network namespace. `ip netns exec` would copy all mounts of the machine, and keep
-    /// those of other tests busy.
+    /// Runs a command in a server's network namespace.
     pub fn command(&self, number: usize, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args([&format!("--net=/run/netns/{}-{number}", self.0.name), program]);
-        command
+        network::command(&format!("{}-{number}", self.0.name), program)
     }
 
     pub fn address(&self, number: usize) -> String {
@@ -162,7 +157,7 @@ impl Drop for Lan {
         lock(&self.0.delayed).has_ended = true;
         self.0.arrived.notify_all();
         for number in 1..self.0.taps.len() {
-            let _ = Command::new("ip").args(["netns", "del", &format!("{}-{number}", self.0.name)]).status();
+            network::remove_namespace(&format!("{}-{number}", self.0.name));
         }
         let own = format!("{}c{CLIENT}", self.0.name);
         let _ = Command::new("ip").args(["link", "del", &own]).stderr(Stdio::null()).status();
@@ -233,8 +228,4 @@ fn deliver_delayed(lan: &Inner) {
         }
         delayed = lan.arrived.wait_timeout(delayed, wait).unwrap_or_else(PoisonError::into_inner).0;
     }
-}
-
-pub fn run(program: &str, args: &[&str]) {
-    assert!(Command::new(program).args(args).status().expect("it starts").success(), "{program} {args:?}");
 }

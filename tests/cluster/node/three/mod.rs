@@ -21,6 +21,7 @@ use skiff::base::rand::SystemRand;
 use skiff::base::service::Scope;
 use skiff::object::TreePath;
 use skiff::object::tree::json;
+use skiff_harness::setting;
 
 use faults::{FAULTS, Fault, Trial};
 use history::Record;
@@ -31,10 +32,6 @@ use workload::{NAMESPACE, Outcome, PATH, Servers, Worker, send};
 
 const SERVERS: usize = 3;
 const WORKERS: usize = 8;
-
-fn setting(name: &str, usual: u64) -> u64 {
-    std::env::var(name).ok().map_or(usual, |text| text.parse().expect("a number"))
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_servers_stay_consistent_under_faults() {

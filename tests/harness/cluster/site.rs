@@ -1,22 +1,20 @@
 //! Machines of one cluster: network namespaces on a bridge, each with a skiff and a containerd of its own.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use serde_json::json;
-use sha2::Digest;
 
-use crate::image;
-
-pub const IMAGE: &str = "skiff.test/busybox:1";
-/// Allows for debug builds on a busy machine.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+use super::node;
+use crate::command::{outcome, output, printed};
+pub use crate::image::IMAGE;
+use crate::network::{self, add_address, ip};
+use crate::process::{Process, tail};
+use crate::wait;
 
 pub struct Site {
     dir: tempfile::TempDir,
@@ -26,16 +24,7 @@ pub struct Site {
 
 struct Machine {
     arguments: Vec<String>,
-    process: Option<Child>,
-}
-
-fn run(program: &str, args: &[&str]) {
-    assert!(Command::new(program).args(args).status().unwrap().success(), "{program} {args:?}");
-}
-
-fn add_address(space: &str, address: &str, link: &str) {
-    let flags: &[&str] = if address.contains(':') { &["nodad"] } else { &[] };
-    run("ip", &[&["-n", space, "address", "add", address, "dev", link], flags].concat());
+    process: Option<Process>,
 }
 
 /// The hardware address of a machine.
@@ -43,18 +32,12 @@ pub fn mac(number: usize) -> String {
     format!("02:00:00:00:00:{number:02x}")
 }
 
-fn output_text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
 impl Site {
     /// A server and `agents` agents, all ready to run pods. The server gets `flags` besides those that every one needs.
     pub fn start(agents: usize, flags: &[&str]) -> Self {
         let site = Self::start_without_image(agents, flags);
-        let archive = site.dir.path().join("busybox.tar");
-        image::write_busybox(&archive, &[IMAGE]);
         for number in 1..=site.machines.len() {
-            site.import(number, &archive);
+            node::import_busybox(&site.data_dir(number), &[IMAGE]);
         }
         site
     }
@@ -70,19 +53,19 @@ impl Site {
 
     /// One server whose API is ready.
     pub fn with_server(flags: &[&str]) -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests run containers: run them as root");
+        crate::require_root();
         static MADE: AtomicU32 = AtomicU32::new(0);
         let name = format!("skn{}-{}", std::process::id() % 100_000, MADE.fetch_add(1, Relaxed));
         let dir = tempfile::Builder::new().prefix("skiff-nodes-").tempdir().unwrap();
         fs::write(dir.path().join("config.yaml"), "").unwrap();
         let mut site = Self { dir, name, machines: Vec::new() };
         let lan = site.space("lan");
-        run("ip", &["netns", "add", &lan]);
-        run("ip", &["-n", &lan, "link", "add", "br0", "address", "02:00:00:00:00:fe", "type", "bridge"]);
+        network::add_namespace(&lan);
+        ip(&["-n", &lan, "link", "add", "br0", "address", "02:00:00:00:00:fe", "type", "bridge"]);
         for address in ["192.0.2.254/24", "2001:db8::254/64"] {
             add_address(&lan, address, "br0");
         }
-        run("ip", &["-n", &lan, "link", "set", "br0", "up"]);
+        ip(&["-n", &lan, "link", "set", "br0", "up"]);
         let kubeconfig = site.kubeconfig();
         let server = [&["server", "--write-kubeconfig", kubeconfig.to_str().unwrap()], flags].concat();
         site.add(&server);
@@ -121,7 +104,7 @@ impl Site {
     /// Connects a machine to the LAN, or cuts it off without a loss of carrier.
     pub fn set_connected(&self, number: usize, is_connected: bool) {
         let master: &[&str] = if is_connected { &["master", "br0"] } else { &["nomaster"] };
-        run("ip", &[&["-n", &self.space("lan"), "link", "set", &format!("port{number}")], master].concat());
+        ip(&[&["-n", &self.space("lan"), "link", "set", &format!("port{number}")], master].concat());
     }
 
     /// The machines that have `ip` on their interface.
@@ -144,11 +127,10 @@ impl Site {
     fn add(&mut self, command: &[&str]) -> usize {
         let number = self.machines.len() + 1;
         let (lan, space, port) = (self.space("lan"), self.space(&number.to_string()), format!("port{number}"));
-        run("ip", &["netns", "add", &space]);
-        run("ip", &["-n", &space, "link", "set", "lo", "up"]);
-        run("ip", &["-n", &space, "link", "add", "eth0", "type", "veth", "peer", "name", &port, "netns", &lan]);
-        run("ip", &["-n", &lan, "link", "set", &port, "master", "br0", "up"]);
-        run("ip", &["-n", &space, "link", "set", "eth0", "address", &mac(number), "up"]);
+        network::add_host(&space);
+        ip(&["-n", &space, "link", "add", "eth0", "type", "veth", "peer", "name", &port, "netns", &lan]);
+        ip(&["-n", &lan, "link", "set", &port, "master", "br0", "up"]);
+        ip(&["-n", &space, "link", "set", "eth0", "address", &mac(number), "up"]);
         self.set_address(number, number);
         let mut arguments: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
         arguments.extend([
@@ -164,20 +146,18 @@ impl Site {
     /// Replaces a machine's addresses with 192.0.2.`last` and its IPv6 equivalent.
     pub fn set_address(&self, number: usize, last: usize) {
         let space = self.space(&number.to_string());
-        run("ip", &["-n", &space, "address", "flush", "dev", "eth0", "scope", "global"]);
+        ip(&["-n", &space, "address", "flush", "dev", "eth0", "scope", "global"]);
         for (address, gateway) in
             [(format!("192.0.2.{last}/24"), "192.0.2.254"), (format!("2001:db8::{last}/64"), "2001:db8::254")]
         {
             add_address(&space, &address, "eth0");
-            run("ip", &["-n", &space, "route", "replace", "default", "via", gateway]);
+            ip(&["-n", &space, "route", "replace", "default", "via", gateway]);
         }
     }
 
     /// Starts the skiff of a machine.
     pub fn launch(&mut self, number: usize) {
-        let log = File::options().create(true).append(true).open(self.log(number)).unwrap();
-        let binary = std::env::var("SKIFF_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_skiff").to_owned());
-        let mut command = self.command(number, &binary);
+        let mut command = self.command(number, crate::binary());
         command
             .args(&self.machines[number - 1].arguments)
             .env_remove("KUBECONFIG")
@@ -185,12 +165,12 @@ impl Site {
         if self.faults(number).exists() {
             command.env("SKIFF_TEST_FAULTS", self.faults(number));
         }
-        let process = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        let process = Process::logged(&mut command, &self.log(number));
         self.machines[number - 1].process = Some(process);
     }
 
     pub fn pid(&self, number: usize) -> i32 {
-        self.machines[number - 1].process.as_ref().expect("a running skiff").id().cast_signed()
+        self.machines[number - 1].process.as_ref().expect("a running skiff").pid().as_raw()
     }
 
     /// If this directory exists at its launch, an unoptimized skiff takes requests for faults from it.
@@ -200,29 +180,19 @@ impl Site {
 
     /// Kills the skiff of a machine. Its pods keep running.
     pub fn kill(&mut self, number: usize) {
-        let mut process = self.machines[number - 1].process.take().expect("a running skiff");
-        process.kill().unwrap();
-        process.wait().unwrap();
+        drop(self.machines[number - 1].process.take().expect("a running skiff"));
     }
 
     /// Ends the skiff, containers and network of a machine, and keeps its data.
     pub fn cut_power(&mut self, number: usize) {
-        if let Some(mut process) = self.machines[number - 1].process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh");
-        let killall =
-            Command::new("sh").arg(script).arg("print-killall").env("SKIFF_DATA_DIR", self.data_dir(number)).output();
-        let killall = killall.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-        let _ = self.command(number, "sh").args(["-c", &killall]).status();
+        self.machines[number - 1].process = None;
+        node::kill_all(&self.data_dir(number), self.command(number, "sh"));
     }
 
     /// Sends a signal to the skiff of a machine, and waits until it has exited.
     pub fn stop(&mut self, number: usize, signal: Signal) {
-        nix::sys::signal::kill(Pid::from_raw(self.pid(number)), signal).unwrap();
-        let process = self.machines[number - 1].process.take();
-        assert!(process.unwrap().wait().unwrap().success());
+        let process = self.machines[number - 1].process.take().expect("a running skiff");
+        assert!(process.stop(signal).success());
     }
 
     /// Adds an argument to those that a machine is started with.
@@ -236,9 +206,7 @@ impl Site {
 
     /// A command in the network of a machine, or of the `lan`.
     pub fn command(&self, place: impl ToString, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args([&format!("--net=/run/netns/{}", self.space(&place.to_string())), program]);
-        command
+        network::command(&self.space(&place.to_string()), program)
     }
 
     pub fn space(&self, place: &str) -> String {
@@ -258,18 +226,11 @@ impl Site {
     }
 
     pub fn containerd_socket(&self, number: usize) -> String {
-        format!("{}/containerd/containerd.sock", self.run_dir(number).display())
+        node::containerd_socket(&self.data_dir(number))
     }
 
     pub fn run_dir(&self, number: usize) -> PathBuf {
-        let digest = sha2::Sha256::digest(self.data_dir(number).as_os_str().as_encoded_bytes());
-        let digest: String = digest.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        format!("/run/skiff-{digest}").into()
-    }
-
-    fn import(&self, number: usize, archive: &Path) {
-        let socket = self.containerd_socket(number);
-        run("ctr", &["-a", &socket, "-n", "k8s.io", "images", "import", archive.to_str().unwrap()]);
+        node::run_dir(&self.data_dir(number))
     }
 
     /// kubectl's output, if it succeeds. Arguments are the words of `line`.
@@ -306,16 +267,7 @@ impl Site {
     pub fn kubectl_with(&self, args: &[&str], input: Option<&str>) -> Result<String, String> {
         let mut command = self.command(1, "kubectl");
         command.arg("--kubeconfig").arg(self.kubeconfig()).args(args).env("HOME", self.dir.path());
-        let stdin = if input.is_some() { Stdio::piped() } else { Stdio::null() };
-        let mut child = command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        if let Some(input) = input {
-            child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        }
-        let output = child.wait_with_output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned()),
-            false => Err(output_text(&output)),
-        }
+        outcome(&output(&mut command, input))
     }
 
     pub fn ready_nodes(&self) -> usize {
@@ -327,10 +279,7 @@ impl Site {
     #[track_caller]
     pub fn wait(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let started = Instant::now();
-        while !holds(self) {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        wait::DEFAULT.every_ms(100).block_until(what, || holds(self));
         println!("{:.1?} for {what}", started.elapsed());
     }
 
@@ -341,11 +290,9 @@ impl Site {
             text += &format!("--- kubectl {line}\n{}\n", self.try_kubectl(line).unwrap_or_else(|error| error));
         }
         for number in self.machines() {
-            let log = fs::read_to_string(self.log(number)).unwrap_or_default();
-            let tail: Vec<&str> = log.lines().rev().take(15).collect();
-            text += &format!("--- log of n{number}\n{}\n", tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
+            text += &format!("--- log of n{number}\n{}\n", tail(&self.log(number), 15));
             for args in [["-d", "address"], ["route", "show"], ["-6", "route"]] {
-                text += &output_text(&self.command(number, "ip").args(args).output().unwrap());
+                text += &printed(&self.command(number, "ip").args(args).output().unwrap());
             }
         }
         text
@@ -361,7 +308,7 @@ impl Drop for Site {
             self.cut_power(number);
         }
         for place in self.machines().map(|number| number.to_string()).chain(["lan".to_owned()]) {
-            let _ = Command::new("ip").args(["netns", "del", &self.space(&place)]).status();
+            network::remove_namespace(&self.space(&place));
         }
     }
 }

@@ -7,6 +7,9 @@ use std::path::Path;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+/// The usual tag of the test image.
+pub const IMAGE: &str = "skiff.test/busybox:1";
+
 /// Tools that scripts inside the image call.
 const APPLETS: &[&str] = &[
     "sh", "cat", "echo", "sleep", "nslookup", "httpd", "nc", "ls", "env", "true", "false", "tar", "touch", "id",
@@ -71,6 +74,6 @@ fn add(archive: &mut tar::Builder<impl Write>, name: &str, mode: u32, data: &[u8
     archive.append_data(&mut header(data.len(), mode), name, data).unwrap();
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }

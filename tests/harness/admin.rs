@@ -12,7 +12,7 @@ pub const ADMIN: &str = "system:admin";
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// A client with its own connections to `host` and `port`. `None` until the kubeconfig exists.
-pub fn remote(kubeconfig: &Path, host: &str, port: u16) -> Option<RemoteBackend> {
+pub(crate) fn remote(kubeconfig: &Path, host: &str, port: u16) -> Option<RemoteBackend> {
     let text = std::fs::read_to_string(kubeconfig).ok()?;
     let config: serde_json::Value = serde_yaml::from_str(&text).ok()?;
     let pem = |path: &str| {
@@ -26,7 +26,7 @@ pub fn remote(kubeconfig: &Path, host: &str, port: u16) -> Option<RemoteBackend>
 }
 
 /// The status code and body of `GET path`. `None` on error or timeout.
-pub async fn get(remote: Option<RemoteBackend>, path: &str) -> Option<(u16, Tree)> {
+pub(crate) async fn get(remote: Option<RemoteBackend>, path: &str) -> Option<(u16, Tree)> {
     let asking = async {
         let request = http::Request::builder().uri(path).body(Default::default()).ok()?;
         let response = remote?.send(ADMIN, request).await.ok()?;

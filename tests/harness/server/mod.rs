@@ -1,21 +1,27 @@
 //! A server process for one test, without an agent, on a free port.
 
+mod instance;
+
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::binary;
+use crate::command::{output, printed};
+use crate::process::tail;
+use crate::wait::Wait;
+pub use instance::Instance;
+
+const WAIT: Wait = Wait::secs(60);
 
 /// A server process, killed on drop.
 pub struct Server {
+    // Before the directory, so that the process ends before its files are removed.
+    instance: Instance,
     dir: tempfile::TempDir,
-    port: u16,
-    name: String,
     pub args: Vec<String>,
     pub variables: Vec<(&'static str, String)>,
-    process: Option<Child>,
 }
 
 impl Server {
@@ -38,40 +44,34 @@ impl Server {
 
     fn stopped(name: &str, args: &[String]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let port = skiff_base::test_port::reserve();
-        Self { dir, port, name: name.to_owned(), args: args.to_vec(), variables: Vec::new(), process: None }
+        let instance = Instance::new(dir.path(), name, skiff_base::test_port::reserve());
+        Self { instance, dir, args: args.to_vec(), variables: Vec::new() }
     }
 
     /// Starts another server that joins this one.
     pub async fn joined_by(&self, name: &str) -> Self {
-        let url = format!("--server=https://127.0.0.1:{}", self.port);
-        Self::with(name, &[url, format!("--token={}", self.read("server/token").trim())]).await
+        Self::with(name, &self.instance.join_flags()).await
     }
 
     /// Starts a witness and waits until it is a member. It may not be ready yet.
     pub async fn witnessed_by(&self, name: &str) -> Self {
-        let url = format!("--server=https://127.0.0.1:{}", self.port);
-        let token = format!("--token={}", self.read("server/token").trim());
-        let mut witness = Self::stopped(name, &[url, token, "--witness".to_owned()]);
-        witness.process =
-            Some(witness.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"));
-        let deadline = Instant::now() + PATIENCE;
-        while !self.administer(&["member", "list"]).contains(name) {
-            assert!(Instant::now() < deadline, "timed out waiting for the witness to join");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let mut witness = Self::stopped(name, &self.instance.join_flags());
+        witness.args.push("--witness".to_owned());
+        witness.instance.spawn(witness.command());
+
+        let is_member = async || self.administer(&["member", "list"]).contains(name);
+        WAIT.every_ms(100).until("the witness to join", is_member).await;
         witness
     }
 
     pub fn data(&self) -> PathBuf {
-        self.dir.path().join("data")
+        self.instance.data_dir.clone()
     }
 
     /// Runs `skiff`. Returns whether it succeeded, and its output.
     pub fn skiff(args: &[&str]) -> (bool, String) {
-        let done = Command::new(env!("CARGO_BIN_EXE_skiff")).args(args).output().expect("the program starts");
-        let said = [&done.stdout[..], &done.stderr[..]].concat();
-        (done.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let done = output(Command::new(binary()).args(args), None);
+        (done.status.success(), printed(&done))
     }
 
     /// As [`Server::skiff`], as the administrator of this server.
@@ -81,6 +81,7 @@ impl Server {
     }
 
     /// Like [`Server::ask`], in a background thread.
+    #[expect(clippy::disallowed_methods, reason = "the test joins the thread")]
     pub fn ask_aside(&self, args: &[&str]) -> std::thread::JoinHandle<(bool, String)> {
         let kubeconfig = format!("--kubeconfig={}", self.kubeconfig_path().display());
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).chain([kubeconfig]).collect();
@@ -102,32 +103,19 @@ impl Server {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
-        command
-            .args(["server", "--disable-agent", "--node-name", &self.name])
-            .args(&self.args)
-            .envs(self.variables.clone())
-            .arg("--data-dir")
-            .arg(self.data())
-            .arg("--write-kubeconfig")
-            .arg(self.kubeconfig_path())
-            .args(["--https-listen-port", &self.port.to_string()]);
+        let mut command = self.instance.command(Command::new(binary()), &self.args);
+        command.envs(self.variables.clone());
         command
     }
 
     /// Starts the server with the existing data and waits until it is ready.
     pub async fn launch(&mut self) {
-        let log = std::fs::File::create(self.dir.path().join("log")).expect("a log");
-        let process = self.command().stdout(log).stderr(Stdio::null()).spawn();
-        self.process = Some(process.expect("the program starts"));
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if self.kubeconfig_path().exists() && self.is_ready().await {
-                return;
-            }
-            assert!(Instant::now() < deadline, "the server is not ready");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        self.instance.spawn(self.command());
+        let ready = async || match self.kubeconfig_path().exists() && self.is_ready().await {
+            true => Ok(()),
+            false => Err(tail(&self.instance.log(), 40)),
+        };
+        WAIT.every_ms(20).until_ok("the server to be ready", ready).await;
     }
 
     /// Kills the server and deletes its data directory. Returns its kubeconfig, which is deleted too.
@@ -156,9 +144,7 @@ impl Server {
 
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
-        let mut process = self.process.take().expect("a running server");
-        process.kill().expect("a running server");
-        process.wait().expect("the server exits");
+        self.instance.kill();
     }
 
     /// A client with the administrator's certificate.
@@ -190,22 +176,14 @@ impl Server {
     }
 
     pub fn port(&self) -> u16 {
-        self.port
+        self.instance.port
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.try_wait().expect("its state").is_none())
+        self.instance.is_running()
     }
 
     pub fn kubeconfig_path(&self) -> PathBuf {
-        self.dir.path().join("kubeconfig")
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if self.process.is_some() {
-            self.kill();
-        }
+        self.instance.kubeconfig()
     }
 }
