@@ -44,9 +44,8 @@ pub fn upgrade(m: &Machine) {
 
 /// From the binary in `SKIFF_OLD_BINARY`, which has no child processes, to this one and back.
 pub fn rollback(m: &Machine) {
-    let Some(old) = std::env::var_os("SKIFF_OLD_BINARY").map(PathBuf::from) else {
-        return println!("SKIPPED: the rollback needs an older release in SKIFF_OLD_BINARY");
-    };
+    let old = std::env::var_os("SKIFF_OLD_BINARY").map(PathBuf::from);
+    let old = old.expect("SKIFF_OLD_BINARY names a release without child processes; tests/run.sh vm builds one");
     m.put(&[&old], "/root/old");
     let old = format!("SKIFF_INSTALL_BINARY=/root/old/{}", old.file_name().unwrap().display());
 
@@ -99,7 +98,7 @@ pub fn hostile_clients(m: &Machine) {
 }
 
 pub fn uninstall(m: &Machine) {
-    m.run("rm -r /run/systemd/system/skiff.service.d");
+    m.run("rm -rf /run/systemd/system/skiff.service.d");
     super::steps::uninstall(m);
     m.run(&format!("! {CHILDREN}"));
 }

@@ -11,16 +11,12 @@ use skiff_harness::wait::Wait;
 
 /// How long anything may take on an emulated processor.
 const WAIT: Wait = Wait::secs(300).every_ms(1000);
-/// For the storage steps. They go into the disk image when that is built.
-const PACKAGES: &str = "nfs-kernel-server,tgt,open-iscsi,e2fsprogs";
-/// The default has no USB.
-const KERNEL: &str = "amd64";
 
 pub struct Machine {
     script: PathBuf,
     number: String,
     /// Whether the machine was started here, and ends with the test.
-    is_own: bool,
+    pub is_own: bool,
 }
 
 impl Machine {
@@ -37,6 +33,11 @@ impl Machine {
     /// Boots the machines up to this number that are not running, each with a new disk.
     pub fn boot_up_to(&self, number: u8) {
         self.script(&["up", &number.to_string()]);
+    }
+
+    /// Ends all machines and removes their disks.
+    pub fn remove_all(&self) {
+        self.script(&["down"]);
     }
 
     /// Another machine in the same network.
@@ -85,8 +86,7 @@ impl Machine {
     }
 
     fn script(&self, args: &[&str]) -> String {
-        let image = [("SKIFF_VM_PACKAGES", PACKAGES), ("SKIFF_VM_KERNEL", KERNEL)];
-        run(Command::new(&self.script).args(args).envs(image))
+        run(Command::new(&self.script).args(args))
     }
 
     /// Copies files into a folder of the machine.

@@ -1,6 +1,6 @@
 //! A new user's walk on emulated Debian machines: their own kernel with modules, systemd and cgroup v2.
 //!
-//! Steps run in order and build on each other, so a failure ends the walk. Arguments choose steps by name.
+//! Arguments choose steps of `scenarios.rs` by name; the steps that these need run first. A failure ends its scenario.
 //! `SKIFF_BINARY` names the program to install (the release build by default). `SKIFF_VM_FROM=STEP` starts at that
 //! step on machines that are up, and leaves them running.
 
@@ -13,6 +13,7 @@ mod node;
 mod offline;
 mod recovery;
 mod release;
+mod scenarios;
 mod steps;
 mod storage;
 
@@ -20,44 +21,54 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use skiff_harness::image;
+use skiff_harness::{image, require_root};
 
 use machine::Machine;
-use steps::{STEPS, Step};
+use scenarios::{SCENARIOS, Step};
 
 fn main() -> ExitCode {
     let names: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
-    let chosen = choose(&names, &std::env::var("SKIFF_VM_FROM").unwrap_or_default());
+    let chosen = scenarios::choose(&names, &std::env::var("SKIFF_VM_FROM").unwrap_or_default());
+    println!("steps: {}", chosen.join(", "));
+    require_root();
 
     let machine = Machine::start();
-    let (mut passed, mut failed) = (0, 0);
-    for (name, step) in &chosen {
-        let started = Instant::now();
-        let outcome = catch_unwind(AssertUnwindSafe(|| step(&machine)));
-        let took = started.elapsed().as_secs();
-        if outcome.is_err() {
-            println!("FAIL  {name} ({took} s)");
-            machine.describe_failure();
-            failed = 1;
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut has_leftovers = false;
+    for scenario in SCENARIOS {
+        let steps: Vec<&Step> = scenario.iter().filter(|step| chosen.contains(&step.name)).collect();
+        if steps.is_empty() {
+            continue;
+        }
+
+        // A whole scenario cleans up, and the next one then shows that skiff can be installed again.
+        if has_leftovers && machine.is_own {
+            machine.remove_all();
+        }
+        machine.boot_up_to(1);
+
+        let done = steps.iter().take_while(|step| passes(step, &machine)).count();
+        passed += done;
+        failed += usize::from(done < steps.len());
+        has_leftovers = done < scenario.len();
+        // Whoever brought the machines wants to inspect them.
+        if failed > 0 && !machine.is_own {
             break;
         }
-        println!("ok    {name} ({took} s)");
-        passed += 1;
     }
+
     drop(machine);
     println!("{passed} passed, {failed} failed, {} skipped", chosen.len() - passed - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The steps with these names, or all without names, from the first whose name begins with `from`.
-fn choose(names: &[String], from: &str) -> Vec<(&'static str, Step)> {
-    let known: Vec<&str> = STEPS.iter().map(|(name, _)| *name).collect();
-    for name in names {
-        assert!(known.contains(&name.as_str()), "no step is called {name}; the steps are {}", known.join(", "));
+fn passes(step: &Step, machine: &Machine) -> bool {
+    let started = Instant::now();
+    let has_passed = catch_unwind(AssertUnwindSafe(|| (step.run)(machine))).is_ok();
+    println!("{:5} {} ({} s)", if has_passed { "ok" } else { "FAIL" }, step.name, started.elapsed().as_secs());
+    if !has_passed {
+        machine.describe_failure();
     }
-
-    let remaining = STEPS.iter().copied().skip_while(|(name, _)| !name.starts_with(from));
-    let chosen: Vec<_> = remaining.filter(|(name, _)| names.is_empty() || names.iter().any(|it| it == name)).collect();
-    assert!(!chosen.is_empty(), "SKIFF_VM_FROM={from} leaves no step to run");
-    chosen
+    has_passed
 }

@@ -21,8 +21,11 @@ fn create_pod(m: &Machine, name: &str, container: &str) {
     ));
 }
 
-pub fn serial_device(m: &Machine) {
+pub fn install(m: &Machine) {
     install_with(m, ADAPTER);
+}
+
+pub fn serial_device(m: &Machine) {
     let unprivileged = "securityContext: {runAsUser: 1000, capabilities: {drop: [ALL]}}";
     create_pod(m, "reader", &format!("{unprivileged}, resources: {{limits: {{devices.skiff.io/serial: 1}}}}"));
     m.wait("kubectl get events | grep -F 'Insufficient devices.skiff.io/serial'");

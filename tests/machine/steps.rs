@@ -4,66 +4,13 @@ use std::path::{Path, PathBuf};
 
 pub use skiff_harness::image::IMAGE;
 
+use super::image;
 use super::machine::Machine;
-use super::{cluster, container, containment, edge, image, node, offline, recovery, release, storage};
 
 /// Where the release's files lie on the machine.
 pub const RELEASE: &str = "/root/release";
 
-pub type Step = fn(&Machine);
-
-pub const STEPS: &[(&str, Step)] = &[
-    ("install", install),
-    ("service", service),
-    ("host_port", host_port),
-    ("limits", limits),
-    ("out_of_memory", out_of_memory),
-    ("restart", restart),
-    ("cgroupfs", cgroupfs),
-    ("runtimes", runtimes),
-    ("join", cluster::join),
-    ("spread", cluster::spread),
-    ("from_outside", cluster::from_outside),
-    ("policy", cluster::policy),
-    ("replace", cluster::replace),
-    ("wireguard", cluster::wireguard),
-    ("leave", cluster::leave),
-    ("uninstall", uninstall),
-    ("download", release::download),
-    ("power_cut", release::power_cut),
-    ("plan", release::plan),
-    ("failed_plan", release::failed_plan),
-    ("downgrade", release::downgrade),
-    ("uninstall_release", uninstall),
-    ("offline", offline::install),
-    ("uninstall_offline", offline::uninstall),
-    ("recovery_cluster", recovery::cluster),
-    ("upgrade_agent", recovery::upgrade_agent),
-    ("full_disk", recovery::full_disk),
-    ("lost_server", recovery::lost_server),
-    ("storage", storage::install),
-    ("storage_shared", storage::shared),
-    ("storage_refusals", storage::refusals),
-    ("storage_power_cut", storage::power_cut),
-    ("storage_dead_server", storage::dead_server),
-    ("uninstall_storage", storage::uninstall),
-    ("children", containment::install),
-    ("children_restart", containment::restart),
-    ("children_upgrade", containment::upgrade),
-    ("children_rollback", containment::rollback),
-    ("watchdog", containment::watchdog),
-    ("hostile_clients", containment::hostile_clients),
-    ("uninstall_children", containment::uninstall),
-    ("edge", edge::install),
-    ("edge_outage", edge::outage),
-    ("edge_poor_link", edge::poor_link),
-    ("edge_uninstall", edge::uninstall),
-    ("container_image", container::run),
-    ("node_serial_device", node::serial_device),
-    ("node_poweroff", node::poweroff),
-];
-
-fn install(m: &Machine) {
+pub fn install(m: &Machine) {
     let said = install_with(m, "");
     assert!(said.contains("ready. Next:"), "{said}");
     let nodes = m.run("kubectl get nodes");
@@ -106,7 +53,7 @@ pub fn http_get(target: &str, path: &str, timeout_secs: u32) -> String {
 }
 
 /// Two web servers and a client on one node: each request must be answered, whoever it goes to.
-fn service(m: &Machine) {
+pub fn service(m: &Machine) {
     m.run(&format!(
         "kubectl create deployment web --image={IMAGE} --replicas=2 -- \
          sh -c 'hostname > /www/index.html; exec httpd -f -p 8080 -h /www' && \
@@ -123,7 +70,7 @@ fn service(m: &Machine) {
 }
 
 /// A pod with port 53 of the node gets none of the cluster's DNS queries.
-fn host_port(m: &Machine) {
+pub fn host_port(m: &Machine) {
     let port = r#"{"spec": {"containers": [{"name": "dns", "image": "IMAGE", "command": ["sleep", "1000000"],
         "ports": [{"containerPort": 53, "hostPort": 53, "protocol": "UDP"}]}]}}"#;
     m.run(&format!("kubectl run dns --image={IMAGE} --overrides='{}'", port.replace("IMAGE", IMAGE)));
@@ -135,7 +82,7 @@ fn host_port(m: &Machine) {
 }
 
 /// systemd makes the groups of pods, with the limits that the kubelet sets.
-fn limits(m: &Machine) {
+pub fn limits(m: &Machine) {
     let resources = r#"{"spec": {"containers": [{"name": "limited", "image": "IMAGE", "command": ["sleep", "1000000"],
         "resources": {"requests": {"cpu": "125m"}, "limits": {"cpu": "500m", "memory": "64Mi"}}}]}}"#;
     m.run(&format!("kubectl run limited --image={IMAGE} --overrides='{}'", resources.replace("IMAGE", IMAGE)));
@@ -156,7 +103,7 @@ fn limits(m: &Machine) {
 }
 
 /// One process out of memory ends its whole container, which starts anew.
-fn out_of_memory(m: &Machine) {
+pub fn out_of_memory(m: &Machine) {
     let hungry = r#"{"spec": {"containers": [{"name": "hungry", "image": "IMAGE",
         "command": ["sh", "-c", "sleep 5; tail /dev/zero; echo survived; sleep 1000000"],
         "resources": {"limits": {"memory": "32Mi"}}}]}}"#;
@@ -168,7 +115,7 @@ fn out_of_memory(m: &Machine) {
 }
 
 /// Nobody notices that the service was restarted: containers run on, and their pods stay ready.
-fn restart(m: &Machine) {
+pub fn restart(m: &Machine) {
     let pods = "kubectl get pods -l app=web -o jsonpath='{.items[*].status.conditions[?(@.type==\"Ready\")].lastTransitionTime}'";
     let before = m.run(pods);
     m.run("systemctl restart skiff");
@@ -179,7 +126,7 @@ fn restart(m: &Machine) {
 }
 
 /// Without systemd's help, the groups of pods are in the one that it has delegated.
-fn cgroupfs(m: &Machine) {
+pub fn cgroupfs(m: &Machine) {
     m.run("echo 'cgroup-driver: cgroupfs' > /etc/skiff/config.yaml; systemctl restart skiff");
     m.wait("kubectl get nodes | grep ' Ready '");
     m.run(&format!("kubectl run plain --image={IMAGE} -- sleep 1000000"));
@@ -197,7 +144,7 @@ fn cgroupfs(m: &Machine) {
 }
 
 /// A runtime that is installed later serves a RuntimeClass, or all pods. Like NVIDIA's, this one wraps runc.
-fn runtimes(m: &Machine) {
+pub fn runtimes(m: &Machine) {
     const WRAPPER: &str = "/usr/bin/nvidia-container-runtime";
     m.run("skiff check server --default-runtime nvidia | grep 'nvidia-container-runtime is not installed'");
     m.run(&format!(r#"printf '#!/bin/sh\necho "$@" >>/tmp/calls\nexec runc "$@"' >{WRAPPER}; chmod +x {WRAPPER}"#));
