@@ -6,7 +6,7 @@
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
 #   tests/run.sh long              what the default leaves out: checks, 150 rounds of the soak, churn, vm; takes hours
-#   tests/run.sh vm [STEP]...      the installation on emulated Debian machines; all steps take an hour and a half
+#   tests/run.sh vm [STEP]...      the installation on emulated Debian machines: these steps and what they need, or all, in 90 minutes
 #   tests/run.sh checks [GROUP]... the acceptance checks in tests/cluster/checks
 #   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
@@ -20,23 +20,11 @@ cd "$(dirname "$0")/.."
 
 say() { printf '\n== [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 
-packages=(containerd openssl runc nftables protobuf-compiler busybox-static docker-registry iproute2 iputils-ping curl python3 gcc libc6-dev kubernetes-client etcd-server xz-utils zstd make jq e2fsprogs)
-programs=(containerd openssl runc nft protoc busybox docker-registry ip ping curl python3 cc cc kubectl etcd xz zstd make jq mkfs.ext4)
+# shellcheck source=tests/prerequisites.sh
+. tests/prerequisites.sh
 
-install_packages() {
-  missing=()
-  for i in "${!packages[@]}"; do
-    command -v "${programs[$i]}" >/dev/null || missing+=("${packages[$i]}")
-  done
-  [ ${#missing[@]} -gt 0 ] || return 0
-  say "installing ${missing[*]}"
-  [ "$(id -u)" = 0 ] || { echo "run this as root, or install: ${missing[*]}" >&2; exit 1; }
-  apt-get update -qq
-  # The tests start their own services, so packages must not.
-  printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null || exit 1
-  rm -f /usr/sbin/policy-rc.d
-}
+# A first build has nothing to reuse, and is faster without preparing for the next. Changing this would compile everything again.
+compgen -G "${CARGO_TARGET_DIR:-target}/debug/incremental/*" >/dev/null || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
 passed=0 failed=0 skipped=0
 # Runs a command and adds up the numbers in 'N passed', 'N failed', 'N skipped' and 'N filtered out' of its output.
@@ -65,6 +53,8 @@ finish() {
   echo "$passed passed, $failed failed, $skipped skipped"
   exit $((failed > 0))
 }
+# Runs a command without which the tests cannot run.
+must() { "$@" || { echo "cannot run the tests: $* has failed" >&2; failed=$((failed + 1)); finish; }; }
 # Runs a command that counts as one test.
 one() { say "$*"; if "$@"; then passed=$((passed + 1)); else failed=$((failed + 1)); fi; }
 
@@ -119,7 +109,7 @@ run_tests() {
     local filter='all()'
     for name in "${left_out[@]}"; do filter="$filter - test($name)"; done
     # Many tests wait for servers and timeouts.
-    cargo nextest run --workspace --no-fail-fast --test-threads $((2 * $(nproc))) "$@" -E "$filter"
+    cargo nextest run --workspace --no-fail-fast --test-threads $((3 * $(nproc))) "$@" -E "$filter"
   else
     local skips=()
     for name in "${left_out[@]}"; do skips+=(--skip "$name"); done
@@ -129,36 +119,8 @@ run_tests() {
 
 lint() {
   count cargo fmt --all --check
-  if cargo clippy --version >/dev/null 2>&1; then
-    count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim -- -D warnings
-  else
-    skip "clippy is not installed"
-  fi
+  count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim -- -D warnings
   one tools/lint/run.sh
-}
-
-# moto, an S3 server that verifies signatures.
-install_moto() {
-  python3 -c 'import moto.server, flask_cors' 2>/dev/null || [ -x target/moto/bin/moto_server ] && return 0
-  say "installing moto"
-  python3 -c 'import ensurepip' 2>/dev/null || apt-get install -y -qq --no-install-recommends python3-venv >/dev/null || exit 1
-  python3 -m venv target/moto && target/moto/bin/pip install --quiet 'moto[s3]==5.2.1' flask flask-cors || exit 1
-}
-
-# The official Kubernetes client for Python.
-install_client() {
-  [ -x target/client/bin/python3 ] && target/client/bin/python3 -c 'import kubernetes' 2>/dev/null && return 0
-  say "installing the Python client"
-  python3 -c 'import ensurepip' 2>/dev/null || apt-get install -y -qq --no-install-recommends python3-venv >/dev/null || return 1
-  python3 -m venv target/client && target/client/bin/pip install --quiet 'kubernetes==37.0.2'
-}
-
-# Chromium and what drives it.
-install_browser() {
-  command -v node >/dev/null && command -v npm >/dev/null || return 1
-  command -v chromium >/dev/null || apt-get install -y -qq --no-install-recommends chromium >/dev/null || return 1
-  [ -d target/browser/node_modules/playwright-core ] ||
-    npm install --silent --no-audit --no-fund --prefix target/browser playwright-core@1.64.1 >/dev/null
 }
 
 # Sets SKIFF_BINARY, unless it is set, to the output of the given command.
@@ -178,44 +140,53 @@ end_to_end() {
   collect containers
 }
 
-# They are started without cargo, which would wait until clippy releases the build directory.
+# They are started without cargo, which would wait until another build releases the build directory.
 build_container_tests() {
-  container_tests=$(cargo test --quiet --locked --test e2e --no-run --message-format json-render-diagnostics |
+  container_tests=$(cargo test --quiet --locked --workspace --test e2e --no-run --message-format json-render-diagnostics |
     jq -r 'select(.target.name == "e2e").executable') || { failed=$((failed + 1)); finish; }
 }
+build_other_tests() { count cargo test --quiet --locked --workspace --no-run; }
 containers() { count "$container_tests"; }
 
 # Chromium aborts its requests when an interface of the machine changes, and the container tests add and remove some.
 in_own_network() { unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"; }
 
 clients() {
-  if curl --version 2>/dev/null | grep -q HTTP2; then
-    one env TRAIN_PERCENT=10 sh benches/train.sh "$SKIFF_BINARY"
+  one env TRAIN_PERCENT=10 sh benches/train.sh "$SKIFF_BINARY"
+  count target/client/bin/python3 tests/api/clients/python.py
+
+  local manifests=$upstream/manifests.tar.xz
+  if [ -e "$manifests" ] || [ -n "${SKIFF_UPSTREAM:-}" ]; then
+    count target/client/bin/python3 tests/api/clients/manifests.py "$manifests"
   else
-    skip "benches/train.sh needs curl with HTTP/2"
+    skip "tests/api/clients/manifests.py needs $manifests"
   fi
 
-  if install_client; then
-    count target/client/bin/python3 tests/api/clients/python.py
-    manifests=$upstream/manifests.tar.xz
-    if [ -e "$manifests" ] || [ -n "${SKIFF_UPSTREAM:-}" ]; then
-      count target/client/bin/python3 tests/api/clients/manifests.py "$manifests"
-    else
-      skip "tests/api/clients/manifests.py needs $manifests"
-    fi
-  else
-    skip "tests/api/clients: the Python client cannot be installed"
-  fi
-
-  if install_browser; then
-    count in_own_network node tests/api/clients/dashboard.mjs target/browser
-  else
-    skip "tests/api/clients/dashboard.mjs needs node, npm and Chromium"
-  fi
+  count in_own_network node tests/api/clients/dashboard.mjs target/browser
 }
 
-checks() { count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"; }
-machines() { count cargo test --quiet --test vm -- "$@"; }
+# What only running the tests needs, not building them.
+test_tools() {
+  must install_packages "${test_packages[@]}" "${lint_packages[@]}"
+  must install_moto
+  must install_clients
+  # The tests of release.sh read the licences of all crates, without a network.
+  must cargo fetch --quiet --locked
+}
+
+checks() {
+  must install_current_kubectl
+  if [ $# = 0 ] || [[ $* = *dashboard* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages chromium; fi
+  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
+}
+
+is_step() { grep -qF "step(\"$1\"," tests/machine/scenarios.rs || { echo "tests/machine/scenarios.rs has no step '$1'" >&2; false; }; }
+machines() {
+  # Steps that make releases read the licences of all crates.
+  must cargo fetch --quiet --locked
+  if [ $# = 0 ] || [[ $* = *children_rollback* ]]; then must build_old_release; fi
+  count cargo test --quiet --locked --test vm -- "$@"
+}
 
 short_soak() {
   one tests/cluster/soak/test_rules.py
@@ -228,25 +199,27 @@ short_soak() {
 
 case ${1:-all} in
 all)
-  install_packages
+  must install_packages "${build_packages[@]}"
   find_reference_data
-  install_moto
-  # The tests of release.sh read the licences of all crates, without a network.
-  cargo fetch --quiet --locked
-  say "building the tests"
-  cargo test --quiet --locked --workspace --no-run || { failed=1; finish; }
+  in_background 0 test_tools
+  say "building the program"
   build_container_tests
-  use_binary unoptimized
-  # In the time that the tests leave idle.
+  use_binary echo "${CARGO_TARGET_DIR:-target}/debug/skiff"
+  collect test_tools
+  [ $failed = 0 ] || finish
+
+  # Tests mostly wait, so the compiler gets the time that they leave idle.
+  in_background 19 build_other_tests
+  end_to_end
+  one tests/compat/check.py "$SKIFF_BINARY"
+  collect build_other_tests
   in_background 19 lint
   count run_tests
-  end_to_end
   collect lint
-  one tests/compat/check.py "$SKIFF_BINARY"
   # Last, since a machine that stalls for seconds is a fault that the test does not know of.
   short_soak ;;
 quick)
-  install_packages
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
   find_reference_data
   count cargo fmt --all --check
   # Simulations, bulk data, and tests that wait for real timeouts.
@@ -254,18 +227,22 @@ quick)
     sealed::tests:: certificate_manager::tests:: join::tests:: a_stuck_writer deep_directory_trees)
   count run_tests --lib --test tidy --test roundtrip --test schemagen ;;
 lint)
+  must install_packages "${build_packages[@]}" "${lint_packages[@]}"
   lint ;;
 release)
-  install_packages
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
+  must install_clients
   use_binary ./install.sh build
   build_container_tests
   end_to_end ;;
 vm)
-  install_packages
+  # Before a build of many minutes.
+  for step in "${@:2}"; do must is_step "$step"; done
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
   machines "${@:2}" ;;
 long)
-  install_packages
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
   checks
   # Three consecutive seeds cover all layouts.
@@ -274,11 +251,11 @@ long)
   one tests/cluster/soak/churn.py --cycles 2000
   machines ;;
 checks)
-  install_packages
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary unoptimized
   checks "${@:2}" ;;
 soak | churn)
-  install_packages
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary unoptimized
   one "tests/cluster/soak/$1.py" "${@:2}" ;;
 *)

@@ -1,0 +1,85 @@
+# shellcheck shell=bash
+# Installs what the tests need, if it is missing. tests/run.sh sources this file at the top of the repository.
+
+# PACKAGE:PROGRAM, or one name for both.
+# shellcheck disable=SC2034 # tests/run.sh uses them.
+{
+  build_packages=(gcc:cc libc6-dev:cc make protobuf-compiler:protoc jq python3)
+  test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
+    kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git)
+  lint_packages=(nodejs:node npm python3-venv)
+}
+
+is_installed() {
+  case $1 in
+  python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
+  *) command -v "${1#*:}" >/dev/null ;;
+  esac
+}
+
+install_packages() (
+  missing=()
+  for entry in "$@"; do is_installed "$entry" || missing+=("${entry%:*}"); done
+  [ ${#missing[@]} -gt 0 ] || return 0
+
+  echo "installing ${missing[*]}"
+  [ "$(id -u)" = 0 ] || { echo "run this as root, or install: ${missing[*]}" >&2; return 1; }
+  # The tests start their own services, so packages must not.
+  if [ ! -e /usr/sbin/policy-rc.d ]; then
+    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+    printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
+  fi
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+)
+
+# moto, an S3 server that verifies signatures.
+install_moto() {
+  python3 -c 'import moto.server, flask_cors' 2>/dev/null || [ -x target/moto/bin/moto_server ] && return 0
+  # Python compiles the few modules that are used.
+  python3 -m venv target/moto && target/moto/bin/pip install --quiet --no-compile 'moto[s3]==5.2.1' flask flask-cors
+}
+
+# The official Kubernetes client for Python, Chromium, and what drives that.
+install_clients() {
+  install_packages python3-venv nodejs:node npm chromium || return 1
+  if ! target/client/bin/python3 -c 'import kubernetes' 2>/dev/null; then
+    python3 -m venv target/client && target/client/bin/pip install --quiet --no-compile 'kubernetes==37.0.2' || return 1
+  fi
+  [ -d target/browser/node_modules/playwright-core ] ||
+    npm install --silent --no-audit --no-fund --prefix target/browser playwright-core@1.64.1 >/dev/null
+}
+
+# The checks need a newer kubectl than Debian's.
+install_current_kubectl() {
+  local minor minor_min=34 dir=$PWD/target/kubectl
+  export PATH=$dir/bin:$PATH
+  minor=$("${KUBECTL:-kubectl}" version --client -o json 2>/dev/null | jq -r .clientVersion.minor | tr -cd 0-9)
+  [ "${minor:-0}" -lt $minor_min ] || return 0
+
+  echo "installing kubectl"
+  if command -v micromamba >/dev/null; then
+    micromamba create --quiet --yes --prefix "$dir" --channel conda-forge "kubernetes-client>=1.$minor_min"
+  else
+    curl -fsSL --create-dirs -o "$dir/download" "https://dl.k8s.io/release/v1.36.0/bin/linux/$(dpkg --print-architecture)/kubectl" &&
+      install -D "$dir/download" "$dir/bin/kubectl"
+  fi
+}
+
+# Sets SKIFF_OLD_BINARY, unless it is set, to the last release without child processes.
+build_old_release() {
+  local commit=5553817 sources
+  local dir=$PWD/target/$commit
+  [ -z "${SKIFF_OLD_BINARY:-}" ] || return 0
+  export SKIFF_OLD_BINARY=$dir/skiff
+  [ ! -x "$SKIFF_OLD_BINARY" ] || return 0
+
+  echo "building the release $commit; in a clone without that commit, set SKIFF_OLD_BINARY"
+  # Outside of the repository, whose workspace and Cargo settings would apply to it.
+  sources=$(mktemp -d)
+  git archive $commit | tar -x -C "$sources" &&
+    (cd "$sources" && cargo build --quiet --locked --release --bin skiff --target-dir "$dir") &&
+    mv "$dir/release/skiff" "$SKIFF_OLD_BINARY"
+  rm -rf "$sources"
+  [ -x "$SKIFF_OLD_BINARY" ]
+}
