@@ -24,7 +24,6 @@ use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
-use skiff_kubelet::node::readdress;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
@@ -139,9 +138,9 @@ impl Setup {
             };
             policy::start(scope, self.policies, config, plan.nftables.clone());
         }
-        scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure), |state| {
-            let (plan, scope, api, ips, failure) = state;
-            Box::pin(plan.set_up(scope, api.clone(), ips.clone(), failure))
+        scope.supervise_with("pod network", (plan, scope.clone(), api, self.ips, failure, shutdown.clone()), |state| {
+            let (plan, scope, api, ips, failure, kubelet) = state;
+            Box::pin(plan.set_up(scope, api.clone(), ips.clone(), failure, kubelet))
         });
         shutdown
     }
@@ -234,7 +233,6 @@ struct NetworkPlan {
     proxies_services: bool,
     node_port_addresses: Vec<proxy::model::NodePortAddress>,
     paths: Paths,
-    runtime_socket: PathBuf,
     state_dir: PathBuf,
     overlay: overlay::Config,
     problems: Problems,
@@ -255,11 +253,6 @@ impl NetworkPlan {
             table: if suffix.is_empty() { "skiff".into() } else { format!("skiff-{suffix}") },
             proxies_services: setup.components.has(&KUBE_PROXY),
             node_port_addresses: setup.node.node_port_addresses.clone(),
-            runtime_socket: setup
-                .node
-                .runtime_endpoint
-                .as_deref()
-                .map_or_else(|| paths.containerd_socket(), socket_path),
             state_dir: setup.data_dir.join("agent/network"),
             overlay: overlay::Config {
                 node: setup.node.name.clone(),
@@ -315,6 +308,7 @@ impl NetworkPlan {
         api: overlay::Api,
         ips: watch::Receiver<Vec<IpAddr>>,
         failure: &watch::Sender<Option<String>>,
+        kubelet: &Shutdown,
     ) {
         let has_ipv6 = self.network.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
         if self.has_external_cni() {
@@ -340,7 +334,7 @@ impl NetworkPlan {
             overlay::start(&of_cidrs, api.clone(), self.overlay.clone(), pods.clone(), ips.clone());
             tokio::select! {
                 () = self.until_lost(&api.cache, pods.cidrs()) => (),
-                () = self.sweep_strays(&pods) => (),
+                () = Self::sweep_strays(&pods, kubelet) => (),
             }
 
             tracing::warn!(former = ?pods.cidrs(), "the node has lost its pod CIDRs; its pods will get new addresses");
@@ -377,20 +371,20 @@ impl NetworkPlan {
     }
 
     /// Never returns.
-    async fn sweep_strays(&self, pods: &PodNetwork) {
+    async fn sweep_strays(pods: &PodNetwork, kubelet: &Shutdown) {
         for round in 1.. {
             tokio::time::sleep(STRAY_SWEEP.delay(round)).await;
-            if let Err(error) = self.stop_strays(pods).await {
+            if let Err(error) = Self::stop_strays(pods, kubelet).await {
                 tracing::warn!("cannot restart the pods of a former pod CIDR; retrying: {error:#}");
             }
         }
     }
 
-    async fn stop_strays(&self, pods: &PodNetwork) -> anyhow::Result<()> {
+    async fn stop_strays(pods: &PodNetwork, kubelet: &Shutdown) -> anyhow::Result<()> {
         let strays = pods.stray_sandboxes()?;
         if !strays.is_empty() {
             pods.restore_bridge().await?;
-            readdress::stop_sandboxes(&self.runtime_socket, &strays).await?;
+            kubelet.replace_sandboxes(&strays).await;
         }
         Ok(())
     }

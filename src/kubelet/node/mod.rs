@@ -8,7 +8,6 @@ pub mod facts;
 pub mod host;
 pub mod kernel;
 mod lease;
-pub mod readdress;
 mod readiness;
 pub mod reserved;
 pub mod status;

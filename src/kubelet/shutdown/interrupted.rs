@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use crate::config::Paths;
 use crate::pods::seen::{Instance, Seen, State};
 use crate::spec::{Pod, Role};
+use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
+use skiff_base::service::Scope;
 
 /// That of a process which SIGTERM has ended.
 const EXIT_CODE: i32 = 143;
@@ -36,6 +38,16 @@ pub fn record(paths: &Paths, pod: &Pod, seen: &Seen) -> Result<(), FileError> {
     fs::write_atomic(&file, ids.join("\n").as_bytes(), 0o600)
 }
 
+/// [`record`], for a pod that has to stop even if that fails.
+pub(crate) async fn try_to_record(paths: &Paths, pod: &Pod, seen: &Seen) {
+    let paths = paths.clone();
+    let moved_pod = pod.clone();
+    let seen = seen.clone();
+    if let Err(error) = Scope::blocking(move || record(&paths, &moved_pod, &seen)).await {
+        tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot record that a pod is interrupted");
+    }
+}
+
 /// Makes a failure of each recorded container that has exited with 0 since `before`.
 pub fn apply(paths: &Paths, uid: &str, before: &Seen, seen: &mut Seen) {
     for Instance { id, state, .. } in &mut seen.instances {
@@ -46,7 +58,8 @@ pub fn apply(paths: &Paths, uid: &str, before: &Seen, seen: &mut Seen) {
         {
             exit.code = EXIT_CODE;
             exit.reason = REASON.into();
-            exit.message = "The container was stopped because the node shut down, and exited with 0.".into();
+            exit.message =
+                "The container was stopped because the node shut down or lost its pod CIDR, and exited with 0.".into();
         }
     }
 }

@@ -22,7 +22,6 @@ use crate::pods::seen::Seen;
 use crate::pods::{kill, runtime};
 use crate::spec::{Pod, RestartPolicy};
 use crate::volumes;
-use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 
 /// Upstream's message in the node's condition.
@@ -43,7 +42,7 @@ impl Shutdown {
     }
 
     pub(crate) fn attach(self: &Arc<Self>, scope: &Scope, ctx: ContextRef, pods: Arc<Pods>) {
-        if self.periods.is_off() || self.kubelet.set((ctx, pods)).is_err() || !crate::cgroups::driver::has_systemd() {
+        if self.kubelet.set((ctx, pods)).is_err() || self.periods.is_off() || !crate::cgroups::driver::has_systemd() {
             return;
         }
         let shutdown = self.clone();
@@ -59,7 +58,7 @@ impl Shutdown {
     }
 
     pub async fn stop_pods(&self) {
-        let Some((ctx, pods)) = self.kubelet.get() else { return };
+        let Some((ctx, pods)) = self.kubelet.get().filter(|_| !self.periods.is_off()) else { return };
         let mut is_done = self.is_done.lock().await;
         if *is_done {
             return;
@@ -78,6 +77,13 @@ impl Shutdown {
         }
         tracing::info!("stopped all pods");
         *is_done = true;
+    }
+
+    /// Shuts down only the pods with these sandboxes, and starts them in new ones. To be repeated while any is left.
+    pub async fn replace_sandboxes(&self, ids: &[String]) {
+        if let Some((_, pods)) = self.kubelet.get() {
+            pods.replace_sandboxes(ids).await;
+        }
     }
 
     /// Starts the pods again after a shutdown that was cancelled.
@@ -116,10 +122,7 @@ async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
 }
 
 async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<Pod>, seen: &Seen, grace_seconds: i64) {
-    let (paths, moved_pod, moved_seen) = (ctx.paths.clone(), pod.clone(), seen.clone());
-    if let Err(error) = Scope::blocking(move || interrupted::record(&paths, &moved_pod, &moved_seen)).await {
-        tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot record that a pod is interrupted");
-    }
+    interrupted::try_to_record(&ctx.paths, pod, seen).await;
 
     if pod.restart_policy() == RestartPolicy::Never {
         let message = "Pod was terminated in response to imminent node shutdown.".to_owned();

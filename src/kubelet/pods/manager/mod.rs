@@ -4,6 +4,7 @@ mod addresses;
 mod admission;
 mod pause;
 mod predecessors;
+mod readdress;
 mod statics;
 mod sweep;
 

@@ -79,6 +79,8 @@ pub struct Signals {
     pub wake: Arc<Notify>,
     /// IDs of exited containers that CRI may still report as running.
     pub(super) ended: Mutex<HashSet<String>>,
+    /// The ID of a sandbox that counts as dead, whatever the runtime says.
+    pub(super) lost_sandbox: Mutex<Option<String>>,
     pub(super) sources_version: AtomicU64,
     pub(super) seen: Mutex<Arc<Seen>>,
     /// Locked during calls to the runtime that must not be cancelled.
@@ -90,6 +92,11 @@ pub struct Signals {
 impl Signals {
     pub fn container_ended(&self, id: &str) {
         lock(&self.ended).insert(id.to_owned());
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn sandbox_lost(&self, id: &str) {
+        *lock(&self.lost_sandbox) = Some(id.to_owned());
         self.wake.notify_one();
     }
 

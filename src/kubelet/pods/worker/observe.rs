@@ -172,6 +172,10 @@ impl Observer {
             let mut seen = runtime::look(&self.ctx.cri, uid, before).await?;
             drop(timer);
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
+            for sandbox in &mut seen.sandboxes {
+                sandbox.is_ready &= lock(&self.signals.lost_sandbox).as_ref() != Some(&sandbox.id);
+            }
+
             let live: HashSet<&String> = seen.live_ids().collect();
             let lags = hints.iter().any(|id| live.contains(id));
             if lags && self.ctx.clock.elapsed() - began < LAG_MAX {

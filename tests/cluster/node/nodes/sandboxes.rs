@@ -17,6 +17,11 @@ fn sandboxes_follow_the_pod_cidr_and_keep_their_policies() {
 
 fn pods_move_to_another_cidr(site: &mut Site, target: &str) {
     site.run_pod("moved", "n2", "sleep 1000");
+    let container =
+        json!({"name": "c", "image": IMAGE, "command": ["sh", "-c", "trap 'exit 0' TERM; sleep 1000 & wait"]});
+    let spec = json!({"nodeName": "n2", "restartPolicy": "OnFailure", "containers": [container]});
+    site.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "job"}, "spec": spec}).to_string());
+    wait_for_pod(site, "job");
 
     // Controllers would delete the pods if the Node were slow to return.
     site.kill(1);
@@ -31,6 +36,7 @@ fn pods_move_to_another_cidr(site: &mut Site, target: &str) {
     site.apply(&node.to_string());
 
     site.wait("the new address", |site| field(site, "pod/moved", ".status.podIP").starts_with("10.42.77."));
+    site.wait("interrupted work to go on", |site| field(site, "pod/job", ".status.podIP").starts_with("10.42.77."));
     site.wait("a connection", |site| site.exec("moved", &format!("fetch {target}")) == "open");
     site.wait("the end of the former addresses", |site| !site.output(2, "ip", "address").contains(&former));
 }
