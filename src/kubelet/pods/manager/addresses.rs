@@ -18,6 +18,7 @@ use skiff_base::service::Scope;
 use skiff_object::{StringMap, Tree, TreePath};
 
 const CONFLIST: &str = "10-skiff.conflist";
+const CALLS_TIMEOUT: Duration = Duration::from_secs(10);
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
@@ -48,11 +49,11 @@ impl Pods {
         let mut lost = Scope::blocking(move || attachments(state_dir.as_ref())).await;
 
         // In this order: a sandbox may have its address long before the runtime lists it.
-        let is_creating = self.lock().values().any(|worker| worker.handle.signals.calls.try_lock().is_err());
+        let may_release = !suspects.is_empty() && tokio::time::timeout(CALLS_TIMEOUT, self.calls_ended()).await.is_ok();
         let sandboxes = ctx.cri.sandboxes(&StringMap::new()).await?;
         lost.retain(|attachment| sandboxes.iter().all(|sandbox| sandbox.id != attachment.sandbox_id));
         let earlier = std::mem::replace(suspects, lost);
-        if is_creating {
+        if !may_release {
             return Ok(());
         }
 
@@ -62,6 +63,14 @@ impl Pods {
             tracing::info!(sandbox = attachment.sandbox_id, "released the address of a lost sandbox");
         }
         Ok(())
+    }
+
+    /// Waits for the calls that have begun. With no address left, pods retry so often that there may always be one.
+    async fn calls_ended(&self) {
+        let workers: Vec<_> = self.lock().values().map(|worker| worker.handle.signals.clone()).collect();
+        for signals in workers {
+            drop(signals.calls.lock().await);
+        }
     }
 }
 

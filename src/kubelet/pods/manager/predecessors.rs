@@ -23,6 +23,12 @@ pub(crate) enum PredecessorError {
     Runtime(#[from] CriError),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    First,
+    Repeated,
+}
+
 impl Pods {
     pub(crate) async fn check_predecessors(&self, pod: &Pod) -> Result<(), PredecessorError> {
         // A static pod gets its worker when that of its predecessor has ended.
@@ -34,6 +40,9 @@ impl Pods {
         let namespace = StringMap::from([(names::POD_NAMESPACE.to_owned(), pod.namespace().to_owned())]);
         let mut sandboxes = self.ctx.cri.sandboxes(&namespace).await?;
         let mut containers = self.ctx.cri.containers(&namespace).await?;
+        let has_run = sandboxes.iter().filter_map(|one| pod_of(&one.labels)).any(|owner| owner.uid() == pod.uid());
+        let start = if has_run { Start::Repeated } else { Start::First };
+
         sandboxes.retain(|one| one.state() == PodSandboxState::SandboxReady);
         containers
             .retain(|one| matches!(one.state(), ContainerState::ContainerRunning | ContainerState::ContainerUnknown));
@@ -46,7 +55,7 @@ impl Pods {
             if known.is_none() {
                 self.sweep_due.notify_one();
             }
-            if replaces(pod, known.unwrap_or(&other)) {
+            if replaces(pod, known.unwrap_or(&other), start) {
                 return Err(PredecessorError::Runs(other.display()));
             }
         }
@@ -62,10 +71,11 @@ fn has_state(pod: &Pod) -> bool {
 }
 
 /// `other` is a pod of the same namespace that the API does not have.
-fn replaces(pod: &Pod, other: &Pod) -> bool {
-    // Of an orphan only the names are known, so it may have any claim.
-    let is_orphan = other.spec.containers.is_empty();
-    let shares_claim = claims(pod).any(|claim| is_orphan || claims(other).any(|theirs| theirs == claim));
+fn replaces(pod: &Pod, other: &Pod, start: Start) -> bool {
+    // Of an orphan only the names are known, so it may have any claim. But it stays until a server answers, and a pod
+    // that has already run here is not its successor.
+    let may_have_any = other.spec.containers.is_empty() && start == Start::First;
+    let shares_claim = claims(pod).any(|claim| may_have_any || claims(other).any(|theirs| theirs == claim));
     !other.is_static && (pod.name() == other.name() || shares_claim)
 }
 
@@ -89,6 +99,8 @@ mod tests {
         let orphan = Pod::default();
         let others = [pod("db-0", "other"), pod("web", "data"), orphan, pod("web", "other")];
         assert!(has_state(&restored));
-        assert_eq!(others.map(|other| replaces(&restored, &other)), [true, true, true, false]);
+        let waits = |start| others.each_ref().map(|other| replaces(&restored, other, start));
+        assert_eq!(waits(Start::First), [true, true, true, false]);
+        assert_eq!(waits(Start::Repeated), [true, true, false, false]);
     }
 }

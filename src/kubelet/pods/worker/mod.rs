@@ -69,9 +69,10 @@ impl Worker {
             return tokio::time::sleep(FAILURE_PAUSE).await;
         }
         if self.signals.volumes_released.swap(false, Ordering::Relaxed) {
-            self.executor.volumes.mounted.clear();
             self.state.volumes.forget();
         }
+        // A set-up skips these, so none may stay that the state has forgotten.
+        self.executor.volumes.mounted.retain(|name, _| self.state.volumes.is_mounted(name));
         if self.executor.are_files_damaged(self.state.pod()).await {
             self.state.volumes.invalidate();
         }

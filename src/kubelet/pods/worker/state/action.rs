@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::agenda::is_start;
+use super::agenda::{REMOVAL_ATTEMPTS_MAX, is_start};
 use super::{Garbage, Holding, Lifecycle, Now, PodState, PodUpdate, SetUp};
 use crate::devices::assign;
 use crate::pods::plan::{Failure, Step};
@@ -188,6 +188,9 @@ impl PodState {
             (Action::Release, Outcome::OnlyStaged) => cleanup.holding = Holding::StagedVolumes,
             (Action::Release, Outcome::Done) => cleanup.holding = Holding::Files,
             (Action::Forget, Outcome::Done) => cleanup.holding = Holding::Nothing,
+            (Action::Forget, _) if cleanup.forget.attempts >= REMOVAL_ATTEMPTS_MAX => {
+                cleanup.holding = Holding::Nothing
+            }
             (Action::Delete, Outcome::Done) => {
                 cleanup.deleted_version = Some(begun.pod.metadata.resource_version.clone());
             }

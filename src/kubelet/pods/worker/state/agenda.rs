@@ -11,7 +11,7 @@ const RESIZE_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::fro
 /// For what no container waits for.
 const SLOW_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(120));
 /// Then the stopped remains of a deleted pod are left to the sweep: a static pod's successor waits for the worker's end.
-const COLLECT_ATTEMPTS_MAX: u32 = 5;
+pub(super) const REMOVAL_ATTEMPTS_MAX: u32 = 5;
 
 #[derive(Debug)]
 pub struct Agenda {
@@ -136,7 +136,7 @@ impl PodState {
 
     fn plan_removal(&self, cleanup: &Cleanup, agenda: &mut Agenda, now: Now) {
         let garbage = Garbage::all(&self.seen, &self.stopped_sandboxes);
-        let is_collected = garbage.is_empty() || self.collect.attempts >= COLLECT_ATTEMPTS_MAX;
+        let is_collected = garbage.is_empty() || self.collect.attempts >= REMOVAL_ATTEMPTS_MAX;
         self.plan_collection(garbage, agenda, now);
 
         let metadata = &self.pod().metadata;

@@ -45,12 +45,16 @@ impl VolumeState {
         self.invalidate();
     }
 
+    pub fn is_mounted(&self, name: &str) -> bool {
+        self.mounted.iter().any(|mounted| mounted == name)
+    }
+
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
     pub(super) fn are_mounted(&self, pod: &Pod) -> bool {
-        volumes::used(pod).all(|volume| self.mounted.contains(&volume.name))
+        volumes::used(pod).all(|volume| self.is_mounted(&volume.name))
     }
 
     /// The time until the next set-up; `None` if only a change needs one.

@@ -252,7 +252,7 @@ impl World {
         self.run_for(SETTLING_TIME);
 
         // The sweep gives a new worker to what could not be removed.
-        if self.state.is_finished() && self.node.runtime != Seen::default() {
+        if self.state.is_finished() && (self.node.runtime != Seen::default() || self.node.has_directory) {
             self.restart_kubelet();
             self.run_for(SETTLING_TIME);
         }
@@ -322,6 +322,20 @@ fn a_pod_converges_after_any_faults_and_then_rests() {
         world.run_for(POLL_PERIOD_MAX * 3);
         assert_eq!(world.history.len(), history_len, "an idle worker acts or writes");
     }
+}
+
+#[test]
+fn a_directory_that_cannot_be_removed_holds_up_no_successor() {
+    let mut world = World::new(0);
+    world.settle();
+    world.node.is_disk_read_only = true;
+    world.api.mark_gone();
+    world.run_for(SETTLING_TIME);
+    assert!(world.state.is_finished() && world.node.has_directory);
+
+    world.node.is_disk_read_only = false;
+    world.settle();
+    world.check_converged();
 }
 
 #[test]

@@ -22,6 +22,7 @@ pub struct Node {
     pub token_renew_at: Option<Timestamp>,
     pub has_claims: bool,
     pub has_directory: bool,
+    pub is_disk_read_only: bool,
     pub predecessor_runs: bool,
     /// By container name.
     last_exit_codes: HashMap<String, i32>,
@@ -49,7 +50,7 @@ impl Node {
             Action::Release => dice.call(|| self.files = None),
             Action::Forget => {
                 assert!(!self.has_claims && self.files.is_none(), "the records of claims or mounts are removed");
-                dice.call(|| self.has_directory = false)
+                !self.is_disk_read_only && dice.call(|| self.has_directory = false)
             }
             Action::Resize(..) | Action::Delete => panic!("unexpected {action:?}"),
         };
