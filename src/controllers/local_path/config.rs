@@ -156,7 +156,11 @@ impl Config {
         let splits =
             bases.iter().filter_map(|base| Some((&base.path, path.strip_prefix(&base.path)?.strip_prefix('/')?)));
         match splits.max_by_key(|(base, _)| base.len()) {
-            Some((base, below)) => format!("{base}{BASE_END}{below}"),
+            Some((base, below)) => match below.split_once('/') {
+                // No pod can replace this one, and an administrator may have linked it to another disk.
+                Some((dir @ super::snapshot::DIR, name)) => format!("{base}/{dir}{BASE_END}{name}"),
+                _ => format!("{base}{BASE_END}{below}"),
+            },
             None => path.to_owned(),
         }
     }
@@ -276,5 +280,9 @@ mod tests {
     fn the_end_of_the_base_is_marked_for_the_kubelet() {
         let marked = ["/srv/shop/data", "/srv2/data", ""].map(|path| Config::usual("/srv").mark_base("n1", path));
         assert_eq!(marked, ["/srv/./shop/data", "/srv2/data", ""]);
+
+        let marked =
+            ["/srv/.snapshots/s", "/srv/shop/.snapshots/s"].map(|path| Config::usual("/srv").mark_base("n1", path));
+        assert_eq!(marked, ["/srv/.snapshots/./s", "/srv/./shop/.snapshots/s"]);
     }
 }

@@ -429,6 +429,11 @@ impl Provisioner {
 
     /// Deletes a released volume, unless its reclaim policy is `Retain`.
     async fn reclaim(&self, snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> Result<(), Failure> {
+        if let Some(id) = reclaim::missing_cluster_id(snap, volume) {
+            let mut body = json!({"metadata": {"uid": volume.uid(), "annotations": {}}});
+            body["metadata"]["annotations"][reclaim::CLUSTER] = id.into();
+            self.client.patch(&PERSISTENT_VOLUME, volume.key(), "", PatchKind::Merge, &body).await?;
+        }
         if volume.status.phase == "Released" && reclaim::is_imported(snap, volume) {
             let message =
                 "its claim was in another cluster, so its files are kept: remove spec.claimRef.uid to bind it";

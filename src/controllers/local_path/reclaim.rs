@@ -24,6 +24,14 @@ pub fn is_imported(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bo
     is_foreign && volume.name().strip_prefix("pvc-") == Some(volume.claim_uid())
 }
 
+/// The ID for a volume of an older release. Its claim proves that it belongs to this cluster.
+pub fn missing_cluster_id<'a>(snap: &'a Snapshot, volume: &ObjectView<PersistentVolume>) -> Option<&'a str> {
+    let reference = volume.spec.claim_ref.as_ref()?;
+    let claim = snap.find::<PersistentVolumeClaim>(&reference.namespace, &reference.name)?;
+    let lacks_it = is_provisioned(volume) && volume.meta().annotation(CLUSTER).is_none();
+    cluster_id(snap).filter(|_| lacks_it && claim.uid() == reference.uid)
+}
+
 /// Whether a deleted volume has to stay as the record of its erasure. The annotation tells it from a volume of k3s's
 /// provisioner, which has the same name and would never let it go.
 pub fn awaits_erasure(snap: &Snapshot, volume: &ObjectView<PersistentVolume>) -> bool {
@@ -121,6 +129,16 @@ mod tests {
         assert!(about_to_erase(&snap, "n1", "/srv/shop/data/part").is_some());
         assert!(about_to_erase(&snap, "n1", "/srv/shop/other").is_none());
         assert!(about_to_erase(&snap, "n2", "/srv/shop/data").is_none());
+    }
+
+    #[test]
+    fn an_old_volume_is_marked_as_of_this_cluster_if_its_claim_is_here() {
+        for (claim, id) in [("pvc-data", Some("here")), ("gone", None)] {
+            let snap = snapshot(&format!(
+                "namespace kube-system metadata.uid=here\n {OTHERS}\n {OLD} spec.claimRef.uid={claim}"
+            ));
+            assert_eq!(missing_cluster_id(&snap, &snap.find("", "old").unwrap()), id);
+        }
     }
 
     #[test]
