@@ -684,6 +684,17 @@ label_programs() {
     if have chcon && [ -d "$lib_dir/runtime" ]; then chcon -R --reference="$bin_dir/skiff" "$lib_dir/runtime" 2>/dev/null || true; fi
 }
 
+# A disk with other uses may already have a `server` or an `agent`. The uninstaller keeps what this lists.
+list_other_files() {
+    [ "$data_dir" != /var/lib/skiff ] || return 0
+    for own in process.lock server/tls server/token agent/kubelet agent/node-password; do [ ! -e "$data_dir/$own" ] || return 0; done
+    for dir in "$data_dir/server" "$data_dir/agent"; do
+        # Without the folders that users fill for skiff.
+        others=$(find "$dir/" -mindepth 1 -maxdepth 1 ! -name manifests ! -name pod-manifests ! -name images 2>/dev/null) || continue
+        [ -z "$others" ] || printf '%s\n' "$others" | sed 's|.*/||' >"$dir/.before-skiff"
+    done
+}
+
 install_images() {
     for file in "$staging"/images/*; do
         [ -f "$file" ] || continue
@@ -983,10 +994,10 @@ has_any() {
 # A data directory other than the default may be a disk with other uses. Removes only the names that skiff gives.
 remove_own_data() {
     # An agent makes no `server`, and a server without a node no `agent`.
-    if has_any "$1/server/db" "$1/server/tls" "$1/server/token" "$1/server/manifests"; then remove_entries "$1/server"; fi
-    if has_any "$1/agent/kubelet" "$1/agent/containerd" "$1/agent/images" "$1/agent/node-password"; then remove_entries "$1/agent"; fi
+    if has_any "$1/server/db" "$1/server/tls" "$1/server/token" "$1/server/manifests"; then remove_part "$1/server"; fi
+    if has_any "$1/agent/kubelet" "$1/agent/containerd" "$1/agent/images" "$1/agent/node-password"; then remove_part "$1/agent"; fi
     if has_any "$1/crashes/running"; then remove_entries "$1/crashes"; fi
-    remove_entries "$1/server.migrating"
+    remove_entries "$1/server.migrating" "$1/server/.before-skiff" "$1/agent/.before-skiff"
     for file in reserve process.json process.lock skiff.yaml; do
         [ -d "$1/$file" ] || rm -f "$1/$file" "$1/$file".[0-9]*.new
     done
@@ -995,12 +1006,20 @@ remove_own_data() {
     rmdir "$1/server" "$1/agent" "$data_dir" 2>/dev/null
     [ -z "$(ls -A "$1/" 2>/dev/null)" ] || echo "[skiff] kept $data_dir: what is left there may not be skiff's"
 }
+remove_part() {
+    [ -f "$1/.before-skiff" ] || { remove_entries "$1"; return; }
+    if [ -L "$1" ] || is_mounted "$1"; then return; fi
+    others=$(cat "$1/.before-skiff") || return
+    for part in "$1"/* "$1"/.[!.]* "$1"/..?*; do printf '%s\n' "$others" | grep -qxF -- "${part##*/}" || remove_entries "$part"; done
+}
 remove_volumes() {
-    remove_entries "$1"/pvc-????????-????-*
-    [ -L "$1/.snapshots" ] || is_mounted "$1/.snapshots" || remove_entries "$1"/.snapshots/snapcontent-*
-    # The hidden entries are unfinished copies and erasures, unless the directory has another use.
-    for other in "$1"/* "$1"/.snapshots/*; do [ ! -e "$other" ] || is_mounted "$other" || return 0; done
-    remove_tree "$1"
+    for dir in "$1/.snapshots" "$1"; do
+        if [ -L "$dir" ] || is_mounted "$dir"; then continue; fi
+        remove_entries "$dir"/pvc-????????-????-* "$dir"/snapcontent-*
+        # Unfinished copies and erasures.
+        remove_entries "$dir"/.copy-???????????????? "$dir"/.erase-???????????????? "$dir"/..removed-[0-9]*
+        rmdir "$dir" 2>/dev/null
+    done
 }
 mount_points() { awk '{ print $2 }' /proc/self/mounts | sed 's/\\/\\0/g' | while read -r point; do printf '%b\n' "$point"; done; }
 [ -r /proc/self/mounts ] || { echo "cannot read /proc/self/mounts, so $data_dir stays" >&2; exit 1; }
@@ -1239,6 +1258,7 @@ install() {
     is_upgrade=false
     if [ -f "$bin_dir/skiff" ] && [ -f "$etc_dir/$name.env" ] && ! is_same "$staging/skiff" "$bin_dir/skiff"; then is_upgrade=true; fi
     save_files "$staging/before"
+    list_other_files
     install_images
     is_changing=true
     install_binary

@@ -199,16 +199,16 @@ fn the_uninstaller_removes_nothing_through_a_mount_point() {
     for shell in ["dash", "busybox sh"] {
         let it = Installation::new("skiff-test-mounts", shell);
         it.install("none", &["server"]);
-        for dir in ["nas", "data dir/storage/my [nas]", "data dir/storage/.local"] {
+        for dir in ["nas", "data dir/storage/pvc-01234567-89ab-c/my [nas]", "data dir/storage/..removed-1"] {
             fs::create_dir_all(it.path(dir)).unwrap();
             fs::write(it.path(dir).join("file"), "").unwrap();
         }
 
-        let script = r#"mount --bind nas "data dir/storage/my [nas]" && $0 bin/skiff-uninstall.sh"#;
+        let script = r#"mount --bind nas "data dir/storage/pvc-01234567-89ab-c/my [nas]" && $0 bin/skiff-uninstall.sh"#;
         let mut command = Command::new("unshare");
         let output = command.args(["--mount", "sh", "-c", script, shell]).current_dir(it.dir.path()).output().unwrap();
 
         assert!(String::from_utf8_lossy(&output.stdout).contains("my [nas]: a file system is mounted"), "{output:?}");
-        assert!(it.path("nas/file").exists() && !it.path("data dir/storage/.local").exists());
+        assert!(it.path("nas/file").exists() && !it.path("data dir/storage/..removed-1").exists());
     }
 }

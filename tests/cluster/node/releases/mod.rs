@@ -279,3 +279,14 @@ fn the_uninstaller_keeps_the_other_files_of_a_data_directory() {
     m.run("program v1; install v1; bare bin/skiff-uninstall.sh | grep 'kept .*/data'");
     assert_eq!(m.run("find data -type f | cut -d/ -f2- | LC_ALL=C sort | xargs").trim(), foreign);
 }
+
+#[test]
+fn the_uninstaller_keeps_what_was_in_its_directories_before() {
+    let m = Machine::start();
+    m.run("mkdir -p data/server/world data/agent/.ssh data/storage/.git; program v1; install v1");
+    m.run("mkdir -p data/server/tls data/agent/kubelet data/storage/.erase-0123456789abcdef; install v1");
+
+    m.run("bare bin/skiff-uninstall.sh");
+    let left = m.run("find data -mindepth 2 | cut -d/ -f2- | LC_ALL=C sort | xargs");
+    assert_eq!(left.trim(), "agent/.ssh server/world storage/.git");
+}
