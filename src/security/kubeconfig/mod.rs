@@ -103,12 +103,21 @@ impl Kubeconfig {
 
     fn current(files: &[File]) -> Result<Self, KubeconfigError> {
         let config = files::merge(files.iter().map(File::resolved));
-        let context = named(&config, "context", config.text("current-context"));
-        let cluster = named(&config, "cluster", context.text("cluster"));
+        let current = scalar(&config["current-context"]);
+        // Among several clusters, a guess could send a command or credentials to the wrong one.
+        let takes_first = current.is_empty() || config.items("clusters").len() == 1;
+        let named = |kind: &str, name: String| {
+            let mut entries = config.items(&format!("{kind}s")).iter();
+            let found = entries.find(|entry| name.is_empty() && takes_first || scalar(&entry["name"]) == name);
+            found.map_or(Tree::Null, |entry| entry[kind].clone())
+        };
+
+        let context = named("context", current);
+        let cluster = named("cluster", scalar(&context["cluster"]));
         if cluster.text("server").is_empty() {
-            return Err(KubeconfigError::Invalid("no cluster with a server"));
+            return Err(KubeconfigError::Invalid("current-context names no cluster with a server"));
         }
-        Self::of(&cluster, &named(&config, "user", context.text("user")))
+        Self::of(&cluster, &named("user", scalar(&context["user"])))
     }
 
     /// Loads the certificates of a cluster and a user.
@@ -187,9 +196,9 @@ impl Kubeconfig {
         let authorization = match (&self.token, user.text("username")) {
             // Like client-go, never send credentials without TLS.
             _ if self.is_plain() => String::new(),
-            (Some(token), _) => format!("Bearer {token}"),
-            (None, "") => String::new(),
-            (None, name) => format!("Basic {}", BASE64.encode(format!("{name}:{}", user.text("password")))),
+            (Some(token), _) if !token.is_empty() => format!("Bearer {token}"),
+            (_, "") => String::new(),
+            (_, name) => format!("Basic {}", BASE64.encode(format!("{name}:{}", user.text("password")))),
         };
         let mut all = vec![
             ("authorization".to_owned(), authorization),
@@ -215,12 +224,6 @@ impl Kubeconfig {
     fn is_plain(&self) -> bool {
         self.server.starts_with("http://")
     }
-}
-
-/// The context, cluster or user with this name, or the first one if the name is empty.
-fn named(config: &Tree, kind: &str, name: &str) -> Tree {
-    let mut entries = config.items(&format!("{kind}s")).iter();
-    entries.find(|entry| name.is_empty() || entry.text("name") == name).map_or(Tree::Null, |entry| entry[kind].clone())
 }
 
 /// As text, also if YAML has read it as a number.
@@ -271,6 +274,11 @@ current-context: c";
         let read = Kubeconfig::parse(text, None).unwrap();
         assert_eq!((read.server.as_str(), read.token.as_deref()), ("https://b", Some("t")));
         assert!(Kubeconfig::parse("{}", None).unwrap_err().contains("no cluster"));
+
+        let changed = |from: &str, to: &str| Kubeconfig::parse(&text.replace(from, to), None);
+        assert!(changed("current-context: c", "current-context: deleted").unwrap_err().contains("no cluster"));
+        assert_eq!(changed(", user: u}", "}").unwrap().token, None);
+        assert_eq!(changed(": b,", ": no,").unwrap().server, "https://b");
     }
 
     fn authorization(config: &Kubeconfig) -> HeaderValue {

@@ -64,7 +64,9 @@ fn run(exec: &Tree, cluster: &Tree, stdin: Stdin) -> Result<Tree, String> {
         .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| format!("cannot run {program}: {error}"))?;
+        .map_err(|error| {
+            format!("cannot run {program}: {error}\n{}", exec.text("installHint")).trim_end().to_owned()
+        })?;
     if !output.status.success() {
         return Err(format!("{program} failed with {}", output.status));
     }
