@@ -108,13 +108,10 @@ impl Connector {
 
         match (locality, &self.route) {
             (Locality::Public, _) => {
-                let proxied = async {
-                    proxied.await.inspect_err(|error| {
-                        WARNED
-                            .call_once(|| tracing::warn!(self.host, %error, "trying without the proxy; see NO_PROXY"));
-                    })
+                let warn = |error: &io::Error| {
+                    WARNED.call_once(|| tracing::warn!(self.host, %error, "trying without the proxy; see NO_PROXY"));
                 };
-                race(proxied, direct, self.head_start).await
+                race(async { proxied.await.inspect_err(warn) }, direct, self.head_start).await
             }
             (Locality::Private, Route::Server) => race(direct, proxied, self.head_start).await,
             _ => direct.await,

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net};
 
-use crate::proxy::NoProxy;
+use crate::proxy::is_listed;
 use crate::resolver;
 
 /// RFC 6598: carrier-grade NAT, and VPNs such as Tailscale.
 const SHARED_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 // They amend the environment, so they are the whole process's too.
-static CLUSTER: OnceLock<NoProxy> = OnceLock::new();
+static CLUSTER: OnceLock<String> = OnceLock::new();
 static IS_NODE: OnceLock<Box<dyn Fn(IpAddr) -> bool + Send + Sync>> = OnceLock::new();
 
 /// The nearest first.
@@ -29,7 +29,7 @@ pub(crate) enum Locality {
 /// Makes the networks and names of pods and Services bypass the proxy. The first call counts.
 pub fn exempt_cluster(networks: &[IpNet], domain: &str) {
     let networks: Vec<String> = networks.iter().map(IpNet::to_string).collect();
-    CLUSTER.get_or_init(|| NoProxy::new(&format!(".svc,{domain},{}", networks.join(","))));
+    CLUSTER.get_or_init(|| format!(".svc,{domain},{}", networks.join(",")));
 }
 
 /// Makes the addresses of nodes count as private. The first call counts.
@@ -63,7 +63,7 @@ impl Locality {
 }
 
 fn is_in_cluster(host: &str) -> bool {
-    CLUSTER.get().is_some_and(|cluster| cluster.matches(host, 0))
+    CLUSTER.get().is_some_and(|cluster| is_listed(cluster, host, 0))
 }
 
 #[cfg(test)]

@@ -40,9 +40,6 @@ pub enum ProxyError {
     Invalid,
 }
 
-/// Domains, addresses and networks in the syntax of `NO_PROXY`.
-pub(crate) struct NoProxy(String);
-
 impl Proxy {
     /// The proxy that the variables name for a destination. Loopback addresses have none.
     pub fn from_environment(scheme: Scheme, host: &str, port: u16) -> Option<Result<Self, ProxyError>> {
@@ -51,7 +48,7 @@ impl Proxy {
             Scheme::Https => "HTTPS_PROXY",
         })?;
         let exceptions = format!("localhost,127.0.0.0/8,::1,{}", variable("NO_PROXY").unwrap_or_default());
-        (!NoProxy::new(&exceptions).matches(host, port)).then(|| url.parse())
+        (!is_listed(&exceptions, host, port)).then(|| url.parse())
     }
 
     /// A connection to `target`, which is `HOST:PORT`.
@@ -122,16 +119,10 @@ impl fmt::Display for Proxy {
     }
 }
 
-impl NoProxy {
-    pub(crate) fn new(list: &str) -> Self {
-        Self(list.to_lowercase())
-    }
-
-    /// Compares the host as it is written, without resolving it.
-    pub(crate) fn matches(&self, host: &str, port: u16) -> bool {
-        let host = host.trim_end_matches('.').to_lowercase();
-        self.0.split(',').any(|entry| entry_matches(entry.trim(), &host, port))
-    }
+/// Whether a list in the syntax of `NO_PROXY` has the host as it is written, without resolving it.
+pub(crate) fn is_listed(list: &str, host: &str, port: u16) -> bool {
+    let host = host.trim_end_matches('.').to_lowercase();
+    list.to_lowercase().split(',').any(|entry| entry_matches(entry.trim(), &host, port))
 }
 
 fn entry_matches(entry: &str, host: &str, port: u16) -> bool {
@@ -161,16 +152,14 @@ mod tests {
 
     #[test]
     fn no_proxy_has_domains_addresses_networks_and_ports() {
-        let list = NoProxy::new(
-            "A.test, .b.test,*.c.test,d.test:443,e.test:1,,10.0.0.0/8,192.0.2.1:443,fd00::/8,[2001:db8::1]:443,2001:db8::2:443",
-        );
+        let list = "A.test, .b.test,*.c.test,d.test:443,e.test:1,,10.0.0.0/8,192.0.2.1:443,fd00::/8,[2001:db8::1]:443,2001:db8::2:443";
         let exempt =
             "a.test X.a.test. x.b.test x.c.test x.d.test 10.1.2.3 192.0.2.1 fd00::1 2001:db8:0::1 2001:db8::2:443";
         for host in exempt.split(' ') {
-            assert!(list.matches(host, 443), "{host}");
+            assert!(is_listed(list, host, 443), "{host}");
         }
         for host in "xa.test b.test c.test e.test other. 192.0.2.2 2001:db8::2".split(' ') {
-            assert!(!list.matches(host, 443) && NoProxy::new("x, *").matches(host, 443), "{host}");
+            assert!(!is_listed(list, host, 443) && is_listed("x, *", host, 443), "{host}");
         }
     }
 

@@ -7,8 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::select_ok;
 use ipnet::IpNet;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -81,16 +80,12 @@ impl Relay {
     /// Tries the Service's endpoints as a pod would.
     async fn reach(&self) -> Reach {
         let probe = |it: &Endpoint| Connector { timeout: PROBE_TIMEOUT, ..it.connector(Route::Direct) }.connect();
-        let mut probes: FuturesUnordered<_> = self.pool.advertised().iter().map(probe).collect();
-        if probes.is_empty() || !self.pool.has_session() {
+        let servers = self.pool.advertised();
+        if servers.is_empty() || !self.pool.has_session() {
             return Reach::Unknown;
         }
-        while let Some(connected) = probes.next().await {
-            if connected.is_ok() {
-                return Reach::Direct;
-            }
-        }
-        Reach::OnlyProxy
+        let probes = select_ok(servers.iter().map(probe));
+        if probes.await.is_ok() { Reach::Direct } else { Reach::OnlyProxy }
     }
 
     async fn accept(self: &Arc<Self>, listener: &TcpListener, budget: &Arc<Budget>) {

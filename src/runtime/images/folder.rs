@@ -52,10 +52,10 @@ pub async fn run(ctx: &Context) {
             tokio::time::sleep(retry).await;
         };
         tokio::select! {
-                    // Polling would interrupt every long pull.
-        () = watch.changed(), if !watch.is_polling() => retry = RETRY_MIN,
-                    () = failed => retry = (retry * 2).min(RETRY_MAX),
-                }
+            // Polling would interrupt every long pull.
+            () = watch.changed(), if !watch.is_polling() => retry = RETRY_MIN,
+            () = failed => retry = (retry * 2).min(RETRY_MAX),
+        }
     }
 }
 

@@ -154,7 +154,7 @@ impl Entry {
         let key = normal(&skiff_base::text::abbreviate(&self.key, 100));
         let scored = known.into_iter().filter_map(|name| {
             let other = normal(name);
-            let edits = edit_distance(&key, &other);
+            let edits = strsim::levenshtein(&key, &other);
             (edits * 3 <= key.len() || (key.len() > 3 && other.starts_with(&key))).then_some((edits, name))
         });
 
@@ -167,18 +167,6 @@ impl Problem {
     pub fn new(line: usize, message: impl Into<String>) -> Self {
         Self { line, message: message.into() }
     }
-}
-
-fn edit_distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in one.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, b) in other.bytes().enumerate() {
-            let best = (diagonal + usize::from(a != b)).min(row[j] + 1).min(row[j + 1] + 1);
-            diagonal = std::mem::replace(&mut row[j + 1], best);
-        }
-    }
-    row[other.len()]
 }
 
 impl Serialize for Node {
