@@ -9,8 +9,8 @@ use http_body_util::Full;
 
 use super::PeerClient;
 use super::peer_client::PROXY;
+use skiff_apiserver::aggregate::remote::set_user_headers;
 use skiff_apiserver::leader_forwarder::{HANDED_OVER, LeaderForwarder, NoAnswer, Request, is_not_leader};
-use skiff_base::escape::encode_header_name;
 use skiff_client::remote::reply;
 use skiff_client::remote::request::Wire;
 use skiff_object::{Answer, Call, Reason, Status, User};
@@ -80,7 +80,7 @@ impl LeaderForwarder for RemoteLeader {
             let mut wire = http::Request::builder().method(method(request)).uri(path(request));
             if let Some(headers) = wire.headers_mut() {
                 headers.extend(request.headers.clone());
-                name_user(headers, user);
+                set_user_headers(headers, user);
                 headers.insert(HeaderName::from_static(HANDED_OVER), HeaderValue::from_static("1"));
             }
             let wire = wire.body(Full::new(request.body.clone())).map_err(|error| untouched(&error.to_string()))?;
@@ -105,22 +105,4 @@ fn method(request: &Request) -> Method {
 
 fn path(request: &Request) -> &str {
     request.uri.path_and_query().map_or("/", |path| path.as_str())
-}
-
-/// Adds the headers that authenticate a proxied request.
-fn name_user(headers: &mut HeaderMap, user: &User) {
-    let mut add = |name: &str, value: &str| {
-        let name = HeaderName::try_from(name.to_ascii_lowercase());
-        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_str(value)) {
-            headers.append(name, value);
-        }
-    };
-    add("x-remote-user", &user.name);
-    if !user.uid.is_empty() {
-        add("x-remote-uid", &user.uid);
-    }
-    user.groups.iter().for_each(|group| add("x-remote-group", group));
-    for (key, values) in &user.extra {
-        values.iter().for_each(|value| add(&format!("x-remote-extra-{}", encode_header_name(key)), value));
-    }
 }
