@@ -5,6 +5,7 @@ use crate::fields::{from_base64, go_value};
 use crate::prelude::*;
 use skiff_object::Quoted;
 use skiff_object::jsonpath::syntax::compare;
+use skiff_object::schema::is_empty;
 
 pub const NAMES: [&str; 18] = [
     "and",
@@ -30,7 +31,7 @@ pub const NAMES: [&str; 18] = [
 /// Calls a function other than `and` and `or`, which evaluate their arguments lazily.
 pub fn call(name: &str, args: &[Tree]) -> Result<Tree> {
     Ok(match (name, args) {
-        ("not", [value]) => (!is_true(value)).into(),
+        ("not", [value]) => is_empty(value).into(),
         ("eq", [first, others @ ..]) if others.len() > 1 => others.contains(first).into(),
         ("eq" | "ne" | "lt" | "le" | "gt" | "ge", [a, b]) => compare(name, a, b)?.into(),
         ("len", [Tree::String(text)]) => text.len().into(),
@@ -61,17 +62,6 @@ pub fn call(name: &str, args: &[Tree]) -> Result<Tree> {
         ("urlquery", [value]) => escape(&go_value(value)).replace("%20", "+").into(),
         _ => bail!("wrong number or types of arguments for {name}"),
     })
-}
-
-pub fn is_true(value: &Tree) -> bool {
-    match value {
-        Tree::Null => false,
-        Tree::Bool(flag) => *flag,
-        Tree::Number(number) => number.as_f64() != Some(0.0),
-        Tree::String(text) => !text.is_empty(),
-        Tree::Array(items) => !items.is_empty(),
-        Tree::Object(map) => !map.is_empty(),
-    }
 }
 
 fn index<'a>(value: &'a Tree, keys: &[Tree]) -> Result<&'a Tree> {

@@ -1,9 +1,10 @@
 //! Go templates: pipelines, variables, `if`, `with` and `range`. Named templates are not supported.
 
-use super::functions::{self, is_true};
+use super::functions;
 use crate::fields::go_value;
 use crate::prelude::*;
 use skiff_object::jsonpath::syntax::{NESTING_MAX, find_outside, find_where, unquote};
+use skiff_object::schema::is_empty;
 
 pub struct Template(Vec<Node>);
 
@@ -149,7 +150,7 @@ impl Renderer {
                     let (scope, value) = (self.variables.len(), self.evaluate(&pipeline.value, dot)?);
                     self.bind(pipeline, &[&value])?;
                     match keyword.as_str() {
-                        _ if !is_true(&value) => self.render(otherwise, dot)?,
+                        _ if is_empty(&value) => self.render(otherwise, dot)?,
                         "if" => self.render(body, dot)?,
                         "with" => self.render(body, &value)?,
                         _ => self.range(pipeline, body, &value)?,
@@ -205,7 +206,7 @@ impl Renderer {
                 let mut value = Tree::Null;
                 for arg in args {
                     value = self.evaluate(arg, dot)?;
-                    if is_true(&value) == (name == "or") {
+                    if is_empty(&value) != (name == "or") {
                         break;
                     }
                 }
