@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use skiff_kubelet::containerd::runtimes::RUNTIMES;
+use skiff_object::names::is_label_value;
 use skiff_store::Endpoint;
 
 /// A DNS name such as `node-1` or `*.example.com`, or an IP address. Converted to lower case.
@@ -301,25 +302,17 @@ impl FromStr for Ttl {
 fn qualified_name(text: &str) -> Result<(), String> {
     let (prefix, name) = text.split_once('/').map_or((None, text), |(prefix, name)| (Some(prefix), name));
     let is_domain = |prefix: &str| prefix.parse::<DnsName>().is_ok_and(|name| name.0 == prefix);
-    if !prefix.is_none_or(is_domain) || name.is_empty() || !is_label_text(name) {
+    if !prefix.is_none_or(is_domain) || name.is_empty() || !is_label_value(name).is_empty() {
         return Err(format!("invalid key {text:?}: expected NAME or DOMAIN/NAME, such as example.com/disk"));
     }
     Ok(())
 }
 
 fn label_value(text: &str) -> Result<(), String> {
-    if is_label_text(text) {
+    if is_label_value(text).is_empty() {
         return Ok(());
     }
     Err(format!(
         "invalid value {text:?}: expected at most 63 letters, digits, '-', '_' and '.', beginning and ending with a letter or digit"
     ))
-}
-
-fn is_label_text(text: &str) -> bool {
-    let ends_well = |end: Option<u8>| end.is_none_or(|c| c.is_ascii_alphanumeric());
-    text.len() <= 63
-        && text.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_.".contains(&c))
-        && ends_well(text.bytes().next())
-        && ends_well(text.bytes().last())
 }
