@@ -11,6 +11,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use super::auth::{self, Credential};
+use super::reference::repository;
 use skiff_base::clock::ClockRef;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -204,12 +205,6 @@ impl TryFrom<String> for GoDuration {
         let nanos = skiff_object::time::go_duration(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
         nanos.map(|nanos| Self(Duration::from_nanos(nanos))).ok_or("expected a duration such as 12h")
     }
-}
-
-/// The image without its tag and digest.
-fn repository(image: &str) -> &str {
-    let named = image.split('@').next().unwrap_or(image);
-    named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(named, |(repository, _)| repository)
 }
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {

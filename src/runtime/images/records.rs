@@ -11,7 +11,7 @@ use k8s_cri::v1::Image;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::reference::Reference;
+use super::reference::{Reference, repository};
 use skiff_base::fs::{self, FileError};
 use skiff_base::hex::hex;
 use skiff_object::Timestamp;
@@ -255,15 +255,6 @@ impl Access {
 impl SecretRef {
     fn is_same(&self, other: &Self) -> bool {
         (&self.uid, &self.namespace, &self.name) == (&other.uid, &other.namespace, &other.name)
-    }
-}
-
-/// An image's name without tag and digest.
-fn repository(name: &str) -> &str {
-    let name = name.split_once('@').map_or(name, |(name, _)| name);
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
     }
 }
 

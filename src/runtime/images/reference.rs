@@ -42,6 +42,12 @@ impl fmt::Display for Reference {
     }
 }
 
+/// The image as it is written, without its tag and digest.
+pub(super) fn repository(image: &str) -> &str {
+    let named = image.split('@').next().unwrap_or(image);
+    named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(named, |(repository, _)| repository)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
