@@ -5,10 +5,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::ClusterServer;
+use crate::cluster::{ClusterServer, parse_body};
 use skiff_apiserver::answer::read_body;
 use skiff_apiserver::extension::Reply;
 use skiff_base::error::ErrorChain;
@@ -42,7 +41,7 @@ type Server = State<Arc<ClusterServer>>;
 
 /// Responds with the names of the rotated certificates.
 pub async fn rotate(State(server): Server, body: Body) -> Result<Reply, Status> {
-    let names: Vec<String> = parse(&read_body(body).await?)?;
+    let names: Vec<String> = parse_body(&read_body(body).await?)?;
     let rotated = Scope::blocking(move || server.certificates.rotate(&names, server.api.now().as_secs())).await?;
     Ok(Reply::json(&rotated))
 }
@@ -50,7 +49,7 @@ pub async fn rotate(State(server): Server, body: Body) -> Result<Reply, Status> 
 /// Stages the next authorities on all servers, after all have accepted them. Responds with the servers' names.
 pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Status> {
     static ROTATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let request = parse(&read_body(body).await?)?;
+    let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
     let (pki, now_secs) = (server.pki.clone(), server.api.now().as_secs());
     let files = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;
@@ -79,7 +78,7 @@ pub async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {
 }
 
 pub async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
-    let (StageRequest { files, dry_run }, pki) = (parse(body)?, pki.clone());
+    let (StageRequest { files, dry_run }, pki) = (parse_body(body)?, pki.clone());
     rotation::check(&pki, &files).map_err(conflict)?;
     if !dry_run {
         Scope::blocking(move || rotation::stage(&pki, &files))
@@ -96,10 +95,6 @@ fn next_files(pki: &Pki, request: RotateCaRequest, now_secs: i64) -> Result<Shar
         (RotateCaRequest::Begin(given), Some(staged)) if given.is_empty() => Ok(staged),
         (RotateCaRequest::Begin(given), _) => rotation::begin(&pki.shared()?, &given, now_secs),
     }
-}
-
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
-    serde_json::from_slice(body).map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
 }
 
 fn conflict(error: RotationError) -> Status {

@@ -71,7 +71,7 @@ impl ClusterServer {
 
     /// Returns what a joining server needs. The caller has checked the token.
     pub fn credentials(&self, body: &[u8]) -> Result<Reply, Status> {
-        let own: JoinServerRequest = read(body)?;
+        let own: JoinServerRequest = parse_body(body)?;
         crate::join::server::audit_node_name(&own.name);
         version::check(&own.version)?;
         self.check_name(&own.name, "")?;
@@ -161,7 +161,7 @@ impl ClusterServer {
             let why = "the state is in etcd (--datastore-endpoint): save it with `etcdctl snapshot save`";
             return Err(Status::new(Reason::Conflict, why));
         };
-        Ok(Reply::json(&snapshot::take(backup, read(body)?).await?))
+        Ok(Reply::json(&snapshot::take(backup, parse_body(body)?).await?))
     }
 
     fn encryption(&self) -> Result<&Encryption, Status> {
@@ -174,7 +174,7 @@ impl ClusterServer {
         if let Some(answer) = self.forward_to_leader(context, MEMBER, &body).await {
             return answer;
         }
-        let AddMemberRequest { member, replaces }: AddMemberRequest = read(&body)?;
+        let AddMemberRequest { member, replaces }: AddMemberRequest = parse_body(&body)?;
         version::check(&member.version)?;
         let replaced = self.peer_client.directory().all_stored().into_iter().find(|it| it.id == replaces);
         if let Some(replaced) = replaced.filter(|it| it.name == member.name) {
@@ -237,7 +237,7 @@ impl ClusterServer {
         if let Some(answer) = self.forward_to_leader(context, &context.line.path, &body).await {
             return answer;
         }
-        let which: MemberSelector = read(&body)?;
+        let which: MemberSelector = parse_body(&body)?;
         let stored = self.peer_client.directory().all_stored();
         let named = stored.iter().filter(|it| !it.is_removed && (it.id == which.member || it.name == which.member));
         let members = self.api.store.members().borrow().clone();
@@ -393,7 +393,7 @@ async fn answer_encryption(State(server): ServerState, uri: Uri, body: Body) -> 
     server.encryption()?.answer_server(uri.path(), &read_body_up_to(body, BODY_BYTES_MAX).await?).await
 }
 
-fn read<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, Status> {
+pub(crate) fn parse_body<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, Status> {
     serde_json::from_slice(body).map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
 }
 

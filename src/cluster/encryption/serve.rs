@@ -70,8 +70,7 @@ impl Encryption {
 
     /// Applies an administrator's change on all servers.
     pub async fn change(&self, body: &[u8]) -> Result<Reply, Status> {
-        let wanted: ChangeRequest = serde_json::from_slice(body)
-            .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
+        let wanted: ChangeRequest = crate::cluster::parse_body(body)?;
         let refused = |error: EncryptionError| match error {
             EncryptionError::Configured | EncryptionError::Disabled => Status::new(Reason::Conflict, error.to_string()),
             error => Status::internal(skiff_base::error::ErrorChain(&error)),
