@@ -178,7 +178,7 @@ fn peer_link(env: &Env) -> String {
 fn tag(env: &Env) -> String {
     use sha2::Digest;
     let digest = sha2::Sha256::digest(owner(env));
-    digest.iter().take(5).map(|byte| format!("{byte:02x}")).collect()
+    skiff_base::hex::hex(&digest[..5])
 }
 
 fn io(error: impl std::error::Error + 'static) -> Failure {

@@ -8,6 +8,7 @@ use super::oci::Descriptor;
 use super::pause::{self, Arch};
 use super::store::{ImageError, Store};
 use super::view;
+use skiff_base::hex::hex;
 use skiff_cri::client::Cri;
 use skiff_object::Timestamp;
 
@@ -27,8 +28,7 @@ struct Blob {
 
 impl Blob {
     fn of(bytes: Vec<u8>) -> Self {
-        let hex: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-        Self { digest: format!("sha256:{hex}"), bytes }
+        Self { digest: format!("sha256:{}", hex(&Sha256::digest(&bytes))), bytes }
     }
 }
 

@@ -475,7 +475,7 @@ pub fn spec_hash(container: &Container) -> String {
     use sha2::{Digest, Sha256};
     let digest =
         Sha256::new().chain_update(&container.name).chain_update([0]).chain_update(&container.image).finalize();
-    digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    skiff_base::hex::hex(&digest[..8])
 }
 
 /// Accepts the hash of upstream's kubelet too, so that its containers keep running after a migration.
