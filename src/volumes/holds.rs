@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 
 use super::remote::iscsi::Lun;
+use super::volume_dir::if_exists;
 use super::{VolumeError, blocking, mounts};
 use crate::context::Context;
 use crate::csi::publish::Publication;
@@ -226,11 +227,8 @@ fn read(file: &Path) -> io::Result<Option<Hold>> {
     let damaged = |error| {
         io::Error::other(format!("{} is damaged ({error}): unmount its volume by hand, then remove it", file.display()))
     };
-    match fs::read(file) {
-        Ok(json) => serde_json::from_slice(&json).map(Some).map_err(damaged),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    let Some(json) = if_exists(fs::read(file))? else { return Ok(None) };
+    serde_json::from_slice(&json).map(Some).map_err(damaged)
 }
 
 /// The records in a pod's directory, with their files.
