@@ -167,6 +167,20 @@ impl<'t> Field<'t> {
         }
     }
 
+    /// Validates an enum value; a missing one counts as `""`.
+    pub(crate) fn among(&self, errors: &mut FieldErrors, supported: &[&str]) {
+        if !supported.contains(&self.str()) {
+            self.not_supported(errors, supported);
+        }
+    }
+
+    /// Validates an enum value that may be missing.
+    pub(crate) fn optional_one_of(&self, errors: &mut FieldErrors, supported: &[&str]) {
+        if self.exists() {
+            self.among(errors, supported);
+        }
+    }
+
     /// Validates that an optional number is not negative.
     pub fn nonnegative(&self, errors: &mut FieldErrors) {
         if self.int().is_some_and(|number| number < 0) {

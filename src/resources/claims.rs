@@ -59,10 +59,7 @@ pub fn check_spec(spec: &Field, errors: &mut FieldErrors) {
         named.required(errors, "");
     }
     check_class(&spec.child("storageClassName"), errors);
-    let mode = spec.child("volumeMode");
-    if mode.exists() && !VOLUME_MODES.contains(&mode.str()) {
-        mode.not_supported(errors, VOLUME_MODES);
-    }
+    spec.child("volumeMode").optional_one_of(errors, VOLUME_MODES);
     let (source, reference) = (spec.child("dataSource"), spec.child("dataSourceRef"));
     for from in [&source, &reference] {
         check_data_source(from, errors);

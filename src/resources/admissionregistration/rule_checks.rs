@@ -38,9 +38,7 @@ pub fn default_match_resources(tree: &mut Tree, path: &str) {
 
 /// Validates an optional enum field.
 pub fn check_choice(place: &Field, errors: &mut FieldErrors, supported: &[&str]) {
-    if place.exists() && !supported.contains(&place.str()) {
-        place.not_supported(errors, supported);
-    }
+    place.optional_one_of(errors, supported);
 }
 
 pub fn check_rule(rule: &Field, errors: &mut FieldErrors) {
@@ -50,9 +48,7 @@ pub fn check_rule(rule: &Field, errors: &mut FieldErrors) {
     }
     alone(&operations, errors, "operations");
     for operation in operations.items() {
-        if !OPERATIONS.contains(&operation.str()) {
-            operation.not_supported(errors, &OPERATIONS);
-        }
+        operation.among(errors, &OPERATIONS);
     }
     for (field, what) in [("apiGroups", "API groups"), ("apiVersions", "API versions")] {
         let list = rule.child(field);

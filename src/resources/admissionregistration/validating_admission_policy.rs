@@ -77,10 +77,7 @@ fn check_validation(validation: &Field, expressions: &Expressions, errors: &mut 
             text.invalid(errors, "must not contain line breaks");
         }
     }
-    let reason = validation.child("reason");
-    if reason.exists() && !REASONS.contains(&reason.str()) {
-        reason.not_supported(errors, &REASONS);
-    }
+    validation.child("reason").optional_one_of(errors, &REASONS);
 }
 
 fn check_annotations(annotations: &Field, policy: &str, expressions: &Expressions, errors: &mut FieldErrors) {

@@ -50,9 +50,7 @@ fn check_actions(actions: &Field, errors: &mut FieldErrors) {
     const KNOWN: [&str; 3] = ["Audit", "Deny", "Warn"];
     let mut seen = std::collections::BTreeSet::new();
     for action in actions.items() {
-        if !KNOWN.contains(&action.str()) {
-            action.not_supported(errors, &KNOWN);
-        }
+        action.among(errors, &KNOWN);
         if !seen.insert(action.str()) {
             action.duplicate(errors);
         }

@@ -323,10 +323,7 @@ fn check_rules(schema: &Field, errors: &mut FieldErrors) {
         if is_blank(&expression) {
             expression.required(errors, "messageExpression must be non-empty if specified");
         }
-        let reason = rule.child("reason");
-        if reason.exists() && !REASONS.contains(&reason.str()) {
-            reason.not_supported(errors, &REASONS);
-        }
+        rule.child("reason").optional_one_of(errors, &REASONS);
         if is_blank(&path) {
             path.invalid(errors, "must be non-empty if specified");
         }

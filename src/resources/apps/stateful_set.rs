@@ -150,10 +150,7 @@ fn check_spec(spec: &Field, checks: SpecValidation, errors: &mut FieldErrors) {
     }
     check_strategy(&spec.child("updateStrategy"), errors);
     for field in ["whenDeleted", "whenScaled"] {
-        let retention = spec.child("persistentVolumeClaimRetentionPolicy").child(field);
-        if !matches!(retention.str(), "Retain" | "Delete") {
-            retention.not_supported(errors, &["Retain", "Delete"]);
-        }
+        spec.child("persistentVolumeClaimRetentionPolicy").child(field).among(errors, &["Retain", "Delete"]);
     }
     if is_new {
         spec.child("volumeClaimTemplates").items().for_each(|claim| claims::check_spec(&claim.child("spec"), errors));

@@ -209,9 +209,7 @@ fn check_rules(rules: &Field, errors: &mut FieldErrors) {
     if window.int().is_some_and(|seconds| seconds > 3600) {
         window.invalid(errors, "must be less than or equal to 3600");
     }
-    if select.exists() && !matches!(select.str(), "Disabled" | "Max" | "Min") {
-        select.not_supported(errors, &["Disabled", "Max", "Min"]);
-    }
+    select.optional_one_of(errors, &["Disabled", "Max", "Min"]);
     if policies.is_empty() {
         policies.required(errors, "must specify at least one Policy");
     }

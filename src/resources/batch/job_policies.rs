@@ -25,9 +25,7 @@ pub fn check(spec: &Field, errors: &mut FieldErrors) {
     }
     let replacement = spec.child("podReplacementPolicy");
     let allowed: &[&str] = if failure.exists() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
-    if replacement.exists() && !allowed.contains(&replacement.str()) {
-        replacement.not_supported(errors, allowed);
-    }
+    replacement.optional_one_of(errors, allowed);
 }
 
 /// The values as Go formats a slice.

@@ -175,9 +175,7 @@ fn check_mode(spec: &Field, errors: &mut FieldErrors) {
             place.invalid(errors, format!("must be less than or equal to {max}{tail}"));
         }
     };
-    if mode.exists() && !matches!(mode.str(), "NonIndexed" | "Indexed") {
-        mode.not_supported(errors, &["NonIndexed", "Indexed"]);
-    }
+    mode.optional_one_of(errors, &["NonIndexed", "Indexed"]);
     if mode.str() == "Indexed" {
         if completions.is_none() {
             spec.child("completions").required(errors, "when completion mode is Indexed");

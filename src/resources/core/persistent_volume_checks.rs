@@ -49,10 +49,7 @@ fn check_spec(volume: &Tree, errors: &mut FieldErrors) {
         policy.forbidden(errors, "may not be 'recycle' for a hostPath mount of '/'");
     }
     check_class(&spec.child("storageClassName"), errors);
-    let mode = spec.child("volumeMode");
-    if mode.exists() && !VOLUME_MODES.contains(&mode.str()) {
-        mode.not_supported(errors, VOLUME_MODES);
-    }
+    spec.child("volumeMode").optional_one_of(errors, VOLUME_MODES);
     let class = spec.child("volumeAttributesClassName");
     if class.exists() {
         if class.is_empty() {

@@ -150,18 +150,13 @@ pub fn check_addresses(spec: &Field, headless: bool, errors: &mut FieldErrors) {
     let families = spec.child("ipFamilies");
     let mut seen = BTreeSet::new();
     for family in families.items() {
-        if !matches!(family.str(), "IPv4" | "IPv6") {
-            family.not_supported(errors, &["IPv4", "IPv6"]);
-        }
+        family.among(errors, &["IPv4", "IPv6"]);
         if !seen.insert(family.str()) {
             family.duplicate(errors);
         }
     }
     const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
-    let policy = spec.child("ipFamilyPolicy");
-    if policy.exists() && !POLICIES.contains(&policy.str()) {
-        policy.not_supported(errors, POLICIES);
-    }
+    spec.child("ipFamilyPolicy").optional_one_of(errors, POLICIES);
     let mut invalid = false;
     let mut addresses = Vec::new();
     for (place, address) in list.items().enumerate() {
@@ -293,10 +288,7 @@ fn check_policies(service: &Tree, spec: &Field, errors: &mut FieldErrors) {
         internal.required(errors, "");
     }
     const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameZone", "PreferSameNode"];
-    let distribution = spec.child("trafficDistribution");
-    if distribution.exists() && !DISTRIBUTIONS.contains(&distribution.str()) {
-        distribution.not_supported(errors, DISTRIBUTIONS);
-    }
+    spec.child("trafficDistribution").optional_one_of(errors, DISTRIBUTIONS);
 }
 
 pub fn check_host_name(host: &Field, errors: &mut FieldErrors) {

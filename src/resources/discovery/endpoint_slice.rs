@@ -115,9 +115,7 @@ fn check_ports(ports: &Field, errors: &mut FieldErrors) {
         if !seen.insert(name.str()) {
             name.duplicate(errors);
         }
-        if !matches!(protocol.str(), "SCTP" | "TCP" | "UDP") {
-            protocol.not_supported(errors, &["SCTP", "TCP", "UDP"]);
-        }
+        protocol.among(errors, &["SCTP", "TCP", "UDP"]);
         if app.exists() {
             app.format(errors, names::is_qualified_name(app.str()));
         }

@@ -59,9 +59,7 @@ impl Rules for NetworkPolicy {
 
 fn check_port(port: &Field, errors: &mut FieldErrors) {
     let (protocol, number, end) = (port.child("protocol"), port.child("port"), port.child("endPort"));
-    if protocol.exists() && !matches!(protocol.str(), "TCP" | "UDP" | "SCTP") {
-        protocol.not_supported(errors, &["TCP", "UDP", "SCTP"]);
-    }
+    protocol.optional_one_of(errors, &["TCP", "UDP", "SCTP"]);
     if let Some(first) = number.int() {
         number.number_format(errors, names::is_port_number(first));
         if let Some(last) = end.int() {

@@ -169,9 +169,7 @@ pub fn check_tolerations(tolerations: &Field, errors: &mut FieldErrors) {
 /// Validates the effect of a taint or toleration.
 pub fn check_effect(effect: &Field, errors: &mut FieldErrors) {
     const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
-    if !EFFECTS.contains(&effect.str()) {
-        effect.not_supported(errors, EFFECTS);
-    }
+    effect.among(errors, EFFECTS);
 }
 
 pub fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
@@ -185,9 +183,7 @@ pub fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
         if topology.is_empty() {
             topology.required(errors, "can not be empty");
         }
-        if !matches!(action.str(), "DoNotSchedule" | "ScheduleAnyway") {
-            action.not_supported(errors, &["DoNotSchedule", "ScheduleAnyway"]);
-        }
+        action.among(errors, &["DoNotSchedule", "ScheduleAnyway"]);
         if last_positions[&(topology.str(), action.str())] > at {
             let path = constraint.path_to("{topologyKey, whenUnsatisfiable}");
             errors.duplicate(path, format!("{{{}, {}}}", topology.str(), action.str()));
@@ -202,10 +198,7 @@ pub fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
             }
         }
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
-            let policy = constraint.child(policy);
-            if policy.exists() && !matches!(policy.str(), "Honor" | "Ignore") {
-                policy.not_supported(errors, &["Honor", "Ignore"]);
-            }
+            constraint.child(policy).optional_one_of(errors, &["Honor", "Ignore"]);
         }
         check_label_keys(&constraint, errors);
         labels::check_selector(&constraint.child("labelSelector"), errors);

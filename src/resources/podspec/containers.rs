@@ -243,9 +243,7 @@ fn check_propagation(propagation: &Field, privileged: bool, errors: &mut FieldEr
         return;
     }
     const MODES: &[&str] = &["Bidirectional", "HostToContainer", "None"];
-    if !MODES.contains(&propagation.str()) {
-        propagation.not_supported(errors, MODES);
-    }
+    propagation.among(errors, MODES);
     if propagation.str() == "Bidirectional" && !privileged {
         propagation.forbidden(errors, "Bidirectional mount propagation is available only to privileged containers");
     }
@@ -346,17 +344,12 @@ fn check_restart_rules(container: &Field, errors: &mut FieldErrors) {
     }
     for rule in rules.items() {
         let (action, codes) = (rule.child("action"), rule.child("exitCodes"));
-        if !matches!(action.str(), "Restart" | "RestartAllContainers") {
-            action.not_supported(errors, &["Restart", "RestartAllContainers"]);
-        }
+        action.among(errors, &["Restart", "RestartAllContainers"]);
         if !codes.exists() {
             codes.required(errors, "must be specified");
             continue;
         }
-        let operator = codes.child("operator");
-        if !matches!(operator.str(), "In" | "NotIn") {
-            operator.not_supported(errors, &["In", "NotIn"]);
-        }
+        codes.child("operator").among(errors, &["In", "NotIn"]);
         if codes.child("values").len() > 255 {
             errors.too_many(codes.path_to("values"), codes.child("values").len(), 255);
         }

@@ -69,9 +69,7 @@ fn check_id(id: &Field, errors: &mut FieldErrors) {
 }
 
 fn one_of(place: &Field, supported: &[&str], errors: &mut FieldErrors) {
-    if place.exists() && !supported.contains(&place.str()) {
-        place.not_supported(errors, supported);
-    }
+    place.optional_one_of(errors, supported);
 }
 
 fn check_sysctls(context: &Field, spec: &Field, errors: &mut FieldErrors) {

@@ -148,10 +148,7 @@ pub fn check_flex(source: &Field, errors: &mut FieldErrors) {
 pub fn check_azure_disk(source: &Field, errors: &mut FieldErrors) {
     need(source, &["diskName", "diskURI"], errors);
     let one_of = |field: &str, supported: &[&str], errors: &mut FieldErrors| {
-        let place = source.child(field);
-        if place.exists() && !supported.contains(&place.str()) {
-            place.not_supported(errors, supported);
-        }
+        source.child(field).optional_one_of(errors, supported);
     };
     one_of("cachingMode", &["None", "ReadOnly", "ReadWrite"], errors);
     one_of("kind", &["Dedicated", "Managed", "Shared"], errors);

@@ -151,9 +151,7 @@ pub fn check_host_path(source: &Field, errors: &mut FieldErrors) {
         return path.required(errors, "");
     }
     check_no_backsteps(&path, errors);
-    if kind.exists() && !TYPES.contains(&kind.str()) {
-        kind.not_supported(errors, TYPES);
-    }
+    kind.optional_one_of(errors, TYPES);
 }
 
 fn check_git_repo(source: &Field, errors: &mut FieldErrors) {

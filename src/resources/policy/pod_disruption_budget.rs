@@ -46,10 +46,7 @@ impl Rules for PodDisruptionBudget {
             check_at_most_100_percent(&spec.child(field), errors);
         }
         labels::check_selector(&spec.child("selector"), errors);
-        let policy = spec.child("unhealthyPodEvictionPolicy");
-        if policy.exists() && !matches!(policy.str(), "AlwaysAllow" | "IfHealthyBudget") {
-            policy.not_supported(errors, &["AlwaysAllow", "IfHealthyBudget"]);
-        }
+        spec.child("unhealthyPodEvictionPolicy").optional_one_of(errors, &["AlwaysAllow", "IfHealthyBudget"]);
     }
 
     fn validate_status(&self, new: &Tree, _old: &Tree, errors: &mut FieldErrors) {

@@ -101,10 +101,7 @@ impl Rules for CSIDriver {
 
 fn check_spec(spec: &Field, errors: &mut FieldErrors) {
     const POLICIES: &[&str] = &["File", "None", "ReadWriteOnceWithFSType"];
-    let policy = spec.child("fsGroupPolicy");
-    if policy.exists() && !POLICIES.contains(&policy.str()) {
-        policy.not_supported(errors, POLICIES);
-    }
+    spec.child("fsGroupPolicy").optional_one_of(errors, POLICIES);
     let mut seen = BTreeSet::new();
     for request in spec.child("tokenRequests").items() {
         let (audience, expiration) = (request.child("audience"), request.child("expirationSeconds"));

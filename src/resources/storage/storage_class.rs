@@ -49,9 +49,7 @@ impl Rules for StorageClass {
         if !policy.is_empty() && !matches!(policy.str(), "Delete" | "Retain") {
             policy.not_supported(errors, &["Delete", "Retain"]);
         }
-        if !matches!(mode.str(), "Immediate" | "WaitForFirstConsumer") {
-            mode.not_supported(errors, &["Immediate", "WaitForFirstConsumer"]);
-        }
+        mode.among(errors, &["Immediate", "WaitForFirstConsumer"]);
         check_topologies(&root.child("allowedTopologies"), errors);
         if let Some(old) = old {
             for field in ["parameters", "provisioner", "reclaimPolicy", "volumeBindingMode"] {
