@@ -181,6 +181,29 @@ impl<'t> Field<'t> {
         }
     }
 
+    /// Validates the format of a required string.
+    pub(crate) fn required_format(&self, errors: &mut FieldErrors, check: impl Fn(&str) -> Vec<String>) {
+        if self.is_empty() {
+            self.required(errors, "");
+        } else {
+            self.format(errors, check(self.str()));
+        }
+    }
+
+    /// Validates the format of a string that may be missing. `""` is checked.
+    pub(crate) fn optional_format(&self, errors: &mut FieldErrors, check: impl Fn(&str) -> Vec<String>) {
+        if self.exists() {
+            self.format(errors, check(self.str()));
+        }
+    }
+
+    /// Validates the format of a string that may be missing or `""`.
+    pub(crate) fn format_unless_empty(&self, errors: &mut FieldErrors, check: impl Fn(&str) -> Vec<String>) {
+        if !self.is_empty() {
+            self.format(errors, check(self.str()));
+        }
+    }
+
     /// Validates that an optional number is not negative.
     pub fn nonnegative(&self, errors: &mut FieldErrors) {
         if self.int().is_some_and(|number| number < 0) {

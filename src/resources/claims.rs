@@ -106,9 +106,7 @@ pub fn check_access_modes(modes: &Field, errors: &mut FieldErrors) {
 
 /// Validates the name of a storage class, which may be absent or empty.
 pub fn check_class(class: &Field, errors: &mut FieldErrors) {
-    if !class.is_empty() {
-        class.format(errors, names::is_dns1123_subdomain(class.str()));
-    }
+    class.format_unless_empty(errors, names::is_dns1123_subdomain);
 }
 
 fn check_data_source(source: &Field, errors: &mut FieldErrors) {
@@ -125,11 +123,6 @@ fn check_data_source(source: &Field, errors: &mut FieldErrors) {
         let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
         errors.invalid(&*source.path, source.text("kind"), detail);
     }
-    if !group.is_empty() {
-        group.format(errors, names::is_dns1123_subdomain(group.str()));
-    }
-    let namespace = source.child("namespace");
-    if !namespace.is_empty() {
-        namespace.format(errors, names::is_dns1123_label(namespace.str()));
-    }
+    group.format_unless_empty(errors, names::is_dns1123_subdomain);
+    source.child("namespace").format_unless_empty(errors, names::is_dns1123_label);
 }

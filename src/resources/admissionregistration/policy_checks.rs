@@ -127,12 +127,7 @@ pub fn default_binding(new: &mut Tree) {
 
 pub fn check_binding(new: &Tree, errors: &mut FieldErrors) {
     let spec = Field::root(new).child("spec");
-    let policy = spec.child("policyName");
-    if policy.is_empty() {
-        policy.required(errors, "");
-    } else {
-        policy.format(errors, names::is_dns1123_subdomain(policy.str()));
-    }
+    spec.child("policyName").required_format(errors, names::is_dns1123_subdomain);
     check_param_ref(&spec.child("paramRef"), errors);
     check_match_resources(&spec.child("matchResources"), errors);
 }

@@ -79,12 +79,8 @@ impl Rules for Endpoints {
 fn check_address(address: &Field, errors: &mut FieldErrors) {
     let (ip, host, node) = (address.child("ip"), address.child("hostname"), address.child("nodeName"));
     ip::check_legacy(&ip, errors);
-    if !host.is_empty() {
-        host.format(errors, names::is_dns1123_label(host.str()));
-    }
-    if node.exists() {
-        node.format(errors, names::is_dns1123_subdomain(node.str()));
-    }
+    host.format_unless_empty(errors, names::is_dns1123_label);
+    node.optional_format(errors, names::is_dns1123_subdomain);
     ip::check_reachable(&ip, errors);
 }
 
@@ -97,7 +93,5 @@ fn check_port(port: &Field, needs_name: bool, errors: &mut FieldErrors) {
     }
     number.number_format(errors, names::is_port_number(number.int().unwrap_or(0)));
     port.child("protocol").one_of(errors, &["SCTP", "TCP", "UDP"]);
-    if protocol.exists() {
-        protocol.format(errors, names::is_qualified_name(protocol.str()));
-    }
+    protocol.optional_format(errors, names::is_qualified_name);
 }

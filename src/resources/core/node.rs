@@ -199,12 +199,7 @@ fn check_config_source(source: &Field, errors: &mut FieldErrors) {
         }
     }
     for (field, format) in FORMATS {
-        let place = map.child(field);
-        if place.is_empty() {
-            place.required(errors, "");
-        } else {
-            place.format(errors, format(place.str()));
-        }
+        map.child(field).required_format(errors, format);
     }
 }
 

@@ -149,9 +149,7 @@ fn check_claim_statuses(status: &Field, pod: &Tree, errors: &mut FieldErrors) {
         if !seen.insert(name.str()) {
             name.duplicate(errors);
         }
-        if claim.exists() {
-            claim.format(errors, names::is_dns1123_subdomain(claim.str()));
-        }
+        claim.optional_format(errors, names::is_dns1123_subdomain);
     }
 }
 

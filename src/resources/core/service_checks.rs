@@ -107,9 +107,7 @@ fn check_ports(spec: &Field, errors: &mut FieldErrors) {
         number.number_format(errors, names::is_port_number(number.int().unwrap_or(0)));
         port.child("protocol").one_of(errors, &["SCTP", "TCP", "UDP"]);
         check_port(&port.child("targetPort"), errors);
-        if protocol.exists() {
-            protocol.format(errors, names::is_qualified_name(protocol.str()));
-        }
+        protocol.optional_format(errors, names::is_qualified_name);
     }
 }
 

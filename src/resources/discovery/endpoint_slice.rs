@@ -109,16 +109,12 @@ fn check_ports(ports: &Field, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for port in ports.items() {
         let (name, protocol, app) = (port.child("name"), port.child("protocol"), port.child("appProtocol"));
-        if !name.is_empty() {
-            name.format(errors, names::is_dns1123_label(name.str()));
-        }
+        name.format_unless_empty(errors, names::is_dns1123_label);
         if !seen.insert(name.str()) {
             name.duplicate(errors);
         }
         protocol.among(errors, &["SCTP", "TCP", "UDP"]);
-        if app.exists() {
-            app.format(errors, names::is_qualified_name(app.str()));
-        }
+        app.optional_format(errors, names::is_qualified_name);
     }
 }
 
@@ -135,17 +131,13 @@ fn check_endpoints(endpoints: &Field, kind: &str, errors: &mut FieldErrors) {
         }
         addresses.items().for_each(|address| check_address(&address, &addresses.path, kind, errors));
         let (node, host, hints) = (endpoint.child("nodeName"), endpoint.child("hostname"), endpoint.child("hints"));
-        if node.exists() {
-            node.format(errors, names::is_dns1123_subdomain(node.str()));
-        }
+        node.optional_format(errors, names::is_dns1123_subdomain);
         let topology = endpoint.child("deprecatedTopology");
         if topology.len() > 16 {
             errors.too_many(&*topology.path, topology.len(), 16);
         }
         check_labels(&topology, errors);
-        if host.exists() {
-            host.format(errors, names::is_dns1123_label(host.str()));
-        }
+        host.optional_format(errors, names::is_dns1123_label);
         check_hints(&hints.child("forZones"), names::is_label_value, errors);
         check_hints(&hints.child("forNodes"), names::is_dns1123_subdomain, errors);
     }

@@ -107,15 +107,9 @@ fn check_spec(spec: &Field, errors: &mut FieldErrors) {
     }
     for tls in spec.child("tls").items() {
         tls.child("hosts").items().for_each(|host| host.format(errors, host_format(host.str())));
-        let secret = tls.child("secretName");
-        if !secret.is_empty() {
-            secret.format(errors, names::is_dns1123_subdomain(secret.str()));
-        }
+        tls.child("secretName").format_unless_empty(errors, names::is_dns1123_subdomain);
     }
-    let class = spec.child("ingressClassName");
-    if class.exists() {
-        class.format(errors, names::is_dns1123_subdomain(class.str()));
-    }
+    spec.child("ingressClassName").optional_format(errors, names::is_dns1123_subdomain);
 }
 
 fn host_format(host: &str) -> Vec<String> {
@@ -171,11 +165,7 @@ fn check_backend(backend: &Field, errors: &mut FieldErrors) {
 
 fn check_service(service: &Field, backend: &Field, errors: &mut FieldErrors) {
     let (name, port_name, number) = (service.child("name"), service.child("port.name"), service.child("port.number"));
-    if name.is_empty() {
-        name.required(errors, "");
-    } else {
-        name.format(errors, names::is_dns1123_label(name.str()));
-    }
+    name.required_format(errors, names::is_dns1123_label);
     match (port_name.is_empty(), number.int().unwrap_or(0)) {
         (true, 0) => backend.required(errors, "port name or number is required"),
         (true, given) => number.number_format(errors, names::is_port_number(given)),

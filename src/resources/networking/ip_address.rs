@@ -45,10 +45,7 @@ impl Rules for IPAddress {
         if !parent.exists() {
             return parent.required(errors, "");
         }
-        let group = parent.child("group");
-        if !group.is_empty() {
-            group.format(errors, names::is_dns1123_subdomain(group.str()));
-        }
+        parent.child("group").format_unless_empty(errors, names::is_dns1123_subdomain);
         for (field, needed) in [("resource", true), ("name", true), ("namespace", false)] {
             let place = parent.child(field);
             if place.is_empty() && needed {

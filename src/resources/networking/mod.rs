@@ -12,10 +12,7 @@ use skiff_object::field::FieldErrors;
 
 /// A reference to an object of any kind, by API group, kind and name.
 fn check_local_reference(reference: &Field, errors: &mut FieldErrors) {
-    let group = reference.child("apiGroup");
-    if group.exists() {
-        group.format(errors, names::is_dns1123_subdomain(group.str()));
-    }
+    reference.child("apiGroup").optional_format(errors, names::is_dns1123_subdomain);
     for field in ["kind", "name"] {
         let place = reference.child(field);
         if place.is_empty() {

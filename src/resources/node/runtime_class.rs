@@ -28,12 +28,7 @@ impl Rules for RuntimeClass {
             return immutable(errors, new, old, "handler");
         }
         let root = Field::root(new);
-        let handler = root.child("handler");
-        if handler.is_empty() {
-            handler.required(errors, "");
-        } else {
-            handler.format(errors, names::is_dns1123_label(handler.str()));
-        }
+        root.child("handler").required_format(errors, names::is_dns1123_label);
         for (name, amount) in root.child("overhead.podFixed").entries() {
             let amount = Field::new(amount.value, format!("overhead.limits[{name}]"));
             quantities::check_container_name(name, &amount.path, errors);

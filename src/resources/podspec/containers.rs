@@ -128,11 +128,7 @@ pub fn check_ephemeral(containers: &Field, spec: &Field, around: &PodContext, er
 
 fn check_common(container: &Field, around: &PodContext, errors: &mut FieldErrors) {
     let (name, image) = (container.child("name"), container.child("image"));
-    if name.is_empty() {
-        name.required(errors, "");
-    } else {
-        name.format(errors, names::is_dns1123_label(name.str()));
-    }
+    name.required_format(errors, names::is_dns1123_label);
     if image.is_empty() {
         image.required(errors, "");
     }

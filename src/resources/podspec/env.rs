@@ -46,12 +46,7 @@ const DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi
 
 pub fn check_env(env: &Field, errors: &mut FieldErrors) {
     for variable in env.items() {
-        let name = variable.child("name");
-        if name.is_empty() {
-            name.required(errors, "");
-        } else {
-            name.format(errors, names::is_relaxed_env_var_name(name.str()));
-        }
+        variable.child("name").required_format(errors, names::is_relaxed_env_var_name);
         check_value_from(&variable, errors);
     }
 }
@@ -93,26 +88,13 @@ fn check_value_from(variable: &Field, errors: &mut FieldErrors) {
 
 fn check_key(key: &Field, errors: &mut FieldErrors) {
     key.child("name").format(errors, names::is_dns1123_subdomain(key.text("name")));
-    let place = key.child("key");
-    if place.is_empty() {
-        place.required(errors, "");
-    } else {
-        place.format(errors, names::is_config_map_key(place.str()));
-    }
+    key.child("key").required_format(errors, names::is_config_map_key);
 }
 
 fn check_file_key(key: &Field, errors: &mut FieldErrors) {
     let (name, volume, path) = (key.child("key"), key.child("volumeName"), key.child("path"));
-    if name.is_empty() {
-        name.required(errors, "");
-    } else {
-        name.format(errors, names::is_relaxed_env_var_name(name.str()));
-    }
-    if volume.is_empty() {
-        volume.required(errors, "");
-    } else {
-        volume.format(errors, names::is_dns1123_label(volume.str()));
-    }
+    name.required_format(errors, names::is_relaxed_env_var_name);
+    volume.required_format(errors, names::is_dns1123_label);
     if path.is_empty() {
         path.required(errors, "");
     } else {
@@ -192,10 +174,7 @@ fn check_divisor(resource: &str, huge: bool, divisor: &Field, errors: &mut Field
 
 pub fn check_env_from(list: &Field, errors: &mut FieldErrors) {
     for source in list.items() {
-        let prefix = source.child("prefix");
-        if !prefix.is_empty() {
-            prefix.format(errors, names::is_relaxed_env_var_name(prefix.str()));
-        }
+        source.child("prefix").format_unless_empty(errors, names::is_relaxed_env_var_name);
         let mut sources = 0;
         for kind in ["configMapRef", "secretRef"] {
             let reference = source.child(kind);

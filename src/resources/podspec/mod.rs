@@ -83,10 +83,7 @@ pub fn check(spec: &Field, meta: &Tree, is_pod: bool, errors: &mut FieldErrors) 
 fn check_names(spec: &Field, errors: &mut FieldErrors) {
     type Format = fn(&str) -> Vec<String>;
     let format = |field: &str, format: Format, errors: &mut FieldErrors| {
-        let place = spec.child(field);
-        if !place.is_empty() {
-            place.format(errors, format(place.str()));
-        }
+        spec.child(field).format_unless_empty(errors, format);
     };
     format("serviceAccountName", names::is_dns1123_subdomain, errors);
     format("nodeName", names::is_dns1123_subdomain, errors);
@@ -104,10 +101,7 @@ fn check_names(spec: &Field, errors: &mut FieldErrors) {
         }
     }
     format("priorityClassName", names::is_dns1123_subdomain, errors);
-    let class = spec.child("runtimeClassName");
-    if class.exists() {
-        class.format(errors, names::is_dns1123_subdomain(class.str()));
-    }
+    spec.child("runtimeClassName").optional_format(errors, names::is_dns1123_subdomain);
     let preemption = spec.child("preemptionPolicy");
     if preemption.exists() {
         preemption.one_of(errors, &["PreemptLowerPriority", "Never"]);
@@ -139,9 +133,7 @@ fn check_claims(claims: &Field, errors: &mut FieldErrors) {
             claim.invalid_as("PodResourceClaim", errors, message);
         }
         for reference in [own, template] {
-            if reference.exists() {
-                reference.format(errors, names::is_dns1123_subdomain(reference.str()));
-            }
+            reference.optional_format(errors, names::is_dns1123_subdomain);
         }
     }
 }

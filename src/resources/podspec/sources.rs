@@ -168,14 +168,8 @@ pub fn check_azure_disk(source: &Field, errors: &mut FieldErrors) {
 /// `secret` lists the required fields of `secretRef`.
 pub fn check_storage_os(source: &Field, secret: &[&str], errors: &mut FieldErrors) {
     let (name, namespace) = (source.child("volumeName"), source.child("volumeNamespace"));
-    if name.is_empty() {
-        name.required(errors, "");
-    } else {
-        name.format(errors, names::is_dns1123_label(name.str()));
-    }
-    if !namespace.is_empty() {
-        namespace.format(errors, names::is_dns1123_label(namespace.str()));
-    }
+    name.required_format(errors, names::is_dns1123_label);
+    namespace.format_unless_empty(errors, names::is_dns1123_label);
     if source.has("secretRef") {
         need(&source.child("secretRef"), secret, errors);
     }

@@ -76,11 +76,7 @@ pub fn check_volumes<'t>(volumes: &Field<'t>, pod: &str, is_pod: bool, errors: &
         let before = errors.count();
         check_source(&volume, pod, is_pod, errors);
         let name = volume.child("name");
-        if name.is_empty() {
-            name.required(errors, "");
-        } else {
-            name.format(errors, names::is_dns1123_label(name.str()));
-        }
+        name.required_format(errors, names::is_dns1123_label);
         if valid.contains_key(name.str()) {
             name.duplicate(errors);
         }

@@ -12,9 +12,7 @@ pub fn check_options(options: &Field, errors: &mut FieldErrors) {
     }
     let (name, spec, user) =
         (options.child("gmsaCredentialSpecName"), options.child("gmsaCredentialSpec"), options.child("runAsUserName"));
-    if name.exists() {
-        name.format(errors, names::is_dns1123_subdomain(name.str()));
-    }
+    name.optional_format(errors, names::is_dns1123_subdomain);
     if spec.exists() && spec.is_empty() {
         spec.invalid(errors, "gmsaCredentialSpec cannot be an empty string");
     } else if spec.len() > 64 << 10 {

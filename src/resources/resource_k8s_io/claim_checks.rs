@@ -147,12 +147,7 @@ fn check_request(request: &Field, errors: &mut FieldErrors) {
 }
 
 fn check_device(device: &Field, errors: &mut FieldErrors) {
-    let class = device.child("deviceClassName");
-    if class.is_empty() {
-        class.required(errors, "");
-    } else {
-        class.format(errors, names::is_dns1123_subdomain(class.str()));
-    }
+    device.child("deviceClassName").required_format(errors, names::is_dns1123_subdomain);
     check_selectors(&device.child("selectors"), errors);
     let count = device.child("count");
     let number = count.int().unwrap_or_default();
@@ -167,9 +162,7 @@ fn check_device(device: &Field, errors: &mut FieldErrors) {
 
 fn check_toleration(toleration: &Field, errors: &mut FieldErrors) {
     let [key, operator, value, effect] = ["key", "operator", "value", "effect"].map(|field| toleration.child(field));
-    if !key.is_empty() {
-        key.format(errors, names::is_qualified_name(key.str()));
-    }
+    key.format_unless_empty(errors, names::is_qualified_name);
     match operator.str() {
         "Exists" if !value.is_empty() => value.invalid(errors, "must be empty for operator `Exists`"),
         "Exists" => (),

@@ -269,9 +269,7 @@ fn is_version(text: &str) -> bool {
 fn check_taint(taint: &Field, errors: &mut FieldErrors) {
     let (key, value, effect) = (taint.child("key"), taint.child("value"), taint.child("effect"));
     key.format(errors, names::is_qualified_name(key.str()));
-    if !value.is_empty() {
-        value.format(errors, names::is_label_value(value.str()));
-    }
+    value.format_unless_empty(errors, names::is_label_value);
     match effect.str() {
         "" => effect.required(errors, ""),
         "NoExecute" | "NoSchedule" | "None" => (),

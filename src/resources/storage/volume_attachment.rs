@@ -47,9 +47,7 @@ impl Rules for VolumeAttachment {
             _ => (),
         }
         spec.child("nodeName").format(errors, names::is_dns1123_subdomain(spec.text("nodeName")));
-        if volume.exists() {
-            volume.format(errors, names::is_dns1123_subdomain(volume.str()));
-        }
+        volume.optional_format(errors, names::is_dns1123_subdomain);
         if let Some(old) = old {
             immutable(errors, new, old, "spec");
         }
