@@ -1,5 +1,7 @@
 //! A field of an object with its path, for validation.
 
+use std::collections::BTreeSet;
+
 use super::internal_types;
 use super::path::Path;
 use skiff_object::field::{ErrorType, FieldErrors, path_key};
@@ -201,6 +203,13 @@ impl<'t> Field<'t> {
     pub(crate) fn format_unless_empty(&self, errors: &mut FieldErrors, check: impl Fn(&str) -> Vec<String>) {
         if !self.is_empty() {
             self.format(errors, check(self.str()));
+        }
+    }
+
+    /// Validates that the string is not in `seen`, and adds it.
+    pub(crate) fn unique(&self, errors: &mut FieldErrors, seen: &mut BTreeSet<&'t str>) {
+        if !seen.insert(self.str()) {
+            self.duplicate(errors);
         }
     }
 

@@ -122,9 +122,7 @@ pub fn check_match_resources(place: &Field, errors: &mut FieldErrors) {
             let mut seen = BTreeSet::new();
             for name in rule.child("resourceNames").items() {
                 name.format(errors, names::path_segment(name.str(), false));
-                if !seen.insert(name.str()) {
-                    name.duplicate(errors);
-                }
+                name.unique(errors, &mut seen);
             }
             check_rule(&rule, errors);
         }
@@ -157,8 +155,6 @@ pub fn check_match_conditions(conditions: &Field, expressions: &Expressions, err
             continue;
         }
         name.format(errors, names::is_qualified_name(name.str()));
-        if !seen.insert(name.str()) {
-            name.duplicate(errors);
-        }
+        name.unique(errors, &mut seen);
     }
 }

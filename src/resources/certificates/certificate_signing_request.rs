@@ -165,9 +165,7 @@ fn check_spec(spec: &Field, is_new: bool, errors: &mut FieldErrors) {
     }
     let mut seen = BTreeSet::new();
     for usage in usages.items() {
-        if !seen.insert(usage.str()) {
-            usage.duplicate(errors);
-        }
+        usage.unique(errors, &mut seen);
     }
     if signer.str() == "kubernetes.io/legacy-unknown" {
         signer.invalid(errors, "the legacy signerName is not allowed via this API version");
@@ -199,9 +197,7 @@ fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
             let detail = "Approved and Denied conditions are mutually exclusive";
             errors.invalid(&*conditions.path, kind.str(), detail);
         }
-        if !seen.insert(kind.str()) {
-            kind.duplicate(errors);
-        }
+        kind.unique(errors, &mut seen);
     }
 }
 

@@ -61,9 +61,7 @@ impl Rules for LimitRange {
         for limit in Field::root(new).child("spec.limits").items() {
             let kind = limit.child("type");
             check_type(&kind, errors);
-            if !seen.insert(kind.str()) {
-                kind.duplicate(errors);
-            }
+            kind.unique(errors, &mut seen);
             check_limit(&limit, errors);
         }
     }

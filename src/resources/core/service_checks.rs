@@ -98,9 +98,7 @@ fn check_ports(spec: &Field, errors: &mut FieldErrors) {
         let (name, number, protocol) = (port.child("name"), port.child("port"), port.child("appProtocol"));
         if !name.is_empty() {
             name.format(errors, names::is_dns1123_label(name.str()));
-            if !seen.insert(name.str()) {
-                name.duplicate(errors);
-            }
+            name.unique(errors, &mut seen);
         } else if ports.len() > 1 {
             name.required(errors, "");
         }
@@ -149,9 +147,7 @@ pub fn check_addresses(spec: &Field, headless: bool, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for family in families.items() {
         family.among(errors, &["IPv4", "IPv6"]);
-        if !seen.insert(family.str()) {
-            family.duplicate(errors);
-        }
+        family.unique(errors, &mut seen);
     }
     const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
     spec.child("ipFamilyPolicy").optional_one_of(errors, POLICIES);

@@ -110,9 +110,7 @@ fn check_ports(ports: &Field, errors: &mut FieldErrors) {
     for port in ports.items() {
         let (name, protocol, app) = (port.child("name"), port.child("protocol"), port.child("appProtocol"));
         name.format_unless_empty(errors, names::is_dns1123_label);
-        if !seen.insert(name.str()) {
-            name.duplicate(errors);
-        }
+        name.unique(errors, &mut seen);
         protocol.among(errors, &["SCTP", "TCP", "UDP"]);
         app.optional_format(errors, names::is_qualified_name);
     }
@@ -179,9 +177,7 @@ fn check_hints(hints: &Field, format: fn(&str) -> Vec<String>, errors: &mut Fiel
     let mut seen = BTreeSet::new();
     for hint in hints.items() {
         let name = hint.child("name");
-        if !seen.insert(name.str()) {
-            name.duplicate(errors);
-        }
+        name.unique(errors, &mut seen);
         name.format(errors, format(name.str()));
     }
 }

@@ -14,9 +14,7 @@ fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for condition in conditions.items() {
         let kind = condition.child("type");
-        if !seen.insert(kind.str()) {
-            kind.duplicate(errors);
-        }
+        kind.unique(errors, &mut seen);
         if kind.is_empty() {
             kind.required(errors, "");
         }

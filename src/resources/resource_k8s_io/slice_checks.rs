@@ -311,9 +311,7 @@ fn check_conditions(device: &Field, errors: &mut FieldErrors) {
         condition.duplicate(errors);
     }
     for condition in failure.items() {
-        if !failed.insert(condition.str()) {
-            condition.duplicate(errors);
-        }
+        condition.unique(errors, &mut failed);
         if bound.contains(condition.str()) {
             condition.invalid(errors, "bindingFailureConditions must not overlap with bindingConditions");
         }

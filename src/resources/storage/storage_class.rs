@@ -71,9 +71,7 @@ fn check_topologies(topologies: &Field, errors: &mut FieldErrors) {
             }
             let mut seen = BTreeSet::new();
             for value in values.items() {
-                if !seen.insert(value.str()) {
-                    value.duplicate(errors);
-                }
+                value.unique(errors, &mut seen);
             }
             key.format(errors, names::is_qualified_name(key.str()));
             if keys.insert(key.str(), seen).is_some() {
