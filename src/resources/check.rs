@@ -213,6 +213,44 @@ impl<'t> Field<'t> {
         }
     }
 
+    pub(crate) fn nonempty(&self, errors: &mut FieldErrors, detail: &str) {
+        if self.is_empty() {
+            self.required(errors, detail);
+        }
+    }
+
+    /// Validates that the nested string is neither missing nor `""`.
+    pub(crate) fn require_text(&self, errors: &mut FieldErrors, steps: &str, detail: &str) {
+        if self.text(steps).is_empty() {
+            self.child(steps).required(errors, detail);
+        }
+    }
+
+    pub(crate) fn absent(&self, errors: &mut FieldErrors, detail: &str) {
+        if self.exists() {
+            self.forbidden(errors, detail);
+        }
+    }
+
+    pub(crate) fn max_items(&self, errors: &mut FieldErrors, max: usize) {
+        if self.len() > max {
+            errors.too_many(&*self.path, self.len(), max);
+        }
+    }
+
+    pub(crate) fn max_bytes(&self, errors: &mut FieldErrors, max: usize) {
+        if self.len() > max {
+            errors.too_long(&*self.path, max);
+        }
+    }
+
+    /// Validates the lower bound of an optional number.
+    pub(crate) fn at_least(&self, errors: &mut FieldErrors, min: i64, detail: &str) {
+        if self.int().is_some_and(|number| number < min) {
+            self.invalid(errors, detail);
+        }
+    }
+
     /// Validates that an optional number is not negative.
     pub fn nonnegative(&self, errors: &mut FieldErrors) {
         if self.int().is_some_and(|number| number < 0) {

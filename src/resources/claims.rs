@@ -46,9 +46,7 @@ pub fn check_template_metadata(meta: &Field, errors: &mut FieldErrors) {
 
 pub fn check_spec(spec: &Field, errors: &mut FieldErrors) {
     let modes = spec.child("accessModes");
-    if modes.is_empty() {
-        modes.required(errors, "at least 1 access mode is required");
-    }
+    modes.nonempty(errors, "at least 1 access mode is required");
     check_selector(&spec.child("selector"), errors);
     check_access_modes(&modes, errors);
     let storage = spec.child("resources.requests.storage");
@@ -114,9 +112,7 @@ fn check_data_source(source: &Field, errors: &mut FieldErrors) {
         return;
     }
     for field in ["name", "kind"] {
-        if source.text(field).is_empty() {
-            source.child(field).required(errors, "");
-        }
+        source.require_text(errors, field, "");
     }
     let group = source.child("apiGroup");
     if group.is_empty() && source.text("kind") != "PersistentVolumeClaim" {

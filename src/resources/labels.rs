@@ -101,17 +101,13 @@ pub fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
             status.not_supported(errors, &["False", "True", "Unknown"]);
         }
         condition.child("observedGeneration").nonnegative(errors);
-        if condition.child("lastTransitionTime").is_empty() {
-            condition.child("lastTransitionTime").required(errors, "");
-        }
+        condition.child("lastTransitionTime").nonempty(errors, "");
         let reason = condition.child("reason");
         if reason.is_empty() {
             reason.required(errors, "");
         } else {
             reason.format(errors, names::is_condition_reason(reason.str()));
-            if reason.len() > 1024 {
-                errors.too_long(&*reason.path, 1024);
-            }
+            reason.max_bytes(errors, 1024);
         }
         if condition.child("message").len() > 32 << 10 {
             errors.too_long(condition.path_to("message"), 32 << 10);

@@ -276,9 +276,7 @@ fn check_managed_fields(entries: &Field, errors: &mut FieldErrors) {
 
 /// Validates the name of a field manager, in managed fields and as a query parameter.
 pub fn check_field_manager(manager: &Field, errors: &mut FieldErrors) {
-    if manager.len() > 128 {
-        errors.too_long(&*manager.path, 128);
-    }
+    manager.max_bytes(errors, 128);
     for (at, c) in manager.str().char_indices().filter(|(_, c)| c.is_control()) {
         let detail = format!("invalid character U+{:04X} (at position {at})", c as u32);
         manager.invalid_text(errors, detail);

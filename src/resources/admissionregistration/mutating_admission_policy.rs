@@ -49,9 +49,7 @@ impl Rules for MutatingAdmissionPolicy {
         policy_checks::check_expressions(new, old, &mut expressions, errors);
         expressions.compose();
         let mutations = spec.child("mutations");
-        if mutations.is_empty() {
-            mutations.required(errors, "mutations must contain at least one item");
-        }
+        mutations.nonempty(errors, "mutations must contain at least one item");
         mutations.items().for_each(|mutation| check_mutation(&mutation, &expressions, errors));
         spec.child("reinvocationPolicy").one_of(errors, &rule_checks::REINVOCATION_POLICIES);
     }

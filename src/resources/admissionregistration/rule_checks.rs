@@ -43,18 +43,14 @@ pub fn check_choice(place: &Field, errors: &mut FieldErrors, supported: &[&str])
 
 pub fn check_rule(rule: &Field, errors: &mut FieldErrors) {
     let operations = rule.child("operations");
-    if operations.is_empty() {
-        operations.required(errors, "");
-    }
+    operations.nonempty(errors, "");
     alone(&operations, errors, "operations");
     for operation in operations.items() {
         operation.among(errors, &OPERATIONS);
     }
     for (field, what) in [("apiGroups", "API groups"), ("apiVersions", "API versions")] {
         let list = rule.child(field);
-        if list.is_empty() {
-            list.required(errors, "");
-        }
+        list.nonempty(errors, "");
         alone(&list, errors, what);
         for item in list.items().filter(|item| field == "apiVersions" && item.is_empty()) {
             item.required(errors, "");
@@ -71,9 +67,7 @@ fn alone(list: &Field, errors: &mut FieldErrors, what: &str) {
 }
 
 fn check_resources(resources: &Field, errors: &mut FieldErrors) {
-    if resources.is_empty() {
-        resources.required(errors, "");
-    }
+    resources.nonempty(errors, "");
     let (mut all_of, mut in_all) = (BTreeSet::new(), BTreeSet::new());
     let (mut whole, mut single, mut plain) = (false, false, false);
     for item in resources.items() {
@@ -139,9 +133,7 @@ pub fn check_mutating_operations(place: &Field, errors: &mut FieldErrors) {
 }
 
 pub fn check_match_conditions(conditions: &Field, expressions: &Expressions, errors: &mut FieldErrors) {
-    if conditions.len() > 64 {
-        errors.too_many(&*conditions.path, conditions.len(), 64);
-    }
+    conditions.max_items(errors, 64);
     let mut seen = BTreeSet::new();
     for condition in conditions.items() {
         if condition.text("expression").trim().is_empty() {

@@ -70,9 +70,7 @@ pub fn check_spec(spec: &Field, schemas: bool, errors: &mut FieldErrors) {
     }
     let given = spec.child("names");
     for field in ["plural", "singular", "kind", "listKind"] {
-        if given.text(field).is_empty() {
-            errors.required(given.path_to(field), "");
-        }
+        given.require_text(errors, field, "");
     }
     check_names(&given, errors);
     if let Some(first) = versions.items().next() {
@@ -228,9 +226,7 @@ fn check_column(column: &Field, errors: &mut FieldErrors) {
     const TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
     const FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
     let [name, kind, format] = ["name", "type", "format"].map(|field| column.child(field));
-    if name.is_empty() {
-        name.required(errors, "");
-    }
+    name.nonempty(errors, "");
     let one_of = format!("must be one of {}", TYPES.join(","));
     if kind.is_empty() {
         kind.required(errors, &one_of);

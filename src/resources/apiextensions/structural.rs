@@ -188,9 +188,7 @@ fn check_nested(schema: &Field, skip_any: bool, errors: &mut FieldErrors) {
     if others.exists() && others.value.as_bool() != Some(false) {
         others.forbidden(errors, "must be undefined to be structural");
     }
-    if default.exists() {
-        default.forbidden(errors, "must be undefined to be structural");
-    }
+    default.absent(errors, "must be undefined to be structural");
     if schema.child("nullable").flag() {
         errors.forbidden(schema.path_to("nullable"), "must be false to be structural");
     }

@@ -123,9 +123,7 @@ fn check_spec(spec: &Field, errors: &mut FieldErrors) {
         return;
     }
     for field in ["namespace", "name"] {
-        if service.text(field).is_empty() {
-            errors.required(service.path_to(field), "");
-        }
+        service.require_text(errors, field, "");
     }
     webhooks::check_port(&service.child("port"), errors);
     if insecure.flag() && !bundle.is_empty() {

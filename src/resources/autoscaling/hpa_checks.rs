@@ -25,9 +25,7 @@ pub fn default_behavior(hpa: &mut Tree) {
 pub fn check(spec: &Field, errors: &mut FieldErrors) {
     let (min, max) = (spec.child("minReplicas"), spec.child("maxReplicas"));
     let most = max.int().unwrap_or(0);
-    if min.int().is_some_and(|min| min < 1) {
-        min.invalid(errors, "must be greater than or equal to 1");
-    }
+    min.at_least(errors, 1, "must be greater than or equal to 1");
     if most == 0 {
         max.required(errors, "must be set and greater than 0");
     } else if most < 0 {
@@ -77,9 +75,7 @@ const KIND_NAMES: &[&str] = &["ContainerResource", "External", "Object", "Pods",
 
 fn check_metric(metric: &Field, errors: &mut FieldErrors) {
     let kind = metric.child("type");
-    if kind.is_empty() {
-        kind.required(errors, "must specify a metric source type");
-    }
+    kind.nonempty(errors, "must specify a metric source type");
     let known = KIND_NAMES.contains(&kind.str());
     if !known {
         kind.not_supported(errors, KIND_NAMES);
@@ -168,9 +164,7 @@ fn check_resource(kind: &str, source: &Field, errors: &mut FieldErrors) {
 
 fn check_target(target: &Field, errors: &mut FieldErrors) {
     let kind = target.child("type");
-    if kind.is_empty() {
-        kind.required(errors, "must specify a metric target type");
-    }
+    kind.nonempty(errors, "must specify a metric target type");
     if !matches!(kind.str(), "Utilization" | "Value" | "AverageValue") {
         kind.invalid_text(errors, "must be either Utilization, Value, or AverageValue");
     }
@@ -181,10 +175,7 @@ fn check_target(target: &Field, errors: &mut FieldErrors) {
             place.invalid(errors, "must be positive");
         }
     }
-    let utilization = target.child("averageUtilization");
-    if utilization.int().is_some_and(|percent| percent < 1) {
-        utilization.invalid(errors, "must be greater than 0");
-    }
+    target.child("averageUtilization").at_least(errors, 1, "must be greater than 0");
 }
 
 fn check_identifier(metric: &Field, errors: &mut FieldErrors) {
@@ -203,16 +194,12 @@ fn check_rules(rules: &Field, errors: &mut FieldErrors) {
     }
     let (window, select, policies) =
         (rules.child("stabilizationWindowSeconds"), rules.child("selectPolicy"), rules.child("policies"));
-    if window.int().is_some_and(|seconds| seconds < 0) {
-        window.invalid(errors, "must be greater than or equal to zero");
-    }
+    window.at_least(errors, 0, "must be greater than or equal to zero");
     if window.int().is_some_and(|seconds| seconds > 3600) {
         window.invalid(errors, "must be less than or equal to 3600");
     }
     select.optional_one_of(errors, &["Disabled", "Max", "Min"]);
-    if policies.is_empty() {
-        policies.required(errors, "must specify at least one Policy");
-    }
+    policies.nonempty(errors, "must specify at least one Policy");
     for policy in policies.items() {
         if !matches!(policy.text("type"), "Pods" | "Percent") {
             policy.child("type").not_supported(errors, &["Percent", "Pods"]);

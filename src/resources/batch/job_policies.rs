@@ -45,9 +45,7 @@ fn check_word(word: &Field, values: &[&str], errors: &mut FieldErrors) {
 
 fn check_failure(policy: &Field, spec: &Field, errors: &mut FieldErrors) {
     let rules = policy.child("rules");
-    if rules.len() > 20 {
-        errors.too_many(&*rules.path, rules.len(), 20);
-    }
+    rules.max_items(errors, 20);
     let pods = spec.child("template.spec");
     let containers: BTreeSet<&str> = ["containers", "initContainers"]
         .iter()
@@ -107,9 +105,7 @@ fn check_exit_codes(codes: &Field, containers: &BTreeSet<&str>, errors: &mut Fie
 }
 
 fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
-    if conditions.len() > 20 {
-        errors.too_many(&*conditions.path, conditions.len(), 20);
-    }
+    conditions.max_items(errors, 20);
     for pattern in conditions.items() {
         pattern.child("type").format(errors, names::is_qualified_name(pattern.text("type")));
         check_word(&pattern.child("status"), STATUSES, errors);
@@ -118,12 +114,8 @@ fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
 
 fn check_success(policy: &Field, spec: &Field, errors: &mut FieldErrors) {
     let rules = policy.child("rules");
-    if rules.is_empty() {
-        rules.required(errors, "at least one rules must be specified when the successPolicy is specified");
-    }
-    if rules.len() > 20 {
-        errors.too_many(&*rules.path, rules.len(), 20);
-    }
+    rules.nonempty(errors, "at least one rules must be specified when the successPolicy is specified");
+    rules.max_items(errors, 20);
     let completions = spec.value.int("completions").unwrap_or(0);
     for rule in rules.items() {
         let (count, indexes) = (rule.child("succeededCount"), rule.child("succeededIndexes"));

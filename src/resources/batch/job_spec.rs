@@ -159,9 +159,7 @@ fn check_managed_by(place: &Field, errors: &mut FieldErrors) {
         return;
     }
     check_prefixed_path(place, errors);
-    if place.len() > 63 {
-        errors.too_long(&*place.path, 63);
-    }
+    place.max_bytes(errors, 63);
 }
 
 fn check_mode(spec: &Field, errors: &mut FieldErrors) {

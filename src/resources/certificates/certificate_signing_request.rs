@@ -157,9 +157,7 @@ fn check_spec(spec: &Field, is_new: bool, errors: &mut FieldErrors) {
     if !String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE REQUEST-----") {
         request.invalid(errors, "PEM block type must be CERTIFICATE REQUEST");
     }
-    if usages.is_empty() {
-        usages.required(errors, "");
-    }
+    usages.nonempty(errors, "");
     for usage in usages.items().filter(|usage| is_new && !USAGES.contains(&usage.str())) {
         usage.not_supported(errors, USAGES);
     }
@@ -173,18 +171,14 @@ fn check_spec(spec: &Field, is_new: bool, errors: &mut FieldErrors) {
         signers::check_name(&signer, errors);
     }
     let expiration = spec.child("expirationSeconds");
-    if expiration.int().is_some_and(|seconds| seconds < 600) {
-        expiration.invalid(errors, "may not specify a duration less than 600 seconds (10 minutes)");
-    }
+    expiration.at_least(errors, 600, "may not specify a duration less than 600 seconds (10 minutes)");
 }
 
 fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for condition in conditions.items() {
         let (kind, status) = (condition.child("type"), condition.child("status"));
-        if kind.is_empty() {
-            kind.required(errors, "");
-        }
+        kind.nonempty(errors, "");
         let decided = matches!(kind.str(), "Approved" | "Denied" | "Failed");
         let allowed: &[&str] = if decided { &["True"] } else { &["False", "True", "Unknown"] };
         status.one_of(errors, allowed);

@@ -23,9 +23,7 @@ pub fn check(event: &Tree, core: bool, errors: &mut FieldErrors) {
         }
         let reporter = root.child("reportingComponent");
         let reporter = Field::new(reporter.value, if core { "reportingComponent" } else { "reportingController" });
-        if reporter.is_empty() {
-            reporter.required(errors, "");
-        }
+        reporter.nonempty(errors, "");
         reporter.format(errors, names::is_qualified_name(reporter.str()));
         for field in ["reportingInstance", "action", "reason"] {
             if event.text(field).is_empty() {

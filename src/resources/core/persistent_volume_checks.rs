@@ -16,13 +16,9 @@ pub fn check(volume: &Tree, errors: &mut FieldErrors) {
 fn check_spec(volume: &Tree, errors: &mut FieldErrors) {
     let spec = Field::root(volume).child("spec");
     let (modes, capacity) = (spec.child("accessModes"), spec.child("capacity"));
-    if modes.is_empty() {
-        modes.required(errors, "");
-    }
+    modes.nonempty(errors, "");
     check_access_modes(&modes, errors);
-    if capacity.is_empty() {
-        capacity.required(errors, "");
-    }
+    capacity.nonempty(errors, "");
     if !capacity.key("storage").exists() || capacity.len() > 1 {
         errors.not_supported(&*capacity.path, capacity.value.clone(), &["storage"]);
     }
@@ -52,9 +48,7 @@ fn check_spec(volume: &Tree, errors: &mut FieldErrors) {
     spec.child("volumeMode").optional_one_of(errors, VOLUME_MODES);
     let class = spec.child("volumeAttributesClassName");
     if class.exists() {
-        if class.is_empty() {
-            class.required(errors, "an empty string is disallowed");
-        }
+        class.nonempty(errors, "an empty string is disallowed");
         check_class(&class, errors);
         if !spec.has("csi") {
             spec.child("csi").required(errors, "has to be specified when using volumeAttributesClassName");

@@ -168,9 +168,7 @@ fn check_whole(pod: &Tree, errors: &mut FieldErrors) {
     if spec.text("serviceAccountName").is_empty() {
         for source in spec.child("volumes").items().flat_map(|volume| volume.child("projected.sources").items()) {
             let token = source.child("serviceAccountToken");
-            if token.exists() {
-                token.forbidden(errors, "must not be specified when serviceAccountName is not set");
-            }
+            token.absent(errors, "must not be specified when serviceAccountName is not set");
         }
     }
     for list in ["containers", "initContainers"] {

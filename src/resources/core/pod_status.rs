@@ -57,10 +57,7 @@ pub fn check(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
             nominated.forbidden(errors, "may not be set on pods that are already bound to a node");
         }
     }
-    let observed = status.child("observedGeneration");
-    if observed.int().is_some_and(|generation| generation < 0) {
-        observed.invalid(errors, "must be a non-negative integer");
-    }
+    status.child("observedGeneration").at_least(errors, 0, "must be a non-negative integer");
     immutable(errors, new, old, "status.qosClass");
     check_transitions(&status, old, "containerStatuses", "containers", errors);
     check_transitions(&status, old, "initContainerStatuses", "initContainers", errors);
@@ -78,10 +75,7 @@ pub fn check(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
 
 fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
     for condition in conditions.items() {
-        let observed = condition.child("observedGeneration");
-        if observed.int().is_some_and(|generation| generation < 0) {
-            observed.invalid(errors, "must be a non-negative integer");
-        }
+        condition.child("observedGeneration").at_least(errors, 0, "must be a non-negative integer");
         let kind = condition.text("type");
         if !matches!(kind, "PodScheduled" | "Ready" | "Initialized") {
             for message in names::is_qualified_name(kind) {

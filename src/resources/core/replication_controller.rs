@@ -64,9 +64,7 @@ impl Rules for ReplicationController {
         let spec = Field::root(new).child("spec");
         spec.child("minReadySeconds").nonnegative(errors);
         let selector = spec.child("selector");
-        if selector.is_empty() {
-            selector.required(errors, "");
-        }
+        selector.nonempty(errors, "");
         spec.child("replicas").nonnegative(errors);
         let pods = spec.child("template");
         if !pods.exists() {

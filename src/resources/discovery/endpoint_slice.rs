@@ -131,9 +131,7 @@ fn check_endpoints(endpoints: &Field, kind: &str, errors: &mut FieldErrors) {
         let (node, host, hints) = (endpoint.child("nodeName"), endpoint.child("hostname"), endpoint.child("hints"));
         node.optional_format(errors, names::is_dns1123_subdomain);
         let topology = endpoint.child("deprecatedTopology");
-        if topology.len() > 16 {
-            errors.too_many(&*topology.path, topology.len(), 16);
-        }
+        topology.max_items(errors, 16);
         check_labels(&topology, errors);
         host.optional_format(errors, names::is_dns1123_label);
         check_hints(&hints.child("forZones"), names::is_label_value, errors);

@@ -115,9 +115,7 @@ fn check_spec(name: &str, spec: &Field, errors: &mut FieldErrors) {
 
 fn check_rule(rule: &Field, errors: &mut FieldErrors) {
     let subjects = rule.child("subjects");
-    if subjects.is_empty() {
-        subjects.required(errors, "subjects must contain at least one value");
-    }
+    subjects.nonempty(errors, "subjects must contain at least one value");
     subjects.items().for_each(|subject| check_subject(&subject, errors));
     let (resources, paths) = (rule.child("resourceRules"), rule.child("nonResourceRules"));
     if resources.is_empty() && paths.is_empty() {

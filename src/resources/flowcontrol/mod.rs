@@ -15,9 +15,7 @@ fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
     for condition in conditions.items() {
         let kind = condition.child("type");
         kind.unique(errors, &mut seen);
-        if kind.is_empty() {
-            kind.required(errors, "");
-        }
+        kind.nonempty(errors, "");
     }
 }
 

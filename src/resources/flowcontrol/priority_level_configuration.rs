@@ -99,16 +99,12 @@ fn check_spec(name: &str, spec: &Field, errors: &mut FieldErrors) {
     }
     match kind.str() {
         "Exempt" => {
-            if limited.exists() {
-                limited.forbidden(errors, "must be nil if the type is not Limited");
-            }
+            limited.absent(errors, "must be nil if the type is not Limited");
             check_shares(&exempt, errors);
             check_lendable(&exempt, errors);
         }
         "Limited" => {
-            if exempt.exists() {
-                exempt.forbidden(errors, "must be nil if the type is Limited");
-            }
+            exempt.absent(errors, "must be nil if the type is Limited");
             if limited.exists() {
                 check_limited(&limited, errors);
             } else {
@@ -120,10 +116,7 @@ fn check_spec(name: &str, spec: &Field, errors: &mut FieldErrors) {
 }
 
 fn check_shares(place: &Field, errors: &mut FieldErrors) {
-    let shares = place.child("nominalConcurrencyShares");
-    if shares.int().is_some_and(|shares| shares < 0) {
-        shares.invalid(errors, "must be a non-negative integer");
-    }
+    place.child("nominalConcurrencyShares").at_least(errors, 0, "must be a non-negative integer");
 }
 
 fn check_lendable(place: &Field, errors: &mut FieldErrors) {
@@ -147,10 +140,7 @@ fn check_limited(limited: &Field, errors: &mut FieldErrors) {
         other => errors.not_supported(response.path_to("type"), other, &["Queue", "Reject"]),
     }
     check_lendable(limited, errors);
-    let borrowing = limited.child("borrowingLimitPercent");
-    if borrowing.int().is_some_and(|percent| percent < 0) {
-        borrowing.invalid(errors, "if specified, must be a non-negative integer");
-    }
+    limited.child("borrowingLimitPercent").at_least(errors, 0, "if specified, must be a non-negative integer");
 }
 
 fn check_queuing(queuing: &Field, errors: &mut FieldErrors) {

@@ -53,9 +53,7 @@ impl Rules for IngressClass {
         }
         let (controller, parameters) =
             (Field::root(new).child("spec.controller"), Field::root(new).child("spec.parameters"));
-        if controller.len() > 250 {
-            errors.too_long(&*controller.path, 250);
-        }
+        controller.max_bytes(errors, 250);
         check_prefixed_path(&controller, errors);
         if parameters.exists() {
             check_parameters(&parameters, errors);

@@ -94,9 +94,7 @@ fn check_pod_term(term: &Field, errors: &mut FieldErrors) {
     }
     check_label_keys(term, errors);
     let topology = term.child("topologyKey");
-    if topology.is_empty() {
-        topology.required(errors, "can not be empty");
-    }
+    topology.nonempty(errors, "can not be empty");
     topology.format(errors, names::is_qualified_name(topology.str()));
 }
 
@@ -180,9 +178,7 @@ pub fn check_spread(constraints: &Field, errors: &mut FieldErrors) {
     for (at, constraint) in constraints.items().enumerate() {
         check_positive(&constraint.child("maxSkew"), errors);
         let (topology, action) = (constraint.child("topologyKey"), constraint.child("whenUnsatisfiable"));
-        if topology.is_empty() {
-            topology.required(errors, "can not be empty");
-        }
+        topology.nonempty(errors, "can not be empty");
         action.among(errors, &["DoNotSchedule", "ScheduleAnyway"]);
         if last_positions[&(topology.str(), action.str())] > at {
             let path = constraint.path_to("{topologyKey, whenUnsatisfiable}");

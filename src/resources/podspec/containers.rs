@@ -60,10 +60,7 @@ pub fn check_init(containers: &Field, main: &Field, around: &PodContext, errors:
             continue;
         }
         for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
-            let place = container.child(field);
-            if place.exists() {
-                place.forbidden(errors, "may not be set for init containers without restartPolicy=Always");
-            }
+            container.child(field).absent(errors, "may not be set for init containers without restartPolicy=Always");
         }
         for policy in containers.index(at).child("resizePolicy").items() {
             let restart = policy.child("restartPolicy");
@@ -129,9 +126,7 @@ pub fn check_ephemeral(containers: &Field, spec: &Field, around: &PodContext, er
 fn check_common(container: &Field, around: &PodContext, errors: &mut FieldErrors) {
     let (name, image) = (container.child("name"), container.child("image"));
     name.required_format(errors, names::is_dns1123_label);
-    if image.is_empty() {
-        image.required(errors, "");
-    }
+    image.nonempty(errors, "");
     container.child("terminationMessagePolicy").one_of(errors, &["File", "FallbackToLogsOnError"]);
     check_ports(&container.child("ports"), errors);
     env::check_env(&container.child("env"), errors);
@@ -199,15 +194,11 @@ fn check_mounts(container: &Field, volumes: &Sources, errors: &mut FieldErrors) 
     let mut paths = BTreeSet::new();
     for mount in mounts.items() {
         let (name, path) = (mount.child("name"), mount.child("mountPath"));
-        if name.is_empty() {
-            name.required(errors, "");
-        }
+        name.nonempty(errors, "");
         if !volumes.contains_key(name.str()) {
             errors.not_found(&*name.path, name.str());
         }
-        if path.is_empty() {
-            path.required(errors, "");
-        }
+        path.nonempty(errors, "");
         if !paths.insert(path.str()) {
             path.invalid_text(errors, "must be unique");
         }
@@ -267,9 +258,7 @@ fn check_devices(container: &Field, volumes: &Sources, errors: &mut FieldErrors)
     for device in container.child("volumeDevices").items() {
         let (name, path) = (device.child("name"), device.child("devicePath"));
         let volume = volumes.get(name.str());
-        if name.is_empty() {
-            name.required(errors, "");
-        }
+        name.nonempty(errors, "");
         if seen.contains(name.str()) {
             name.invalid_text(errors, "must be unique");
         }
@@ -281,9 +270,7 @@ fn check_devices(container: &Field, volumes: &Sources, errors: &mut FieldErrors)
             Some(_) => (),
             None => errors.not_found(&*name.path, name.str()),
         }
-        if path.is_empty() {
-            path.required(errors, "");
-        }
+        path.nonempty(errors, "");
         if paths.contains(path.str()) {
             path.invalid_text(errors, "must be unique");
         }
@@ -335,9 +322,7 @@ fn check_restart_rules(container: &Field, errors: &mut FieldErrors) {
     } else if !matches!(policy.str(), "Always" | "Never" | "OnFailure") {
         policy.not_supported(errors, &["Always", "Never", "OnFailure"]);
     }
-    if rules.len() > 20 {
-        errors.too_many(&*rules.path, rules.len(), 20);
-    }
+    rules.max_items(errors, 20);
     for rule in rules.items() {
         let (action, codes) = (rule.child("action"), rule.child("exitCodes"));
         action.among(errors, &["Restart", "RestartAllContainers"]);

@@ -272,9 +272,7 @@ fn check_hostname_override(spec: &Field, errors: &mut FieldErrors) {
             name.forbidden(errors, format!("may not be specified when {other} is true"));
         }
     }
-    if name.len() > 64 {
-        errors.too_long(&*name.path, 64);
-    }
+    name.max_bytes(errors, 64);
     name.format(errors, names::is_dns1123_subdomain(name.str()));
 }
 

@@ -81,9 +81,7 @@ fn check_handler(place: &Field, kinds: &[&str], pod: Pod, errors: &mut FieldErro
 }
 
 fn check_http_get(http: &Field, errors: &mut FieldErrors) {
-    if http.text("path").is_empty() {
-        http.child("path").required(errors, "");
-    }
+    http.require_text(errors, "path", "");
     check_port(&http.child("port"), errors);
     if !matches!(http.text("scheme"), "HTTP" | "HTTPS") {
         http.child("scheme").not_supported(errors, &["HTTP", "HTTPS"]);

@@ -66,9 +66,7 @@ pub fn check(volume: &Field, errors: &mut FieldErrors) {
 
 /// Validates a secret or config map source.
 fn check_keyed<'t>(source: &Field<'t>, volume: &Field, paths: &mut Paths<'t>, errors: &mut FieldErrors) {
-    if source.text("name").is_empty() {
-        source.child("name").required(errors, "");
-    }
+    source.require_text(errors, "name", "");
     for item in source.child("items").items() {
         check_key_to_path(&item, errors);
         if !item.text("path").is_empty() {
@@ -100,9 +98,7 @@ fn check_bundle(bundle: &Field, errors: &mut FieldErrors) {
     match (name.exists(), signer.exists()) {
         (true, true) => bundle.invalid(errors, "only one of name and signerName may be used"),
         (true, false) => {
-            if name.is_empty() {
-                name.required(errors, "must be a valid object name");
-            }
+            name.nonempty(errors, "must be a valid object name");
             for message in signers::bundle_name(name.str(), signers::signer_of_bundle(name.str())) {
                 name.invalid_text(errors, format!("not a valid clustertrustbundlename: {message}"));
             }
@@ -111,18 +107,14 @@ fn check_bundle(bundle: &Field, errors: &mut FieldErrors) {
             }
         }
         (false, true) => {
-            if signer.is_empty() {
-                signer.required(errors, "must be a valid signer name");
-            }
+            signer.nonempty(errors, "must be a valid signer name");
             signers::check_name(&signer, errors);
             labels::check_selector(&selector, errors);
         }
         (false, false) => bundle.required(errors, "either name or signerName must be specified"),
     }
     let path = bundle.child("path");
-    if path.is_empty() {
-        path.required(errors, "");
-    }
+    path.nonempty(errors, "");
     check_file(&path, errors);
 }
 

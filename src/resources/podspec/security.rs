@@ -145,9 +145,7 @@ fn check_app_armor(profile: &Field, errors: &mut FieldErrors) {
             } else if local.is_empty() {
                 local.required(errors, MISSING);
             }
-            if local.len() > 4095 {
-                errors.too_long(&*local.path, 4095);
-            }
+            local.max_bytes(errors, 4095);
         }
         "RuntimeDefault" | "Unconfined" if local.exists() => {
             local.invalid(errors, "can only be set when AppArmor type is Localhost");

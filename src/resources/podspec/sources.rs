@@ -7,10 +7,7 @@ use skiff_object::field::FieldErrors;
 /// Validates that these fields are set.
 pub fn need(source: &Field, fields: &[&str], errors: &mut FieldErrors) {
     for field in fields {
-        let place = source.child(field);
-        if place.is_empty() {
-            place.required(errors, "");
-        }
+        source.child(field).nonempty(errors, "");
     }
 }
 
@@ -188,9 +185,7 @@ pub fn check_driver_name(driver: &Field, errors: &mut FieldErrors) {
     if driver.is_empty() {
         return driver.required(errors, "");
     }
-    if driver.len() > 63 {
-        errors.too_long(&*driver.path, 63);
-    }
+    driver.max_bytes(errors, 63);
     driver.format(errors, names::is_dns1123_subdomain(&driver.str().to_lowercase()));
 }
 

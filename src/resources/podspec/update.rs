@@ -25,9 +25,7 @@ pub fn check(new: &Field, old: &Tree, errors: &mut FieldErrors) {
             return containers.forbidden(errors, "pod updates may not add or remove containers");
         }
         for container in containers.items() {
-            if container.text("image").is_empty() {
-                container.child("image").required(errors, "");
-            }
+            container.require_text(errors, "image", "");
             check_image_spaces(&container, errors);
         }
     }

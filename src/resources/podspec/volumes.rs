@@ -186,9 +186,7 @@ pub fn check_downward_file(file: &Field, source: &Field, errors: &mut FieldError
         &["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
     let moved = |field: &str| Field::new(file.child(field).value, source.path_to(field));
     let path = moved("path");
-    if path.is_empty() {
-        path.required(errors, "");
-    }
+    path.nonempty(errors, "");
     check_file(&path, errors);
     match (file.has("fieldRef"), file.has("resourceFieldRef")) {
         (true, both) => {

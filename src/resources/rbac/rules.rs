@@ -49,9 +49,7 @@ impl Rules for RoleRules {
 
 impl RoleRules {
     fn check_rule(&self, rule: &Field<'_>, errors: &mut FieldErrors) {
-        if rule.child("verbs").is_empty() {
-            rule.child("verbs").required(errors, "verbs must contain at least one value");
-        }
+        rule.child("verbs").nonempty(errors, "verbs must contain at least one value");
         let urls = rule.child("nonResourceURLs");
         let missing = |field: &str| rule.child(field).is_empty();
         if urls.is_empty() {
@@ -94,9 +92,7 @@ impl Rules for BindingRules {
             role.child("kind").not_supported(errors, kinds);
         }
         let name = role.child("name");
-        if name.is_empty() {
-            name.required(errors, "");
-        }
+        name.nonempty(errors, "");
         for message in names::path_segment(name.str(), false) {
             name.invalid(errors, message);
         }
@@ -120,9 +116,7 @@ impl Rules for BindingRules {
 impl BindingRules {
     fn check_subject(&self, subject: &Field<'_>, errors: &mut FieldErrors) {
         let (name, group) = (subject.child("name"), subject.child("apiGroup"));
-        if name.is_empty() {
-            name.required(errors, "");
-        }
+        name.nonempty(errors, "");
         match subject.text("kind") {
             "ServiceAccount" => {
                 if !name.is_empty() {

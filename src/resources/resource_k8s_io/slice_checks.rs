@@ -58,9 +58,7 @@ fn check_pool(pool: &Field, errors: &mut FieldErrors) {
     if name.is_empty() {
         name.required(errors, "");
     } else {
-        if name.len() > POOL_NAME_BYTES_MAX {
-            errors.too_long(&*name.path, POOL_NAME_BYTES_MAX);
-        }
+        name.max_bytes(errors, POOL_NAME_BYTES_MAX);
         for part in name.str().split('/') {
             for message in names::is_dns1123_subdomain(part) {
                 errors.invalid(&*name.path, part, message);
@@ -71,10 +69,7 @@ fn check_pool(pool: &Field, errors: &mut FieldErrors) {
     if count <= 0 {
         errors.invalid(pool.path_to("resourceSliceCount"), count, "must be greater than zero");
     }
-    let generation = pool.child("generation");
-    if generation.int().is_some_and(|number| number < 0) {
-        generation.invalid(errors, "must be greater than or equal to zero");
-    }
+    pool.child("generation").at_least(errors, 0, "must be greater than or equal to zero");
 }
 
 /// Validates the node selection fields and returns the ones that are set.

@@ -122,9 +122,7 @@ fn check_spec(spec: &Field, errors: &mut FieldErrors) {
         errors.not_supported(&*modes.path, mode.str(), &["Persistent", "Ephemeral"]);
     }
     let period = spec.child("nodeAllocatableUpdatePeriodSeconds");
-    if period.int().is_some_and(|seconds| seconds < 10) {
-        period.invalid(errors, "must be greater than or equal to 10 seconds");
-    }
+    period.at_least(errors, 10, "must be greater than or equal to 10 seconds");
     let in_secrets = spec.child("serviceAccountTokenInSecrets");
     if in_secrets.exists() && spec.child("tokenRequests").is_empty() {
         in_secrets.invalid(errors, "serviceAccountTokenInSecrets is set but no tokenRequests are specified");

@@ -55,9 +55,7 @@ impl Rules for CSINode {
 fn check_driver(driver: &Field, errors: &mut FieldErrors) {
     check_driver_name(&driver.child("name"), errors);
     let node = driver.child("nodeID");
-    if node.is_empty() {
-        node.required(errors, "");
-    }
+    node.nonempty(errors, "");
     if node.len() > 256 {
         node.invalid(errors, "must be 256 characters or less");
     }

@@ -66,9 +66,7 @@ fn check_topologies(topologies: &Field, errors: &mut FieldErrors) {
         let mut keys = BTreeMap::new();
         for requirement in term.child("matchLabelExpressions").items() {
             let (key, values) = (requirement.child("key"), requirement.child("values"));
-            if values.is_empty() {
-                values.required(errors, "");
-            }
+            values.nonempty(errors, "");
             let mut seen = BTreeSet::new();
             for value in values.items() {
                 value.unique(errors, &mut seen);
