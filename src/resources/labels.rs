@@ -96,10 +96,7 @@ pub fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
             kind.duplicate(errors);
         }
         kind.format(errors, names::is_qualified_name(kind.str()));
-        let status = condition.child("status");
-        if !["True", "False", "Unknown"].contains(&status.str()) {
-            status.not_supported(errors, &["False", "True", "Unknown"]);
-        }
+        condition.child("status").among(errors, &["False", "True", "Unknown"]);
         condition.child("observedGeneration").nonnegative(errors);
         condition.child("lastTransitionTime").nonempty(errors, "");
         let reason = condition.child("reason");
@@ -109,8 +106,6 @@ pub fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
             reason.format(errors, names::is_condition_reason(reason.str()));
             reason.max_bytes(errors, 1024);
         }
-        if condition.child("message").len() > 32 << 10 {
-            errors.too_long(condition.path_to("message"), 32 << 10);
-        }
+        condition.child("message").max_bytes(errors, 32 << 10);
     }
 }

@@ -268,9 +268,7 @@ fn check_managed_fields(entries: &Field, errors: &mut FieldErrors) {
             entry.child("fieldsType").invalid_text(errors, "must be `FieldsV1`");
         }
         check_field_manager(&entry.child("manager"), errors);
-        if entry.child("subresource").len() > 256 {
-            errors.too_long(entry.path_to("subresource"), 256);
-        }
+        entry.child("subresource").max_bytes(errors, 256);
     }
 }
 

@@ -220,9 +220,7 @@ fn check_extensions(schema: &Field, errors: &mut FieldErrors) {
     }
     needs_type(schema, "x-kubernetes-map-type", "object", errors);
     let map = schema.child("x-kubernetes-map-type");
-    if map.exists() && !["atomic", "granular"].contains(&map.str()) {
-        map.not_supported(errors, &["atomic", "granular"]);
-    }
+    map.optional_one_of(errors, &["atomic", "granular"]);
     let list = schema.child("x-kubernetes-list-type");
     let items = schema.child("items");
     if !needs_type(schema, "x-kubernetes-list-type", "array", errors) && list.str() == "set" {
@@ -239,9 +237,7 @@ fn check_extensions(schema: &Field, errors: &mut FieldErrors) {
             errors.invalid(&*found.path, shown, detail);
         }
     }
-    if list.exists() && !["atomic", "set", "map"].contains(&list.str()) {
-        list.not_supported(errors, &["atomic", "set", "map"]);
-    }
+    list.optional_one_of(errors, &["atomic", "set", "map"]);
 }
 
 fn check_map_keys(schema: &Field, errors: &mut FieldErrors) {

@@ -85,10 +85,7 @@ impl Rules for ApiService {
 
     fn validate_status(&self, new: &Tree, _old: &Tree, errors: &mut FieldErrors) {
         for condition in Field::root(new).child("status.conditions").items() {
-            let status = condition.child("status");
-            if !["True", "False", "Unknown"].contains(&status.str()) {
-                status.not_supported(errors, &["True", "False", "Unknown"]);
-            }
+            condition.child("status").among(errors, &["True", "False", "Unknown"]);
         }
     }
 }

@@ -201,9 +201,7 @@ fn check_rules(rules: &Field, errors: &mut FieldErrors) {
     select.optional_one_of(errors, &["Disabled", "Max", "Min"]);
     policies.nonempty(errors, "must specify at least one Policy");
     for policy in policies.items() {
-        if !matches!(policy.text("type"), "Pods" | "Percent") {
-            policy.child("type").not_supported(errors, &["Percent", "Pods"]);
-        }
+        policy.child("type").among(errors, &["Percent", "Pods"]);
         for field in ["value", "periodSeconds"] {
             let number = policy.value.int(field).unwrap_or(0);
             if number <= 0 {

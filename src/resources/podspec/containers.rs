@@ -331,8 +331,6 @@ fn check_restart_rules(container: &Field, errors: &mut FieldErrors) {
             continue;
         }
         codes.child("operator").among(errors, &["In", "NotIn"]);
-        if codes.child("values").len() > 255 {
-            errors.too_many(codes.path_to("values"), codes.child("values").len(), 255);
-        }
+        codes.child("values").max_items(errors, 255);
     }
 }

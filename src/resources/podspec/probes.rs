@@ -83,9 +83,7 @@ fn check_handler(place: &Field, kinds: &[&str], pod: Pod, errors: &mut FieldErro
 fn check_http_get(http: &Field, errors: &mut FieldErrors) {
     http.require_text(errors, "path", "");
     check_port(&http.child("port"), errors);
-    if !matches!(http.text("scheme"), "HTTP" | "HTTPS") {
-        http.child("scheme").not_supported(errors, &["HTTP", "HTTPS"]);
-    }
+    http.child("scheme").among(errors, &["HTTP", "HTTPS"]);
     let headers = http.child("httpHeaders");
     for header in headers.items() {
         for message in names::is_http_header_name(header.text("name")) {

@@ -130,9 +130,7 @@ fn check_certificate<'t>(source: &Field<'t>, volume: &Field, paths: &mut Paths<'
             errors.invalid(&*annotations.path, &*key, "must be a domain-prefixed key (such as \"acme.io/foo\")");
         }
     }
-    if !KEY_TYPES.contains(&source.text("keyType")) {
-        source.child("keyType").not_supported(errors, KEY_TYPES);
-    }
+    source.child("keyType").among(errors, KEY_TYPES);
     let expiration = source.child("maxExpirationSeconds");
     if let Some(seconds) = expiration.int() {
         let max = if source.text("signerName").starts_with("kubernetes.io/") { 86_400 } else { 7_862_400 };

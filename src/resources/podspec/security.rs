@@ -24,12 +24,12 @@ pub fn check_pod(context: &Field, spec: &Field, errors: &mut FieldErrors) {
         errors.invalid(context.path_to("shareProcessNamespace"), true, detail);
     }
     check_sysctls(context, spec, errors);
-    one_of(&context.child("fsGroupChangePolicy"), &["Always", "OnRootMismatch"], errors);
+    context.child("fsGroupChangePolicy").optional_one_of(errors, &["Always", "OnRootMismatch"]);
     check_seccomp(&context.child("seccompProfile"), errors);
     windows::check_options(&context.child("windowsOptions"), errors);
     check_app_armor(&context.child("appArmorProfile"), errors);
-    one_of(&context.child("supplementalGroupsPolicy"), &["Merge", "Strict"], errors);
-    one_of(&context.child("seLinuxChangePolicy"), &["Recursive"], errors);
+    context.child("supplementalGroupsPolicy").optional_one_of(errors, &["Merge", "Strict"]);
+    context.child("seLinuxChangePolicy").optional_one_of(errors, &["Recursive"]);
 }
 
 /// `host_users`: whether the pod runs in the host's user namespace.
@@ -41,7 +41,7 @@ pub fn check_container(context: &Field, host_users: bool, errors: &mut FieldErro
         check_id(&context.child(field), errors);
     }
     let proc_mount = context.child("procMount");
-    one_of(&proc_mount, &["Default", "Unmasked"], errors);
+    proc_mount.optional_one_of(errors, &["Default", "Unmasked"]);
     if host_users && proc_mount.str() == "Unmasked" {
         proc_mount.invalid(errors, "`hostUsers` must be false to use `Unmasked`");
     }
@@ -66,10 +66,6 @@ fn check_id(id: &Field, errors: &mut FieldErrors) {
     if let Some(number) = id.int() {
         id.number_format(errors, names::is_id(number));
     }
-}
-
-fn one_of(place: &Field, supported: &[&str], errors: &mut FieldErrors) {
-    place.optional_one_of(errors, supported);
 }
 
 fn check_sysctls(context: &Field, spec: &Field, errors: &mut FieldErrors) {

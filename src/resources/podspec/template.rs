@@ -64,10 +64,7 @@ pub fn check_selector(selector: &Field, owner: &str, errors: &mut FieldErrors) -
 
 /// Validates that pods of `owner` always restart and have no deadline.
 pub fn check_long_running(template: &Field, owner: &str, errors: &mut FieldErrors) {
-    let restart = template.child("spec.restartPolicy");
-    if restart.str() != "Always" {
-        restart.not_supported(errors, &["Always"]);
-    }
+    template.child("spec.restartPolicy").among(errors, &["Always"]);
     let deadline = template.child("spec.activeDeadlineSeconds");
     if deadline.exists() {
         deadline.forbidden(errors, format!("activeDeadlineSeconds in {owner} is not Supported"));

@@ -84,13 +84,9 @@ impl Rules for BindingRules {
 
     fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
         let role = Field::root(new).child("roleRef");
-        if role.text("apiGroup") != GROUP {
-            role.child("apiGroup").not_supported(errors, &[GROUP]);
-        }
+        role.child("apiGroup").among(errors, &[GROUP]);
         let kinds = if self.cluster { &["ClusterRole"][..] } else { &["Role", "ClusterRole"] };
-        if !kinds.contains(&role.text("kind")) {
-            role.child("kind").not_supported(errors, kinds);
-        }
+        role.child("kind").among(errors, kinds);
         let name = role.child("name");
         name.nonempty(errors, "");
         for message in names::path_segment(name.str(), false) {
@@ -132,9 +128,7 @@ impl BindingRules {
                 }
             }
             "User" | "Group" => {
-                if group.str() != GROUP {
-                    group.not_supported(errors, &[GROUP]);
-                }
+                group.among(errors, &[GROUP]);
             }
             _ => subject.child("kind").not_supported(errors, &["ServiceAccount", "User", "Group"]),
         }
