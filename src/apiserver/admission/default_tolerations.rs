@@ -1,6 +1,5 @@
 //! DefaultTolerationSeconds: pods tolerate a not-ready or unreachable node for five minutes.
 
-use super::service_account::push;
 use super::{Attributes, Operation, Plugin};
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath, json};
@@ -20,7 +19,7 @@ impl Plugin for DefaultTolerationSeconds {
                 let toleration = json!({
                     "key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": SECONDS,
                 });
-                push(pod, "spec.tolerations", toleration);
+                pod.push_at("spec.tolerations", toleration);
             }
         }
         Ok(())

@@ -73,9 +73,7 @@ fn set_defaults(range: &Tree, pod: &mut Tree) {
         }
     }
     if !details.is_empty() {
-        if !pod.has("metadata.annotations") {
-            pod.set("metadata.annotations", json!({}));
-        }
+        pod.set_default("metadata.annotations", json!({}));
         if let Some(annotations) = pod.at_mut("metadata.annotations").and_then(Tree::as_object_mut) {
             annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", details.join("; ")).into());
         }
@@ -90,9 +88,7 @@ fn add_missing(container: &mut Tree, kind: &str, defaults: &StringMap) -> Vec<St
         if container.at(&path).and_then(|given| given.get(name)).is_some() {
             continue;
         }
-        if !container.has(&path) {
-            container.set(&path, json!({}));
-        }
+        container.set_default(&path, json!({}));
         if let Some(amounts) = container.at_mut(&path).and_then(Tree::as_object_mut) {
             amounts.insert(name.to_owned().into(), amount.into());
             added.push(name.to_owned());

@@ -1,6 +1,5 @@
 //! RuntimeClass: copies the class's overhead and scheduling constraints to the pod.
 
-use super::service_account::push;
 use super::{Attributes, Plugin};
 use skiff_object::tree::{Map, Tree, TreePath};
 use skiff_object::{Reason, Status};
@@ -42,7 +41,7 @@ impl Plugin for RuntimeClass {
         }
         for toleration in class.items("scheduling.tolerations") {
             if !pod.items("spec.tolerations").contains(toleration) {
-                push(pod, "spec.tolerations", toleration.clone());
+                pod.push_at("spec.tolerations", toleration.clone());
             }
         }
         Ok(())

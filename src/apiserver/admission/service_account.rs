@@ -81,11 +81,11 @@ fn mount_token(on: &Attributes<'_>, pod: &mut Tree) {
                 continue;
             }
             needed = true;
-            push(container, "volumeMounts", json!({"name": name, "readOnly": true, "mountPath": MOUNT_PATH}));
+            container.push_at("volumeMounts", json!({"name": name, "readOnly": true, "mountPath": MOUNT_PATH}));
         }
     }
     if needed && is_new {
-        push(pod, "spec.volumes", token_volume(&name));
+        pod.push_at("spec.volumes", token_volume(&name));
     }
 }
 
@@ -97,14 +97,4 @@ fn token_volume(name: &str) -> Tree {
             {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}},
         ]}},
     ]}})
-}
-
-/// Appends to the list at `path`, creating it if needed.
-pub(super) fn push(tree: &mut Tree, path: &str, item: Tree) {
-    match tree.at_mut(path).and_then(Tree::as_array_mut) {
-        Some(list) => list.push(item),
-        None => {
-            tree.set(path, vec![item]);
-        }
-    }
 }

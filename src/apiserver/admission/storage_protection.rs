@@ -1,6 +1,5 @@
 //! StorageObjectInUseProtection: prevents the removal of volumes and claims that are in use.
 
-use super::service_account::push;
 use super::{Attributes, Plugin};
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath};
@@ -18,7 +17,7 @@ impl Plugin for StorageObjectInUseProtection {
         if let Some((_, finalizer)) = PROTECTED.iter().find(|(resource, _)| on.creates(resource))
             && !object.items("metadata.finalizers").iter().any(|present| present == finalizer)
         {
-            push(object, "metadata.finalizers", (*finalizer).into());
+            object.push_at("metadata.finalizers", (*finalizer).into());
         }
         Ok(())
     }

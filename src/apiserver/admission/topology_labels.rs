@@ -30,9 +30,7 @@ impl Plugin for PodTopologyLabels {
 }
 
 pub fn set_label(object: &mut Tree, label: &str, value: &str) {
-    if !object.has("metadata.labels") {
-        object.set("metadata.labels", Map::new());
-    }
+    object.set_default("metadata.labels", Map::new());
     if let Some(labels) = object.at_mut("metadata.labels").and_then(Tree::as_object_mut) {
         labels.insert(label.to_owned().into(), value.into());
     }

@@ -23,9 +23,7 @@ pub fn has_finalizer(definition: &Tree) -> bool {
 pub fn begin_deletion(definition: &mut Tree, now: Timestamp) {
     definition.set("metadata.deletionTimestamp", now);
     if !has_finalizer(definition) {
-        let mut finalizers = definition.items("metadata.finalizers").to_vec();
-        finalizers.push(FINALIZER.into());
-        definition.set("metadata.finalizers", finalizers);
+        definition.push_at("metadata.finalizers", FINALIZER.into());
     }
     let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_condition(definition, "Terminating", true, "InstanceDeletionPending", message, now);

@@ -160,10 +160,7 @@ fn flow_schema(Schema(name, level, precedence, distinguisher, subjects, schema_r
                 ("resourceRules", rule)
             }
         };
-        rules.set_default(field, json!([]));
-        if let Some(list) = rules.at_mut(field).and_then(Tree::as_array_mut) {
-            list.push(rule);
-        }
+        rules.push_at(field, rule);
     }
     let mut spec = json!({
         "priorityLevelConfiguration": {"name": level},

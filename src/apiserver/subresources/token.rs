@@ -63,9 +63,7 @@ pub async fn request(api: &Api, mut resolved: ResolvedRequest) -> Result<Answer,
     let token = api.token_key.sign(&claims).map_err(Status::internal)?;
     let expires = Timestamp::from_secs(now.as_secs()) + Duration::from_secs(asked.max(0) as u64);
     request.set("status", json!({"token": token, "expirationTimestamp": expires}));
-    if !request.has("spec.boundObjectRef") {
-        request.set("spec.boundObjectRef", Tree::Null);
-    }
+    request.set_default("spec.boundObjectRef", Tree::Null);
     Ok(Answer { reply: Reply::Tree { tree: request, created: true }, warnings: resolved.warnings })
 }
 

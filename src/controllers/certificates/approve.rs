@@ -56,10 +56,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 fn approved(request: &Tree, message: &str) -> Box<Step> {
     let mut object = request.clone();
     let condition = json!({"type": "Approved", "status": "True", "reason": "AutoApproved", "message": message});
-    object.set_default("status.conditions", json!([]));
-    if let Some(conditions) = object.at_mut("status.conditions").and_then(Tree::as_array_mut) {
-        conditions.push(condition);
-    }
+    object.push_at("status.conditions", condition);
     Box::new(Step::Put { kind: CERTIFICATE_SIGNING_REQUEST.clone(), subresource: "approval", object })
 }
 

@@ -14,7 +14,7 @@ use skiff_client::Snapshot;
 use skiff_object::kind::CERTIFICATE_SIGNING_REQUEST;
 use skiff_object::tree::json;
 use skiff_object::view::{CertificateSigningRequest, condition};
-use skiff_object::{Key, Tree, TreePath};
+use skiff_object::{Key, TreePath};
 
 pub static CONTROLLER: Controller = Controller {
     name: "certificate-controller",
@@ -42,10 +42,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
                 "type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": why,
                 "lastUpdateTime": now,
             });
-            object.set_default("status.conditions", json!([]));
-            if let Some(conditions) = object.at_mut("status.conditions").and_then(Tree::as_array_mut) {
-                conditions.push(failed);
-            }
+            object.push_at("status.conditions", failed);
         }),
     }
 }

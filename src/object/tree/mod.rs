@@ -136,6 +136,16 @@ pub trait TreePath {
     fn set_default(&mut self, path: &str, value: impl Into<Tree>);
     /// Removes the value at `path`.
     fn unset(&mut self, path: &str) -> Option<Tree>;
+
+    /// Appends to the list at `path`, creating it if needed.
+    fn push_at(&mut self, path: &str, item: Tree) {
+        match self.at_mut(path).and_then(Tree::as_array_mut) {
+            Some(list) => list.push(item),
+            None => {
+                self.set(path, vec![item]);
+            }
+        }
+    }
 }
 
 impl TreePath for Tree {

@@ -73,12 +73,7 @@ pub(crate) fn parse(policy: &str) -> Vec<(Key, Tree)> {
             ["bind", name, notes @ ..] => objects.push(binding(name, notes)),
             [verbs, groups, rest @ ..] => {
                 let (_, role) = objects.last_mut().expect("a rule follows its role");
-                if !role.has("rules") {
-                    role.set("rules", json!([]));
-                }
-                if let Some(rules) = role.at_mut("rules").and_then(Tree::as_array_mut) {
-                    rules.push(rule(verbs, groups, rest));
-                }
+                role.push_at("rules", rule(verbs, groups, rest));
             }
             _ => panic!("the bootstrap policy has a line {line:?}"),
         }
