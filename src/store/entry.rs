@@ -228,7 +228,7 @@ fn decode_write(reader: &mut Reader<'_>, data: &Bytes) -> Result<Write, WireErro
     Ok(Write { key, expect, action })
 }
 
-fn decode_key(reader: &mut Reader<'_>) -> Result<Key, WireError> {
+pub(super) fn decode_key(reader: &mut Reader<'_>) -> Result<Key, WireError> {
     let text = reader.text()?;
     Key::parse(text).ok_or_else(|| reader.value(text.len() as u64))
 }

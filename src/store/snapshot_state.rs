@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use super::entry::decode_key;
 use super::raft::Members;
 use super::state::{Position, State};
 use super::wire::{Reader, WireError, checksum, put_bytes, put_u64};
@@ -160,11 +161,6 @@ fn open_object(record: &[u8], seal: &dyn Seal) -> Result<(ObjectRef, u32), WireE
     let revision_at = reader.u32()?;
     let bytes = Bytes::copy_from_slice(reader.take(reader.remaining())?);
     Ok((Object::with_revision_at(key, revision, bytes, revision_at), checksum(&context)))
-}
-
-fn decode_key(reader: &mut Reader<'_>) -> Result<Key, WireError> {
-    let text = reader.text()?;
-    Key::parse(text).ok_or_else(|| reader.value(text.len() as u64))
 }
 
 pub(super) fn encode_object(object: &Object) -> Vec<u8> {
