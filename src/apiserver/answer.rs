@@ -88,6 +88,15 @@ pub fn text(code: u16, text: impl Into<Bytes>) -> Answer {
     answer
 }
 
+/// Redirects the client to `location`.
+pub(crate) fn moved(location: &str) -> Answer {
+    let mut answer = text(StatusCode::MOVED_PERMANENTLY.as_u16(), "");
+    if let Ok(location) = HeaderValue::from_str(location) {
+        answer.headers_mut().insert(header::LOCATION, location);
+    }
+    answer
+}
+
 /// Adds a `Warning` header for each distinct text without control characters, within upstream's limits.
 pub fn warn(headers: &mut HeaderMap, warnings: &[String]) {
     if warnings.is_empty() {

@@ -5,7 +5,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::document::Document;
 use super::proto;
-use crate::answer::{Answer, text, write};
+use crate::answer::{Answer, moved, write};
 use crate::body::{self, Generated};
 use crate::context::RequestContext;
 use crate::pipeline::Api;
@@ -77,14 +77,6 @@ fn keep_for_a_year(headers: &mut HeaderMap, now: Timestamp) {
     if let Ok(end) = HeaderValue::from_str(&end) {
         headers.insert(header::EXPIRES, end);
     }
-}
-
-fn moved(place: &str) -> Answer {
-    let mut answer = text(StatusCode::MOVED_PERMANENTLY.as_u16(), "");
-    if let Ok(place) = HeaderValue::from_str(place) {
-        answer.headers_mut().insert(header::LOCATION, place);
-    }
-    answer
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::answer::{Answer, read_body_up_to};
+use crate::answer::{Answer, moved, read_body_up_to};
 use crate::context::RequestContext;
 use crate::pipeline::Api;
 use skiff_object::{Reason, Status};
@@ -104,7 +104,7 @@ pub async fn serve(
         && !wants_upgrade
         && let Some(redirect) = location::to_folder(context)
     {
-        return Ok(relay::moved(redirect));
+        return Ok(moved(&redirect));
     }
     let wire = location.dial(api.dialer.as_ref()).await.map_err(|error| unreachable(connect, &location, &error))?;
     // Only logs are framed as WebSocket messages here.

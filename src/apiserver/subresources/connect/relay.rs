@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use futures_util::StreamExt;
+use http::Response;
 use http::header::{self, HeaderValue};
-use http::{Response, StatusCode};
 use http_body_util::BodyStream;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -28,15 +28,6 @@ const NOT_PASSED: &[&str] = &[
     "access-control-allow-methods",
     "access-control-allow-origin",
 ];
-
-/// Redirects the client to `location`.
-pub fn moved(location: String) -> Answer {
-    let mut answer = crate::answer::text(StatusCode::MOVED_PERMANENTLY.as_u16(), "");
-    if let Ok(location) = HeaderValue::from_str(&location) {
-        answer.headers_mut().insert(header::LOCATION, location);
-    }
-    answer
-}
 
 /// The link mapping for a response.
 pub fn place(context: &RequestContext, location: &Location) -> LinkMapping {
