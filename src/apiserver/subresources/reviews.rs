@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::selectors;
+use crate::admission::webhook::review::user_info;
 use crate::authz::{AuthorizationAttributes, Decision, ResourceRef, Rule, is_node};
 use crate::encode;
 use crate::negotiate::Format;
@@ -199,17 +200,6 @@ async fn token(api: &Api, review: &mut Tree) -> Result<(), Status> {
     };
     review.set("status", status);
     Ok(())
-}
-
-fn user_info(user: &User) -> Tree {
-    let mut info = json!({"username": user.name, "groups": user.groups});
-    if !user.uid.is_empty() {
-        info["uid"] = user.uid.as_str().into();
-    }
-    if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
-    }
-    info
 }
 
 /// ComponentStatuses: the health of components that are separate processes upstream.

@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::rules::MatchedResource;
 use crate::admission::{Attributes, Operation};
 use skiff_object::tree::{Name, Tree, TreePath, from_tree, json};
-use skiff_object::{Reason, Status};
+use skiff_object::{Reason, Status, User};
 
 /// A webhook's response.
 #[derive(Debug, PartialEq)]
@@ -90,14 +90,18 @@ pub(in crate::admission) fn options(on: &Attributes<'_>) -> Tree {
 
 /// The `userInfo` for webhooks and policies.
 pub fn user(on: &Attributes<'_>) -> Tree {
-    let mut user = json!({"username": on.user.name, "groups": on.user.groups});
-    if !on.user.uid.is_empty() {
-        user["uid"] = on.user.uid.as_str().into();
+    user_info(on.user)
+}
+
+pub(crate) fn user_info(user: &User) -> Tree {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = user.uid.as_str().into();
     }
-    if !on.user.extra.is_empty() {
-        user["extra"] = json!(on.user.extra);
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
     }
-    user
+    info
 }
 
 /// Parses and validates a webhook's response to the request `uid`.
