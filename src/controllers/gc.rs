@@ -34,9 +34,7 @@ fn concerned(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let meta = object.meta();
     let mut keys = Vec::new();
     let present = change.after.is_some();
-    if present
-        && (!meta.owner_references.is_empty() || has_finalizer(object, FOREGROUND) || has_finalizer(object, ORPHAN))
-    {
+    if present && (!meta.owner_references.is_empty() || meta.has_finalizer(FOREGROUND) || meta.has_finalizer(ORPHAN)) {
         keys.push(object.key().clone());
     }
     if !present || meta.is_deleting() {
@@ -48,13 +46,9 @@ fn concerned(snap: &Snapshot, change: &Change) -> Vec<Key> {
     keys
 }
 
-fn has_finalizer(object: &ObjectRef, name: &str) -> bool {
-    object.meta().finalizers.iter().any(|finalizer| finalizer == name)
-}
-
 /// Whether an owner is in foreground deletion.
 fn waits(owner: &ObjectRef) -> bool {
-    owner.meta().is_deleting() && has_finalizer(owner, FOREGROUND)
+    owner.meta().is_deleting() && owner.meta().has_finalizer(FOREGROUND)
 }
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
@@ -62,9 +56,9 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(kind) = snap.kind_of(key) else { return };
     if !object.meta().is_deleting() {
         collect(snap, kind, object, plan);
-    } else if has_finalizer(object, ORPHAN) {
+    } else if object.meta().has_finalizer(ORPHAN) {
         orphan_dependents(snap, kind, object, plan);
-    } else if has_finalizer(object, FOREGROUND) {
+    } else if object.meta().has_finalizer(FOREGROUND) {
         let blocked = snap.dependents(object.meta().uid()).any(|dependent| blocks(dependent, object.meta().uid()));
         if !blocked {
             remove_finalizer(snap, kind, object, FOREGROUND, plan);
@@ -115,8 +109,8 @@ fn collect(snap: &Snapshot, kind: &Kind, object: &ObjectRef, plan: &mut Plan) {
     }
     let propagation = match () {
         () if has_waiting && has_dependents => Propagation::Foreground,
-        () if has_finalizer(object, ORPHAN) => Propagation::Orphan,
-        () if has_finalizer(object, FOREGROUND) => Propagation::Foreground,
+        () if object.meta().has_finalizer(ORPHAN) => Propagation::Orphan,
+        () if object.meta().has_finalizer(FOREGROUND) => Propagation::Foreground,
         () => Propagation::Background,
     };
 

@@ -108,6 +108,10 @@ impl Meta {
         self.deletion.is_some()
     }
 
+    pub fn has_finalizer(&self, name: &str) -> bool {
+        self.finalizers.iter().any(|finalizer| finalizer == name)
+    }
+
     pub fn deletion_timestamp(&self) -> Option<Timestamp> {
         self.deletion.as_ref().map(|deletion| deletion.0)
     }

@@ -103,19 +103,18 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let own = snap.object(key).filter(|chart| chart.meta().annotation(MANAGED_BY).is_none_or(|name| name == MANAGER));
     let Some(object) = own else { return revoke(snap, key, plan) };
     let (chart, meta) = (Chart::read(snap, object), object.meta());
-    let has_finalizer = |name: &str| meta.finalizers.iter().any(|it| it == name);
     // No Job can be created in a terminating namespace.
     let is_terminating = snap.object(&NAMESPACE.key("", key.namespace())).is_some_and(|it| it.meta().is_deleting());
     if meta.annotation(UNMANAGED).is_some() || is_terminating {
         revoke(snap, key, plan);
-        if has_finalizer(FINALIZER) {
+        if meta.has_finalizer(FINALIZER) {
             set_finalizer(&chart, false, plan);
         }
-    } else if !has_finalizer(FINALIZER) {
+    } else if !meta.has_finalizer(FINALIZER) {
         if !chart.is_deleting() {
             set_finalizer(&chart, true, plan);
         }
-    } else if !(chart.is_deleting() && has_finalizer("foregroundDeletion")) {
+    } else if !(chart.is_deleting() && meta.has_finalizer("foregroundDeletion")) {
         run(snap, &chart, plan);
     }
 }

@@ -197,7 +197,7 @@ fn note_suspension(
 }
 
 fn has_finalizer(pod: &ObjectView<Pod>) -> bool {
-    pod.meta().finalizers.iter().any(|name| name == FINALIZER)
+    pod.meta().has_finalizer(FINALIZER)
 }
 
 fn release(pod: &ObjectView<Pod>, plan: &mut Plan) {

@@ -249,7 +249,7 @@ impl Provisioner {
         let result = match (snap.get::<PersistentVolumeClaim>(&key), snap.get::<PersistentVolume>(&key)) {
             (Some(claim), _) if claim.is_deleting() => self.end_provisioning(&snap, &claim).await,
             (Some(claim), _) if claim.spec.volume_name.is_empty() => self.provision(&snap, &claim).await,
-            (Some(claim), _) if has_finalizer(claim.object(), PROVISIONING) && claim.status.phase != "Pending" => {
+            (Some(claim), _) if claim.meta().has_finalizer(PROVISIONING) && claim.status.phase != "Pending" => {
                 self.end_provisioning(&snap, &claim).await
             }
             (Some(claim), _) => self.expand(&snap, &claim).await,
@@ -287,7 +287,7 @@ impl Provisioner {
             Err(why) => return Err(failed(&why)),
         };
 
-        if !has_finalizer(claim.object(), PROVISIONING) {
+        if !claim.meta().has_finalizer(PROVISIONING) {
             let body = json!({"metadata": {"uid": claim.uid(), "finalizers": [PROVISIONING]}});
             let patched =
                 self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "", PatchKind::Strategic, &body).await;
@@ -338,7 +338,7 @@ impl Provisioner {
         snap: &Snapshot,
         claim: &ObjectView<PersistentVolumeClaim>,
     ) -> Result<(), Failure> {
-        if !has_finalizer(claim.object(), PROVISIONING) {
+        if !claim.meta().has_finalizer(PROVISIONING) {
             return Ok(());
         }
         if claim.spec.volume_name.is_empty()
@@ -491,10 +491,6 @@ impl Provisioner {
     fn record_event(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
         self.recorder.record(ObjectEvent::new(Reference::to(kind, object), note, reason, message));
     }
-}
-
-fn has_finalizer(object: &ObjectRef, finalizer: &str) -> bool {
-    object.meta().finalizers.iter().any(|name| name == finalizer)
 }
 
 /// Whether the deletion of the object has begun or ended.

@@ -9,7 +9,7 @@
 
 use std::path::Path;
 
-use super::{has_finalizer, reclaim, sources, volume};
+use super::{reclaim, sources, volume};
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{
@@ -97,7 +97,7 @@ pub fn describe(done: &Done, is_live: bool) -> &'static str {
 
 pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
     let Some(snapshot) = snap.object(key) else { return Step::Nothing };
-    let is_protected = has_finalizer(snapshot, SNAPSHOT_FINALIZER);
+    let is_protected = snapshot.meta().has_finalizer(SNAPSHOT_FINALIZER);
     if snapshot.meta().is_deleting() {
         return finalize(snap, snapshot);
     }
@@ -125,7 +125,7 @@ pub fn next_for_snapshot(snap: &Snapshot, key: &Key) -> Step {
 }
 
 fn finalize(snap: &Snapshot, snapshot: &ObjectRef) -> Step {
-    if !has_finalizer(snapshot, SNAPSHOT_FINALIZER) {
+    if !snapshot.meta().has_finalizer(SNAPSHOT_FINALIZER) {
         return Step::Nothing;
     }
     let is_ready = snapshot.tree().flag("status.readyToUse") == Some(true);
@@ -174,7 +174,7 @@ fn take(snap: &Snapshot, snapshot: &ObjectRef, tree: &Tree) -> Step {
     let Some(handle) = location(snap, &volume, &name) else {
         return fail(format!("the node of volume {} is gone", volume.name()));
     };
-    if !has_finalizer(snapshot, SNAPSHOT_FINALIZER) {
+    if !snapshot.meta().has_finalizer(SNAPSHOT_FINALIZER) {
         return Step::Protect(snapshot.clone());
     }
 
@@ -237,7 +237,7 @@ pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
 
     let uid = tree.text("spec.volumeSnapshotRef.uid");
     let has_snapshot = snap.object(&snapshot_key(&tree)).is_some_and(|it| it.meta().uid() == uid);
-    let is_protected = has_finalizer(content, FINALIZER);
+    let is_protected = content.meta().has_finalizer(FINALIZER);
     if content.meta().is_deleting() {
         return if is_protected && !is_wanted(snap, &tree) { release(snap, content, handle) } else { Step::Nothing };
     }
@@ -286,7 +286,7 @@ fn is_wanted(snap: &Snapshot, content: &Tree) -> bool {
 
 /// Upstream's controller holds a deleted snapshot until its content is gone.
 pub fn keeps(snapshot: &ObjectRef, content: &Tree) -> bool {
-    let is_needed = !snapshot.meta().is_deleting() || has_finalizer(snapshot, SNAPSHOT_FINALIZER);
+    let is_needed = !snapshot.meta().is_deleting() || snapshot.meta().has_finalizer(SNAPSHOT_FINALIZER);
     snapshot.meta().uid() == content.text("spec.volumeSnapshotRef.uid") && is_needed
 }
 

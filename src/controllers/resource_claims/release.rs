@@ -40,7 +40,7 @@ fn is_done(pod: &ObjectView<Pod>) -> bool {
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let Some(claim) = snap.get::<ResourceClaim>(key) else { return };
-    let is_ours = claim.meta().finalizers.iter().any(|name| name == FINALIZER);
+    let is_ours = claim.meta().has_finalizer(FINALIZER);
     let is_allocated = claim.status.allocation.is_some();
 
     let ended = ended_consumers(snap, &claim, plan);

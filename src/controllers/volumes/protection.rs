@@ -29,7 +29,7 @@ pub(super) fn deleted_claims_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key
 
 /// Removes the claim's protection finalizer once no pod uses it, and no copy needs it.
 pub(super) fn release_claim(snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>, plan: &mut Plan) {
-    if !claim.meta().finalizers.iter().any(|name| name == PROTECTION) {
+    if !claim.meta().has_finalizer(PROTECTION) {
         return;
     }
     if snap.pods_with_claim(claim.namespace(), claim.name()).iter().any(|pod| uses(pod, claim))

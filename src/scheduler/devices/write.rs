@@ -91,7 +91,7 @@ impl Writer<'_> {
         }
 
         if let Some(allocation) = &reservation.allocation {
-            if !claim.meta().finalizers.iter().any(|name| name == FINALIZER) {
+            if !claim.meta().has_finalizer(FINALIZER) {
                 let finalizers: Vec<&str> =
                     claim.meta().finalizers.iter().map(String::as_str).chain([FINALIZER]).collect();
                 object.set("metadata.finalizers", finalizers);
