@@ -108,7 +108,9 @@ impl Ipam {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let Some(address) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            if fs::read(entry.path())? == owner.as_bytes() {
+            // Some file systems keep the length of a file whose content was lost, and read it as zeros.
+            let content = fs::read(entry.path())?;
+            if content.split(|byte| *byte == 0).next() == Some(owner.as_bytes()) {
                 held.push(address);
             }
         }
@@ -211,7 +213,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("10.42.0.2"), "a").unwrap();
         fs::write(dir.path().join("10.42.0.3"), "").unwrap();
+        fs::write(dir.path().join("10.42.0.4"), [0; 69]).unwrap();
         assert_eq!(open(dir.path()).allocate("b").unwrap().to_string(), "10.42.0.3");
+        assert_eq!(open(dir.path()).allocate("c").unwrap().to_string(), "10.42.0.4");
     }
 
     #[test]
