@@ -24,6 +24,12 @@ pub fn status_code(error: &Error) -> i64 {
     error.downcast_ref::<ApiError>().and_then(|status| status.0.int("code")).unwrap_or(0)
 }
 
+/// Whether the server's `Status` has a cause with this reason.
+pub(crate) fn has_cause(error: &Error, reason: &str) -> bool {
+    let causes = error.downcast_ref::<ApiError>().map(|status| status.0.items("details.causes"));
+    causes.is_some_and(|causes| causes.iter().any(|cause| cause.text("reason") == reason))
+}
+
 pub fn message(error: &Error) -> String {
     if let Some(Verbatim(text)) = error.downcast_ref() {
         return text.clone();

@@ -119,7 +119,8 @@ function drain(resource, { metadata }) {
         const eviction = (pod) => ({ apiVersion: "policy/v1", kind: "Eviction", metadata: { namespace: pod.metadata.namespace, name: pod.metadata.name } });
         const staying = left.filter((pod) => !pod.metadata.deletionTimestamp);
         const results = await Promise.allSettled(staying.map((pod) => request(pathOf(POD, pod.metadata.namespace, pod.metadata.name, "eviction"), { method: "POST", body: eviction(pod) })));
-        const refused = results.find((one) => one.status === "rejected" && ![404, 429].includes(one.reason.code));
+        const isTemporary = ({ code, causes }) => [404, 429].includes(code) || causes?.some((cause) => cause.reason === "NamespaceTerminating");
+        const refused = results.find((one) => one.status === "rejected" && !isTemporary(one.reason));
         if (refused) throw refused.reason;
         await new Promise((resolve) => setTimeout(resolve, EVICT_AGAIN_MS));
       }

@@ -14,10 +14,11 @@ export const session = {
 
 /** What the server said about a request that failed. */
 export class ApiError extends Error {
-  constructor(code, message, reason) {
+  constructor(code, message, reason, causes) {
     super(message);
     this.code = code;
     this.reason = reason || "";
+    this.causes = causes || [];
   }
 }
 
@@ -50,7 +51,7 @@ async function failure(response) {
   const text = await response.text();
   try {
     const status = JSON.parse(text);
-    return new ApiError(response.status, status.message || text, status.reason);
+    return new ApiError(response.status, status.message || text, status.reason, status.details?.causes);
   } catch {
     return new ApiError(response.status, text.trim() || `HTTP ${response.status}`);
   }

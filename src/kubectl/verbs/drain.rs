@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::delete;
+use crate::error::has_cause;
 use crate::fields::now;
 use crate::prelude::*;
 use skiff_object::Timestamp;
@@ -42,7 +43,7 @@ const FLAGS: &str = "
     --skip-wait-for-delete-timeout=N  Skip pods that have been terminating for this many seconds
     --timeout=DURATION  Time to wait for each node [default: no limit]";
 
-/// Pause after a disruption budget has refused an eviction.
+/// Pause after a refused eviction.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 fn cordon(cx: &Context, is_cordoned: bool) -> Result<Vec<Item>> {
@@ -131,6 +132,12 @@ fn evict_all(cx: &Context, pods: &[Item], printer: &Printer<'_>) -> Result<()> {
                         pod.namespace()
                     );
                     pending.push(pod);
+                }
+                // No eviction will succeed, but the namespace controller deletes the pod.
+                Err(error) if has_cause(&error, "NamespaceTerminating") => {
+                    if pod.fetch_if_exists(cx)?.is_some_and(|now| !now.has("metadata.deletionTimestamp")) {
+                        pending.push(pod);
+                    }
                 }
                 Err(error) if status_code(&error) == 404 => (),
                 other => other?,
