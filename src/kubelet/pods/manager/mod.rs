@@ -5,6 +5,7 @@ mod admission;
 mod pause;
 mod predecessors;
 mod readdress;
+mod shims;
 mod statics;
 mod sweep;
 

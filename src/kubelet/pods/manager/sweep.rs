@@ -3,7 +3,7 @@
 //! It only reads local state until it finds something. It lists the machine before the pods, so that a pod which starts
 //! meanwhile is not taken for an orphan. Persistent volumes are outside of all that it looks at, and are only unmounted.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,17 +41,19 @@ impl Pods {
         self.static_pods_known().await;
         self.ctx.cache.synced().await;
         let mut suspects = Suspects::default();
+        let mut shims = BTreeSet::new();
         let mut unfinished = 0;
         loop {
             let results = [
                 self.adopt_orphans().await,
                 self.remove_log_links().await,
                 self.release_addresses(&mut suspects).await.map_err(SweepError::from),
+                self.end_shims(&mut shims).await.map_err(SweepError::from),
             ];
             self.remove_cgroups().await;
 
             let error = results.into_iter().find_map(Result::err);
-            unfinished = if error.is_some() || !suspects.is_empty() { unfinished + 1 } else { 0 };
+            unfinished = if error.is_some() || !suspects.is_empty() || !shims.is_empty() { unfinished + 1 } else { 0 };
             match error {
                 Some(SweepError::Api(status)) if is_outage(&status) => (),
                 // Once, and not for a restart of the runtime.
