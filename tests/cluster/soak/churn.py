@@ -45,7 +45,7 @@ WEBSOCKET = {
 
 
 def cycle(cluster: Cluster, number: int) -> None:
-    name = f"c{number}"
+    name = f"cycle{number}"
     node = cluster.nodes[number % len(cluster.nodes)]
     for document in OBJECTS.replace("NAME", name).replace("NODE", node.name).split("---\n"):
         comment, _, body = document.partition("\n")
@@ -128,16 +128,21 @@ def measure_metrics(cluster: Cluster, node: Host) -> Sample:
     for path in "/metrics" if node in cluster.servers else proxy, f"{proxy}/probes":
         with cluster.api.open(cluster.servers[0], "GET", path) as response:
             text = response.read().decode()
-        # Upstream also keeps the request metrics of deleted CRDs.
-        sizes.update(f"{family} series" for family in re.findall(r"^(?!apiserver_request_)\w+", text, re.M))
+        # A histogram counts once, or two rare requests would look like growth.
+        sizes.update(f"{family} series" for family in re.findall(r"^\w+", text, re.M) if not family.endswith("_bucket"))
         sizes["tasks"] += sum(int(count) for count in re.findall(r"^skiff_tasks\{.*\} (\d+)", text, re.M))
     return sizes
 
 
 def run_batches(cluster: Cluster, options: argparse.Namespace) -> list[Sample]:
     began = time.monotonic()
+    next_batch = began
     samples = []
     for first in range(0, options.cycles, BATCH_CYCLES):
+        # The history and the Events grow with the rate of writes, so it must not rise when the machine gets less busy.
+        time.sleep(max(0, next_batch - time.monotonic()))
+        next_batch = time.monotonic() + options.batch_seconds
+
         with ThreadPoolExecutor(options.parallel) as pool:
             list(pool.map(partial(cycle, cluster), range(first, first + BATCH_CYCLES)))
         require("the deletions", lambda: not cluster.api.items("/api/v1/namespaces?fieldSelector=status.phase=Terminating"))
@@ -176,6 +181,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cycles", type=int, default=2000, help=f"rounded up to batches of {BATCH_CYCLES}; default: 2000")
     parser.add_argument("--minutes", type=float, default=math.inf, help="begin no batch after this time")
+    parser.add_argument("--batch-seconds", type=float, default=30, help="the least time for a batch; default: 30")
     parser.add_argument("--parallel", type=int, default=20, help="cycles at once; default: 20")
     return parse_options(parser)
 
