@@ -72,7 +72,8 @@ class Cluster:
 
         self.api = Api(self.servers)
         self.server_flags = SERVER_FLAGS + (DUAL_STACK_FLAGS if topology.dual_stack else [])
-        self.volumes_at_restore: set[Path] = set()
+        # Their directories may outlive their objects.
+        self.kept_volumes: set[Path] = set()
         self.ended = threading.Event()
         self.violations: list[str] = []
         self.collectors: list[threading.Thread] = []

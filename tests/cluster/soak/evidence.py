@@ -23,7 +23,7 @@ COMMANDS = """
     ip address; ip route; ip -6 route; ip neighbour; bridge fdb; ss -tnp
     busybox ps -o pid,ppid,stat,args
     df /var/lib; grep /var/lib /proc/mounts; cat /proc/loadavg
-    ls -l /var/lib/storage "$SKIFF_DATA_DIR"/agent/kubelet/pods "$SKIFF_DATA_DIR"/agent/cni
+    ls -l /var/lib/storage "$SKIFF_DATA_DIR"/agent/kubelet/pods "$SKIFF_DATA_DIR"/agent/network
     timeout 10 "$0" crictl pods; timeout 10 "$0" crictl ps -a; timeout 10 "$0" status
 """
 

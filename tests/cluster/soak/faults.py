@@ -15,6 +15,7 @@ from host import Host
 from outages import Kind, Outage
 from safety import Ledger, Writes
 from system import FAILURES, require, run, send
+from workload import delete_brief_namespaces
 
 from cluster import Cluster, Topology
 
@@ -118,7 +119,7 @@ class Faults:
         self.writes.acknowledged = kept
         self.ledger.was_restored = True
         # A volume that is newer than the snapshot loses its objects. Its data must stay, so it is no leak.
-        self.cluster.volumes_at_restore.update(*(node.volumes() for node in self.cluster.nodes))
+        self.cluster.kept_volumes.update(*(node.volumes() for node in self.cluster.nodes))
         # The snapshot may have old addresses of pods and servers.
         for node in self.cluster.nodes:
             node.begin_outage(Kind.PODS)
@@ -129,6 +130,9 @@ class Faults:
             shutil.rmtree(voter.data / "server")
             voter.start()
 
+        # The snapshot may also have a volume that was erased since. Its pod must not start with an empty one.
+        require("the deletion of restored namespaces", partial(delete_brief_namespaces, self.cluster.api))
+
     def rejoin(self, host: Host) -> Iterator[str]:
         """As in docs/agents.md."""
         agent = self.one_of(self.cluster.agents, host)
@@ -137,6 +141,10 @@ class Faults:
         yield f"delete the Node {agent.name}"
         agent.stop()
         agent.start()
+
+        # The volumes of a deleted Node are deleted without an erasure, see docs/storage.md.
+        require(f"{agent.name} to register", partial(self.cluster.has_joined, agent))
+        self.cluster.kept_volumes.update(agent.volumes())
 
     def drain(self, host: Host) -> Iterator[str]:
         node = self.one_of(self.cluster.nodes, host)

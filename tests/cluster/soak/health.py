@@ -26,10 +26,15 @@ def unsettled(cluster: Cluster, traffic: Traffic, healed_at: float) -> Iterator[
     yield from check_controllers(cluster, pods)
     yield from check_network(cluster, pods)
     yield from traffic.unsettled()
+    yield from check_status(cluster)
 
+
+def check_status(cluster: Cluster) -> Iterator[str]:
+    is_upgrading = not all(host.binary.samefile(cluster.hosts[0].binary) for host in cluster.hosts)
     for host in cluster.hosts:
         for problem in json.loads(host.skiff("status", "-o", "json", check=False))["problems"]:
-            yield f"status on {host.name}: {problem['reason']} {problem['message']}"
+            if not (is_upgrading and problem["reason"] == "VersionSkew"):
+                yield f"status on {host.name}: {problem['reason']} {problem['message']}"
 
 
 def check_nodes(cluster: Cluster, healed_at: float) -> Iterator[str]:

@@ -21,6 +21,12 @@ class Leaks:
         self.cluster = cluster
         self.first_seen: dict[str, float] = {}
 
+    def prove(self) -> None:
+        """Finding nothing means something only if the parts of running pods are found."""
+        kinds = {what.rpartition(" ")[0] for what in remains_of_pods(self.cluster.nodes[0], pods=[])}
+        if missed := {"pod directory", "log directory", "cgroup", "mount", "process", "lease", "sandbox"} - kinds:
+            self.cluster.violation("the test would not find a leaked", sorted(missed))
+
     def audit(self) -> bool:
         """Returns whether no leftover is waiting for its verdict."""
         now = time.monotonic()
@@ -41,7 +47,7 @@ def leftovers(cluster: Cluster) -> Iterator[str]:
     volumes = {name_of(volume).removeprefix("pvc-") for volume in cluster.api.items("/api/v1/persistentvolumes")}
     for node in cluster.nodes:
         found = [
-            *orphans("volume directory", node.volumes() - cluster.volumes_at_restore, volumes),
+            *orphans("volume directory", node.volumes() - cluster.kept_volumes, volumes),
             *remains_of_pods(node, [pod for pod in pods if pod["spec"].get("nodeName") == node.name]),
             *surplus(node),
         ]
@@ -66,7 +72,7 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
     yield from orphans("process", running, active)
 
     leases = {file.name for file in agent.glob("network/**/*") if re.match(POD_ADDRESS, file.name)}
-    yield from (f"lease {address}" for address in leases.difference(*running.values()))
+    yield from (f"lease {address}" for address in leases.difference(*(running.get(uid, ()) for uid in active)))
 
     # The links are absolute, so only the host can follow them.
     dangling = node.run("find", f"{node.data_inside}/agent/log/containers", "-xtype", "l", "-printf", "%f\n", check=False)

@@ -47,6 +47,7 @@ class Soak:
         self.writes = Writes(cluster)
         self.ledger = Ledger(cluster)
         self.leaks = Leaks(cluster)
+        self.last_finding = "none"
 
     def start(self) -> None:
         self.workload.start()
@@ -54,6 +55,7 @@ class Soak:
         self.writes.start(self.workload.is_active)
         Jail(self.cluster).start()
         self.settle(healed_at=0)
+        self.leaks.prove()
 
     def play(self, label: str, disturb: Callable[[], None]) -> None:
         began = time.monotonic()
@@ -61,7 +63,7 @@ class Soak:
         self.cluster.log(label)
 
         self.traffic.reset(label)
-        self.workload.is_active.set()
+        self.workload.resume()
         disturb()
         self.workload.is_active.clear()
 
@@ -130,13 +132,19 @@ class Soak:
 
     def settle(self, healed_at: float) -> None:
         began = time.monotonic()
+        self.last_finding = "none"
         for seconds in SLOW_SECONDS, SETTLE_SECONDS - SLOW_SECONDS:
-            if within(seconds, lambda: not any(self.findings(healed_at)), pause=2):
-                self.cluster.log(f"  settled after {time.monotonic() - began:.0f} s")
+            if within(seconds, lambda: self.is_settled(healed_at), pause=2):
+                self.cluster.log(f"  settled after {time.monotonic() - began:.0f} s; last finding: {self.last_finding}")
                 return
             self.cluster.save_evidence()
             self.cluster.log(f"  waiting: {list(itertools.islice(self.findings(healed_at), 3))}")
         raise TimeoutError("the cluster does not settle")
+
+    def is_settled(self, healed_at: float) -> bool:
+        finding = next(self.findings(healed_at), None)
+        self.last_finding = finding or self.last_finding
+        return not finding
 
     def findings(self, healed_at: float) -> Iterator[str]:
         try:

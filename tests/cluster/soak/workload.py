@@ -7,11 +7,17 @@ import threading
 import time
 from pathlib import Path
 
-from api import APPS, CORE, JOBS, name_of
+from api import APPS, CORE, JOBS, Api, name_of
 from host import SWITCH_IPV4, SWITCH_IPV6
-from system import FAILURES, read
+from system import FAILURES, read, require
 
 from cluster import Cluster
+
+
+def delete_brief_namespaces(api: Api) -> bool:
+    for namespace in api.items("/api/v1/namespaces?labelSelector=brief&fieldSelector=status.phase=Active"):
+        api.call("DELETE", f"/api/v1/namespaces/{name_of(namespace)}")
+    return True
 
 
 class Workload:
@@ -27,6 +33,12 @@ class Workload:
         manifest = read(Path(__file__).with_name("workload.yaml")).replace("LEDGER", str(self.cluster.ledger)).replace("SWITCH", switch)
         self.cluster.kubectl("create", "-f", "-", stdin=manifest)
         self.cluster.repeat(4, lambda: self.change(1))
+
+    def resume(self) -> None:
+        # The back-off for evicted daemon pods would add up over the rounds, to five minutes. A changed spec starts it anew.
+        patch = {"spec": {"revisionHistoryLimit": next(self.numbers)}}
+        require("a change of the DaemonSet", lambda: self.api.call("PATCH", f"{APPS}/daemonsets/jailed", patch))
+        self.is_active.set()
 
     def burst(self) -> None:
         """Starts something for the next fault to interrupt."""
@@ -66,8 +78,7 @@ class Workload:
         self.api.call("POST", JOBS, {"metadata": {"name": f"job{next(self.numbers)}"}, "spec": spec})
 
     def replace_namespace(self) -> None:
-        for old in self.api.items("/api/v1/namespaces?labelSelector=brief"):
-            self.api.call("DELETE", f"/api/v1/namespaces/{name_of(old)}")
+        delete_brief_namespaces(self.api)
         name = f"ns{next(self.numbers)}"
         self.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": {"brief": ""}}})
 
