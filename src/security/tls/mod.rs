@@ -14,20 +14,17 @@ mod tests;
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, InconsistentKeys, ServerConfig,
-    SignatureScheme,
-};
+use rustls::{ClientConfig, ConfigBuilder, DistinguishedName, InconsistentKeys, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 pub use self::chain::{Roots, verify_name};
-use self::curves::ALGORITHMS;
+pub use self::curves::ALGORITHMS;
 use self::link::Purpose;
 pub use self::signature::{verify_tls12_signature, verify_tls13_signature};
 use super::dynamic_certificate::DynamicCertificate;
@@ -154,28 +151,29 @@ impl ChainVerifier {
 }
 
 /// The methods with which every verifier checks that the peer has the key of its certificate.
+#[macro_export]
 macro_rules! verify_handshake_signatures {
     () => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls12_signature(message, certificate, signed)
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            $crate::tls::verify_tls12_signature(message, certificate, signed)
         }
 
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls13_signature(message, certificate, signed)
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            $crate::tls::verify_tls13_signature(message, certificate, signed)
         }
 
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            ALGORITHMS.supported_schemes()
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::tls::ALGORITHMS.supported_schemes()
         }
     };
 }
