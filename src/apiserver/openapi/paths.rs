@@ -4,7 +4,7 @@ use skiff_object::gvk::Gvk;
 use skiff_object::tree::{Map, Tree, json};
 use skiff_resources::{Resource, ResourceVersion, Subresource};
 
-use super::{Form, definition_name, list_definition_name};
+use super::{Form, definition_name, list_definition_name, path_of};
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 pub const PRODUCES: &[&str] = &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
@@ -43,7 +43,7 @@ const LIST: &[Parameter] = &[
 ];
 
 /// One operation, as both versions of OpenAPI describe it.
-struct Operation<'o> {
+struct Operation {
     /// `get`, `post`, …
     method: &'static str,
     /// `x-kubernetes-action`.
@@ -51,9 +51,9 @@ struct Operation<'o> {
     id: String,
     parameters: Vec<&'static [Parameter]>,
     /// The definition of the request body.
-    takes: Option<&'o str>,
+    takes: Option<String>,
     /// The definition of the response.
-    gives: &'o str,
+    gives: String,
     codes: &'static [(&'static str, &'static str)],
 }
 
@@ -66,10 +66,7 @@ const DELETED: &[(&str, &str)] = &[("200", "OK"), ("202", "Accepted")];
 pub fn of(resource: &Resource, at: &ResourceVersion, form: Form) -> Map {
     let writer = Writer { resource, at, form };
     let mut paths = Map::new();
-    let root = match &*resource.group {
-        "" => format!("/api/{}", at.name),
-        group => format!("/apis/{group}/{}", at.name),
-    };
+    let root = format!("/{}", path_of(&resource.group, &at.name));
     let scope = if resource.is_namespaced() { "/namespaces/{namespace}" } else { "" };
     let collection = format!("{root}{scope}/{}", resource.plural);
     let verbs = resource.verbs.names();
@@ -77,138 +74,67 @@ pub fn of(resource: &Resource, at: &ResourceVersion, form: Form) -> Map {
     let (one, many) = (definition_name(resource, at), list_definition_name(resource, at));
     let (status, options, patch) = (format!("{META}.Status"), format!("{META}.DeleteOptions"), format!("{META}.Patch"));
     let scoped = if resource.is_namespaced() { "Namespaced" } else { "" };
-    let id = |verb: &str, tail: &str| format!("{verb}{}{scoped}{}{tail}", writer.prefix(), resource.kind);
+    let prefix = writer.prefix();
 
-    let on_many = [
-        (
-            "create",
-            Operation {
-                method: "post",
-                action: "post",
-                id: id("create", ""),
-                parameters: vec![WRITE],
-                takes: Some(&one),
-                gives: &one,
-                codes: CREATED,
-            },
-        ),
-        (
-            "deletecollection",
-            Operation {
-                method: "delete",
-                action: "deletecollection",
-                id: format!("delete{}Collection{scoped}{}", writer.prefix(), resource.kind),
-                parameters: vec![DELETE, LIST],
-                takes: Some(&options),
-                gives: &status,
-                codes: OK,
-            },
-        ),
-        (
-            "list",
-            Operation {
-                method: "get",
-                action: "list",
-                id: id("list", ""),
-                parameters: vec![LIST],
-                takes: None,
-                gives: &many,
-                codes: OK,
-            },
-        ),
-    ];
-    let on_one = [
-        (
-            "delete",
-            Operation {
-                method: "delete",
-                action: "delete",
-                id: id("delete", ""),
-                parameters: vec![DELETE],
-                takes: Some(&options),
-                gives: &status,
-                codes: DELETED,
-            },
-        ),
-        (
-            "get",
-            Operation {
-                method: "get",
-                action: "get",
-                id: id("read", ""),
-                parameters: vec![],
-                takes: None,
-                gives: &one,
-                codes: OK,
-            },
-        ),
-        (
-            "patch",
-            Operation {
-                method: "patch",
-                action: "patch",
-                id: id("patch", ""),
-                parameters: vec![WRITE, FORCE],
-                takes: Some(&patch),
-                gives: &one,
-                codes: UPDATED,
-            },
-        ),
-        (
-            "update",
-            Operation {
-                method: "put",
-                action: "put",
-                id: id("replace", ""),
-                parameters: vec![WRITE],
-                takes: Some(&one),
-                gives: &one,
-                codes: UPDATED,
-            },
-        ),
-    ];
-    let served = |list: &[(&str, Operation<'_>)], is_named: bool| {
-        let list: Vec<&Operation<'_>> =
-            list.iter().filter(|(verb, _)| verbs.contains(verb)).map(|(_, operation)| operation).collect();
-        (!list.is_empty()).then(|| writer.item(&list, &kind, is_named, resource.is_namespaced()))
+    // The operations for `verbs` on objects of the definition `one`. Their IDs end with `name`.
+    let operations = |verbs: &[&str], one: &str, name: &str| -> Vec<Operation> {
+        let all = [
+            ("create", "post", "post", "create", vec![WRITE], Some(one), one, CREATED),
+            ("get", "get", "get", "read", vec![], None, one, OK),
+            ("list", "get", "list", "list", vec![LIST], None, &*many, OK),
+            ("patch", "patch", "patch", "patch", vec![WRITE, FORCE], Some(&*patch), one, UPDATED),
+            ("update", "put", "put", "replace", vec![WRITE], Some(one), one, UPDATED),
+            ("delete", "delete", "delete", "delete", vec![DELETE], Some(&*options), &*status, DELETED),
+            (
+                "deletecollection",
+                "delete",
+                "deletecollection",
+                "delete",
+                vec![DELETE, LIST],
+                Some(&*options),
+                &*status,
+                OK,
+            ),
+        ];
+        all.into_iter()
+            .filter(|(verb, ..)| verbs.contains(verb))
+            .map(|(verb, method, action, word, parameters, takes, gives, codes)| {
+                let extent = if verb == "deletecollection" { "Collection" } else { "" };
+                let id = format!("{word}{prefix}{extent}{name}");
+                Operation {
+                    method,
+                    action,
+                    id,
+                    parameters,
+                    takes: takes.map(str::to_owned),
+                    gives: gives.to_owned(),
+                    codes,
+                }
+            })
+            .collect()
     };
-    paths.extend(served(&on_many, false).map(|item| (collection.clone(), item)));
-    paths.extend(served(&on_one, true).map(|item| (format!("{collection}/{{name}}"), item)));
+
+    let name = format!("{scoped}{}", resource.kind);
+    for (path, mut served, is_named) in [
+        (collection.clone(), vec!["create", "deletecollection", "list"], false),
+        (format!("{collection}/{{name}}"), vec!["delete", "get", "patch", "update"], true),
+    ] {
+        served.retain(|verb| verbs.contains(verb));
+        if !served.is_empty() {
+            let item = writer.item(&operations(&served, &one, &name), &kind, is_named, resource.is_namespaced());
+            paths.insert(path.into(), item);
+        }
+    }
     if resource.is_namespaced() && verbs.contains(&"list") {
-        let everywhere = Operation {
-            method: "get",
-            action: "list",
-            id: format!("list{}{}ForAllNamespaces", writer.prefix(), resource.kind),
-            parameters: vec![LIST],
-            takes: None,
-            gives: &many,
-            codes: OK,
-        };
-        paths.insert(format!("{root}/{}", resource.plural).into(), writer.item(&[&everywhere], &kind, false, false));
+        let everywhere = operations(&["list"], &one, &format!("{}ForAllNamespaces", resource.kind));
+        paths.insert(format!("{root}/{}", resource.plural).into(), writer.item(&everywhere, &kind, false, false));
     }
     for subresource in &at.subresources {
         let Some(kind) = kind_of(subresource, resource, at) else { continue };
         let definition = if kind == resource.gvk(&at.name) { one.clone() } else { subresource_definition(&kind) };
-        let tail = camel(subresource.name());
-        let all = [
-            ("create", "post", "post", "create", vec![WRITE], Some(&definition), CREATED),
-            ("get", "get", "get", "read", vec![], None, OK),
-            ("patch", "patch", "patch", "patch", vec![WRITE, FORCE], Some(&patch), UPDATED),
-            ("update", "put", "put", "replace", vec![WRITE], Some(&definition), UPDATED),
-        ];
-        let operations: Vec<Operation<'_>> = (all.into_iter())
-            .filter(|(verb, ..)| subresource.verbs().contains(verb))
-            .map(|(_, method, action, word, parameters, takes, codes)| Operation {
-                method,
-                action,
-                id: id(word, &tail),
-                parameters,
-                takes: takes.map(String::as_str),
-                gives: &definition,
-                codes,
-            })
-            .collect();
-        let operations: Vec<&Operation<'_>> = operations.iter().collect();
+        let mut served = vec!["create", "get", "patch", "update"];
+        served.retain(|verb| subresource.verbs().contains(verb));
+        let operations = operations(&served, &definition, &format!("{name}{}", camel(subresource.name())));
         let path = format!("{collection}/{{name}}/{}", subresource.name());
         paths.insert(path.into(), writer.item(&operations, &kind, true, resource.is_namespaced()));
     }
@@ -267,7 +193,7 @@ impl Writer<'_> {
         group_in_ids(&self.resource.group) + &camel(&self.at.name)
     }
 
-    fn item(&self, operations: &[&Operation<'_>], kind: &Gvk, is_named: bool, is_namespaced: bool) -> Tree {
+    fn item(&self, operations: &[Operation], kind: &Gvk, is_named: bool, is_namespaced: bool) -> Tree {
         let mut item: Map =
             operations.iter().map(|operation| (operation.method.to_owned(), self.operation(operation, kind))).collect();
         let mut parameters = Vec::new();
@@ -299,13 +225,13 @@ impl Writer<'_> {
         parameter
     }
 
-    fn operation(&self, operation: &Operation<'_>, kind: &Gvk) -> Tree {
+    fn operation(&self, operation: &Operation, kind: &Gvk) -> Tree {
         let query = operation.parameters.iter().flat_map(|list| list.iter());
         let mut parameters: Vec<Tree> =
             query.map(|(name, kind, what)| self.parameter(name, kind, what, "query")).collect();
         let is_list = operation.action == "list";
         let produced: Vec<&str> = PRODUCES.iter().chain(if is_list { STREAMS } else { &[] }).copied().collect();
-        let gives = self.form.reference(operation.gives);
+        let gives = self.form.reference(&operation.gives);
         let response = |(code, words): &(&str, &str)| {
             let described = match self.form {
                 Form::V2 => json!({"description": words, "schema": gives}),
@@ -325,7 +251,7 @@ impl Writer<'_> {
         });
         let patches = PATCHES.iter().filter(|patch| !self.resource.is_custom || !patch.contains("strategic"));
         let consumed: Vec<&str> = if operation.action == "patch" { patches.copied().collect() } else { vec!["*/*"] };
-        if let Some(takes) = operation.takes {
+        if let Some(takes) = &operation.takes {
             let (schema, is_required) = (self.form.reference(takes), !operation.action.starts_with("delete"));
             match self.form {
                 Form::V2 => {
