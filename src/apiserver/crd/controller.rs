@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::DEFINITIONS;
 use super::names::UsedNames;
 use super::status::{FINALIZER, has_finalizer, is_true, set_condition, settle_names};
-use crate::pipeline::Api;
+use crate::pipeline::{Api, metadata};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Body, Call, GroupResource, Key, ObjectRef, Options, Reason, Revision, Status, Target, User, Verb};
 use skiff_resources::custom::{outline, resource_of};
@@ -229,10 +229,7 @@ async fn write_status(api: &Api, key: &Key, revision: Revision, outline: &Tree) 
     let Some(stored) = state.get(key).filter(|stored| stored.revision() == revision) else { return Ok(()) };
     let mut definition = stored.tree();
     for part in ["status", "metadata.finalizers"] {
-        match outline.at(part) {
-            Some(value) => drop(definition.set(part, value.clone())),
-            None => drop(definition.unset(part)),
-        }
+        metadata::copy_path(&mut definition, outline, part);
     }
     let target = Target {
         group: GROUP.into(),

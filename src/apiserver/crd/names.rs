@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::pipeline::metadata::copy_path;
 use skiff_object::tree::{Tree, TreePath, json};
 
 /// The accepted names of a CRD, and any conflict.
@@ -61,24 +62,13 @@ pub fn accept(definition: &Tree, used: &UsedNames) -> AcceptedNames {
         .map(in_use)
         .collect();
     match taken.as_slice() {
-        [] => copy(&mut names, wanted, "shortNames"),
+        [] => copy_path(&mut names, wanted, "shortNames"),
         // A kind conflict takes precedence, because it is found later.
         [one] => conflict = conflict.or(Some(("ShortNamesConflict", one.clone()))),
         many => conflict = conflict.or(Some(("ShortNamesConflict", format!("[{}]", many.join(", "))))),
     }
-    copy(&mut names, wanted, "categories");
+    copy_path(&mut names, wanted, "categories");
     AcceptedNames { names, conflict }
-}
-
-fn copy(names: &mut Tree, wanted: &Tree, field: &str) {
-    match wanted.get(field) {
-        Some(value) => {
-            names.set(field, value.clone());
-        }
-        None => {
-            names.unset(field);
-        }
-    }
 }
 
 fn in_use(name: &str) -> String {

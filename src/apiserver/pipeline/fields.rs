@@ -1,6 +1,7 @@
 //! Field ownership: maintains `metadata.managedFields` in the client's API version.
 
 use super::Api;
+use super::metadata::copy_path;
 use super::parts::{Part, reset_fields};
 use super::resolved_request::ResolvedRequest;
 use crate::encode;
@@ -96,10 +97,7 @@ impl Api {
         let live = old.map(|old| encode::in_version(old, &resolved.resource, version));
         let tracked =
             fields.update(live.as_deref(), encode::in_version(new, &resolved.resource, version).into_owned(), &manager);
-        match tracked.at("metadata.managedFields") {
-            Some(entries) => drop(new.set("metadata.managedFields", entries.clone())),
-            None => drop(new.unset("metadata.managedFields")),
-        }
+        copy_path(new, &tracked, "metadata.managedFields");
     }
 }
 
@@ -111,9 +109,6 @@ fn keep_scale_times(old: &Tree, new: &mut Tree) {
     let entries = new.at_mut("metadata.managedFields").and_then(Tree::as_array_mut);
     for entry in entries.into_iter().flatten().filter(|entry| entry.text("subresource") == "scale") {
         let before = old.items("metadata.managedFields").iter().find(|before| same(before, entry));
-        match before.and_then(|before| before.get("time")) {
-            Some(time) => drop(entry.set("time", time.clone())),
-            None => drop(entry.unset("time")),
-        }
+        copy_path(entry, before.unwrap_or(&Tree::Null), "time");
     }
 }

@@ -146,14 +146,14 @@ pub fn keep_system_fields(new: &mut Tree, old: &Tree) {
 
 /// Copies `metadata.FIELD` from `old` to `new`.
 pub fn copy(new: &mut Tree, old: &Tree, field: &str) {
-    let path = format!("metadata.{field}");
-    match old.at(&path) {
-        Some(value) => {
-            new.set(&path, value.clone());
-        }
-        None => {
-            new.unset(&path);
-        }
+    copy_path(new, old, &format!("metadata.{field}"));
+}
+
+/// Copies the value at `path` from `old` to `new`, or removes it if `old` has none.
+pub(crate) fn copy_path(new: &mut Tree, old: &Tree, path: &str) {
+    match old.at(path) {
+        Some(value) => drop(new.set(path, value.clone())),
+        None => drop(new.unset(path)),
     }
 }
 

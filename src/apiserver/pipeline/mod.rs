@@ -272,16 +272,13 @@ impl Api {
     }
 
     /// For a dry run: the tree as it would be stored.
-    async fn as_stored(&self, resource: &Resource, mut tree: Tree) -> Result<Tree, Status> {
+    async fn as_stored(&self, resource: &Resource, tree: Tree) -> Result<Tree, Status> {
         if resource.is_custom {
             return Ok(tree);
         }
         let payload = self.encode(resource, &tree).await?;
         let mut stored = decode_untyped(&payload.bytes).map_err(|error| Status::internal(error.to_string()))?.tree;
-        match tree.unset("metadata.resourceVersion") {
-            Some(version) => drop(stored.set("metadata.resourceVersion", version)),
-            None => drop(stored.unset("metadata.resourceVersion")),
-        }
+        metadata::copy_path(&mut stored, &tree, "metadata.resourceVersion");
         Ok(stored)
     }
 
