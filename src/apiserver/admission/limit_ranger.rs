@@ -73,10 +73,7 @@ fn set_defaults(range: &Tree, pod: &mut Tree) {
         }
     }
     if !details.is_empty() {
-        pod.set_default("metadata.annotations", json!({}));
-        if let Some(annotations) = pod.at_mut("metadata.annotations").and_then(Tree::as_object_mut) {
-            annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", details.join("; ")).into());
-        }
+        pod["metadata"]["annotations"][ANNOTATION] = format!("LimitRanger plugin set: {}", details.join("; ")).into();
     }
 }
 

@@ -1,7 +1,7 @@
 //! RuntimeClass: copies the class's overhead and scheduling constraints to the pod.
 
 use super::{Attributes, Plugin};
-use skiff_object::tree::{Map, Tree, TreePath};
+use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Reason, Status};
 use skiff_resources::names::path_segment;
 
@@ -30,14 +30,7 @@ impl Plugin for RuntimeClass {
                 );
                 return Err(on.forbidden(pod, why));
             }
-            match pod.at_mut("spec.nodeSelector").and_then(Tree::as_object_mut) {
-                Some(selector) => {
-                    selector.insert(key.clone(), value.clone());
-                }
-                None => {
-                    pod.set("spec.nodeSelector", Map::from_iter([(key.clone(), value.clone())]));
-                }
-            }
+            pod["spec"]["nodeSelector"][key] = value.clone();
         }
         for toleration in class.items("scheduling.tolerations") {
             if !pod.items("spec.tolerations").contains(toleration) {

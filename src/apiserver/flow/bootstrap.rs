@@ -123,10 +123,7 @@ pub fn revise(wanted: &Tree, stored: &Tree) -> Option<Tree> {
         better.set("spec", spec.clone());
     }
     if note != Some(follows) {
-        better.set_default("metadata.annotations", json!({}));
-        if let Some(annotations) = better.at_mut("metadata.annotations").and_then(Tree::as_object_mut) {
-            annotations.insert(AUTOUPDATE.into(), json!(follows.to_string()));
-        }
+        better["metadata"]["annotations"][AUTOUPDATE] = json!(follows.to_string());
     }
     (better != *stored).then_some(better)
 }

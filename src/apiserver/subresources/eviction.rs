@@ -160,10 +160,7 @@ async fn spend(api: &Api, budget: &ObjectRef, pod: &ObjectRef) -> Result<(), Sta
         check(&tree)?;
         let left = tree.int("status.disruptionsAllowed").unwrap_or(0) - 1;
         tree.set("status.disruptionsAllowed", left);
-        tree.set_default("status.disruptedPods", json!({}));
-        if let Some(pods) = tree.at_mut("status.disruptedPods").and_then(Tree::as_object_mut) {
-            pods.insert(name.clone().into(), now.into());
-        }
+        tree["status"]["disruptedPods"][&name] = now.into();
         if left == 0 {
             set_insufficient(&mut tree, now.to_string());
         }
