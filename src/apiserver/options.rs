@@ -1,7 +1,7 @@
 //! Parses and validates query options (`metav1.ListOptions`, `CreateOptions`, …), with upstream's messages.
 
-use skiff_object::field::{ErrorType, FieldErrors};
-use skiff_object::tree::{Tree, json};
+use skiff_object::field::FieldErrors;
+use skiff_object::tree::json;
 use skiff_object::{Gvk, Options, PatchKind, Status, Verb};
 
 use super::request::{RequestLine, truth};
@@ -101,13 +101,13 @@ fn check_field_manager(manager: &str, errors: &mut FieldErrors) {
 
 pub fn check_dry_run(values: &[&str], errors: &mut FieldErrors) {
     if values.iter().any(|value| *value != "All") {
-        not_supported(errors, "dryRun", json!(values), &["All"]);
+        errors.not_supported("dryRun", json!(values), &["All"]);
     }
 }
 
 fn check_field_validation(value: &str, errors: &mut FieldErrors) {
     if !matches!(value, "" | "Ignore" | "Warn" | "Strict") {
-        not_supported(errors, "fieldValidation", json!(value), &["", "Ignore", "Strict", "Warn"]);
+        errors.not_supported("fieldValidation", json!(value), &["", "Ignore", "Strict", "Warn"]);
     }
 }
 
@@ -124,7 +124,7 @@ fn check_list(options: &Options, watch: bool, errors: &mut FieldErrors) {
                 );
             }
             if !rule.is_empty() && rule != "NotOlderThan" {
-                not_supported(errors, "resourceVersionMatch", json!(rule), &["NotOlderThan"]);
+                errors.not_supported("resourceVersionMatch", json!(rule), &["NotOlderThan"]);
             }
             return;
         }
@@ -148,18 +148,12 @@ fn check_list(options: &Options, watch: bool, errors: &mut FieldErrors) {
         errors.forbidden("resourceVersionMatch", "resourceVersionMatch is forbidden when continue is provided");
     }
     if !matches!(rule, "Exact" | "NotOlderThan") {
-        not_supported(errors, "resourceVersionMatch", json!(rule), &["Exact", "NotOlderThan", ""]);
+        errors.not_supported("resourceVersionMatch", json!(rule), &["Exact", "NotOlderThan", ""]);
     }
     if rule == "Exact" && options.resource_version == "0" {
         errors
             .forbidden("resourceVersionMatch", "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"");
     }
-}
-
-/// As [`FieldErrors::not_supported`], with the values in the order that upstream gives them here.
-pub fn not_supported(errors: &mut FieldErrors, field: &str, value: Tree, supported: &[&str]) {
-    let names: Vec<String> = supported.iter().map(|name| format!("{name:?}")).collect();
-    errors.push(ErrorType::NotSupported, field, format!("supported values: {}", names.join(", ")), Some(value));
 }
 
 #[cfg(test)]

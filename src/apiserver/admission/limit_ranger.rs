@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::{Attributes, Operation, Plugin};
 use skiff_object::quantity::Quantity;
+use skiff_object::sums::add;
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{Status, StringMap};
 
@@ -212,13 +213,6 @@ pub(super) fn total(pod: &Tree, kind: &str) -> Amounts {
     raise(&mut sum, &starting);
     sum.extend(amounts(pod, &format!("spec.resources.{kind}")));
     sum
-}
-
-fn add(sum: &mut Amounts, more: &Amounts) {
-    for (name, amount) in more {
-        let before = sum.get(name).copied().unwrap_or(Quantity::ZERO);
-        sum.insert(name.clone(), before + *amount);
-    }
 }
 
 fn raise(sum: &mut Amounts, least: &Amounts) {

@@ -168,7 +168,7 @@ pub fn user_agent(given: &str) -> String {
     if given.len() <= USER_AGENT_BYTES_MAX {
         return given.to_owned();
     }
-    let end = (0..=USER_AGENT_BYTES_MAX).rev().find(|at| given.is_char_boundary(*at)).unwrap_or_default();
+    let end = given.floor_char_boundary(USER_AGENT_BYTES_MAX);
     format!("{}...TRUNCATED", &given[..end])
 }
 

@@ -106,13 +106,6 @@ pub fn system_roots() -> Result<String, String> {
 
 /// A TLS configuration that trusts `authorities_pem`, or the system roots if `None`.
 pub fn trusting(authorities_pem: Option<&str>) -> Result<ClientConfig, String> {
-    let system;
-    let pem = match authorities_pem {
-        Some(pem) => pem,
-        None => {
-            system = system_roots()?;
-            &system
-        }
-    };
-    tls::client_config(pem, None).map_err(|error| ErrorChain(&error).to_string())
+    let pem = authorities_pem.map_or_else(system_roots, |pem| Ok(pem.to_owned()))?;
+    tls::client_config(&pem, None).map_err(|error| ErrorChain(&error).to_string())
 }

@@ -333,10 +333,7 @@ fn summary(bytes: &[u8]) -> String {
     match start.first() {
         None => "<empty>".into(),
         Some(b'{') => format!("{}{more}", String::from_utf8_lossy(start)),
-        Some(_) => {
-            let hex: String = start.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("{hex}{more}")
-        }
+        Some(_) => skiff_base::hex::hex(start) + more,
     }
 }
 

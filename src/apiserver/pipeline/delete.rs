@@ -112,7 +112,7 @@ impl DeleteOptions {
             }
             if !matches!(policy.as_str(), "Foreground" | "Background" | "Orphan") {
                 let supported = ["Foreground", "Background", "Orphan", "nil"];
-                options::not_supported(&mut errors, "propagationPolicy", json!(policy), &supported);
+                errors.not_supported("propagationPolicy", json!(policy), &supported);
             }
         }
         options::check_dry_run(&dry_run.iter().map(String::as_str).collect::<Vec<_>>(), &mut errors);

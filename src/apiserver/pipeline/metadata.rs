@@ -92,10 +92,7 @@ pub fn wants_generated_name(tree: &Tree) -> bool {
 
 pub fn generate_name(tree: &mut Tree, suffix: &str) {
     let base = tree.text("metadata.generateName");
-    let mut end = base.len().min(GENERATED_BASE_LEN_MAX);
-    while !base.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = base.floor_char_boundary(GENERATED_BASE_LEN_MAX);
     let name = format!("{}{suffix}", &base[..end]);
     tree.set("metadata.name", name);
 }

@@ -82,7 +82,7 @@ fn check(binding: &Tree) -> Result<(), Status> {
     let mut errors = FieldErrors::default();
     let kind = binding.text("target.kind");
     if !matches!(kind, "" | "Node") {
-        crate::options::not_supported(&mut errors, "target.kind", json!(kind), &["Node", "<empty>"]);
+        errors.not_supported("target.kind", json!(kind), &["Node", "<empty>"]);
     }
     if binding.text("target.name").is_empty() {
         errors.required("target.name", "");

@@ -34,8 +34,7 @@ type AuditAnnotations = BTreeMap<String, Vec<String>>;
 
 fn take_note(notes: &mut AuditAnnotations, key: &str, value: Option<&str>) {
     let value = value.unwrap_or_default().trim();
-    let end =
-        (0..=ANNOTATION_BYTES_MAX.min(value.len())).rev().find(|at| value.is_char_boundary(*at)).unwrap_or_default();
+    let end = value.floor_char_boundary(ANNOTATION_BYTES_MAX);
     let values = notes.entry(key.to_owned()).or_default();
     if !value.is_empty() && !values.iter().any(|own| own == &value[..end]) {
         values.push(value[..end].to_owned());
