@@ -82,10 +82,7 @@ pub fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
         added.extend(bad.iter().map(ToString::to_string));
         !bad.is_empty()
     });
-    if names.is_empty() {
-        return None;
-    }
-    let (who, what) = (containers(&names), quoted(added));
+    let (who, what) = (containers(&names)?, quoted(added));
     found("non-default capabilities", format!("{who} must not include {what} in securityContext.capabilities.add"))
 }
 
@@ -113,12 +110,9 @@ pub fn host_ports(pod: &Subject<'_>) -> Option<Violation> {
         ports.extend(own.iter().cloned());
         !own.is_empty()
     });
-    if names.is_empty() {
-        return None;
-    }
     let (uses, what) = (plural("uses", "use", names.len()), plural("hostPort", "hostPorts", ports.len()));
     let ports: Vec<String> = ports.into_iter().collect();
-    found("hostPort", format!("{} {uses} {what} {}", containers(&names), ports.join(", ")))
+    found("hostPort", format!("{} {uses} {what} {}", containers(&names)?, ports.join(", ")))
 }
 
 pub fn probe_hosts(pod: &Subject<'_>) -> Option<Violation> {
@@ -133,22 +127,16 @@ pub fn probe_hosts(pod: &Subject<'_>) -> Option<Violation> {
         hosts.extend(own.iter().cloned());
         !own.is_empty()
     });
-    if names.is_empty() {
-        return None;
-    }
     names.sort_unstable();
     names.dedup();
     let uses = plural("uses", "use", names.len());
     let what = plural("probe or lifecycle host", "probe or lifecycle hosts", hosts.len());
-    found("probe or lifecycle host", format!("{} {uses} {what} {}", containers(&names), quoted(hosts)))
+    found("probe or lifecycle host", format!("{} {uses} {what} {}", containers(&names)?, quoted(hosts)))
 }
 
 pub fn privileged(pod: &Subject<'_>) -> Option<Violation> {
     let names = pod.bad(|container| container.flag("securityContext.privileged") == Some(true));
-    if names.is_empty() {
-        return None;
-    }
-    found("privileged", format!("{} must not set securityContext.privileged=true", containers(&names)))
+    found("privileged", format!("{} must not set securityContext.privileged=true", containers(&names)?))
 }
 
 pub fn proc_mount(pod: &Subject<'_>) -> Option<Violation> {
@@ -161,10 +149,7 @@ pub fn proc_mount(pod: &Subject<'_>) -> Option<Violation> {
         }
         bad
     });
-    if names.is_empty() {
-        return None;
-    }
-    found("procMount", format!("{} must not set securityContext.procMount to {}", containers(&names), quoted(kinds)))
+    found("procMount", format!("{} must not set securityContext.procMount to {}", containers(&names)?, quoted(kinds)))
 }
 
 pub fn se_linux_options(pod: &Subject<'_>, types: &[&str]) -> Option<Violation> {

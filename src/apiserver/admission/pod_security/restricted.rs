@@ -19,10 +19,7 @@ const VOLUMES: &[&str] = &[
 pub fn allow_privilege_escalation(pod: &Subject<'_>) -> Option<Violation> {
     let path = "securityContext.allowPrivilegeEscalation";
     let names = pod.bad(|container| container.flag(path) != Some(false));
-    if names.is_empty() {
-        return None;
-    }
-    found("allowPrivilegeEscalation != false", format!("{} must set {path}=false", containers(&names)))
+    found("allowPrivilegeEscalation != false", format!("{} must set {path}=false", containers(&names)?))
 }
 
 pub fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
@@ -38,11 +35,11 @@ pub fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
         !bad.is_empty()
     });
     let mut details = Vec::new();
-    if !keeping.is_empty() {
-        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
+    if let Some(who) = containers(&keeping) {
+        details.push(format!("{who} must set securityContext.capabilities.drop=[\"ALL\"]"));
     }
-    if !adding.is_empty() {
-        let (who, what) = (containers(&adding), quoted(added));
+    if let Some(who) = containers(&adding) {
+        let what = quoted(added);
         details.push(format!("{who} must not include {what} in securityContext.capabilities.add"));
     }
     if details.is_empty() { None } else { found("unrestricted capabilities", details.join("; ")) }
@@ -75,10 +72,7 @@ pub fn run_as_non_root(pod: &Subject<'_>) -> Option<Violation> {
         return found(REASON, format!("{who} must not set securityContext.runAsNonRoot=false"));
     }
     let silent = pod.bad(|container| of(container).is_none() && of_pod != Some(true));
-    if silent.is_empty() {
-        return None;
-    }
-    found(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&silent)))
+    found(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&silent)?))
 }
 
 pub fn run_as_user(pod: &Subject<'_>) -> Option<Violation> {
@@ -93,14 +87,11 @@ pub fn seccomp_profile(pod: &Subject<'_>) -> Option<Violation> {
     }
     let is_set = is_seccomp(pod.pod.text("spec.securityContext.seccompProfile.type"));
     let silent = pod.bad(|container| !is_set && !container.has("securityContext.seccompProfile"));
-    if silent.is_empty() {
-        return None;
-    }
     found(
         "seccompProfile",
         format!(
             "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"",
-            containers(&silent)
+            containers(&silent)?
         ),
     )
 }

@@ -45,15 +45,14 @@ impl<'p> Subject<'p> {
     }
 }
 
-/// `container "a"`, `containers "a", "b"`.
-pub fn containers(names: &[&str]) -> String {
-    format!("{} {}", plural("container", "containers", names.len()), quoted(names))
+/// `container "a"`, `containers "a", "b"`, or `None` without names.
+pub fn containers(names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{} {}", plural("container", "containers", names.len()), quoted(names)))
 }
 
 /// `pod and container "a"`, or `None` if neither is in violation.
 pub fn setters(pod: bool, names: &[&str]) -> Option<String> {
-    let named = (!names.is_empty()).then(|| containers(names));
-    let parts: Vec<String> = pod.then(|| "pod".to_owned()).into_iter().chain(named).collect();
+    let parts: Vec<String> = pod.then(|| "pod".to_owned()).into_iter().chain(containers(names)).collect();
     (!parts.is_empty()).then(|| parts.join(" and "))
 }
 
