@@ -31,13 +31,7 @@ pub struct Allocator {
     cidrs: Vec<IpNet>,
     ports: RangeInclusive<u16>,
     store: Store,
-    pending: Arc<Mutex<Pending>>,
-}
-
-#[derive(Default)]
-struct Pending {
-    addresses: HashSet<IpAddr>,
-    ports: HashSet<u16>,
+    pending: Arc<Mutex<Allocations>>,
 }
 
 /// Reserves addresses and ports until dropped.
@@ -45,7 +39,7 @@ struct Pending {
 pub struct Reservations {
     addresses: Vec<IpAddr>,
     ports: Vec<u16>,
-    pending: Option<Arc<Mutex<Pending>>>,
+    pending: Option<Arc<Mutex<Allocations>>>,
 }
 
 impl Drop for Reservations {
@@ -61,7 +55,7 @@ impl Drop for Reservations {
     }
 }
 
-/// The allocations of other Services.
+/// The allocations of other Services, stored or pending.
 #[derive(Default)]
 struct Allocations {
     addresses: HashSet<IpAddr>,
