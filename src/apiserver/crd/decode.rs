@@ -1,10 +1,10 @@
 //! Decodes custom objects: parses untyped JSON, then applies the CRD's schema.
 
 use crate::pipeline::Api;
-use crate::pipeline::decode::{Strictness, cannot_be_handled, json_of, type_meta, warnings_of};
+use crate::pipeline::decode::{accept, cannot_be_handled, json_of, type_meta};
 use crate::pipeline::resolved_request::ResolvedRequest;
 use skiff_object::schema::custom::settle;
-use skiff_object::schema::decode_untyped;
+use skiff_object::schema::{Decoded, decode_untyped};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Gvk, Status};
 use skiff_resources::custom::CustomRules;
@@ -62,15 +62,6 @@ impl Api {
         let settled = settle(&mut tree, version.schema.props())
             .map_err(|error| cannot_be_handled(&expected, &expected, &error.to_string()))?;
         strict_errors.extend(settled.strict_errors);
-        match Strictness::of(resolved) {
-            _ if strict_errors.is_empty() => (),
-            Strictness::Ignore => (),
-            Strictness::Warn => resolved.warnings.extend(strict_errors.iter().flat_map(|message| warnings_of(message))),
-            Strictness::Strict => {
-                let message = format!("strict decoding error: {}", strict_errors.join(", "));
-                return Err(cannot_be_handled(&expected, &expected, &message));
-            }
-        }
-        Ok(tree)
+        accept(resolved, &expected, Decoded { tree, strict_errors })
     }
 }

@@ -165,7 +165,7 @@ fn is_kind(tree: &Tree, expected: &Gvk) -> bool {
 }
 
 /// Handles unknown and duplicate fields according to `fieldValidation`.
-fn accept(resolved: &mut ResolvedRequest, expected: &Gvk, decoded: Decoded) -> Result<Tree, Status> {
+pub(crate) fn accept(resolved: &mut ResolvedRequest, expected: &Gvk, decoded: Decoded) -> Result<Tree, Status> {
     if !decoded.strict_errors.is_empty() {
         match Strictness::of(resolved) {
             Strictness::Ignore => (),
