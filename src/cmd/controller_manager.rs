@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::backend::LocalBackend;
 use super::dns;
-use super::local_storage::LocalStorage;
+use super::local_storage::Kubelets;
 use super::packaged::PackagedControllers;
 use super::signing::TokenSigner;
 use skiff_apiserver::Api;
@@ -19,10 +19,10 @@ use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_config::ServerConfig;
-use skiff_config::components::COREDNS;
+use skiff_config::components::{COREDNS, LOCAL_STORAGE};
 use skiff_controllers::CONTROLLERS;
-use skiff_controllers::autoscaler;
 use skiff_controllers::runtime::{self, Settings, SignerRef};
+use skiff_controllers::{autoscaler, local_path};
 use skiff_object::User;
 use skiff_scheduler as scheduler;
 use skiff_security::pki::Pki;
@@ -42,7 +42,7 @@ pub struct ControllerManager {
     pub scheduler: Option<Arc<scheduler::Config>>,
     pub packaged: PackagedControllers,
     /// If it is enabled.
-    pub storage: Option<LocalStorage>,
+    pub storage_path: Option<String>,
     pub has_dns: bool,
 }
 
@@ -54,7 +54,6 @@ impl ControllerManager {
         clock: ClockRef,
         rand: RandRef,
         pki: &Arc<Pki>,
-        storage: Option<LocalStorage>,
     ) -> Self {
         Self {
             api,
@@ -75,7 +74,10 @@ impl ControllerManager {
             run_controllers: config.run_controllers,
             scheduler: config.run_scheduler.then(|| config.scheduler.clone()),
             packaged: PackagedControllers::of(config),
-            storage,
+            storage_path: config
+                .components
+                .has(&LOCAL_STORAGE)
+                .then(|| config.local_storage_path.display().to_string()),
             has_dns: config.components.has(&COREDNS),
         }
     }
@@ -121,8 +123,8 @@ impl ControllerManager {
             if self.has_dns {
                 dns::watch(scope, &self.cache, &recorder);
             }
-            if let Some(storage) = &self.storage {
-                storage.start(scope, &self.cache, &client, &recorder);
+            if let Some(path) = &self.storage_path {
+                local_path::start(scope, &self.cache, &client, &recorder, Arc::new(Kubelets(self.api.clone())), path);
             }
             self.packaged.start(scope, &self.cache, &client, &recorder);
         }

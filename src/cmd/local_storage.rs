@@ -7,34 +7,12 @@ use http::Method;
 
 use skiff_apiserver::Api;
 use skiff_apiserver::subresources::connect::ask_kubelet;
-use skiff_base::service::Scope;
 use skiff_client::volumes::local::LIST_PATH;
-use skiff_client::{Cache, Client, EventRecorder};
-use skiff_config::ServerConfig;
-use skiff_config::components::LOCAL_STORAGE;
-use skiff_controllers::local_path::{self, Nodes};
+use skiff_controllers::local_path::Nodes;
 use skiff_object::Status;
 use skiff_object::local_volume::{Done, LocalVolume, PATH};
 
-/// What the provisioner needs that other controllers do not.
-pub struct LocalStorage {
-    nodes: Arc<dyn Nodes>,
-    path: String,
-}
-
-impl LocalStorage {
-    /// `None` if the component is disabled.
-    pub fn of(config: &ServerConfig, api: &Arc<Api>) -> Option<Self> {
-        let path = config.local_storage_path.display().to_string();
-        config.components.has(&LOCAL_STORAGE).then(|| Self { nodes: Arc::new(Kubelets(api.clone())), path })
-    }
-
-    pub fn start(&self, scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder) {
-        local_path::start(scope, cache, client, recorder, self.nodes.clone(), &self.path);
-    }
-}
-
-struct Kubelets(Arc<Api>);
+pub struct Kubelets(pub Arc<Api>);
 
 impl Nodes for Kubelets {
     fn ask<'a>(&'a self, node: &'a str, volume: &'a LocalVolume) -> BoxFuture<'a, Result<Done, Status>> {

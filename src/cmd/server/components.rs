@@ -9,7 +9,6 @@ use crate::cmd::backend::NodeBackend;
 use crate::cmd::controller_manager::ControllerManager;
 use crate::cmd::damage::DamageReporter;
 use crate::cmd::full_disk;
-use crate::cmd::local_storage::LocalStorage;
 use crate::cmd::manifests;
 use crate::cmd::metrics;
 use crate::cmd::node;
@@ -85,8 +84,7 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     let scope = stages.next(root, "manifests");
     manifests::start(&scope, config, backend.clone(), cache.clone(), directory.clone(), clock.clone(), rand.clone());
 
-    let storage = LocalStorage::of(config, api);
-    let loops = ControllerManager::of(config, api.clone(), cache.clone(), clock.clone(), rand.clone(), pki, storage);
+    let loops = ControllerManager::of(config, api.clone(), cache.clone(), clock.clone(), rand.clone(), pki);
     loops.follow_leadership(&stages.next(root, "control plane"), api.store.role());
 
     if config.run_node {
