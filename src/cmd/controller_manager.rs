@@ -12,20 +12,19 @@ use super::backend::LocalBackend;
 use super::dns;
 use super::local_storage::Kubelets;
 use super::packaged::PackagedControllers;
+use super::server::Server;
 use super::signing::TokenSigner;
 use skiff_apiserver::Api;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
-use skiff_config::ServerConfig;
 use skiff_config::components::{COREDNS, LOCAL_STORAGE};
 use skiff_controllers::CONTROLLERS;
 use skiff_controllers::runtime::{self, Settings, SignerRef};
 use skiff_controllers::{autoscaler, local_path};
 use skiff_object::User;
 use skiff_scheduler as scheduler;
-use skiff_security::pki::Pki;
 use skiff_store::Role;
 
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -47,19 +46,13 @@ pub struct ControllerManager {
 }
 
 impl ControllerManager {
-    pub fn of(
-        config: &ServerConfig,
-        api: Arc<Api>,
-        cache: Arc<Cache>,
-        clock: ClockRef,
-        rand: RandRef,
-        pki: &Arc<Pki>,
-    ) -> Self {
+    pub fn of(server: &Server, cache: Arc<Cache>) -> Self {
+        let Server { config, api, pki, clock, rand, .. } = server;
         Self {
-            api,
+            api: api.clone(),
             cache,
-            clock,
-            rand,
+            clock: clock.clone(),
+            rand: rand.clone(),
             settings: Settings {
                 cluster_cidrs: config.network.cluster_cidrs.clone(),
                 node_mask_sizes: config.node_mask_sizes,

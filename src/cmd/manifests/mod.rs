@@ -6,9 +6,7 @@ mod tests;
 use std::sync::Arc;
 
 use skiff_apiserver::Api;
-use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
-use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_cluster::cluster::MemberDirectory;
@@ -19,19 +17,12 @@ use skiff_controllers::addons::{Addons, Kinds, Membership, Role};
 use skiff_object::{Gvk, Kind, User};
 use skiff_store::Store;
 
-use super::backend::InProcessBackend;
+use super::server::Server;
 
 const COMPONENT: &str = "skiff-addons";
 
-pub fn start(
-    scope: &Scope,
-    config: &ServerConfig,
-    backend: Arc<InProcessBackend>,
-    cache: Arc<Cache>,
-    directory: Arc<MemberDirectory>,
-    clock: ClockRef,
-    rand: RandRef,
-) {
+pub fn start(scope: &Scope, server: &Server, cache: Arc<Cache>) {
+    let Server { config, backend, peer_client, clock, rand, .. } = server;
     // The folder may be read-only, full, or a link to a disk that is not mounted yet. The cluster works without it.
     let folder = config.data_dir.join("server/manifests");
     let packaged = packaged(config);
@@ -43,19 +34,20 @@ pub fn start(
     }
 
     let api = backend.api.clone();
-    let client = Client::new(backend, User::named("system:skiff:addons", &["system:masters"]), COMPONENT);
+    let peer_client = peer_client.clone();
+    let client = Client::new(backend.clone(), User::named("system:skiff:addons", &["system:masters"]), COMPONENT);
     let addons = Addons {
-        recorder: EventRecorder::start(scope, client.clone(), clock, COMPONENT, &config.node.name),
+        recorder: EventRecorder::start(scope, client.clone(), clock.clone(), COMPONENT, &config.node.name),
         client,
         cache,
         kinds: kinds_of(&api),
-        rand,
+        rand: rand.clone(),
         folder,
         ledger: config.data_dir.join("server/applied-manifests.json"),
         packaged,
         skipped: config.components.unknown().map(str::to_owned).collect(),
         server: config.node.name.clone(),
-        membership: Arc::new(move || membership(&api.store, &directory)),
+        membership: Arc::new(move || membership(&api.store, peer_client.directory())),
     };
     addons.start(scope);
 }

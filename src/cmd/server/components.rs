@@ -64,7 +64,7 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
 
 /// Starts the clients of the API, which share one cache.
 pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Result<()> {
-    let Server { config, api, pki, directory, backend, client, clock, rand, .. } = server;
+    let Server { config, api, backend, client, clock, .. } = server;
     // In safe mode they keep serving what they know, as the containers do.
     if !config.run_node && !config.is_safe_mode {
         node::end_children(&stages.children);
@@ -82,9 +82,9 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
     quarantine::start_reporting(&scope, cache.clone(), recorder);
 
     let scope = stages.next(root, "manifests");
-    manifests::start(&scope, config, backend.clone(), cache.clone(), directory.clone(), clock.clone(), rand.clone());
+    manifests::start(&scope, server, cache.clone());
 
-    let loops = ControllerManager::of(config, api.clone(), cache.clone(), clock.clone(), rand.clone(), pki);
+    let loops = ControllerManager::of(server, cache.clone());
     loops.follow_leadership(&stages.next(root, "control plane"), api.store.role());
 
     if config.run_node {

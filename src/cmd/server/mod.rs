@@ -30,7 +30,7 @@ use skiff_base::service::Scope;
 use skiff_base::telemetry;
 use skiff_client::{Client, quarantine};
 use skiff_cluster::certificate_manager::ServerCertificates;
-use skiff_cluster::cluster::{Member, MemberDirectory, PeerClient};
+use skiff_cluster::cluster::{Member, PeerClient};
 use skiff_cluster::datastore;
 use skiff_cluster::identities::sans;
 use skiff_cluster::snapshot;
@@ -119,20 +119,19 @@ impl Stages {
 }
 
 /// A server that answers requests: what the later stages share.
-struct Server {
-    config: ServerConfig,
-    api: Arc<Api>,
-    pki: Arc<Pki>,
+pub struct Server {
+    pub config: ServerConfig,
+    pub api: Arc<Api>,
+    pub pki: Arc<Pki>,
     certificates: ServerCertificates,
-    directory: Arc<MemberDirectory>,
-    peer_client: PeerClient,
-    backend: Arc<InProcessBackend>,
+    pub peer_client: PeerClient,
+    pub backend: Arc<InProcessBackend>,
     /// Has the permissions of the API server itself.
     client: Client,
     /// The scope of the listener, and of the tasks that end with it.
     http: Scope,
-    clock: ClockRef,
-    rand: RandRef,
+    pub clock: ClockRef,
+    pub rand: RandRef,
 }
 
 async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<Stages> {

@@ -48,7 +48,7 @@ pub async fn start(
     listener: TcpListener,
     clock: ClockRef,
 ) -> Result<Server> {
-    let State { store, pki, token, directory, peer_client, datastore } = state;
+    let State { store, pki, token, peer_client, datastore } = state;
     let rand = SystemRand::shared();
     // The audit log outlives the requests that it records.
     let audit = stages.next(root, "audit");
@@ -82,7 +82,7 @@ pub async fn start(
     let backend = Arc::new(InProcessBackend { api: api.clone(), leader });
     let client = Client::new(backend.clone(), User::named("system:apiserver", &["system:masters"]), "kube-apiserver");
     let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::of(&config)));
-    let server = Server { config, api, pki, certificates, directory, peer_client, backend, client, http, clock, rand };
+    let server = Server { config, api, pki, certificates, peer_client, backend, client, http, clock, rand };
 
     let seed = server.config.server.as_ref().map(|url| Endpoint { host: url.host.clone(), port: url.port }.authority());
     let cluster = cluster_server(&server, keyring, tokens)?;
@@ -168,10 +168,12 @@ fn cluster_server(
 }
 
 fn start_backup(server: &Server, keyring: &Arc<Keyring>, tokens: &Arc<JoinTokens>) -> Result<Arc<Backup>> {
-    let Server { config, api, pki, clock, .. } = server;
+    let Server { config, api, pki, peer_client, clock, .. } = server;
     let keys = Box::new(ServerKeys::new(config, pki, tokens.clone(), keyring.clone())?);
     let backup = Backup::new(api.store.clone(), keys, clock.clone(), config.node.name.clone(), config.backup.clone())?;
-    if let Some(former) = server.directory.stored(api.store.id()).filter(|member| member.name != config.node.name) {
+    if let Some(former) =
+        peer_client.directory().stored(api.store.id()).filter(|member| member.name != config.node.name)
+    {
         backup.adopt_snapshots_of(&former.name);
     }
     // Snapshots of the state that needs repair must not displace the older ones.

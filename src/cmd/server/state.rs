@@ -23,7 +23,6 @@ pub struct State {
     pub store: Store,
     pub pki: Arc<Pki>,
     pub token: JoinToken,
-    pub directory: Arc<MemberDirectory>,
     pub peer_client: PeerClient,
     pub datastore: Datastore,
 }
@@ -74,7 +73,7 @@ pub async fn open(
     stages.store = Some(store.clone());
     directory.open(store.clone());
     peer_client.open(member(&config, &store), &pki)?;
-    Ok((config, State { store, pki, token, directory, peer_client, datastore }))
+    Ok((config, State { store, pki, token, peer_client, datastore }))
 }
 
 /// Opens the embedded store, and the certificates and token of this server.
