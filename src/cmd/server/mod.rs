@@ -54,12 +54,12 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     let ready_file = config.node.ready_file.clone().filter(|_| !config.run_node);
     let welcome = welcome::Welcome::of(&config);
     let starting = start(&root, config, clock.clone());
-    let stages = tokio::select! {
-        stages = starting => stages?,
+    let (stages, api) = tokio::select! {
+        running = starting => running?,
         () = signals.next() => return Ok(()),
     };
     notify::ready();
-    super::watchdog::start(&root, stages.store.clone());
+    super::watchdog::start(&root, Some(api.store.clone()));
     skiff_base::fs::create_marker(ready_file);
     tracing::info!(took = ?(clock.elapsed() - started), port, version = skiff_base::version::VERSION, "server is ready");
     welcome.show();
@@ -69,16 +69,14 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     if let Some(node) = &stages.node {
         signals.stop_pods_with_the_machine(node).await?;
     }
-    if let Some(api) = &stages.api {
-        api.health.stop();
-        let delay = api.settings.limits.shutdown_delay;
-        tokio::select! {
-            () = tokio::time::sleep(delay) => (),
-            () = signals.next() => anyhow::bail!("second signal received: stopped without waiting for running requests"),
-        }
-    }
+    // Fails `/readyz` before anything stops.
+    api.health.stop();
+    let stopping = async {
+        tokio::time::sleep(api.settings.limits.shutdown_delay).await;
+        stages.stop(&api).await;
+    };
     tokio::select! {
-        () = stages.stop() => Ok(()),
+        () = stopping => Ok(()),
         () = signals.next() => anyhow::bail!("second signal received: stopped without waiting for running requests"),
     }
 }
@@ -86,10 +84,6 @@ pub async fn run(config: ServerConfig) -> Result<()> {
 /// The running components, in the order in which they were started.
 struct Stages {
     scopes: Vec<Scope>,
-    /// Transfers leadership before anything stops, so that writes continue on another server.
-    store: Option<Store>,
-    /// Fails `/readyz` before anything stops.
-    api: Option<Arc<Api>>,
     /// DataDirLock on the data directory if the state is in etcd. The embedded store has its own.
     lock: Option<datastore::DataDirLock>,
     /// The ingress and the DNS server, which end five minutes after the last process has let go of them.
@@ -105,11 +99,10 @@ impl Stages {
         scope
     }
 
-    async fn stop(self) {
-        if let Some(store) = &self.store {
-            store.resign().await;
-        }
-        let requests = self.api.as_ref().map_or(Duration::ZERO, |api| api.settings.limits.request);
+    async fn stop(self, api: &Api) {
+        // Transfers leadership before anything stops, so that writes continue on another server.
+        api.store.resign().await;
+        let requests = api.settings.limits.request;
         for scope in self.scopes.iter().rev() {
             if !scope.stop(STOP_LIMIT.max(requests + STOP_LIMIT / 2)).await {
                 tracing::warn!(?STOP_LIMIT, "a component did not stop in time");
@@ -134,7 +127,7 @@ pub struct Server {
     pub rand: RandRef,
 }
 
-async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<Stages> {
+async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<(Stages, Arc<Api>)> {
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = bind(&config)?;
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
@@ -143,14 +136,14 @@ async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<St
 
     let _running = quarantine::open(root, &config.data_dir.join(super::data_dir::CRASHES));
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
-    let mut stages = Stages { scopes: Vec::new(), store: None, api: None, lock: None, children, node: None, _running };
+    let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, clock).await?;
     bootstrapping::ensure(&server).await?;
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;
     server_addresses::hold_vip(&stages.next(root, "virtual IP"), &server.config, server.api.store.clone());
-    Ok(stages)
+    Ok((stages, server.api))
 }
 
 /// The member object of this server.

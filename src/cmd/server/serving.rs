@@ -64,7 +64,6 @@ pub async fn start(
 
     let dialer = Arc::new(ClusterDialer::new(&pki, peer_client.clone(), config.run_node.then_some(&config.node))?);
     let api = api(&config, &pki, store.clone(), dialer.clone(), &http, clock.clone(), rand.clone())?;
-    stages.api = Some(api.clone());
     // A new member has no state to answer from yet.
     let is_new = store.is_outside();
     api.is_closed.store(is_new, Ordering::Release);

@@ -70,7 +70,6 @@ pub async fn open(
         }
     };
 
-    stages.store = Some(store.clone());
     directory.open(store.clone());
     peer_client.open(member(&config, &store), &pki)?;
     Ok((config, State { store, pki, token, peer_client, datastore }))
