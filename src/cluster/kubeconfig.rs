@@ -1,6 +1,6 @@
 //! The administrator's kubeconfig.
 
-use std::net::IpAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -22,12 +22,8 @@ pub struct Kubeconfig {
 
 impl Kubeconfig {
     pub fn of(config: &ServerConfig) -> Self {
-        let host = match config.bind_address {
-            any if any.is_unspecified() => "127.0.0.1".to_owned(),
-            IpAddr::V6(address) => format!("[{address}]"),
-            address => address.to_string(),
-        };
-        let url = format!("https://{host}:{}", config.port);
+        let ip = if config.bind_address.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { config.bind_address };
+        let url = format!("https://{}", SocketAddr::new(ip, config.port));
         Self { path: config.kubeconfig.clone(), mode: config.kubeconfig_mode, group: config.kubeconfig_group, url }
     }
 

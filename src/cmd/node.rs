@@ -273,7 +273,7 @@ impl NetworkPlan {
         let (network, dns) = (&self.network, &self.dns);
         let node = |services: &IpNet| {
             let is_alike = |ip: IpAddr| ip.is_ipv4() == services.addr().is_ipv4();
-            let unspecified = unspecified(services.addr());
+            let unspecified = everywhere(&[services.addr()]);
             let cluster_cidr = network.cluster_cidrs.iter().copied().find(|cidr| is_alike(cidr.addr()))?;
             Some(proxy::model::Node {
                 name: self.overlay.node.clone(),
@@ -488,10 +488,6 @@ fn socket_path(endpoint: &str) -> PathBuf {
 /// The unspecified address that includes all of these families.
 fn everywhere(ips: &[IpAddr]) -> IpAddr {
     if ips.iter().all(IpAddr::is_ipv4) { Ipv4Addr::UNSPECIFIED.into() } else { std::net::Ipv6Addr::UNSPECIFIED.into() }
-}
-
-fn unspecified(like: IpAddr) -> IpAddr {
-    if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { std::net::Ipv6Addr::UNSPECIFIED.into() }
 }
 
 /// A resolv.conf that pods can use. They cannot reach a resolver on the host's loopback address.
