@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::{Member, SERVER, peer_discovery};
 use crate::encryption;
 use crate::join::ClusterNetwork;
-use crate::join::agent::{JoinError, ask_with_token};
+use crate::join::agent::{JoinError, ask_as};
 use skiff_base::fs;
 use skiff_client::remote::Endpoint;
 use skiff_config::{NetworkConfig, ServerConfig};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::Pki;
+use skiff_transport::Route;
 
 const RETRY: Duration = Duration::from_secs(3);
 
@@ -97,7 +98,7 @@ async fn fetch(config: &ServerConfig, folder: &Path) -> Result<JoinedCluster> {
     fs::private_dir(folder)?;
     let trusted = folder.join("joined-ca.crt");
     loop {
-        match ask_with_token(&endpoint, &token, &trusted, SERVER, body.clone().into()).await {
+        match ask_as((Some(&token), None), &endpoint, Route::Direct, &trusted, SERVER, body.clone().into()).await {
             Ok(answer) => {
                 let given: JoinServerResponse =
                     serde_json::from_slice(&answer).context("unexpected response from the server")?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::select_ok;
-use http::{Method, header};
+use http::header;
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
@@ -391,19 +391,9 @@ async fn ask(config: &AgentConfig, files: &AgentFiles) -> Result<JoinResponse, J
     Err(JoinError::Unreachable(failed))
 }
 
-/// Sends `body` to a peer after verifying it with the token. `trusted` is the file for its CA certificate.
-pub async fn ask_with_token(
-    endpoint: &Endpoint,
-    token: &JoinToken,
-    trusted: &Path,
-    path: &str,
-    body: Bytes,
-) -> Result<Bytes, JoinError> {
-    ask_as((Some(token), None), endpoint, Route::Direct, trusted, path, body).await
-}
-
-/// As [`ask_with_token`], with a token, a certificate or both.
-async fn ask_as(
+/// Sends `body` to a server after verifying it. `trusted` is the file for its CA certificate.
+/// Authenticates with a token, a certificate or both.
+pub(crate) async fn ask_as(
     (token, client_identity): (Option<&JoinToken>, Option<&Identity>),
     endpoint: &Endpoint,
     route: Route,
@@ -417,7 +407,27 @@ async fn ask_as(
         route,
         [(ANONYMOUS.to_owned(), tls::client_config(&authority, client_identity)?)],
     );
-    send(&server, Method::POST, path, token.map(JoinToken::reveal).as_deref(), body).await
+
+    let mut request = http::Request::post(path);
+    if let Some(token) = token.map(JoinToken::reveal) {
+        let bearer = http::HeaderValue::try_from(format!("Bearer {token}"));
+        let bearer =
+            bearer.context("the token has several lines or a control character: check --token or --token-file")?;
+        request = request.header(header::AUTHORIZATION, bearer);
+    }
+    let response = server.send(ANONYMOUS, request.body(Full::new(body))?).await.map_err(JoinError::Unreachable)?;
+    let code = response.status();
+    let bytes = read(response.into_body()).await.map_err(JoinError::Unreachable)?;
+    if code.is_success() {
+        return Ok(bytes);
+    }
+    let status = Status::from_wire(code.as_u16(), &bytes);
+    match status.reason {
+        Reason::Unauthorized | Reason::Forbidden | Reason::BadRequest => {
+            Err(JoinError::Final(anyhow::anyhow!("the server rejected this node: {status}")))
+        }
+        _ => Err(JoinError::Unreachable(status)),
+    }
 }
 
 /// The server's CA certificate: the saved one, or the one that matches the token's hash.
@@ -488,35 +498,6 @@ fn compare_clocks(headers: &http::HeaderMap, now_nanos: i128) -> Result<(), Join
         true => Err(JoinError::Final(anyhow::anyhow!(
             "this machine's clock says {ours}, the server's {theirs}: set the wrong clock, then start again"
         ))),
-    }
-}
-
-async fn send(
-    server: &RemoteBackend,
-    method: Method,
-    path: &str,
-    token: Option<&str>,
-    body: Bytes,
-) -> Result<Bytes, JoinError> {
-    let mut request = http::Request::builder().method(method).uri(path);
-    if let Some(token) = token {
-        let bearer = http::HeaderValue::try_from(format!("Bearer {token}"));
-        let bearer =
-            bearer.context("the token has several lines or a control character: check --token or --token-file")?;
-        request = request.header(header::AUTHORIZATION, bearer);
-    }
-    let response = server.send(ANONYMOUS, request.body(Full::new(body))?).await.map_err(JoinError::Unreachable)?;
-    let code = response.status();
-    let bytes = read(response.into_body()).await.map_err(JoinError::Unreachable)?;
-    if code.is_success() {
-        return Ok(bytes);
-    }
-    let status = Status::from_wire(code.as_u16(), &bytes);
-    match status.reason {
-        Reason::Unauthorized | Reason::Forbidden | Reason::BadRequest => {
-            Err(JoinError::Final(anyhow::anyhow!("the server rejected this node: {status}")))
-        }
-        _ => Err(JoinError::Unreachable(status)),
     }
 }
 
