@@ -156,44 +156,9 @@ impl ClusterServer {
         answer.map(Reply::Bytes).map_err(|error| Status::bad_request(error.to_string()))
     }
 
-    async fn save(&self, body: &[u8]) -> Result<Reply, Status> {
-        let Some(backup) = &self.backup else {
-            let why = "the state is in etcd (--datastore-endpoint): save it with `etcdctl snapshot save`";
-            return Err(Status::new(Reason::Conflict, why));
-        };
-        Ok(Reply::json(&snapshot::take(backup, parse_body(body)?).await?))
-    }
-
     fn encryption(&self) -> Result<&Encryption, Status> {
         let why = "the state is in etcd (--datastore-endpoint): encrypt the disks of etcd instead";
         self.encryption.as_ref().ok_or_else(|| Status::new(Reason::Conflict, why))
-    }
-
-    /// Stores the sender's member object, and adds it as a member if it is not one yet.
-    async fn add_member(&self, context: &RequestContext, body: Bytes) -> Result<Reply, Status> {
-        if let Some(answer) = self.forward_to_leader(context, MEMBER, &body).await {
-            return answer;
-        }
-        let AddMemberRequest { member, replaces }: AddMemberRequest = parse_body(&body)?;
-        version::check(&member.version)?;
-        let replaced = self.peer_client.directory().all_stored().into_iter().find(|it| it.id == replaces);
-        if let Some(replaced) = replaced.filter(|it| it.name == member.name) {
-            self.replace(replaced).await?;
-        }
-        self.check_name(&member.name, &member.id)?;
-        let store = &self.api.store;
-        store.propose(put_command(&member)).await.map_err(unavailable)?;
-        let id = member.number();
-        if !store.members().borrow().contains(id) {
-            tracing::info!(
-                name = member.name,
-                address = member.address,
-                id = member.id,
-                "adding a server to the cluster"
-            );
-            self.change_as_leader(Change::Add(id)).await?;
-        }
-        Ok(Reply::json(&self.peer_client.directory().all()))
     }
 
     /// Removes the previous member ID of a server that lost acknowledged data and joins again under a new one. The
@@ -203,15 +168,6 @@ impl ClusterServer {
         self.change_as_leader(Change::Remove(replaced.number())).await?;
         let removed = Member { is_removed: true, ..replaced };
         self.api.store.propose(put_command(&removed)).await.map(drop).map_err(unavailable)
-    }
-
-    async fn members(&self, context: &RequestContext, body: Bytes) -> Result<Reply, Status> {
-        if let Some(answer) = self.forward_to_leader(context, MEMBERS, &body).await
-            && answer.is_ok()
-        {
-            return answer;
-        }
-        Ok(Reply::json(&self.known_members().await?))
     }
 
     /// The members as this server sees them. A follower hears only from the leader.
@@ -350,12 +306,37 @@ async fn hello(State(server): ServerState) -> Reply {
     Reply::json(&server.peer_client.directory().all())
 }
 
+/// Stores the sender's member object, and adds it as a member if it is not one yet.
 async fn add_member(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
-    server.add_member(&context, read_body(body).await?).await
+    let body = read_body(body).await?;
+    if let Some(answer) = server.forward_to_leader(&context, MEMBER, &body).await {
+        return answer;
+    }
+    let AddMemberRequest { member, replaces }: AddMemberRequest = parse_body(&body)?;
+    version::check(&member.version)?;
+    let replaced = server.peer_client.directory().all_stored().into_iter().find(|it| it.id == replaces);
+    if let Some(replaced) = replaced.filter(|it| it.name == member.name) {
+        server.replace(replaced).await?;
+    }
+    server.check_name(&member.name, &member.id)?;
+    let store = &server.api.store;
+    store.propose(put_command(&member)).await.map_err(unavailable)?;
+    let id = member.number();
+    if !store.members().borrow().contains(id) {
+        tracing::info!(name = member.name, address = member.address, id = member.id, "adding a server to the cluster");
+        server.change_as_leader(Change::Add(id)).await?;
+    }
+    Ok(Reply::json(&server.peer_client.directory().all()))
 }
 
 async fn members(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
-    server.members(&context, read_body(body).await?).await
+    let body = read_body(body).await?;
+    if let Some(answer) = server.forward_to_leader(&context, MEMBERS, &body).await
+        && answer.is_ok()
+    {
+        return answer;
+    }
+    Ok(Reply::json(&server.known_members().await?))
 }
 
 async fn remove(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
@@ -378,7 +359,12 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
 }
 
 async fn save(State(server): ServerState, body: Body) -> Result<Reply, Status> {
-    server.save(&read_body(body).await?).await
+    let body = read_body(body).await?;
+    let Some(backup) = &server.backup else {
+        let why = "the state is in etcd (--datastore-endpoint): save it with `etcdctl snapshot save`";
+        return Err(Status::new(Reason::Conflict, why));
+    };
+    Ok(Reply::json(&snapshot::take(backup, parse_body(&body)?).await?))
 }
 
 async fn encryption_state(State(server): ServerState) -> Result<Reply, Status> {
