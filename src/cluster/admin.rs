@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use http::Method;
 use http_body_util::Full;
@@ -44,10 +44,7 @@ fn client(kubeconfig: &Kubeconfig) -> Result<RemoteBackend> {
 
 /// Sends a request and returns the body of the response. Any status but success is an error.
 pub async fn send(kubeconfig: &Path, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
-    match exchange(kubeconfig, method, path, body).await? {
-        Ok(bytes) => Ok(bytes),
-        Err(status) => bail!("{}", status.message),
-    }
+    exchange(kubeconfig, method, path, body).await?.map_err(|status| anyhow!("{}", status.message))
 }
 
 /// As [`send`], but tells a server's refusal, the inner error, from a server that did not answer.

@@ -66,10 +66,7 @@ pub struct CertificateManager<R> {
 
 impl<R: CertificateSet> CertificateManager<R> {
     pub fn start(self, scope: &Scope) {
-        scope.supervise("certificates", move || {
-            let certificate_manager = self.clone();
-            async move { certificate_manager.run().await }
-        });
+        scope.supervise("certificates", move || self.clone().run());
     }
 
     async fn run(self) -> Result<(), std::convert::Infallible> {

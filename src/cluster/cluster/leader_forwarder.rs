@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::Full;
 
 use super::PeerClient;
@@ -77,7 +77,8 @@ impl LeaderForwarder for RemoteLeader {
                     _ => untouched("no leader: a majority of the voting servers has to be running"),
                 });
             };
-            let mut wire = http::Request::builder().method(method(request)).uri(path(request));
+            let path = request.uri.path_and_query().map_or("/", |path| path.as_str());
+            let mut wire = http::Request::builder().method(&request.method).uri(path);
             if let Some(headers) = wire.headers_mut() {
                 headers.extend(request.headers.clone());
                 set_user_headers(headers, user);
@@ -97,12 +98,4 @@ impl LeaderForwarder for RemoteLeader {
             }
         })
     }
-}
-
-fn method(request: &Request) -> Method {
-    request.method.clone()
-}
-
-fn path(request: &Request) -> &str {
-    request.uri.path_and_query().map_or("/", |path| path.as_str())
 }

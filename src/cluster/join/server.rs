@@ -13,7 +13,7 @@ use super::name_claim::{Grant, NameClaim, NodeState, Password, Token};
 use super::passwords::StoredPassword;
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, PROXY_USER};
 use crate::certificate_manager;
-use crate::cluster::{ClusterServer, SERVER};
+use crate::cluster::{ClusterServer, SERVER, parse_body};
 use crate::dashboard;
 use crate::tunnel::TunnelServer;
 use skiff_apiserver::answer::read_body;
@@ -27,7 +27,7 @@ use skiff_config::components::{self, Components};
 use skiff_config::images::ClusterImages;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp, User};
 use skiff_resources::names;
-use skiff_security::ca::{LEAF_LIFETIME, Subject};
+use skiff_security::ca::{Authority, LEAF_LIFETIME, Subject};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{Pki, node_client, node_server};
 
@@ -98,8 +98,7 @@ async fn node(
     begin_audit(&server.cluster.api, &progress, &headers, user.as_deref()).await?;
     user?;
 
-    let request: JoinRequest = serde_json::from_slice(&read_body(body).await?)
-        .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
+    let request: JoinRequest = parse_body(&read_body(body).await?)?;
     audit_node_name(&request.node_name);
 
     let proof = Proof { token, has_certificate: certified.as_ref() == Some(&request.node_name) };
@@ -202,8 +201,8 @@ impl JoinServer {
         let serving =
             node_server(name, serving_sans(request, &claim, &ApiNames::new(&members, &self.network.service_cidrs))?);
         let answer = JoinResponse {
-            kubelet: self.sign_client(&request.kubelet, &node_client(name))?,
-            proxy: self.sign_client(&request.proxy, &proxy)?,
+            kubelet: self.sign(&self.pki.client_ca, &request.kubelet, &node_client(name))?,
+            proxy: self.sign(&self.pki.client_ca, &request.proxy, &proxy)?,
             serving: self.sign(&self.pki.server_ca, &request.serving, &serving)?,
             server_ca: self.pki.server_ca.pem().to_owned(),
             client_ca: self.pki.client_ca.anchors_pem(),
@@ -220,16 +219,7 @@ impl JoinServer {
         Ok(answer)
     }
 
-    fn sign_client(&self, request: &str, subject: &Subject) -> Result<String, Status> {
-        self.sign(&self.pki.client_ca, request, subject)
-    }
-
-    fn sign(
-        &self,
-        authority: &skiff_security::ca::Authority,
-        request: &str,
-        subject: &Subject,
-    ) -> Result<String, Status> {
+    fn sign(&self, authority: &Authority, request: &str, subject: &Subject) -> Result<String, Status> {
         let now = Timestamp::from_nanos(self.clock.wall_nanos()).as_secs();
         let signed = authority.sign_request(request, subject, LEAF_LIFETIME, now);
         signed.map_err(|error| Status::bad_request(format!("invalid certificate signing request: {error}")))
