@@ -6,7 +6,7 @@ mod watch;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -149,12 +149,8 @@ pub async fn run(command: EncryptCommand) -> Result<()> {
     for server in &failed {
         println!("server {} is not reachable and updates later: {}", server.name, server.failure);
     }
-    match wish {
-        EncryptionChange::Reencrypt if !failed.is_empty() => {
-            anyhow::bail!("run it again when all servers are reachable")
-        }
-        _ => Ok(()),
-    }
+    ensure!(wish != EncryptionChange::Reencrypt || failed.is_empty(), "run it again when all servers are reachable");
+    Ok(())
 }
 
 async fn status(flags: &AdminFlags) -> Result<()> {

@@ -44,15 +44,9 @@ impl Encryption {
             if !alone {
                 self.exchange().await;
             }
-            let wait = async {
-                match alone {
-                    true => std::future::pending().await,
-                    false => tokio::time::sleep(COMPARE_INTERVAL).await,
-                }
-            };
             tokio::select! {
                 changed = members.changed() => if changed.is_err() { return },
-                () = wait => (),
+                () = tokio::time::sleep(COMPARE_INTERVAL), if !alone => (),
             }
         }
     }
@@ -134,22 +128,19 @@ impl Encryption {
         limit: Duration,
         take: impl Fn(&mut ServerStatus, &[u8]),
     ) -> Vec<ServerStatus> {
-        let asking = self.others().into_iter().map(|member| {
-            let body = body.clone();
-            async move {
-                let answer = self.peer_client.post_to(&member.address, path, body, limit).await;
-                (ServerStatus { name: member.name, ..ServerStatus::default() }, answer)
-            }
-        });
+        let others = self.others();
+        let asking: Vec<_> =
+            others.iter().map(|it| self.peer_client.post_to(&it.address, path, body.clone(), limit)).collect();
         let answers = join_all(asking).await;
-        let fill = |(mut view, answer): (ServerStatus, Result<Bytes, Undelivered>)| {
+        let fill = |(member, answer): (Member, Result<Bytes, Undelivered>)| {
+            let mut view = ServerStatus { name: member.name, ..ServerStatus::default() };
             match answer {
                 Ok(answer) => take(&mut view, &answer),
                 Err(failure) => view.failure = failure.status.message,
             }
             view
         };
-        answers.into_iter().map(fill).collect()
+        others.into_iter().zip(answers).map(fill).collect()
     }
 
     fn others(&self) -> Vec<Member> {
