@@ -3,38 +3,31 @@
 //! Every request between servers carries the sender's version, so that a server that was upgraded too far is rejected
 //! with the reason.
 
+use skiff_base::version::VERSION;
 use skiff_object::{Reason, Status};
 
 /// Checks the version of a server that wants to join.
 pub fn check(version: &str) -> Result<(), Status> {
-    match are_compatible(version, skiff_base::version::VERSION) {
-        true => Ok(()),
-        false => Err(Status::new(
-            Reason::Forbidden,
-            format!(
-                "a server of version {version:?} cannot join this cluster, which runs {}: install a version that is at \
-                most one minor version apart",
-                skiff_base::version::VERSION
-            ),
-        )),
+    if are_compatible(version, VERSION) {
+        return Ok(());
     }
+    let why = format!(
+        "a server of version {version:?} cannot join this cluster, which runs {VERSION}: install a version that is at \
+         most one minor version apart"
+    );
+    Err(Status::new(Reason::Forbidden, why))
 }
 
 /// Checks the version of a member. The first release does not send one.
 pub fn check_running(version: &str) -> Result<(), Status> {
-    match version.is_empty()
-        || version == skiff_base::version::VERSION
-        || are_compatible(version, skiff_base::version::VERSION)
-    {
-        true => Ok(()),
-        false => Err(Status::new(
-            Reason::Forbidden,
-            format!(
-                "version {version:?} is more than one minor version apart from this server's {}: upgrade servers by one minor version at a time",
-                skiff_base::version::VERSION
-            ),
-        )),
+    if version.is_empty() || version == VERSION || are_compatible(version, VERSION) {
+        return Ok(());
     }
+    let why = format!(
+        "version {version:?} is more than one minor version apart from this server's {VERSION}: upgrade servers by one \
+         minor version at a time"
+    );
+    Err(Status::new(Reason::Forbidden, why))
 }
 
 /// Whether servers of these versions can be in the same cluster.
@@ -65,7 +58,7 @@ mod tests {
         ] {
             assert_eq!(are_compatible(theirs, "v1.36.2"), fit, "{theirs}");
         }
-        assert!(check_running("").is_ok() && check_running(skiff_base::version::VERSION).is_ok());
+        assert!(check_running("").is_ok() && check_running(VERSION).is_ok());
         assert!(check_running("v1.99.0").unwrap_err().message.contains("one minor version at a time"));
     }
 }
