@@ -188,7 +188,7 @@ async fn inspect(cx: &Context, cri: &Cri) -> Result<()> {
     status["labels"] = it.labels.into_iter().collect();
     status["annotations"] = it.annotations.into_iter().collect();
     for it in it.mounts {
-        status.push(
+        status.push_at(
             "mounts",
             json!({"containerPath": it.container_path, "hostPath": it.host_path, "readonly": it.readonly}),
         );

@@ -40,8 +40,6 @@ pub trait Fields {
     /// Compact JSON as Go writes it.
     fn json(&self) -> String;
     fn items_mut(&mut self, path: &str) -> &mut [Tree];
-    /// Appends to the list at `path`, which is created if necessary.
-    fn push(&mut self, path: &str, value: Tree);
     /// Filters the list at `path`, and removes it if it becomes empty.
     fn retain(&mut self, path: &str, keep: &dyn Fn(&Tree) -> bool);
     /// Removes a key, which can contain dots, from the map at `path`.
@@ -126,14 +124,6 @@ impl Fields for Tree {
 
     fn items_mut(&mut self, path: &str) -> &mut [Tree] {
         self.at_mut(path).and_then(Tree::as_array_mut).map_or(&mut [], Vec::as_mut_slice)
-    }
-
-    fn push(&mut self, path: &str, value: Tree) {
-        if let Some(Tree::Array(items)) = self.at_mut(path) {
-            items.push(value);
-        } else {
-            self.set(path, vec![value]);
-        }
     }
 
     fn retain(&mut self, path: &str, keep: &dyn Fn(&Tree) -> bool) {

@@ -257,7 +257,7 @@ pub fn pages(cx: &Context, request: Request) -> Result<Tree> {
     while !token.is_empty() {
         let mut page = cx.send(request.clone().query("continue", &token))?;
         token = page.show("metadata.continue");
-        page.items_mut(field).iter_mut().for_each(|item| all.push(field, item.take()));
+        page.items_mut(field).iter_mut().for_each(|item| all.push_at(field, item.take()));
     }
     Ok(all)
 }

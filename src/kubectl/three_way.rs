@@ -114,7 +114,7 @@ fn diff_lists(
             id["$patch"] = "delete".into();
             changes.push(id);
         } else {
-            patch.push(&format!("$deleteFromPrimitiveList/{name}"), id);
+            patch.push_at(&format!("$deleteFromPrimitiveList/{name}"), id);
         }
     }
     if !changes.is_empty() {

@@ -32,7 +32,7 @@ fn run(cx: &Context) -> Result<()> {
             }
             None => json!({"type": "AverageValue", "averageValue": value}),
         };
-        spec.push("metrics", json!({"type": "Resource", "resource": {"name": resource, "target": target}}));
+        spec.push_at("metrics", json!({"type": "Resource", "resource": {"name": resource, "target": target}}));
     }
     let printer = Printer::new(cx)?;
     // The workloads of files need not exist yet.

@@ -24,7 +24,7 @@ fn run(cx: &Context, condition: &str, reason: &str) -> Result<()> {
     for mut request in select::of_type(cx, "certificatesigningrequests")? {
         if request.find("status.conditions", "type", condition).is_null() {
             let message = format!("This CSR was {operation} by kubectl {}.", cx.command.name);
-            request.object.push(
+            request.object.push_at(
                 "status.conditions",
                 json!({"type": condition, "status": "True", "reason": reason, "message": message}),
             );

@@ -186,7 +186,7 @@ fn change_entry(
     entry.set_default(kind, required);
     change(&mut entry)?;
     file.content.retain(&section, &|other| other["name"] != name);
-    file.content.push(&section, entry);
+    file.content.push_at(&section, entry);
     save(file).map(|()| existed)
 }
 
@@ -237,7 +237,7 @@ fn apply_flags(cx: &Context, kind: &str, entry: &mut Tree) -> Result<()> {
     for variable in cx.all("exec-env") {
         let (name, value) = pair(variable)?;
         entry.retain("exec.env", &|other| other["name"] != name);
-        entry.push("exec.env", json!({"name": name, "value": value}));
+        entry.push_at("exec.env", json!({"name": name, "value": value}));
     }
     Ok(())
 }

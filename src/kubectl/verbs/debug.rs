@@ -52,7 +52,7 @@ fn run(cx: &Context) -> Result<()> {
             let mut container = configure(cx, run::container(cx, name)?, false)?;
             container["targetContainerName"] = cx.text("target").into();
             let mut changed = item.object.clone();
-            changed.push("spec.ephemeralContainers", container);
+            changed.push_at("spec.ephemeralContainers", container);
             let patch = three_way::patch(&item, &changed, &item)?;
             write::send(cx, PatchType::Strategic.request(&item.path("ephemeralcontainers"), &patch))?
         }
@@ -110,7 +110,7 @@ fn copy(cx: &Context, original: &Item, name: &str) -> Result<Tree> {
         }
     }
     if spec.find("containers", "name", name).is_null() && (cx.has("image") || !cx.has("set-image")) {
-        spec.push("containers", run::container(cx, name)?);
+        spec.push_at("containers", run::container(cx, name)?);
     } else {
         ensure!(!cx.has("env") && !cx.has("image-pull-policy"), "--env and --image-pull-policy need a new container");
     }
@@ -150,10 +150,10 @@ fn on_node(cx: &Context, node: &str, name: &str, suffix: &str) -> Result<Tree> {
         spec[field] = matches!(profile, "general" | "netadmin" | "sysadmin" | "legacy").into();
     }
     if matches!(profile, "general" | "sysadmin" | "legacy") {
-        spec.push("volumes", json!({"name": "host-root", "hostPath": {"path": "/"}}));
-        container.push("volumeMounts", json!({"name": "host-root", "mountPath": "/host"}));
+        spec.push_at("volumes", json!({"name": "host-root", "hostPath": {"path": "/"}}));
+        container.push_at("volumeMounts", json!({"name": "host-root", "mountPath": "/host"}));
     }
-    spec.push("containers", container);
+    spec.push_at("containers", container);
     if !cx.on("quiet") {
         outln!("Creating debugging pod {} with container {name} on node {node}.", pod.name());
     }

@@ -62,16 +62,16 @@ fn set_entry(cx: &Context, section: &str, preferences: &mut Tree) -> Result<()> 
     entry[key] = name.into();
     for option in cx.all("option") {
         let (name, value) = pair(option)?;
-        entry.push("options", json!({"name": name.trim_start_matches('-'), "default": value}));
+        entry.push_at("options", json!({"name": name.trim_start_matches('-'), "default": value}));
     }
     for (flag, field) in [("prependarg", "prependArgs"), ("appendarg", "appendArgs")] {
         for word in cx.all(flag) {
             ensure!(section == "aliases", "--{flag} needs --section=aliases");
-            entry.push(field, word.into());
+            entry.push_at(field, word.into());
         }
     }
     preferences.retain(section, &|other| other[key] != name);
-    preferences.push(section, entry);
+    preferences.push_at(section, entry);
     Ok(())
 }
 
@@ -88,7 +88,7 @@ fn set_policy(cx: &Context, preferences: &mut Tree) -> Result<()> {
     for entry in cx.list("allowlist-entry") {
         match entry.split_once('=') {
             Some(("command", "")) => bail!("empty value in allowlist entry for field \"command\""),
-            Some(("command", program)) => preferences.push(ALLOWLIST, json!({"command": program})),
+            Some(("command", program)) => preferences.push_at(ALLOWLIST, json!({"command": program})),
             Some(("name", _)) => bail!("allowlist entry field \"name\" is deprecated, use \"command\" instead"),
             Some((field, _)) => bail!("unrecognized allowlist entry field: {field:?}"),
             None => bail!("improperly formatted allowlist entry: {entry:?}"),

@@ -99,7 +99,7 @@ fn merge(cx: &Context, live: &Tree, wanted: &Tree) -> Result<(Tree, String)> {
         let missing = lacking(list, live, wanted)?;
         let extra = if cx.on(flag) { lacking(list, wanted, live)? } else { Vec::new() };
         if extra.is_empty() {
-            missing.iter().for_each(|item| merged.push(list, item.clone()));
+            missing.iter().for_each(|item| merged.push_at(list, item.clone()));
         } else {
             merged.set(list, wanted.items(list));
         }

@@ -104,7 +104,7 @@ pub fn container(cx: &Context, name: &str) -> Result<Tree> {
     }
     for variable in cx.all("env") {
         let (name, value) = create::pair(variable)?;
-        container.push("env", json!({"name": name, "value": value}));
+        container.push_at("env", json!({"name": name, "value": value}));
     }
     Ok(container)
 }

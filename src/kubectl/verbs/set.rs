@@ -123,7 +123,7 @@ fn env(cx: &Context) -> Result<()> {
                         old.text("value")
                     ),
                     Some(old) => *old = variable.clone(),
-                    None => container.push("env", variable.clone()),
+                    None => container.push_at("env", variable.clone()),
                 }
             }
             Ok(())
@@ -216,7 +216,7 @@ fn subject(cx: &Context) -> Result<()> {
         );
         for subject in &subjects {
             if !object.items("subjects").contains(subject) {
-                object.push("subjects", subject.clone());
+                object.push_at("subjects", subject.clone());
             }
         }
         Ok(())

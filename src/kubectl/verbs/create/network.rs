@@ -41,7 +41,7 @@ fn service(cx: &Context, kind: &str) -> Result<Tree> {
             "nodePort": cx.int("node-port"),
             "protocol": "TCP",
         });
-        spec.push("ports", port);
+        spec.push_at("ports", port);
     }
     Ok(json!({"metadata": {"labels": labels}, "spec": spec}))
 }
@@ -66,11 +66,11 @@ fn add_rule(spec: &mut Tree, rule: &str) -> Option<()> {
     let (host, path) = url.split_at(url.find('/')?);
     let (path, kind) = path.strip_suffix('*').map_or((path, "Exact"), |path| (path, "Prefix"));
     entry(spec, "rules", "host", host)?
-        .push("http.paths", json!({"path": path, "pathType": kind, "backend": backend(target)?}));
+        .push_at("http.paths", json!({"path": path, "pathType": kind, "backend": backend(target)?}));
     if !tls.is_empty() {
         let tls = entry(spec, "tls", "secretName", if tls == "tls" { "" } else { tls.strip_prefix("tls=")? })?;
         if !host.is_empty() && !tls.items("hosts").contains(&host.into()) {
-            tls.push("hosts", host.into());
+            tls.push_at("hosts", host.into());
         }
     }
     Some(())
@@ -79,7 +79,7 @@ fn add_rule(spec: &mut Tree, rule: &str) -> Option<()> {
 /// Finds or adds an element of a list.
 fn entry<'a>(spec: &'a mut Tree, list: &str, key: &'static str, value: &str) -> Option<&'a mut Tree> {
     if spec.find(list, key, value).is_null() {
-        spec.push(list, json!({key: value}));
+        spec.push_at(list, json!({key: value}));
     }
     spec.items_mut(list).iter_mut().find(|entry| entry[key] == value)
 }

@@ -75,13 +75,13 @@ fn role(cx: &Context) -> Result<Tree> {
     }
     let (mut role, verbs, names) = (json!({}), cx.list("verb"), cx.all("resource-name"));
     for (group, resources) in groups {
-        role.push(
+        role.push_at(
             "rules",
             json!({"apiGroups": [group], "resources": resources, "resourceNames": names, "verbs": verbs}),
         );
     }
     if cx.has("non-resource-url") {
-        role.push("rules", json!({"nonResourceURLs": cx.list("non-resource-url"), "verbs": verbs}));
+        role.push_at("rules", json!({"nonResourceURLs": cx.list("non-resource-url"), "verbs": verbs}));
     }
     Ok(role)
 }

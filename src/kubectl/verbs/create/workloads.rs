@@ -43,7 +43,7 @@ fn deployment(cx: &Context) -> Result<Tree> {
     for (at, image) in cx.list("image").into_iter().enumerate() {
         let name = image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()).unwrap_or(image);
         let ports = cx.int("port").filter(|port| at == 0 && *port > 0).map(|port| json!([{"containerPort": port}]));
-        pod.push(
+        pod.push_at(
             "spec.containers",
             json!({"name": name.replace(['_', '.'], "-"), "image": image, "command": cx.trailing, "ports": ports}),
         );
@@ -67,7 +67,7 @@ fn job(cx: &Context) -> Result<Tree> {
     let mut job = source.field("spec.jobTemplate").clone();
     job["metadata"]["annotations"]["cronjob.kubernetes.io/instantiate"] = "manual".into();
     let (name, uid) = (source.name(), source.text("metadata.uid"));
-    job.push(
+    job.push_at(
         "metadata.ownerReferences",
         json!({"apiVersion": "batch/v1", "kind": "CronJob", "name": name, "uid": uid, "controller": true}),
     );
@@ -88,7 +88,7 @@ fn budget(cx: &Context) -> Result<Tree> {
     {
         match (term.text("operator"), term.items("values")) {
             ("In", [value]) => selector["matchLabels"][term.text("key")] = value.clone(),
-            _ => selector.push("matchExpressions", term),
+            _ => selector.push_at("matchExpressions", term),
         }
     }
     Ok(json!({"spec": {"selector": selector, "minAvailable": min, "maxUnavailable": max}}))

@@ -70,7 +70,8 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
                     set.number("status.replicas"),
                     set.number("spec.replicas")
                 );
-                object.push(if template == *own.field("spec.template") { "newSets" } else { "oldSets" }, text.into());
+                object
+                    .push_at(if template == *own.field("spec.template") { "newSets" } else { "oldSets" }, text.into());
             }
         }
         "ReplicaSet" | "ReplicationController" | "StatefulSet" | "DaemonSet" => {
@@ -102,7 +103,7 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
         "PersistentVolumeClaim" => {
             for pod in select::search(cx, "pods", own.namespace(), "", "")? {
                 if !pod.find("spec.volumes", "persistentVolumeClaim.claimName", own.name()).is_null() {
-                    object.push("usedBy", pod.name().into());
+                    object.push_at("usedBy", pod.name().into());
                 }
             }
         }
@@ -115,7 +116,7 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
         }
         "HorizontalPodAutoscaler" => {
             for (at, metric) in own.items("spec.metrics").iter().enumerate() {
-                object.push("rows", metric_row(metric, &own["status"]["currentMetrics"][at]).into());
+                object.push_at("rows", metric_row(metric, &own["status"]["currentMetrics"][at]).into());
             }
         }
         "CertificateSigningRequest" => signing_request::add(object)?,
@@ -123,7 +124,7 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
         "Role" | "ClusterRole" => object["rows"] = rule_rows(own.items("rules")).into(),
         "ResourceQuota" => {
             for (name, hard) in own.field("status.hard").entries() {
-                object.push("rows", json!({"name": name, "hard": hard, "used": own["status"]["used"][name]}));
+                object.push_at("rows", json!({"name": name, "hard": hard, "used": own["status"]["used"][name]}));
             }
         }
         "LimitRange" => {
@@ -134,14 +135,14 @@ fn try_add(cx: &Context, object: &mut Tree) -> Result<()> {
                         rows[format!("{}\t{name}", limit.text("type"))][column] = amount.clone();
                     }
                 }
-                object.push("limits", json!({"rows": rows}));
+                object.push_at("limits", json!({"rows": rows}));
             }
         }
         "Namespace" => {
             for resource in ["resourcequotas", "limitranges"] {
                 for mut found in select::search(cx, resource, own.name(), "", "")? {
                     try_add(cx, &mut found)?;
-                    object.push(resource, found);
+                    object.push_at(resource, found);
                 }
             }
         }
@@ -186,7 +187,7 @@ fn node(cx: &Context, node: &mut Tree) -> Result<()> {
             sums::add(&mut totals[at], &amounts[at]);
         }
         pod["cells"] = ["cpu", "memory"].map(|name| cells(&amounts, name)).join("\t").into();
-        node.push("pods", pod);
+        node.push_at("pods", pod);
     }
     node["podCount"] = node.items("pods").len().into();
     let usual = ["cpu", "memory", "ephemeral-storage"];

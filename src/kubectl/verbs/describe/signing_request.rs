@@ -94,6 +94,6 @@ fn alternative_names(request: &X509CertificationRequest<'_>) -> [(&'static str, 
 
 fn add_row(object: &mut Tree, list: &str, title: &str, values: Vec<String>) {
     if !values.is_empty() {
-        object.push(list, json!({"title": title, "values": values}));
+        object.push_at(list, json!({"title": title, "values": values}));
     }
 }
