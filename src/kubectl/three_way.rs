@@ -1,7 +1,7 @@
 //! Computes three-way patches: strategic merge patches for built-in kinds, JSON merge patches for others.
 
 use super::prelude::*;
-use skiff_object::schema::{Field, Schema};
+use skiff_object::schema::{Field, Schema, is_empty};
 
 /// A patch for `current` that sets what `modified` has, and removes what only `original` has.
 pub fn patch(original: &Tree, modified: &Tree, current: &Tree) -> Result<Tree> {
@@ -27,10 +27,6 @@ pub fn conflict(original: &Tree, modified: &Tree, current: &Tree, schema: Option
         };
         rest.map(|rest| format!(".{name}{rest}"))
     })
-}
-
-pub fn is_empty(patch: &Tree) -> bool {
-    patch.as_object().is_some_and(|map| map.is_empty())
 }
 
 fn diff_maps(

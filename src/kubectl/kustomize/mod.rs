@@ -157,11 +157,7 @@ impl Accumulator {
 /// Kustomize keeps its own state in annotations, and writes them all back as strings.
 fn clean_annotations(object: &mut Tree) {
     match object.at_mut("metadata.annotations") {
-        Some(Tree::Object(annotations)) if !annotations.is_empty() => {
-            for value in annotations.values_mut().filter(|value| is_scalar(value)) {
-                *value = scalar_text(value).into();
-            }
-        }
+        Some(annotations) if !annotations.entries().is_empty() => *annotations = shape::with_strings(annotations),
         Some(Tree::Object(_) | Tree::Null) => drop(object.unset("metadata.annotations")),
         _ => (),
     }

@@ -57,7 +57,7 @@ fn find<'a>(known: &'a str, written: &str) -> Option<(&'a str, &'a str)> {
     known.split(' ').map(split).find(|(name, _)| name.eq_ignore_ascii_case(written))
 }
 
-fn with_strings(map: &Tree) -> Tree {
+pub fn with_strings(map: &Tree) -> Tree {
     let mut map = map.clone();
     for value in map.as_object_mut().into_iter().flat_map(|map| map.values_mut()).filter(|value| is_scalar(value)) {
         *value = scalar_text(value).into();

@@ -6,6 +6,7 @@ use crate::prelude::*;
 use crate::write::{LAST_APPLIED, PatchType};
 use crate::{manifests, output, three_way};
 use skiff_object::codec::yaml::to_yaml;
+use skiff_object::schema::is_empty;
 
 pub const COMMANDS: &[Command] = &[
     Command {
@@ -128,7 +129,7 @@ fn apply(cx: &Context, item: &Item) -> Result<(Tree, &'static str)> {
         eprintln!("Warning: Detected changes to resource {} which is currently being deleted.", item.name());
     }
     let patch = client_side_patch(&wanted, &live)?;
-    if three_way::is_empty(&patch) {
+    if is_empty(&patch) {
         return Ok((live.object, "unchanged"));
     }
     if cx.off("overwrite") {

@@ -152,15 +152,9 @@ fn stateful_set_progress(set: &Tree) -> String {
 
 /// The ReplicaSets or ControllerRevisions of a workload, by revision.
 fn revisions(cx: &Context, workload: &Tree) -> Result<BTreeMap<i64, Tree>> {
-    let mut revisions = BTreeMap::new();
-    for object in select::owned(
-        cx,
-        if workload.kind() == "Deployment" { "replicasets" } else { "controllerrevisions" },
-        workload,
-    )? {
-        revisions.insert(object.annotation(REVISION).parse().unwrap_or(object.number("revision")), object);
-    }
-    Ok(revisions)
+    let resource = if workload.kind() == "Deployment" { "replicasets" } else { "controllerrevisions" };
+    let number = |object: &Tree| object.annotation(REVISION).parse().unwrap_or(object.number("revision"));
+    Ok(select::owned(cx, resource, workload)?.into_iter().map(|object| (number(&object), object)).collect())
 }
 
 fn template(revision: &Tree) -> Tree {
