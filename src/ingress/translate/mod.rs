@@ -106,8 +106,6 @@ struct Translator<'a> {
     inputs: Inputs<'a>,
     out: Translation,
     memo: &'a mut Memo,
-    /// EndpointSlices by namespace and Service name, indexed on first use.
-    slices: HashMap<String, HashMap<String, Vec<ObjectRef>>>,
     upstreams: HashMap<(Key, u16, Protocol), Arc<Upstream>>,
     /// Those that no main Ingress has taken yet.
     canaries: canary::Canaries,
@@ -151,7 +149,6 @@ pub fn translate(inputs: Inputs<'_>, memo: &mut Memo) -> Translation {
         inputs,
         out: Translation::default(),
         memo,
-        slices: HashMap::new(),
         upstreams: HashMap::new(),
         canaries: canary::Canaries::new(),
         tls_policies: backend_tls::Policies::default(),

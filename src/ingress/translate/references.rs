@@ -1,6 +1,5 @@
 //! Resolves what routes refer to: Services, certificates and regular expressions.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,9 +12,10 @@ use super::super::spelling::LooseMatch;
 use super::super::table::Route;
 use super::super::trust::Bundle;
 use super::limits::Limit;
-use super::{Problem, SERVICE_NAME_LABEL, Translator};
+use super::{Problem, Translator};
 use skiff_base::error::ErrorChain;
 use skiff_base::text;
+use skiff_client::ObjectView;
 use skiff_object::kind::{CONFIG_MAP, SECRET, SERVICE};
 use skiff_object::view::gateway::{GATEWAY, ObjectReference};
 use skiff_object::view::{EndpointSlice, IngressPort, Service, ServicePort};
@@ -176,23 +176,11 @@ impl Translator<'_> {
         if let Some(known) = self.upstreams.get(&id) {
             return Ok(known.clone());
         }
-        let endpoints = endpoints(self.slices_of(namespace, name), &port.name);
+        let endpoints = endpoints(&self.inputs.services.slices_of_service(namespace, name), &port.name);
         let (service, sequence) = (name.into(), self.sequence());
         let upstream = Arc::new(Upstream { service, endpoints, external: None, protocol, tls: None, sequence });
         self.upstreams.insert(id, upstream.clone());
         Ok(upstream)
-    }
-
-    fn slices_of(&mut self, namespace: &str, service: &str) -> &[ObjectRef] {
-        let by_service = self.slices.entry(namespace.to_owned()).or_insert_with(|| {
-            let mut index: HashMap<String, Vec<ObjectRef>> = HashMap::new();
-            for slice in self.inputs.services.list::<EndpointSlice>(namespace) {
-                let service = slice.meta().label(SERVICE_NAME_LABEL).unwrap_or_default();
-                index.entry(service.to_owned()).or_default().push(slice.object().clone());
-            }
-            index
-        });
-        by_service.get(service).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -211,10 +199,10 @@ pub fn decode(value: &Tree) -> Option<String> {
 }
 
 /// The ready endpoints or, if there are none, those that still serve while they terminate.
-fn endpoints(slices: &[ObjectRef], port_name: &str) -> Vec<SocketAddr> {
+fn endpoints(slices: &[ObjectView<EndpointSlice>], port_name: &str) -> Vec<SocketAddr> {
     let (mut ready, mut serving) = (Vec::new(), Vec::new());
     // The API rejects loopback and link-local addresses only in slices of IP addresses.
-    for slice in slices.iter().map(|slice| slice.view::<EndpointSlice>()).filter(|slice| slice.address_type != "FQDN") {
+    for slice in slices.iter().filter(|slice| slice.address_type != "FQDN") {
         let port = slice.ports.iter().find(|port| port.name.as_deref().unwrap_or_default() == port_name);
         let Some(port) = port.and_then(|port| port.port) else { continue };
         for endpoint in &slice.endpoints {

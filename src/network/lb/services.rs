@@ -12,7 +12,7 @@ use super::OnStop;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, ObjectView, Snapshot};
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
-use skiff_object::view::{EndpointSlice, Node, Service, servicelb};
+use skiff_object::view::{Node, Service, servicelb};
 
 /// Changes within this time are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -42,9 +42,8 @@ fn addresses(snap: &Snapshot, node: &str) -> BTreeSet<IpAddr> {
         return BTreeSet::new();
     }
     let has_endpoint = |service: &ObjectView<Service>| {
-        let slices = snap.list::<EndpointSlice>(service.namespace());
-        let mut own = slices.iter().filter(|it| it.meta().label(servicelb::SERVICE_LABEL) == Some(service.name()));
-        own.any(|slice| servicelb::ready_nodes(slice).any(|name| name == node))
+        let slices = snap.slices_of_service(service.namespace(), service.name());
+        slices.iter().any(|slice| servicelb::ready_nodes(slice).any(|name| name == node))
     };
     let services = snap.list::<Service>("");
     let pooled = services.iter().filter(|service| servicelb::state(service) == Some(servicelb::ADDRESS_POOL));
