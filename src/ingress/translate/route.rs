@@ -120,14 +120,7 @@ impl Translator<'_> {
                 self.attach(source, &closed, &spec.hostnames, gateway.frontend, &listeners[listener]);
             }
         }
-        RouteState {
-            source,
-            gateway: None,
-            unresolved: None,
-            invalid: Some(why),
-            has_valid_rule: false,
-            routes: Vec::new(),
-        }
+        RouteState { invalid: Some(why), ..self.route_rules(source, &[], None) }
     }
 
     /// Resolves a backend, or records why that fails.
