@@ -133,7 +133,7 @@ impl Translator<'_> {
             problems.into_iter().for_each(|problem| self.warn(&source, problem));
             self.read_host_guards(&source, &options);
 
-            self.listen(&source, false);
+            self.listen(&source, PortProtocol::Http);
             let has_tls = !source.object.view::<Ingress>().spec.tls.is_empty();
             let has_websecure = match options.entry_points {
                 EntryPoints::WebSecure => true,
@@ -143,7 +143,7 @@ impl Translator<'_> {
                 EntryPoints::Web | EntryPoints::Unknown => false,
             };
             if has_tls || has_websecure || options.is_passthrough || self.redirects_all_hosts(&options) {
-                self.listen(&source, true);
+                self.listen(&source, PortProtocol::Tls);
             }
             served.others.push((source, options));
         }
@@ -256,9 +256,9 @@ impl Translator<'_> {
 
     /// Without reading its annotations, which may be what has crashed, and which may be guards.
     fn close_skipped(&mut self, source: &Source) {
-        self.listen(source, false);
+        self.listen(source, PortProtocol::Http);
         if !source.object.view::<Ingress>().spec.tls.is_empty() {
-            self.listen(source, true);
+            self.listen(source, PortProtocol::Tls);
         }
         self.close_hosts(source, Route::overriding);
     }
@@ -274,10 +274,9 @@ impl Translator<'_> {
         }
     }
 
-    fn listen(&mut self, source: &Source, is_tls: bool) {
+    fn listen(&mut self, source: &Source, protocol: PortProtocol) {
         let settings = &self.out.table.settings;
-        let number = if is_tls { settings.https_port } else { settings.http_port };
-        let protocol = if is_tls { PortProtocol::Tls } else { PortProtocol::Http };
+        let number = if protocol == PortProtocol::Tls { settings.https_port } else { settings.http_port };
         match self.out.table.open((number, Frontend::Shared), protocol, source) {
             Some(port) => port.serves_ingresses = true,
             None => self.warn(source, Problem("Conflict", format!("port {number} is set for both HTTP and HTTPS"))),
@@ -306,14 +305,11 @@ impl Translator<'_> {
             return Some(Share::All);
         };
 
+        let is_same_namespace = owner.namespace() == source.namespace();
         let scheme = match (*taken, wanted) {
             _ if owner.object.key() == source.object.key() => return Some(Share::All),
-            (EntryPoints::Web, EntryPoints::WebSecure | EntryPoints::Both)
-                if owner.namespace() == source.namespace() =>
-            {
-                "https"
-            }
-            (EntryPoints::WebSecure, EntryPoints::Web) if owner.namespace() == source.namespace() => "http",
+            (EntryPoints::Web, EntryPoints::WebSecure | EntryPoints::Both) if is_same_namespace => "https",
+            (EntryPoints::WebSecure, EntryPoints::Web) if is_same_namespace => "http",
             _ => {
                 self.warn(source, Problem("Conflict", format!("{path} is already served by {owner}")));
                 return None;
