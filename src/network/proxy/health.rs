@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::model::{Health, Model};
-use skiff_base::service::Scope;
+use skiff_base::service::{OwnedScope, Scope};
 use skiff_transport::listener::{Budget, Limits, WhenFull};
 
 /// For each port.
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// The running health check servers.
 pub struct Servers {
     scope: Scope,
-    running: BTreeMap<u16, (Scope, watch::Sender<Health>)>,
+    running: BTreeMap<u16, (OwnedScope, watch::Sender<Health>)>,
 }
 
 impl Servers {
@@ -45,13 +45,7 @@ impl Servers {
 
     /// Starts, stops and updates servers to match `model`.
     pub fn follow(&mut self, model: &Model) {
-        self.running.retain(|port, (scope, _)| {
-            let is_wanted = model.health.contains_key(port);
-            if !is_wanted {
-                scope.cancel();
-            }
-            is_wanted
-        });
+        self.running.retain(|port, _| model.health.contains_key(port));
         for (port, health) in &model.health {
             match self.running.get(port) {
                 Some((_, sender)) => {
@@ -59,10 +53,10 @@ impl Servers {
                 }
                 None => {
                     let (sender, seen) = watch::channel(health.clone());
-                    let (scope, port) = (self.scope.child("health port"), *port);
+                    let scope = self.scope.owned_child("health port");
                     let answer = move |_: &str| answer(&seen.borrow());
-                    start(&scope, port, Arc::new(answer));
-                    self.running.insert(port, (scope, sender));
+                    start(&scope, *port, Arc::new(answer));
+                    self.running.insert(*port, (scope, sender));
                 }
             }
         }
