@@ -57,8 +57,6 @@ impl NetlinkError {
     }
 }
 
-const EEXIST: i32 = 17;
-
 /// Runs `work` with a netlink connection of the calling thread's network namespace.
 pub async fn with_netlink<T, E, F>(work: impl FnOnce(Links) -> F) -> Result<T, E>
 where
@@ -259,7 +257,7 @@ impl Links {
 
 fn allow_existing(done: Result<(), rtnetlink::Error>, what: impl FnOnce() -> String) -> Result<(), NetlinkError> {
     match done {
-        Err(rtnetlink::Error::NetlinkError(message)) if message.raw_code() == -EEXIST => Ok(()),
+        Err(rtnetlink::Error::NetlinkError(message)) if message.raw_code() == -nix::libc::EEXIST => Ok(()),
         done => done.map_err(|source| NetlinkError::Change { what: what(), source }),
     }
 }

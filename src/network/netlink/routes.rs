@@ -19,9 +19,6 @@ use super::{Links, Mac, NetlinkError};
 /// Marks skiff's routes in the kernel's table: `ip route show proto 83`.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(83);
 
-const ESRCH: i32 = 3;
-const ENOENT: i32 = 2;
-
 /// A route of the main table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
@@ -64,7 +61,7 @@ impl Links {
     /// Deletes a route if it exists.
     pub async fn remove_route(&self, route: &Route) -> Result<(), NetlinkError> {
         match self.0.route().del(message(route)).execute().await {
-            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -ESRCH => Ok(()),
+            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ESRCH => Ok(()),
             removed => removed.map_err(NetlinkError::change(format!("remove the route to {}", route.to))),
         }
     }
@@ -132,7 +129,7 @@ impl Links {
 
     async fn remove_entry(&self, entry: NeighbourMessage, what: impl FnOnce() -> String) -> Result<(), NetlinkError> {
         match self.0.neighbours().del(entry).execute().await {
-            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -ENOENT => Ok(()),
+            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ENOENT => Ok(()),
             removed => removed.map_err(NetlinkError::change(what())),
         }
     }

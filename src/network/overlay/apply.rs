@@ -7,17 +7,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use nix::libc::{EHOSTUNREACH, EINVAL, ENETUNREACH};
 
 use super::backend::Backend;
 use super::peer::{Identity, VXLAN_ID};
 use super::plan::{Plan, Problem};
 use super::{vxlan, wireguard};
 use crate::netlink::{Links, Mac, NetlinkError, Route, with_netlink};
-
-const EINVAL: i32 = 22;
-pub const EOPNOTSUPP: i32 = 95;
-const ENETUNREACH: i32 = 101;
-const EHOSTUNREACH: i32 = 113;
 
 /// Why pods of other nodes cannot be reached at all.
 #[derive(Debug, thiserror::Error)]

@@ -2,22 +2,21 @@
 
 use std::net::IpAddr;
 
-use super::apply::{ApplyError, EOPNOTSUPP, Tunnel, add_own_addresses};
+use super::apply::{ApplyError, Tunnel, add_own_addresses};
 use super::peer::VXLAN_ID;
 use super::plan::Plan;
 use crate::netlink::{Links, Mac, NetlinkError, Vxlan};
 
 /// The port that flannel uses, which is the kernel's default.
 pub const PORT: u16 = 8472;
-const EEXIST: i32 = 17;
 
 /// Ensures that the link exists. Returns its index.
 pub async fn prepare(links: &Links, name: &str, mac: Mac, tunnel: Tunnel<'_>) -> Result<u32, ApplyError> {
     let is_over_ipv6 = tunnel.machine.is_ipv6();
     let wanted = Vxlan { name, id: VXLAN_ID, port: PORT, mac, mtu: tunnel.mtu, is_over_ipv6 };
     let link = links.ensure_vxlan(&wanted).await.map_err(|error| match error.errno() {
-        Some(EOPNOTSUPP) => ApplyError::NoVxlan,
-        Some(EEXIST) => ApplyError::VxlanInUse,
+        Some(nix::libc::EOPNOTSUPP) => ApplyError::NoVxlan,
+        Some(nix::libc::EEXIST) => ApplyError::VxlanInUse,
         _ => error.into(),
     })?;
     add_own_addresses(links, link, tunnel.cidrs).await?;

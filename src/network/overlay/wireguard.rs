@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use super::apply::{ApplyError, EOPNOTSUPP, Tunnel, add_own_addresses};
+use super::apply::{ApplyError, Tunnel, add_own_addresses};
 use super::plan::Plan;
 use crate::netlink::wireguard::{self, Device, Key, Wireguard};
 use crate::netlink::with_netlink;
@@ -26,7 +26,7 @@ pub async fn prepare(name: &str, tunnel: Tunnel<'_>) -> Result<Key, ApplyError> 
         Ok((link, alias))
     });
     let (link, alias) = ensured.await.map_err(|error: crate::netlink::NetlinkError| match error.errno() {
-        Some(EOPNOTSUPP) => ApplyError::NoWireguard,
+        Some(nix::libc::EOPNOTSUPP) => ApplyError::NoWireguard,
         _ => error.into(),
     })?;
     let made_secs = alias.and_then(|alias| alias.rsplit(' ').next()?.parse::<i64>().ok());

@@ -3,6 +3,8 @@
 use std::io;
 use std::net::IpAddr;
 
+use nix::libc::ENOENT;
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use rtnetlink::sys::Socket;
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 
@@ -18,13 +20,7 @@ const FAMILY_IPV6: u8 = 10;
 /// Message types: the conntrack subsystem in the high byte, the operation in the low byte.
 const GET: u16 = 1 << 8 | 1;
 const DELETE: u16 = 1 << 8 | 2;
-const REQUEST: u16 = 0x1;
-const ACK: u16 = 0x4;
-const DUMP: u16 = 0x300;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
 const UDP: u8 = 17;
-const ENOENT: i32 = 2;
 
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
@@ -56,7 +52,7 @@ impl Table {
     }
 
     pub fn udp_flows(&mut self) -> io::Result<Vec<Flow>> {
-        self.send(GET, REQUEST | DUMP, &[])?;
+        self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
         let mut flows = Vec::new();
         self.receive(|body| flows.extend(flow(body)))?;
         Ok(flows)
@@ -64,7 +60,7 @@ impl Table {
 
     /// Deletes an entry. A missing one is not an error.
     pub fn forget(&mut self, flow: &Flow) -> io::Result<()> {
-        self.send(DELETE, REQUEST | ACK, &attribute(NESTED | TUPLE_ORIGINAL, &flow.tuple))?;
+        self.send(DELETE, NLM_F_REQUEST | NLM_F_ACK, &attribute(NESTED | TUPLE_ORIGINAL, &flow.tuple))?;
         match self.receive(|_| ()) {
             Err(error) if error.raw_os_error() == Some(ENOENT) => Ok(()),
             done => done,
@@ -90,20 +86,20 @@ impl Table {
             let (datagram, _) = self.socket.recv_from_full()?;
             let mut rest = datagram.as_slice();
             while let Some(header) = rest.get(..HEADER_LEN) {
-                let len = number(&header[..4]) as usize;
-                let kind = number(&header[4..6]) as u16;
+                let len = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
+                let kind = u16::from_ne_bytes([header[4], header[5]]);
                 let Some(body) = rest.get(HEADER_LEN..len) else { break };
                 match kind {
-                    DONE => return Ok(()),
-                    ERROR => {
-                        return match body.get(..4).map_or(0, |code| number(code) as i32) {
+                    NLMSG_DONE => return Ok(()),
+                    NLMSG_ERROR => {
+                        return match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
                             0 => Ok(()),
                             code => Err(io::Error::from_raw_os_error(-code)),
                         };
                     }
                     _ => each(body),
                 }
-                rest = rest.get(aligned(len)..).unwrap_or_default();
+                rest = rest.get(len.next_multiple_of(4)..).unwrap_or_default();
             }
         }
     }
@@ -133,38 +129,23 @@ fn end(tuple: &[u8], [v4, v6]: [u16; 2], port: u16) -> Option<Endpoint> {
 fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
     loop {
         let header = attributes.get(..4)?;
-        let (len, kind) = (number(&header[..2]) as usize, number(&header[2..]) as u16);
+        let len = usize::from(u16::from_ne_bytes([header[0], header[1]]));
+        let kind = u16::from_ne_bytes([header[2], header[3]]);
         let value = attributes.get(4..len)?;
         if kind & TYPE_MASK == wanted {
             return Some(value);
         }
-        attributes = attributes.get(aligned(len)..)?;
+        attributes = attributes.get(len.next_multiple_of(4)..)?;
     }
 }
 
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(aligned(4 + value.len()));
+    let mut bytes = Vec::with_capacity(4 + value.len().next_multiple_of(4));
     bytes.extend(((4 + value.len()) as u16).to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(value);
-    bytes.resize(aligned(bytes.len()), 0);
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
     bytes
-}
-
-/// Reads up to four bytes in native byte order.
-fn number(bytes: &[u8]) -> u32 {
-    let mut wide = [0; 4];
-    match bytes.len() {
-        2 => u32::from(u16::from_ne_bytes([bytes[0], bytes[1]])),
-        len => {
-            wide[..len].copy_from_slice(bytes);
-            u32::from_ne_bytes(wide)
-        }
-    }
-}
-
-fn aligned(len: usize) -> usize {
-    len.div_ceil(4) * 4
 }
 
 #[cfg(test)]
