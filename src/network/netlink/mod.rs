@@ -16,7 +16,7 @@ use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::AddressHeaderFlags;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
-use rtnetlink::packet_route::route::{RouteAttribute, RouteScope};
+use rtnetlink::packet_route::route::{RouteAttribute, RouteProtocol};
 use rtnetlink::{Handle, LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
 pub use self::addresses::OwnAddress;
@@ -226,16 +226,10 @@ impl Links {
 
     /// Routes `to` through `link`, with the preferred source address `source`.
     pub async fn route_on_link(&self, to: IpNet, link: u32, source: IpAddr) -> Result<(), NetlinkError> {
-        let mut route = match to {
-            IpNet::V4(to) => {
-                RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
-            }
-            IpNet::V6(to) => {
-                RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
-            }
-        };
-        route.header.scope = RouteScope::Link;
-        route.attributes.extend([RouteAttribute::Oif(link), RouteAttribute::PrefSource(source.into())]);
+        let mut route = routes::message(&Route { to, via: None, link: Some(link) });
+        // Not one of the overlay's routes.
+        route.header.protocol = RouteProtocol::Static;
+        route.attributes.push(RouteAttribute::PrefSource(source.into()));
         allow_existing(self.0.route().add(route).execute().await, || format!("route {to} on this machine"))
     }
 

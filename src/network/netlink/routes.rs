@@ -158,7 +158,7 @@ fn neighbour(link: u32, family: AddressFamily, key: NeighbourAttribute) -> Neigh
     entry
 }
 
-fn message(route: &Route) -> RouteMessage {
+pub(super) fn message(route: &Route) -> RouteMessage {
     let mut message = match route.to {
         IpNet::V4(to) => {
             RouteMessageBuilder::<std::net::Ipv4Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
