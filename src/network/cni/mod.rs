@@ -17,7 +17,7 @@ use ipnet::IpNet;
 use self::config::{Env, Failure, Network, Request};
 use self::ipam::Ipam;
 pub(crate) use self::ipam::{Allocations, PROBE_PREFIX, allocations};
-use super::netlink::{self, Links};
+use super::netlink::{self, Links, here};
 use super::policy::gate::{self, StartingPod};
 use skiff_base::error::ErrorChain;
 
@@ -151,15 +151,6 @@ fn check(env: &Env, _network: &Network) -> Result<serde_json::Value, Failure> {
     let name = env.ifname.clone();
     let found = netlink::in_namespace(&env.netns, |links| async move { links.index(&name).await }).map_err(io)?;
     found.map(|_| serde_json::Value::Null).ok_or_else(|| Failure::io(format!("the pod has no link {}", env.ifname)))
-}
-
-/// Runs `work` with a netlink connection in the host's network namespace.
-fn here<T, F: Future<Output = Result<T, netlink::NetlinkError>>>(
-    work: impl FnOnce(Links) -> F,
-) -> Result<T, netlink::NetlinkError> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(netlink::NetlinkError::Open)?;
-    runtime.block_on(netlink::with_netlink(work))
 }
 
 fn owner(env: &Env) -> String {

@@ -10,6 +10,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::cni;
 use crate::cni::config::{Env, Network};
+use crate::netlink::on_thread;
 use skiff_base::error::ErrorChain;
 
 /// Long enough for one lost packet.
@@ -77,8 +78,4 @@ impl Drop for ProbePod<'_> {
         // The link ends with its namespace, and the next probe reuses the address.
         let _ = cni::delete(&self.env, self.network);
     }
-}
-
-fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
 }

@@ -81,12 +81,21 @@ where
         let namespace = std::fs::File::open(path).map_err(failed)?;
         nix::sched::setns(namespace.as_fd(), nix::sched::CloneFlags::CLONE_NEWNET)
             .map_err(|errno| failed(errno.into()))?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(NetlinkError::Open)?;
-        runtime.block_on(with_netlink(work))
+        here(work)
     };
-    std::thread::scope(|scope| {
-        scope.spawn(enter_and_work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    on_thread(enter_and_work)
+}
+
+/// Blocks on `work`, with a netlink connection of the calling thread's network namespace.
+pub(crate) fn here<T, F: Future<Output = Result<T, NetlinkError>>>(
+    work: impl FnOnce(Links) -> F,
+) -> Result<T, NetlinkError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(NetlinkError::Open)?;
+    runtime.block_on(with_netlink(work))
+}
+
+pub(crate) fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
 }
 
 /// Idempotent operations on links.
