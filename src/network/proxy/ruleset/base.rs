@@ -82,26 +82,20 @@ fn write_services(family: Family, to: &mut Transaction) {
     to.add_rule(SERVICES, vec![look_up(family, PortMap::ServiceIps)]);
     to.add_rule(SERVICES, vec![is_not_service(family), is_local(FibFlag::Daddr), jump(PUBLISHED)]);
     to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostIpPorts)]);
-    if family == Family::V6 {
+    let mut node_ports = vec![has_node_ports(family), look_up(family, PortMap::NodePorts)];
+    let unpublished = if family == Family::V6 {
         // The kernel does not route packets for the loopback address to other hosts.
-        to.add_rule(PUBLISHED, vec![is(destination(family), loopback(family)), Statement::Return(None)]);
-        to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
-        to.add_rule(PUBLISHED, vec![has_node_ports(family), look_up(family, PortMap::NodePorts)]);
-        to.add_rule(PUBLISHED, load_balancers(family));
-        return;
-    }
-    // The host's own resolver may listen at 127.0.0.53.
-    let [first, last] = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 255, 255, 255)].map(|ip| address(ip.into()));
-    to.add_rule(PUBLISHED, vec![is(destination(family), range(first, last)), Statement::Return(None)]);
+        loopback(family)
+    } else {
+        node_ports.insert(0, is_not(destination(family), address(Ipv4Addr::LOCALHOST.into())));
+        // The host's own resolver may listen at 127.0.0.53.
+        range(address([127, 0, 0, 2].into()), address([127, 255, 255, 255].into()))
+    };
+    to.add_rule(PUBLISHED, vec![is(destination(family), unpublished), Statement::Return(None)]);
     to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
-    let localhost = address(Ipv4Addr::LOCALHOST.into());
-    let is_not_localhost = is_not(destination(family), localhost);
-    to.add_rule(PUBLISHED, vec![is_not_localhost, has_node_ports(family), look_up(family, PortMap::NodePorts)]);
-    to.add_rule(PUBLISHED, load_balancers(family));
-}
-
-fn load_balancers(family: Family) -> Vec<Statement<'static>> {
-    vec![is_not(destination(family), named(POOL_ADDRESSES)), look_up(family, PortMap::LoadBalancerPorts)]
+    to.add_rule(PUBLISHED, node_ports);
+    let is_not_pooled = is_not(destination(family), named(POOL_ADDRESSES));
+    to.add_rule(PUBLISHED, vec![is_not_pooled, look_up(family, PortMap::LoadBalancerPorts)]);
 }
 
 fn has_node_ports(family: Family) -> Statement<'static> {
