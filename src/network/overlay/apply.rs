@@ -85,6 +85,11 @@ impl LinkNames {
 }
 
 impl Kernel {
+    pub fn new(config: &super::Config, backend: Backend) -> Self {
+        let names = LinkNames::new(&config.suffix);
+        Self { names, mac: Mac::derived_from(&config.node), backend, cluster_cidrs: config.cluster_cidrs.clone() }
+    }
+
     /// The identity that peers need to reach this node's pods. Creates the link if the identity depends on it.
     pub async fn identity(&self, tunnel: Tunnel<'_>) -> Result<Identity, ApplyError> {
         Ok(match self.backend {

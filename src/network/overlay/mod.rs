@@ -26,14 +26,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 pub use self::backend::Backend;
 pub use self::peer::pod_cidrs;
 
-use self::apply::{Kernel, LinkNames, Tunnel};
+use self::apply::{Kernel, Tunnel};
 use self::check::Target;
 use self::peer::{Identity, Peer};
 use self::plan::{LocalNode, Problem};
 use self::report::Reporter;
-use self::underlay::Underlay;
+use self::underlay::{ETHERNET_MTU, Underlay};
 use super::PodNetwork;
-use super::netlink::{Mac, monitor};
+use super::netlink::monitor;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
@@ -82,7 +82,6 @@ pub async fn pod_mtu(config: &Config, node_ips: &[IpAddr]) -> u32 {
 
 /// Pods keep their MTU, so it must also fit an interface that comes up later. `previous` is that of the last start.
 pub async fn pod_mtu_after(config: &Config, node_ips: &[IpAddr], previous: Option<u32>) -> u32 {
-    const ETHERNET_MTU: u32 = 1500;
     match Underlay::find(config, node_ips, previous).await {
         Ok(underlay) => underlay.pod_mtu(config.backend),
         // The overlay hits the same error and reports it.
@@ -106,12 +105,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
     let (mtu, probe_mtu) = watch::channel(pods.mtu());
     let backend = config.backend;
     let overlay = Overlay {
-        kernel: Kernel {
-            names: LinkNames::new(&config.suffix),
-            mac: Mac::derived_from(&config.node),
-            backend,
-            cluster_cidrs: config.cluster_cidrs.clone(),
-        },
+        kernel: Kernel::new(&config, backend),
         reporter: Reporter::new(config.node.clone(), api.client, api.recorder),
         cache: api.cache,
         config,
@@ -133,12 +127,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
 
 /// Removes the links and routes of a previous backend when an external CNI plugin takes over.
 pub async fn withdraw(api: &Api, config: &Config) {
-    let kernel = Kernel {
-        names: LinkNames::new(&config.suffix),
-        mac: Mac::derived_from(&config.node),
-        backend: Backend::None,
-        cluster_cidrs: config.cluster_cidrs.clone(),
-    };
+    let kernel = Kernel::new(config, Backend::None);
     let nowhere = Tunnel { cidrs: &[], mtu: 0, machine: std::net::Ipv4Addr::UNSPECIFIED.into(), now_secs: 0 };
     if let Err(error) = kernel.apply(&plan::Plan::default(), nowhere).await {
         tracing::warn!(error = %ErrorChain(&error), "cannot remove the routes of the former pod network");

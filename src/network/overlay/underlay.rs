@@ -6,7 +6,7 @@ use super::Config;
 use super::backend::Backend;
 use crate::netlink::{NetlinkError, OwnAddress, with_netlink};
 
-const ETHERNET_MTU: u32 = 1500;
+pub const ETHERNET_MTU: u32 = 1500;
 
 /// How this machine reaches the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
