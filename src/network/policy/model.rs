@@ -363,14 +363,13 @@ impl Pods<'_> {
 /// Merges overlapping and adjacent ranges, which nftables rejects in one set.
 fn merge(ranges: &mut Vec<(u16, u16)>) {
     ranges.sort_unstable();
-    let mut merged: Vec<(u16, u16)> = Vec::with_capacity(ranges.len());
-    for (first, last) in ranges.drain(..) {
-        match merged.last_mut() {
-            Some(before) if first <= before.1.saturating_add(1) => before.1 = before.1.max(last),
-            _ => merged.push((first, last)),
+    ranges.dedup_by(|next, before| {
+        let touches = next.0 <= before.1.saturating_add(1);
+        if touches {
+            before.1 = before.1.max(next.1);
         }
-    }
-    *ranges = merged;
+        touches
+    });
 }
 
 #[cfg(test)]

@@ -138,14 +138,8 @@ impl Content {
     /// The rules for what one rule of a policy allows, one for each combination of peers and ports. Sets get names
     /// that begin with `name`.
     fn allow(&mut self, direction: Direction, name: &str, allowed: &Allowed) -> Vec<Rule> {
-        let peers = match &allowed.peers {
-            None => vec![PeerMatch::All],
-            Some(peers) => self.peers(name, peers),
-        };
-        let ports = match &allowed.ports {
-            None => vec![PortMatch::All],
-            Some(ports) => self.ports(name, ports),
-        };
+        let peers = allowed.peers.as_ref().map_or_else(|| vec![PeerMatch::All], |peers| self.peers(name, peers));
+        let ports = allowed.ports.as_ref().map_or_else(|| vec![PortMatch::All], |ports| self.ports(name, ports));
         let rule = |peers: &PeerMatch, ports: &PortMatch| {
             let rule = Rule::Allow { direction, peers: peers.clone(), ports: ports.clone() };
             peers.is_compatible_with(ports).then_some(rule)
@@ -203,17 +197,12 @@ fn index(family: Family) -> usize {
 }
 
 impl PeerMatch {
-    fn family(&self) -> Option<Family> {
-        match self {
-            Self::All => None,
-            Self::Family(family) | Self::In(family, _) | Self::Blocks(family, _) => Some(*family),
-        }
-    }
-
     /// Whether any packet can match both.
     fn is_compatible_with(&self, ports: &PortMatch) -> bool {
-        match ports {
-            PortMatch::In(family, _) => self.family().is_none_or(|mine| mine == *family),
+        match (self, ports) {
+            (Self::Family(mine) | Self::In(mine, _) | Self::Blocks(mine, _), PortMatch::In(family, _)) => {
+                mine == family
+            }
             _ => true,
         }
     }
