@@ -177,14 +177,8 @@ impl Reader<'_> {
     /// `ZONE… { … }`
     fn server(&mut self, directive: &Directive) -> Option<Block> {
         self.line = directive.line;
-        let zones: Result<Vec<String>, String> = directive
-            .words
-            .iter()
-            .map(|word| word.trim_end_matches(','))
-            .filter(|word| !word.is_empty())
-            .map(zone)
-            .collect();
-        let zones = match zones {
+        let names = directive.words.iter().map(|word| word.trim_end_matches(',')).filter(|word| !word.is_empty());
+        let zones = match parse_zones(names) {
             Ok(zones) if zones.contains(&String::new()) => {
                 self.warn("the root zone already has a server block: use a key that ends in .override");
                 return None;
@@ -204,11 +198,7 @@ impl Reader<'_> {
         self.line = directive.line;
         let done = match directive.name() {
             "forward" => self.forward(directive).map(|forward| block.forwards.extend(forward)),
-            "hosts" => {
-                let zones = block.zones.clone();
-                let hosts = self.hosts(directive, &zones, is_main);
-                hosts.map(|hosts| block.hosts.push(hosts))
-            }
+            "hosts" => self.hosts(directive, &block.zones, is_main).map(|hosts| block.hosts.push(hosts)),
             "rewrite" => Rewrite::read(directive).map(|rule| block.rewrites.push(rule)),
             "template" => Template::read(directive, &block.zones).map(|template| block.templates.push(template)),
             "cache" => self.cache(directive).map(|rules| block.cache = rules),
@@ -238,10 +228,7 @@ impl Reader<'_> {
         for option in &directive.block {
             self.line = option.line;
             match (option.name(), option.args()) {
-                ("except", names) => {
-                    let zones: Result<Vec<String>, String> = names.iter().map(|name| zone(name)).collect();
-                    forward.except.extend(zones?);
-                }
+                ("except", names) => forward.except.extend(parse_zones(names)?),
                 ("force_tcp", _) => forward.only_tcp = true,
                 ("policy", [policy]) if policy == "sequential" => forward.policy = Policy::Sequential,
                 // Options for CoreDNS's connection reuse and health checks.
@@ -288,10 +275,7 @@ impl Reader<'_> {
             self.line = line.line;
             match (line.name(), line.args()) {
                 ("fallthrough", []) => hosts.falls_through = zones.to_vec(),
-                ("fallthrough", some) => {
-                    let some: Result<Vec<String>, String> = some.iter().map(|name| zone(name)).collect();
-                    hosts.falls_through.extend(some?);
-                }
+                ("fallthrough", some) => hosts.falls_through.extend(parse_zones(some)?),
                 ("ttl", [secs]) => hosts.ttl_secs = number("ttl", secs)?,
                 ("no_reverse", _) => hosts.has_reverse = false,
                 ("reload", _) => (),
@@ -355,8 +339,7 @@ impl Reader<'_> {
         if formats.iter().any(|format| !matches!(format.as_str(), "{common}" | "{combined}")) {
             self.warn("log: formats are not supported: queries are logged in skiff's log format");
         }
-        let zones: Result<Vec<String>, String> = names.into_iter().map(|name| zone(name)).collect();
-        let mut log = Log { zones: zones?, classes: Vec::new() };
+        let mut log = Log { zones: parse_zones(names)?, classes: Vec::new() };
         for option in &directive.block {
             match option.name() {
                 "class" => log.classes.extend(option.args().iter().filter(|class| *class != "all").cloned()),
@@ -367,8 +350,12 @@ impl Reader<'_> {
     }
 }
 
+pub(super) fn parse_zones(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<String>, String> {
+    names.into_iter().map(|name| zone(name.as_ref())).collect()
+}
+
 /// Reads a zone such as `example.org`, `example.org:53`, `dns://.` or `10.0.0.0/8`.
-pub(super) fn zone(text: &str) -> Result<String, String> {
+fn zone(text: &str) -> Result<String, String> {
     let plain = match text.split_once("://") {
         Some(("dns", rest)) => rest,
         Some((scheme, _)) => return Err(format!("{text}: {scheme} is not served, only dns")),

@@ -2,7 +2,7 @@
 //!
 //! Rules match lower-case names with the final dot, as in CoreDNS.
 
-use regex_automata::meta::{BuildError, Builder, Config, Regex};
+use regex_automata::meta::{Builder, Config, Regex};
 
 use super::corefile::Directive;
 
@@ -70,9 +70,7 @@ impl Rewrite {
             "prefix" => Match::Prefix(full(from)),
             "suffix" => Match::Suffix(full(from)),
             "substring" => Match::Substring(full(from)),
-            "regex" => Match::Pattern(
-                compiled(from).map_err(|error| format!("{from:?} is not a valid regular expression: {error}"))?,
-            ),
+            "regex" => Match::Pattern(compiled(from)?),
             other => {
                 return Err(format!("rewrite name {other}: want exact, prefix, suffix, substring or regex"));
             }
@@ -97,10 +95,11 @@ impl Rewrite {
     }
 }
 
-pub(super) fn compiled(pattern: &str) -> Result<Regex, Box<BuildError>> {
+pub(super) fn compiled(pattern: &str) -> Result<Regex, String> {
     // Names are short, so precompiled automata are not worth their memory.
     let config = Config::new().nfa_size_limit(Some(PATTERN_BYTES_MAX)).hybrid(false).dfa(false);
-    Builder::new().configure(config).build(pattern).map_err(Box::new)
+    let built = Builder::new().configure(config).build(pattern);
+    built.map_err(|error| format!("{pattern:?} is not a valid regular expression: {error}"))
 }
 
 fn full(name: &str) -> String {

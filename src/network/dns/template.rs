@@ -5,7 +5,7 @@
 use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
 
-use super::config::zone;
+use super::config::parse_zones;
 use super::corefile::Directive;
 use super::in_zone;
 use super::rewrite::compiled;
@@ -47,7 +47,7 @@ impl Template {
         }
         let read_zones = |zones: &[String], default: &[String]| match zones {
             [] => Ok(default.to_vec()),
-            zones => zones.iter().map(|name| zone(name)).collect::<Result<Vec<_>, _>>(),
+            zones => parse_zones(zones),
         };
         let mut template = Self {
             kind: kind.to_uppercase(),
@@ -62,11 +62,7 @@ impl Template {
             match (option.name(), option.args()) {
                 ("match", patterns) => {
                     for text in patterns {
-                        template.patterns.push(
-                            compiled(text).map_err(|why| {
-                                format!("template: {text:?} is not a valid regular expression: {why}")
-                            })?,
-                        );
+                        template.patterns.push(compiled(text).map_err(|why| format!("template: {why}"))?);
                     }
                 }
                 ("answer", records) => {
