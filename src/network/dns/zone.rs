@@ -13,12 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::reversed;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::ObjectRef;
-use skiff_object::kind::ENDPOINT_SLICE;
-use skiff_object::view::{EndpointSlice, Node, Service};
+use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE};
+use skiff_object::view::{EndpointSlice, Node, Service, servicelb};
 
 /// The version of the specification, which `dns-version` answers.
 const SCHEMA_VERSION: &str = "1.1.0";
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// The names for which this server is authoritative.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -131,29 +130,22 @@ impl Zone {
             return node(snap, name, qtype);
         };
         let labels: Vec<&str> = inner.split('.').rev().collect();
+        let has_namespace = |name: &str| snap.object(&NAMESPACE.key("", name)).is_some();
         match labels.as_slice() {
             [""] if qtype == Lookup::Soa => known(name, qtype, Lookup::Soa, [Data::Soa]),
             [""] if qtype == Lookup::Ns => known(name, qtype, Lookup::Ns, [Data::Ns(format!("ns.dns.{name}"))]),
             ["dns", "ns"] => addresses(name, qtype, self.servers.iter().copied()),
             ["" | "svc" | "pod"] => Answer::Known(Records::default()),
             ["dns-version"] => known(name, qtype, Lookup::Txt, [Data::Txt(SCHEMA_VERSION.into())]),
-            ["svc" | "pod", namespace] => {
-                exists(snap.object(&skiff_object::Key::of("namespaces", "", namespace)).is_some())
+            ["svc" | "pod", namespace] if has_namespace(namespace) => Answer::Known(Records::default()),
+            ["pod", namespace, dashed] if has_namespace(namespace) => {
+                let ip = dashed.replace('-', ".").parse::<IpAddr>().or_else(|_| dashed.replace('-', ":").parse());
+                ip.map_or(Answer::NoSuchName, |ip| addresses(name, qtype, [ip]))
             }
-            ["pod", namespace, ip] => self.pod(snap, name, namespace, ip, qtype),
             ["svc", namespace, service, rest @ ..] => match snap.find::<Service>(namespace, service) {
                 Some(service) => self.service(snap, name, &service, rest, qtype),
                 None => Answer::NoSuchName,
             },
-            _ => Answer::NoSuchName,
-        }
-    }
-
-    fn pod(&self, snap: &Snapshot, name: &str, namespace: &str, dashed: &str, qtype: Lookup) -> Answer {
-        let known_namespace = snap.object(&skiff_object::Key::of("namespaces", "", namespace)).is_some();
-        let ip = dashed.replace('-', ".").parse().or_else(|_| dashed.replace('-', ":").parse());
-        match ip {
-            Ok(ip) if known_namespace => addresses(name, qtype, [ip]),
             _ => Answer::NoSuchName,
         }
     }
@@ -218,7 +210,7 @@ impl Zone {
         }
         let prefix = ENDPOINT_SLICE.resource().prefix();
         for slice in snap.range(&prefix).filter(mentions).filter_map(ObjectView::<EndpointSlice>::new) {
-            let Some(service) = slice.meta().label(SERVICE_NAME_LABEL) else { continue };
+            let Some(service) = slice.meta().label(servicelb::SERVICE_LABEL) else { continue };
             let hosts = endpoint_targets(&slice).into_iter().filter(|target| target.ip == ip).filter_map(|it| it.host);
             names.extend(hosts.map(|host| format!("{host}.{}", self.name_of(slice.namespace(), service))));
         }
@@ -308,7 +300,7 @@ fn node(snap: &Snapshot, name: &str, qtype: Lookup) -> Answer {
     addresses(name, qtype, internal.filter_map(|address| address.address.parse().ok()))
 }
 
-fn cluster_ips(service: &ObjectView<Service>) -> impl Iterator<Item = IpAddr> {
+pub(crate) fn cluster_ips(service: &ObjectView<Service>) -> impl Iterator<Item = IpAddr> {
     let spec = &service.spec;
     let ips = if spec.cluster_ips.is_empty() { std::slice::from_ref(&spec.cluster_ip) } else { &spec.cluster_ips };
     ips.iter().filter_map(|ip| ip.parse().ok())
@@ -328,10 +320,6 @@ fn known(name: &str, qtype: Lookup, kind: Lookup, data: impl IntoIterator<Item =
         records.answers = data.into_iter().map(|data| Record { name: name.into(), data }).collect();
     }
     Answer::Known(records)
-}
-
-fn exists(exists: bool) -> Answer {
-    if exists { Answer::Known(Records::default()) } else { Answer::NoSuchName }
 }
 
 fn unique<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {

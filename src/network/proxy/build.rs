@@ -276,9 +276,7 @@ fn choose<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>> + Clone) -> Ve
 }
 
 fn cluster_ips(service: &ObjectView<Service>, family: Family) -> Vec<IpAddr> {
-    let spec = &service.spec;
-    let one = std::slice::from_ref(&spec.cluster_ip);
-    addresses(if spec.cluster_ips.is_empty() { one } else { &spec.cluster_ips }, family)
+    crate::dns::zone::cluster_ips(service).filter(|ip| Family::of(*ip) == family).collect()
 }
 
 /// The valid addresses of the family.
