@@ -71,18 +71,17 @@ impl Links {
         let mut known = BTreeMap::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let entries = self.entries(link, family).await?;
-            known.extend(entries.into_iter().filter_map(|(mac, ip)| Some((ip?, mac))));
+            known.extend(entries.into_iter().map(|(mac, ip)| (ip, mac)));
         }
         Ok(known)
     }
 
     /// The forwarding database of a VXLAN link: remote addresses by MAC address.
     pub async fn remotes(&self, link: u32) -> Result<BTreeMap<Mac, IpAddr>, NetlinkError> {
-        let entries = self.entries(link, AddressFamily::Bridge).await?;
-        Ok(entries.into_iter().filter_map(|(mac, ip)| Some((mac, ip?))).collect())
+        Ok(self.entries(link, AddressFamily::Bridge).await?.into_iter().collect())
     }
 
-    async fn entries(&self, link: u32, family: AddressFamily) -> Result<Vec<(Mac, Option<IpAddr>)>, NetlinkError> {
+    async fn entries(&self, link: u32, family: AddressFamily) -> Result<Vec<(Mac, IpAddr)>, NetlinkError> {
         let mut known = Vec::new();
         let mut found = std::pin::pin!(self.0.neighbours().get().set_address_family(family).execute());
         while let Some(entry) = found.try_next().await.map_err(NetlinkError::change("list neighbours"))? {
@@ -97,7 +96,7 @@ impl Links {
                     _ => (),
                 }
             }
-            known.extend(mac.map(|mac| (mac, ip)));
+            known.extend(mac.zip(ip));
         }
         Ok(known)
     }

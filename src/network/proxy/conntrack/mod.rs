@@ -46,15 +46,9 @@ impl UdpEndpoints {
 pub fn served(model: &Model) -> UdpEndpoints {
     let mut served = UdpEndpoints::default();
     for port in model.services.iter().filter(|port| port.protocol == Protocol::Udp) {
-        let mut put = |ips: &[IpAddr], endpoints: &[Endpoint]| {
-            for ip in ips {
-                let at = Endpoint { ip: *ip, port: port.port };
-                served.addresses.entry(at).or_default().extend(endpoints);
-            }
-        };
         let endpoints = &port.endpoints.serving;
-        for ips in [&port.cluster_ips, &port.external_ips, &port.load_balancer.ips] {
-            put(ips, endpoints);
+        for ip in port.cluster_ips.iter().chain(&port.external_ips).chain(&port.load_balancer.ips) {
+            served.addresses.entry(Endpoint { ip: *ip, port: port.port }).or_default().extend(endpoints);
         }
         for node_port in port.node_port.into_iter().chain(port.load_balancer.is_on_node.then_some(port.port)) {
             served.node_ports.entry(node_port).or_default().extend(endpoints);
