@@ -28,15 +28,11 @@ impl FromStr for Mac {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let mut bytes = text.split(':').map(|byte| {
+        let bytes = text.split(':').map(|byte| {
             let is_byte = byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit());
             if is_byte { u8::from_str_radix(byte, 16).map_err(drop) } else { Err(()) }
         });
-        let mut mac = [0; 6];
-        for byte in &mut mac {
-            *byte = bytes.next().ok_or(())??;
-        }
-        bytes.next().map_or(Ok(Self(mac)), |_| Err(()))
+        bytes.collect::<Result<Vec<u8>, ()>>()?.try_into().map(Self).map_err(drop)
     }
 }
 
