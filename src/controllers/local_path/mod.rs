@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
 use self::config::Config;
+use crate::runtime::plan::reference;
 use crate::volumes::reclaim::PROTECTION as VOLUME_PROTECTION;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
@@ -272,14 +273,7 @@ impl Provisioner {
         }
         let failed = |why: &str| {
             let why = format!("failed to provision volume with StorageClass {:?}: {why}", class.name());
-            self.record_event(
-                &PERSISTENT_VOLUME_CLAIM,
-                claim.object(),
-                EventType::Warning,
-                "ProvisioningFailed",
-                why.clone(),
-            );
-            Failure::Error(why)
+            self.report_failure(claim, "ProvisioningFailed", why)
         };
         let new = match volume::new(snap, claim, &class, &self.config()) {
             Ok(Some(new)) => new,
@@ -322,13 +316,7 @@ impl Provisioner {
         if !done.unlimited.is_empty() {
             message.push_str(&format!("; its size is not enforced: {}", done.unlimited));
         }
-        self.record_event(
-            &PERSISTENT_VOLUME_CLAIM,
-            claim.object(),
-            EventType::Normal,
-            "ProvisioningSucceeded",
-            message,
-        );
+        self.recorder.record(ObjectEvent::normal(reference(claim), "ProvisioningSucceeded", message));
         Ok(())
     }
 
@@ -391,16 +379,7 @@ impl Provisioner {
         if claim.status.phase != "Bound" || wanted <= volume::bytes(&claim.status.capacity) {
             return Ok(());
         }
-        let failed = |why: String| {
-            self.record_event(
-                &PERSISTENT_VOLUME_CLAIM,
-                claim.object(),
-                EventType::Warning,
-                "VolumeResizeFailed",
-                why.clone(),
-            );
-            Failure::Error(why)
-        };
+        let failed = |why: String| self.report_failure(claim, "VolumeResizeFailed", why);
         let size = claim.spec.resources.requests.get("storage").unwrap_or_default();
         if wanted > volume::bytes(&volume.spec.capacity) {
             let Some((node, request)) = volume::expansion(snap, &volume, wanted) else {
@@ -417,13 +396,7 @@ impl Provisioner {
         let patched = self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "status", PatchKind::Merge, &body).await;
         patched.map_err(|status| failed(status.message))?;
         let message = format!("Resized volume {} to {size}", volume.name());
-        self.record_event(
-            &PERSISTENT_VOLUME_CLAIM,
-            claim.object(),
-            EventType::Normal,
-            "VolumeResizeSuccessful",
-            message,
-        );
+        self.recorder.record(ObjectEvent::normal(reference(claim), "VolumeResizeSuccessful", message));
         Ok(())
     }
 
@@ -442,16 +415,7 @@ impl Provisioner {
         if !matches!(volume.status.phase.as_str(), "Released" | "Failed") || !reclaim::is_unwanted(snap, volume) {
             return Ok(());
         }
-        let failed = |why: String| {
-            self.record_event(
-                &PERSISTENT_VOLUME,
-                volume.object(),
-                EventType::Warning,
-                "VolumeFailedDelete",
-                why.clone(),
-            );
-            Failure::Error(why)
-        };
+        let failed = |why: String| self.report_failure(volume, "VolumeFailedDelete", why);
         self.confirm_unwanted(volume).await?;
 
         if let Some((node, request)) = volume::removal(snap, volume).map_err(failed)? {
@@ -477,15 +441,19 @@ impl Provisioner {
 
     /// Fails unless the API server agrees with the cache, which may lack a new claim or a change to `Retain`.
     async fn confirm_unwanted(&self, volume: &ObjectView<PersistentVolume>) -> Result<(), Failure> {
-        let failed = |status: Status| Failure::Error(status.message);
-        let current = self.client.get(&PERSISTENT_VOLUME, "", volume.name()).await.map_err(failed)?;
+        let current = self.client.get(&PERSISTENT_VOLUME, "", volume.name()).await?;
         let mut is_stale = current.revision() != volume.object().revision();
 
         if let Some(reference) = &volume.spec.claim_ref {
             let claim = self.client.find(&PERSISTENT_VOLUME_CLAIM, &reference.namespace, &reference.name).await;
-            is_stale |= claim.map_err(failed)?.is_some_and(|claim| claim.meta().uid() == reference.uid);
+            is_stale |= claim?.is_some_and(|claim| claim.meta().uid() == reference.uid);
         }
         if is_stale { Err(Failure::Error("the cache is stale".into())) } else { Ok(()) }
+    }
+
+    fn report_failure<V: View>(&self, object: &ObjectView<V>, reason: &str, why: String) -> Failure {
+        self.recorder.record(ObjectEvent::warning(reference(object), reason, why.as_str()));
+        Failure::Error(why)
     }
 
     fn record_event(&self, kind: &Kind, object: &ObjectRef, note: EventType, reason: &str, message: String) {
