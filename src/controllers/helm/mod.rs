@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use super::runtime::plan::Step;
 use super::runtime::{Controller, Plan, Wake};
+use crate::shared::unlisted::is_cached;
 use skiff_client::{Change, DeleteOptions, ObjectEvent, Propagation, Snapshot};
-use skiff_object::kind::{CLUSTER_ROLE_BINDING, CUSTOM_RESOURCE_DEFINITION, JOB, NAMESPACE, POD, SECRET};
+use skiff_object::kind::{CLUSTER_ROLE_BINDING, JOB, NAMESPACE, POD, SECRET};
 use skiff_object::tree::json;
 use skiff_object::view::{Job, Reference};
-use skiff_object::{Key, Kind, ObjectRef, PatchKind, Revision, Tree, TreePath};
+use skiff_object::{Key, Kind, ObjectRef, PatchKind, Tree, TreePath};
 
 pub static CHART: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChart", "helmcharts", true);
 pub static CHART_CONFIG: Kind = Kind::fixed("helm.cattle.io", "v1", "HelmChartConfig", "helmchartconfigs", true);
@@ -97,7 +98,7 @@ impl<'a> Chart<'a> {
 
 fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     // Without its HelmChartConfig, a chart would be upgraded with the wrong values.
-    if !is_listed(snap, &CHART) || !is_listed(snap, &CHART_CONFIG) {
+    if !is_cached(snap, &CHART) || !is_cached(snap, &CHART_CONFIG) {
         return plan.again_after(Duration::from_secs(1));
     }
     let own = snap.object(key).filter(|chart| chart.meta().annotation(MANAGED_BY).is_none_or(|name| name == MANAGER));
@@ -158,11 +159,6 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
             status::write(chart, Some(job.name()), status::failure(snap, chart, job), plan);
         }
     }
-}
-
-fn is_listed(snap: &Snapshot, kind: &Kind) -> bool {
-    snap.object(&CUSTOM_RESOURCE_DEFINITION.key("", kind.resource().as_str())).is_none()
-        || snap.has_reached(&kind.resource(), Revision(1))
 }
 
 fn set_finalizer(chart: &Chart<'_>, is_wanted: bool, plan: &mut Plan) {

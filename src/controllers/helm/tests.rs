@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::*;
-use skiff_object::{Object, Timestamp};
+use skiff_object::{Object, Revision, Timestamp};
 
 fn object(kind: &Kind, name: &str, tree: Tree) -> ObjectRef {
     Object::new(kind.key("default", name), Revision(1), tree.to_string().into())

@@ -8,7 +8,8 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{Failure, Provisioner, reclaim, snapshot, sources, volume};
+use super::{Failure, Provisioner, reclaim, snapshot, volume};
+use crate::shared::unlisted;
 use skiff_base::backoff::Backoff;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::volumes::local::{PROVISIONER, SNAPSHOT_CONTENT, path_of};
@@ -86,7 +87,7 @@ impl Provisioner {
 
     async fn find_orphans(&self, node: &str) -> Result<Vec<String>, Failure> {
         let before = self.cache.snapshot();
-        if !sources::is_cached(&before, &SNAPSHOT_CONTENT) {
+        if !unlisted::is_cached(&before, &SNAPSHOT_CONTENT) {
             return Err(Failure::Error("the cache has no snapshots yet".into()));
         }
         let bases = self.config().bases(node).into_iter();

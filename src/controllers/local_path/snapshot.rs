@@ -10,6 +10,7 @@
 use std::path::Path;
 
 use super::{reclaim, sources, volume};
+use crate::shared::unlisted;
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{
@@ -242,7 +243,7 @@ pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
         return if is_protected && !is_wanted(snap, &tree) { release(snap, content, handle) } else { Step::Nothing };
     }
     if !uid.is_empty() && !has_snapshot {
-        let is_unexpected = tree.text("spec.deletionPolicy") == "Delete" && sources::is_cached(snap, &VOLUME_SNAPSHOT);
+        let is_unexpected = tree.text("spec.deletionPolicy") == "Delete" && unlisted::is_cached(snap, &VOLUME_SNAPSHOT);
         let Some(handle) = handle.filter(|_| is_unexpected) else { return Step::Nothing };
         let message = format!(
             "its VolumeSnapshot does not exist or has another UID, and the files are kept. To use them, create a content \

@@ -5,8 +5,8 @@
 use skiff_client::volumes::Claim;
 use skiff_client::volumes::local::{self, PROVISIONER, VOLUME_SNAPSHOT};
 use skiff_client::{Change, Snapshot};
-use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME_CLAIM};
-use skiff_object::{Key, Kind, ObjectRef, Revision, TreePath};
+use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
+use skiff_object::{Key, Kind, ObjectRef, TreePath};
 
 /// The claim or snapshot of which a claim or snapshot is a copy.
 pub fn source_of(object: &ObjectRef) -> Option<Key> {
@@ -53,10 +53,4 @@ fn is_pending(snap: &Snapshot, snapshot: &ObjectRef) -> bool {
         tree.has("status.boundVolumeSnapshotContentName") || local::bound_content(snap, snapshot).is_some();
     let is_refused = tree.has("status.error.message") && !is_accepted;
     !snapshot.meta().is_deleting() && !tree.has("status.creationTime") && !is_refused
-}
-
-/// Whether the cache has the objects of a custom resource. Controllers start before it does.
-pub fn is_cached(snap: &Snapshot, kind: &Kind) -> bool {
-    let definition = CUSTOM_RESOURCE_DEFINITION.key("", &format!("{}.{}", kind.plural, kind.group));
-    snap.object(&definition).is_none() || snap.has_reached(&kind.resource(), Revision(1))
 }

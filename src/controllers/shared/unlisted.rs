@@ -3,12 +3,19 @@
 //! Controllers start without waiting for them, so a snapshot without such objects does not show that there are none.
 
 use skiff_client::Snapshot;
+use skiff_object::kind::CUSTOM_RESOURCE_DEFINITION;
 use skiff_object::{Kind, Revision};
 
 /// Those that can have objects in `namespace`; all of them if it is empty.
 pub fn kinds<'a>(snap: &'a Snapshot, namespace: &'a str) -> impl Iterator<Item = &'a Kind> {
     let in_scope = snap.kinds().filter(move |kind| kind.namespaced || namespace.is_empty());
     in_scope.filter(|kind| kind.is_custom() && !snap.has_reached(&kind.resource(), Revision(1)))
+}
+
+/// Whether the cache has the objects of a custom resource. Controllers start before it does.
+pub fn is_cached(snap: &Snapshot, kind: &Kind) -> bool {
+    let definition = CUSTOM_RESOURCE_DEFINITION.key("", kind.resource().as_str());
+    snap.object(&definition).is_none() || snap.has_reached(&kind.resource(), Revision(1))
 }
 
 #[cfg(test)]

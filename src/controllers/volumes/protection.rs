@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::local_path::sources;
 use crate::runtime::Plan;
 use crate::runtime::plan::Step;
+use crate::shared::unlisted;
 use skiff_client::volumes::local::{self, VOLUME_SNAPSHOT};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
 use skiff_object::kind::POD;
@@ -59,7 +60,7 @@ fn waits_for_copy(snap: &Snapshot, claim: &ObjectView<PersistentVolumeClaim>, pl
         format!("claim {:?} has been filled from it, or is deleted", clone.name())
     } else if let Some(name) = sources::pending_snapshot(snap, claim.key()) {
         format!("VolumeSnapshot {name:?} has been taken, or is deleted")
-    } else if !sources::is_cached(snap, &VOLUME_SNAPSHOT) {
+    } else if !unlisted::is_cached(snap, &VOLUME_SNAPSHOT) {
         plan.again_after(CACHE_PAUSE);
         "VolumeSnapshots can be listed: if this lasts, check their CustomResourceDefinition".to_owned()
     } else {
