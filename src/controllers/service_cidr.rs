@@ -44,14 +44,10 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
 }
 
 fn activate(snap: &Snapshot, range: &ObjectView<ServiceCidr>, plan: &mut Plan) {
-    let mut finalizers = range.object().tree().items("metadata.finalizers").to_vec();
-    if range.name() == ServiceCidr::DEFAULT_NAME || finalizers.contains(&Tree::from(FINALIZER)) {
+    if range.name() == ServiceCidr::DEFAULT_NAME || range.meta().has_finalizer(FINALIZER) {
         return set_ready(snap, range, ["True", "", "Kubernetes Service CIDR is ready"], plan);
     }
-    finalizers.push(FINALIZER.into());
-    plan.update(range, |object| {
-        object.set("metadata.finalizers", finalizers);
-    });
+    plan.update(range, |object| object.push_at("metadata.finalizers", Tree::from(FINALIZER)));
 }
 
 fn is_needed(snap: &Snapshot, range: &ServiceCidr) -> bool {

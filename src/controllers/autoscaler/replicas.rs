@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skiff_client::ObjectView;
 use skiff_object::quantity::Quantity;
-use skiff_object::view::{Container, Pod};
+use skiff_object::view::Pod;
 use skiff_object::{Timestamp, Tree, TreePath};
 
 /// A pod's CPU usage may be inflated for this long after it starts.
@@ -234,8 +234,7 @@ fn request(pod: &ObjectView<Pod>, container: &str, resource: &str) -> Result<i64
         }
         return Err(format!("missing pod-level request for {resource} in Pod {}", pod.name()));
     }
-    let is_sidecar = |one: &&Container| one.restart_policy.as_deref() == Some("Always");
-    let all = pod.spec.containers.iter().chain(pod.spec.init_containers.iter().filter(is_sidecar));
+    let all = pod.spec.containers.iter().chain(pod.spec.init_containers.iter().filter(|one| one.is_sidecar()));
     let mut wanted = all.filter(|one| container.is_empty() || one.name == container).peekable();
     if !container.is_empty() && wanted.peek().is_none() {
         return Err(format!("container {container} not found in Pod {}", pod.name()));

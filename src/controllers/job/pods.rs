@@ -136,9 +136,7 @@ fn tell_index(container: &mut Tree) {
     if container.items("env").iter().any(|variable| variable.text("name") == NAME) {
         return;
     }
-    container.set_default("env", json!([]));
-    if let Some(Tree::Array(env)) = container.get_mut("env") {
-        let path = format!("metadata.labels['{INDEX}']");
-        env.push(json!({"name": NAME, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
-    }
+
+    let path = format!("metadata.labels['{INDEX}']");
+    container.push_at("env", json!({"name": NAME, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
 }

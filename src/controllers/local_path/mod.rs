@@ -33,7 +33,7 @@ use skiff_client::volumes::{SELECTED_NODE, matching};
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, EventType, ObjectEvent, ObjectView, Snapshot};
 use skiff_object::kind::{CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
 use skiff_object::local_volume::{Action, Done, LocalVolume};
-use skiff_object::tree::{Tree, json};
+use skiff_object::tree::json;
 use skiff_object::view::{Node, PersistentVolume, PersistentVolumeClaim, Reference, StorageClass};
 use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Status, User, View};
 
@@ -360,9 +360,7 @@ impl Provisioner {
 
     /// Lets the scheduler select another node for the claim's pod.
     async fn choose_another_node(&self, claim: &ObjectView<PersistentVolumeClaim>) {
-        let mut annotations = json!({});
-        annotations[SELECTED_NODE] = Tree::Null;
-        let body = json!({"metadata": {"uid": claim.uid(), "annotations": annotations}});
+        let body = json!({"metadata": {"uid": claim.uid(), "annotations": {SELECTED_NODE: null}}});
         if let Err(status) = self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "", PatchKind::Merge, &body).await
         {
             tracing::debug!(claim = %claim.key(), %status, "cannot clear the selected node of a claim");

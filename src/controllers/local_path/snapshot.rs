@@ -252,8 +252,7 @@ pub fn next_for_content(snap: &Snapshot, key: &Key) -> Step {
         return Step::Warn { object: content.clone(), reason: "SnapshotMissing", message };
     }
     if !is_protected {
-        let finalizers = content.meta().finalizers.iter().map(|name| name.to_string()).chain([FINALIZER.to_owned()]);
-        tree.set("metadata.finalizers", json!(finalizers.collect::<Vec<_>>()));
+        tree.push_at("metadata.finalizers", Tree::from(FINALIZER));
         return Step::UpdateContent(tree);
     }
     if tree.flag("status.readyToUse") == Some(true) {

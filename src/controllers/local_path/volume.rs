@@ -141,9 +141,7 @@ fn filled_from(
     if !base.is_shared {
         spec.set("nodeAffinity", affinity(snap, &node, parameter("nodeAffinityKey")));
     }
-    let mut annotations = json!({});
-    annotations[PROVISIONED_BY] = PROVISIONER.into();
-    annotations[NODE] = node.as_str().into();
+    let mut annotations = json!({PROVISIONED_BY: PROVISIONER, NODE: node});
     if let Some(id) = reclaim::cluster_id(snap) {
         annotations[reclaim::CLUSTER] = id.into();
     }
@@ -232,7 +230,7 @@ pub fn removal(
     nodes.sort_by_key(|node| volume.meta().annotation(NODE) != Some(node.name()));
     let node = match required {
         Some(required) => nodes.iter().find(|node| required.matches(&node.meta().labels, node.name())),
-        None => nodes.iter().find(|node| is_ready(node)),
+        None => nodes.iter().find(|node| node.is_ready()),
     };
     let request = LocalVolume::new(Action::Delete, path);
     match node {
@@ -249,11 +247,7 @@ pub fn expansion(snap: &Snapshot, volume: &ObjectView<PersistentVolume>, bytes: 
 }
 
 pub fn ready_node(snap: &Snapshot) -> Option<String> {
-    snap.list::<Node>("").iter().find(|node| is_ready(node)).map(|node| node.name().to_owned())
-}
-
-fn is_ready(node: &Node) -> bool {
-    node.status.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
+    snap.list::<Node>("").iter().find(|node| node.is_ready()).map(|node| node.name().to_owned())
 }
 
 #[cfg(test)]

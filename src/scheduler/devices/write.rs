@@ -92,9 +92,7 @@ impl Writer<'_> {
 
         if let Some(allocation) = &reservation.allocation {
             if !claim.meta().has_finalizer(FINALIZER) {
-                let finalizers: Vec<&str> =
-                    claim.meta().finalizers.iter().map(String::as_str).chain([FINALIZER]).collect();
-                object.set("metadata.finalizers", finalizers);
+                object.push_at("metadata.finalizers", Tree::from(FINALIZER));
                 object = self.client.update(&RESOURCE_CLAIM, object).await?.tree();
             }
             object.set("status.allocation", allocation.to_tree(self.cache.now(), self.rand));

@@ -167,7 +167,7 @@ impl Metric<'_> {
         let status = json!({
             "describedObject": self.source.at("describedObject").cloned().unwrap_or_default(),
             "metric": self.source.at("metric").cloned().unwrap_or_default(),
-            "current": current(field, shown),
+            "current": {field: Quantity::from_millis(shown).to_string()},
         });
         Ok(Proposal { replicas, metric, status: self.status(status) })
     }
@@ -207,7 +207,7 @@ impl Metric<'_> {
         };
         let status = json!({
             "metric": self.source.at("metric").cloned().unwrap_or_default(),
-            "current": current(field, shown),
+            "current": {field: Quantity::from_millis(shown).to_string()},
         });
         Ok(Proposal { replicas, metric: self.external_name(), status: self.status(status) })
     }
@@ -221,16 +221,8 @@ impl Metric<'_> {
         if let Some(first) = field.get_mut(..1) {
             first.make_ascii_lowercase();
         }
-        let mut status = json!({"type": self.kind()});
-        status.set(&field, source);
-        status
+        json!({"type": self.kind(), field: source})
     }
-}
-
-fn current(field: &str, millis: i64) -> Tree {
-    let mut current = json!({});
-    current.set(field, Quantity::from_millis(millis).to_string());
-    current
 }
 
 /// A selector as Go prints it.
