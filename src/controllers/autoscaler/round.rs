@@ -90,17 +90,11 @@ impl<'a> Round<'a> {
     /// Reports an unusable selector. Returns the message.
     pub fn bad_selector(&mut self, reason: &str, why: String) -> String {
         self.warn(reason, why.as_str());
-        match reason {
-            "SelectorRequired" => {
-                self.set_condition(
-                    "ScalingActive",
-                    false,
-                    "InvalidSelector",
-                    "the HPA target's scale is missing a selector",
-                );
-            }
-            reason => self.set_condition("ScalingActive", false, reason, why.as_str()),
-        }
+        let (reason, message) = match reason {
+            "SelectorRequired" => ("InvalidSelector", "the HPA target's scale is missing a selector"),
+            reason => (reason, why.as_str()),
+        };
+        self.set_condition("ScalingActive", false, reason, message);
         why
     }
 

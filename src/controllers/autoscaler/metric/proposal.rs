@@ -33,46 +33,34 @@ impl Metric<'_> {
         status_replicas: i64,
         namespace: &str,
     ) -> Result<Proposal, MetricError> {
-        match self.kind() {
-            "Resource" => self.by_resource(answer, pods, "").map_err(|why| MetricError {
-                reason: "FailedGetResourceMetric",
-                error_message: format!("failed to get {} resource metric value: {why}", self.source.text("name")),
-                why,
-            }),
+        let twice = |why: String| (why.clone(), why);
+        let (subject, reason, proposal) = match self.kind() {
+            "Resource" => {
+                let proposal = self.by_resource(answer, pods, "").map_err(twice);
+                (format!("{} resource", self.source.text("name")), "FailedGetResourceMetric", proposal)
+            }
             "ContainerResource" => {
                 let container = self.source.text("container");
-                self.by_resource(answer, pods, container).map_err(|why| MetricError {
-                    reason: "FailedGetContainerResourceMetric",
-                    error_message: format!("failed to get {container} container metric value: {why}"),
-                    why,
-                })
+                let proposal = self.by_resource(answer, pods, container).map_err(twice);
+                (format!("{container} container"), "FailedGetContainerResourceMetric", proposal)
             }
-            "Pods" => self.by_pods(answer, pods).map_err(|why| MetricError {
-                reason: "FailedGetPodsMetric",
-                error_message: format!("failed to get pods metric value: {why}"),
-                why,
-            }),
+            "Pods" => ("pods".to_owned(), "FailedGetPodsMetric", self.by_pods(answer, pods).map_err(twice)),
             "Object" => {
-                let failed = |(why, error_message): (String, String)| MetricError {
-                    reason: "FailedGetObjectMetric",
-                    error_message: format!("failed to get object metric value: {error_message}"),
-                    why,
-                };
-                self.by_object(answer, pods, status_replicas, namespace).map_err(failed)
+                ("object".to_owned(), "FailedGetObjectMetric", self.by_object(answer, pods, status_replicas, namespace))
             }
             "External" => {
-                let failed = |(why, error_message): (String, String)| MetricError {
-                    reason: "FailedGetExternalMetric",
-                    error_message: format!("failed to get {} external metric value: {error_message}", self.name()),
-                    why,
-                };
-                self.by_external(answer, pods, status_replicas, namespace).map_err(failed)
+                let proposal = self.by_external(answer, pods, status_replicas, namespace);
+                (format!("{} external", self.name()), "FailedGetExternalMetric", proposal)
             }
             other => {
                 let why = format!("unknown metric source type {other:?}");
-                Err(MetricError { reason: "InvalidMetricSourceType", error_message: why.clone(), why })
+                return Err(MetricError { reason: "InvalidMetricSourceType", error_message: why.clone(), why });
             }
-        }
+        };
+        proposal.map_err(|(why, cause)| {
+            let error_message = format!("failed to get {subject} metric value: {cause}");
+            MetricError { reason, why, error_message }
+        })
     }
 
     fn by_resource(&self, answer: Result<Tree, String>, pods: &Pods<'_>, container: &str) -> Result<Proposal, String> {
