@@ -137,21 +137,21 @@ impl State<'_> {
         let mut may_create = burst::allowed(self.set, &self.pods, replicas - self.wanted_pods().count(), plan);
 
         for ordinal in self.start()..self.end() {
-            let step = match self.pod(ordinal) {
-                None if may_create == 0 && self.is_ordered() => Step::Waits,
+            let is_done = match self.pod(ordinal) {
+                None if may_create == 0 && self.is_ordered() => false,
                 // The range may have billions of ordinals.
                 None if may_create == 0 => break,
-                None if self.has_stale_claim(ordinal) => Step::Waits,
+                None if self.has_stale_claim(ordinal) => false,
                 None => {
                     may_create -= 1;
                     self.create(ordinal, plan);
-                    Step::Taken
+                    false
                 }
                 Some(pod) if pod.is_terminal() && !pod.is_deleting() => {
                     if replacement::is_due(self.snap, self.set, pod.name(), pod, plan) {
                         self.delete(pod, plan);
                     }
-                    Step::Waits
+                    false
                 }
                 Some(pod) => {
                     let (waits, is_pending) = (!self.is_available(pod), pod.status.phase == "Pending");
@@ -161,10 +161,10 @@ impl State<'_> {
                     if is_pending || !waits || !self.is_ordered() {
                         self.correct(pod, plan);
                     }
-                    if waits { Step::Waits } else { Step::Done }
+                    !waits
                 }
             };
-            if self.is_ordered() && !matches!(step, Step::Done) {
+            if self.is_ordered() && !is_done {
                 return;
             }
         }
@@ -394,13 +394,6 @@ impl State<'_> {
         });
         plan.status(self.set, sparse(status, &["replicas", "collisionCount", "availableReplicas"]));
     }
-}
-
-/// The state of one ordinal.
-enum Step {
-    Done,
-    Taken,
-    Waits,
 }
 
 #[cfg(test)]
