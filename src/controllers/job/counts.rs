@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use super::indexes::Indexes;
 use super::{FINALIZER, INDEX, has_finalizer, outcome};
+use crate::shared::status::sparse;
 use skiff_client::ObjectView;
+use skiff_object::Tree;
 use skiff_object::tree::json;
 use skiff_object::view::{Job, Pod};
-use skiff_object::{Tree, TreePath};
 
 /// Maximum size of `uncountedTerminatedPods`.
 const UNCOUNTED_MAX: usize = 500;
@@ -90,19 +91,17 @@ impl PodCounts {
     fn count_released(&mut self, job: &ObjectView<Job>, pods: &[ObjectView<Pod>]) {
         let by_uid: HashMap<&str, &ObjectView<Pod>> = pods.iter().map(|pod| (pod.uid(), pod)).collect();
         let Some(notes) = &job.status.uncounted_terminated_pods else { return };
-        for (uids, succeeded) in [(&notes.succeeded, true), (&notes.failed, false)] {
+        for (uids, noted, count) in [
+            (&notes.succeeded, &mut self.noted_succeeded, &mut self.succeeded),
+            (&notes.failed, &mut self.noted_failed, &mut self.failed),
+        ] {
             for uid in uids {
                 match by_uid.get(uid.as_str()).filter(|pod| has_finalizer(pod)) {
                     Some(pod) => {
                         self.to_release.push((*pod).clone());
-                        if succeeded {
-                            self.noted_succeeded.push(uid.clone())
-                        } else {
-                            self.noted_failed.push(uid.clone())
-                        }
+                        noted.push(uid.clone());
                     }
-                    None if succeeded => self.succeeded += 1,
-                    None => self.failed += 1,
+                    None => *count += 1,
                 }
             }
         }
@@ -169,13 +168,7 @@ impl PodCounts {
     }
 
     pub fn uncounted(&self) -> Tree {
-        let mut notes = json!({});
-        for (name, uids) in [("succeeded", &self.noted_succeeded), ("failed", &self.noted_failed)] {
-            if !uids.is_empty() {
-                notes.set(name, uids.clone());
-            }
-        }
-        notes
+        sparse(json!({"succeeded": self.noted_succeeded, "failed": self.noted_failed}), &[])
     }
 }
 

@@ -122,8 +122,9 @@ fn end(
     plan: &mut Plan,
 ) {
     let (interim, terminal) = ending.condition_types();
+    let (JobOutcome::Success { reason, message } | JobOutcome::Failure { reason, message }) = &ending;
     if !conditions.is_true(interim) {
-        conditions.set_in_place(job_condition(interim, "True", ending.reason(), ending.message(), snap.now()));
+        conditions.set_in_place(job_condition(interim, "True", reason, message, snap.now()));
     }
     for pod in &counts.active {
         plan.delete(pod, Some(StepEvents::pod_deleted(job)));
@@ -134,7 +135,7 @@ fn end(
     if had_active || counts.terminating_count > 0 || !counts.is_settled() {
         return;
     }
-    conditions.set_in_place(job_condition(terminal, "True", ending.reason(), ending.message(), snap.now()));
+    conditions.set_in_place(job_condition(terminal, "True", reason, message, snap.now()));
     match ending {
         JobOutcome::Success { .. } => {
             status.completion_time = Some(snap.now());

@@ -28,16 +28,6 @@ impl JobOutcome {
             Self::Failure { .. } => ("FailureTarget", "Failed"),
         }
     }
-
-    pub fn reason(&self) -> &str {
-        let (Self::Success { reason, .. } | Self::Failure { reason, .. }) = self;
-        reason
-    }
-
-    pub fn message(&self) -> &str {
-        let (Self::Success { message, .. } | Self::Failure { message, .. }) = self;
-        message
-    }
 }
 
 pub fn ending(
