@@ -1,7 +1,6 @@
 //! Scaling limits: replica bounds, scaling policies and stabilization windows.
 
-use std::time::Duration;
-
+use crate::shared::seconds;
 use skiff_object::{Timestamp, Tree, TreePath};
 
 /// The default scale-down stabilization window.
@@ -33,13 +32,13 @@ impl ScaleHistory {
             false => ("scaleDown", &mut self.shrunk),
         };
         let longest = Rules::of(behavior, direction).policies.iter().map(|policy| policy.period_secs).max();
-        list.retain(|(_, at)| *at >= back(now, longest.unwrap_or(0)));
+        list.retain(|(_, at)| *at >= now - seconds(longest.unwrap_or(0)));
         list.push(((to - from).abs(), now));
     }
 
     /// Adds a recommendation and drops those older than `secs`.
     fn recommend(&mut self, replicas: i64, secs: i64, now: Timestamp) {
-        self.recommended.retain(|(_, at)| *at >= back(now, secs));
+        self.recommended.retain(|(_, at)| *at >= now - seconds(secs));
         self.recommended.push((replicas, now));
     }
 }
@@ -111,7 +110,7 @@ fn stabilize_by_rules(
     let up = Rules::of(behavior, "scaleUp").window_secs.unwrap_or(0);
     let down = Rules::of(behavior, "scaleDown").window_secs.unwrap_or(DOWN_WINDOW_SECS);
     let within = |secs: i64| {
-        let recent = memory.recommended.iter().filter(move |(_, at)| *at > back(now, secs));
+        let recent = memory.recommended.iter().filter(move |(_, at)| *at > now - seconds(secs));
         recent.map(|(replicas, _)| *replicas).chain([desired])
     };
     let (lowest, highest) = (within(up).min().unwrap_or(desired), within(down).max().unwrap_or(desired));
@@ -224,13 +223,9 @@ impl Policy {
     /// The replicas at the beginning of the policy's period.
     fn replicas_before(&self, memory: &ScaleHistory, current: i64, now: Timestamp) -> i64 {
         let within = |list: &[(i64, Timestamp)]| -> i64 {
-            let recent = list.iter().filter(|(_, at)| *at > back(now, self.period_secs));
+            let recent = list.iter().filter(|(_, at)| *at > now - seconds(self.period_secs));
             recent.map(|(change, _)| *change).sum()
         };
         current - within(&memory.grown) + within(&memory.shrunk)
     }
-}
-
-fn back(now: Timestamp, secs: i64) -> Timestamp {
-    now - Duration::from_secs(secs.max(0).unsigned_abs())
 }

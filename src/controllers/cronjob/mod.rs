@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::runtime::plan::reference;
 use crate::runtime::{Controller, Plan, StepEvents, Wake};
 use crate::shared::ownership::controller_ref;
+use crate::shared::seconds;
 use crate::shared::status::sparse;
 use skiff_client::{DeleteOptions, EventType, ObjectView, Propagation, Snapshot};
 use skiff_object::cron::Schedule;
@@ -202,8 +203,4 @@ fn delete(cron: &ObjectView<CronJob>, job: &ObjectView<Job>, plan: &mut Plan) {
     let step_events =
         StepEvents::both(cron, ("SuccessfulDelete", "Deleted job {}"), ("FailedDelete", "Deleted job: {}"));
     plan.delete_with(job, options, Some(step_events));
-}
-
-fn seconds(count: i64) -> Duration {
-    Duration::from_secs(u64::try_from(count).unwrap_or(0))
 }

@@ -10,8 +10,6 @@ pub mod orphans;
 mod outcome;
 mod pods;
 
-use std::time::Duration;
-
 use crate::runtime::{Controller, Plan, StepEvents, Wake};
 use crate::shared::conditions::{Conditions, condition};
 use crate::shared::ownership::claim;
@@ -204,10 +202,6 @@ fn has_finalizer(pod: &ObjectView<Pod>) -> bool {
 fn release(pod: &ObjectView<Pod>, plan: &mut Plan) {
     let body = json!({"metadata": {"uid": pod.uid(), "$deleteFromPrimitiveList/finalizers": [FINALIZER]}});
     plan.patch(&POD, pod.key(), PatchKind::Strategic, body);
-}
-
-fn seconds(count: i64) -> Duration {
-    Duration::from_secs(u64::try_from(count).unwrap_or(0))
 }
 
 #[cfg(test)]

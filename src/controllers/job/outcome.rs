@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::counts::{PodCounts, PodOutcome, end_of, is_indexed};
 use super::indexes::Indexes;
-use super::{is_suspended, seconds};
+use super::is_suspended;
+use crate::shared::seconds;
 use skiff_client::ObjectView;
 use skiff_object::Timestamp;
 use skiff_object::view::{Condition, FailureRule, Job, Pod};

@@ -9,3 +9,10 @@ pub mod pods;
 pub mod replacement;
 pub mod status;
 pub mod unlisted;
+
+use std::time::Duration;
+
+/// A negative count is zero.
+pub fn seconds(count: i64) -> Duration {
+    Duration::from_secs(u64::try_from(count).unwrap_or(0))
+}
