@@ -122,44 +122,38 @@ fn print(out: &mut String, of: &'static str, value: Option<&Tree>, with_type: bo
 }
 
 fn print_struct(out: &mut String, fields: &'static [Field], value: Option<&Tree>) {
-    out.push('{');
-    for (index, field) in fields.iter().enumerate() {
-        if index > 0 {
-            out.push(' ');
-        }
+    print_each(out, "{", fields, '}', |out, field| {
         out.push_str(field.go);
         out.push(':');
         let inner = if field.json == "-" { value } else { value.and_then(|value| value.get(field.json)) };
         print(out, field.of, inner, true);
-    }
-    out.push('}');
+    });
 }
 
 /// Empty lists and maps do not survive upstream's wire format, so they print as nil.
 fn print_list(out: &mut String, items: &'static str, list: Option<&Vec<Tree>>) {
     let Some(list) = list.filter(|list| !list.is_empty()) else { return out.push_str("<nil>") };
-    out.push('[');
-    for (index, item) in list.iter().enumerate() {
-        if index > 0 {
-            out.push(' ');
-        }
-        print(out, items, Some(item), false);
-    }
-    out.push(']');
+    print_each(out, "[", list, ']', |out, item| print(out, items, Some(item), false));
 }
 
 fn print_map(out: &mut String, values: &'static str, map: Option<&Map>) {
     let Some(map) = map.filter(|map| !map.is_empty()) else { return out.push_str("<nil>") };
-    out.push_str("map[");
-    for (index, (key, value)) in map.iter().enumerate() {
-        if index > 0 {
-            out.push(' ');
-        }
+    print_each(out, "map[", map.iter(), ']', |out, (key, value)| {
         out.push_str(key);
         out.push(':');
         print(out, values, Some(value), false);
+    });
+}
+
+fn print_each<I: IntoIterator>(out: &mut String, open: &str, all: I, close: char, each: impl Fn(&mut String, I::Item)) {
+    out.push_str(open);
+    for (index, item) in all.into_iter().enumerate() {
+        if index > 0 {
+            out.push(' ');
+        }
+        each(out, item);
     }
-    out.push(']');
+    out.push(close);
 }
 
 fn print_int_or_string(out: &mut String, value: Option<&Tree>) {
@@ -210,18 +204,10 @@ fn parse_quantity(text: &str) -> Parsed {
         let cached = value & 7 != 0;
         return Parsed { value: signed(value.wrapping_shl(exponent)), scale: 0, cached, format: "BinarySI" };
     }
-    let (exponent, format) = match suffix {
-        "n" => (-9, "DecimalSI"),
-        "u" => (-6, "DecimalSI"),
-        "m" => (-3, "DecimalSI"),
-        "k" => (3, "DecimalSI"),
-        "M" => (6, "DecimalSI"),
-        "G" => (9, "DecimalSI"),
-        "T" => (12, "DecimalSI"),
-        "P" => (15, "DecimalSI"),
-        "E" => (18, "DecimalSI"),
-        "" => (0, "DecimalSI"),
-        exponent => (exponent[1..].parse().unwrap_or(0), "DecimalExponent"),
+    let decimal = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"].iter().position(|known| *known == suffix);
+    let (exponent, format) = match decimal {
+        Some(index) => (3 * index as i32 - 9, "DecimalSI"),
+        None => (suffix[1..].parse().unwrap_or(0), "DecimalExponent"),
     };
     let scale = exponent - fraction.len() as i32;
     let cached = scale % 3 == 0 && !digits.ends_with("000") && !digits.starts_with('0');
