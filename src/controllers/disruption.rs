@@ -28,6 +28,7 @@ pub static CONTROLLER: Controller = Controller {
 
 /// How long an allowed eviction may take to be observed.
 const EVICTION_MAX: Duration = Duration::from_secs(120);
+const SUFFICIENT: &str = "SufficientPods";
 
 fn budgets_of_pod(snap: &Snapshot, change: &Change) -> Vec<Key> {
     let is_ready = |pod: &Option<ObjectRef>| pod.as_ref().is_some_and(|pod| pod.view::<Pod>().is_ready());
@@ -93,13 +94,8 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let healthy = healthy.count() as i64;
     let allowed = if expected.pods == 0 { 0 } else { (healthy - expected.healthy).max(0) };
     let mut conditions = Conditions::of(&budget.status.conditions);
-    conditions.set_in_place(verdict(
-        &budget,
-        allowed > 0,
-        if allowed > 0 { "SufficientPods" } else { "InsufficientPods" },
-        "",
-        snap,
-    ));
+    let reason = if allowed > 0 { SUFFICIENT } else { "InsufficientPods" };
+    conditions.set_in_place(verdict(&budget, reason, "", snap));
     let mut status = json!({
         "observedGeneration": budget.meta().generation, "disruptionsAllowed": allowed, "currentHealthy": healthy,
         "desiredHealthy": expected.healthy, "expectedPods": expected.pods, "conditions": with_messages(&conditions),
@@ -114,14 +110,8 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
 }
 
-fn verdict(
-    budget: &ObjectView<PodDisruptionBudget>,
-    yes: bool,
-    reason: &str,
-    message: &str,
-    snap: &Snapshot,
-) -> Condition {
-    let status = if yes { "True" } else { "False" };
+fn verdict(budget: &ObjectView<PodDisruptionBudget>, reason: &str, message: &str, snap: &Snapshot) -> Condition {
+    let status = if reason == SUFFICIENT { "True" } else { "False" };
     let verdict = condition("DisruptionAllowed", status, reason, message, snap.now());
     Condition { observed_generation: budget.meta().generation, ..verdict }
 }
@@ -144,7 +134,7 @@ fn fail(snap: &Snapshot, budget: &ObjectView<PodDisruptionBudget>, message: &str
         format!("Failed to calculate the number of expected pods: {message}"),
     );
     let mut conditions = Conditions::of(&budget.status.conditions);
-    conditions.set_in_place(verdict(budget, false, "SyncFailed", message, snap));
+    conditions.set_in_place(verdict(budget, "SyncFailed", message, snap));
     plan.update_status(budget, |object| {
         object.set("status.disruptionsAllowed", 0);
         object.set("status.conditions", with_messages(&conditions));
