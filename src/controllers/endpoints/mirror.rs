@@ -77,7 +77,7 @@ fn write_family(
         prefix: format!("{}-", endpoints.name()),
         owner: controller_ref(endpoints),
         labels: json!(labels),
-        annotations: Some(json!(annotations)),
+        annotations: (!annotations.is_empty()).then(|| json!(annotations)),
         family,
         placeholder: false,
     };

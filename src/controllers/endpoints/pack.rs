@@ -28,11 +28,8 @@ pub fn pack(
         .map(|endpoints| endpoints.iter().filter_map(|endpoint| desired.remove(&id(endpoint))).collect())
         .collect();
     let mut left: Vec<Tree> = desired.into_values().collect();
-    let is_changed = |slices: &[Vec<Tree>], index: usize| slices[index] != existing[index];
-    let changed: Vec<usize> =
-        (0..slices.len()).filter(|index| is_changed(&slices, *index) && !slices[*index].is_empty()).collect();
-    let unchanged: Vec<usize> =
-        (0..slices.len()).filter(|index| !is_changed(&slices, *index) && !slices[*index].is_empty()).collect();
+    let filled = (0..slices.len()).filter(|index| !slices[*index].is_empty());
+    let (changed, unchanged): (Vec<usize>, Vec<usize>) = filled.partition(|index| slices[*index] != existing[*index]);
     for index in changed.into_iter().chain(unchanged) {
         let room = SLICE_ENDPOINTS_MAX.saturating_sub(slices[index].len()).min(left.len());
         slices[index].extend(left.drain(..room));

@@ -104,7 +104,7 @@ impl Slices {
                 object.set("ports", ports.clone());
             }
             object.set("metadata.labels", self.labels.clone());
-            if let Some(annotations) = self.annotations.as_ref().filter(|wanted| !is_empty_map(wanted)) {
+            if let Some(annotations) = &self.annotations {
                 object.set("metadata.annotations", annotations.clone());
             }
         });
@@ -122,13 +122,9 @@ impl Slices {
             "ports": ports,
             "endpoints": endpoints,
         });
-        if let Some(annotations) = self.annotations.as_ref().filter(|wanted| !is_empty_map(wanted)) {
+        if let Some(annotations) = &self.annotations {
             slice.set("metadata.annotations", annotations.clone());
         }
         slice
     }
-}
-
-fn is_empty_map(tree: &Tree) -> bool {
-    tree.as_object().is_none_or(|map| map.is_empty())
 }
