@@ -45,7 +45,6 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
         ),
         Some(bundle) => plan.update(&bundle, |object| {
             object.set("data", json!({DATA_KEY: root_ca}));
-            object.set_default("metadata.annotations", json!({}));
             object["metadata"]["annotations"][DESCRIPTION_KEY] = DESCRIPTION.into();
         }),
     }

@@ -241,7 +241,6 @@ fn oldest_first<'p>(pods: &[&'p ObjectView<Pod>]) -> Vec<&'p ObjectView<Pod>> {
 fn daemon(set: &ObjectView<DaemonSet>, template: &Tree, hash: &str, node: &str) -> Tree {
     let mut pod = from_template(set, template);
     pod.set("metadata.generateName", format!("{}-", set.name()));
-    pod.set_default("metadata.labels", json!({}));
     pod["metadata"]["labels"][HASH_LABEL] = hash.into();
     if let Some(generation) = set.meta().annotation("deprecated.daemonset.template.generation") {
         pod["metadata"]["labels"][GENERATION_LABEL] = generation.into();

@@ -128,15 +128,11 @@ impl<'a> Rollout<'a> {
         let hash = self.hash();
         let replicas = self.new_size(0);
         let mut template = self.template.clone();
-        template.set_default("metadata.labels", json!({}));
-        if let Some(labels) = template.at_mut("metadata.labels") {
-            labels[HASH_LABEL] = hash.as_str().into();
-        }
+        template["metadata"]["labels"][HASH_LABEL] = hash.as_str().into();
         let mut annotations = StringMap::new();
         revision::inherit(&mut annotations, &self.deployment.meta().annotations, self.next_revision());
         revision::note_scale(&mut annotations, self.desired(), self.desired() + self.max_surge());
         let mut selector = self.deployment.object().tree().at("spec.selector").cloned().unwrap_or_default();
-        selector.set_default("matchLabels", json!({}));
         selector["matchLabels"][HASH_LABEL] = hash.as_str().into();
         let set = json!({
             "metadata": {

@@ -133,7 +133,6 @@ impl<'a> StatusBuilder<'a> {
                 object.set("status", status);
             }
             if let Some(revision) = revision.filter(|new| self.deployment.meta().annotation(REVISION) != Some(*new)) {
-                object.set_default("metadata.annotations", json!({}));
                 object["metadata"]["annotations"][REVISION] = revision.into();
             }
         });

@@ -42,16 +42,10 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let (subsets, truncated) = subsets(snap, &service);
     let fill = |object: &mut Tree| {
         object.set("metadata.labels", labels(&service));
-        match truncated {
-            true => {
-                object.set_default("metadata.annotations", json!({}));
-                object["metadata"]["annotations"][OVER_CAPACITY] = "truncated".into();
-            }
-            false => {
-                if let Some(Tree::Object(annotations)) = object.at_mut("metadata.annotations") {
-                    annotations.remove(OVER_CAPACITY);
-                }
-            }
+        if truncated {
+            object["metadata"]["annotations"][OVER_CAPACITY] = "truncated".into();
+        } else if let Some(Tree::Object(annotations)) = object.at_mut("metadata.annotations") {
+            annotations.remove(OVER_CAPACITY);
         }
         if object.items("subsets") != subsets.as_slice() {
             object.set("subsets", subsets.clone());

@@ -114,7 +114,6 @@ fn indexed(job: &ObjectView<Job>, pods: &[ObjectView<Pod>], index: i64) -> Tree 
     let text = index.to_string();
     pod.set("metadata.generateName", format!("{}-{index}-", job.name()));
     for map in ["annotations", "labels"] {
-        pod.set_default(&format!("metadata.{map}"), json!({}));
         pod["metadata"][map][INDEX] = text.as_str().into();
     }
     if job.spec.backoff_limit_per_index.is_some() {

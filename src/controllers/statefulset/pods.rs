@@ -49,7 +49,6 @@ pub fn member(set: &ObjectView<StatefulSet>, template: &Tree, ordinal: i64, revi
 
 /// Labels a pod with its name and ordinal.
 pub fn identify(pod: &mut Tree, name: &str, ordinal: i64) {
-    pod.set_default("metadata.labels", json!({}));
     pod["metadata"]["labels"][NAME_LABEL] = name.into();
     pod["metadata"]["labels"][INDEX_LABEL] = ordinal.to_string().into();
 }
