@@ -251,17 +251,8 @@ impl<'a> CycleState<'a> {
 pub fn normalize(mut scores: Vec<i64>, reverse: bool) -> Vec<i64> {
     let max = scores.iter().copied().max().unwrap_or(0);
     for score in &mut scores {
-        *score = match max {
-            0 => {
-                if reverse {
-                    SCORE_MAX
-                } else {
-                    0
-                }
-            }
-            max if reverse => SCORE_MAX - SCORE_MAX * *score / max,
-            max => SCORE_MAX * *score / max,
-        };
+        let scaled = if max == 0 { 0 } else { SCORE_MAX * *score / max };
+        *score = if reverse { SCORE_MAX - scaled } else { scaled };
     }
     scores
 }

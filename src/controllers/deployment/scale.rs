@@ -102,18 +102,11 @@ impl Rollout<'_> {
     pub fn scale_proportionally(&mut self) {
         let mut active: Vec<usize> = (0..self.sets.len()).filter(|index| self.sets[*index].replicas > 0).collect();
         let latest = || self.new.or_else(|| self.old().last().copied());
-        match active.as_slice() {
-            [] => {
-                if let Some(index) = latest() {
-                    self.resize(index, self.desired());
-                }
-                return;
+        if active.len() <= 1 {
+            if let Some(index) = active.first().copied().or_else(latest) {
+                self.resize(index, self.desired());
             }
-            [only] => {
-                self.resize(*only, self.desired());
-                return;
-            }
-            _ => (),
+            return;
         }
         if self.is_saturated() {
             self.scale_down_all_old();

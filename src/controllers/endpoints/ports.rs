@@ -7,8 +7,7 @@ use skiff_object::{Tree, TreePath};
 /// The target port's number. A name is looked up in the container ports.
 fn number(pod: &Pod, port: &ServicePort) -> Option<u16> {
     match &port.target_port {
-        None => Some(port.port),
-        Some(IntOrPercent::Int(0)) => Some(port.port),
+        None | Some(IntOrPercent::Int(0)) => Some(port.port),
         Some(IntOrPercent::Int(number)) => u16::try_from(*number).ok(),
         Some(IntOrPercent::Text(name)) => {
             let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());

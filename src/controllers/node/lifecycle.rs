@@ -152,13 +152,10 @@ fn write_taints_and_labels(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut 
 /// Pods of an unresponsive node are unreachable: Services should not route to them.
 fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan) {
     for pod in snap.pods_on_node(node.name()).iter().filter(|pod| pod.is_ready()) {
-        let mut all = Conditions::of(&pod.status.conditions);
-        if let Some(ready) = pod.condition("Ready").cloned() {
-            let (status, last_transition_time) = ("False".into(), Some(snap.now()));
-            let reason = if autonomy::is_on_its_own(node) { autonomy::UNREACHABLE } else { &ready.reason }.into();
-            all.set_in_place(Condition { status, reason, last_transition_time, ..ready });
-        }
-        let changed = all.iter().find(|condition| condition.kind == "Ready").map(conditions::to_tree);
+        let Some(ready) = pod.condition("Ready").cloned() else { continue };
+        let (status, last_transition_time) = ("False".into(), Some(snap.now()));
+        let reason = if autonomy::is_on_its_own(node) { autonomy::UNREACHABLE } else { &ready.reason }.into();
+        let changed = conditions::to_tree(&Condition { status, reason, last_transition_time, ..ready });
         let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [changed]}});
         plan.patch_status(&POD, pod.key(), skiff_object::PatchKind::Strategic, body);
         plan.event(pod, EventType::Warning, "NodeNotReady", "Node is not ready");
