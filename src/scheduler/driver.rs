@@ -56,10 +56,7 @@ pub fn start(
         recorders: config.profiles.iter().map(|profile| recorder.reporting_as(&profile.name)).collect(),
         rand: rand.clone(),
     });
-    scope.supervise("scheduler", move || {
-        let context = context.clone();
-        async move { run(context).await }
-    });
+    scope.supervise("scheduler", move || run(context.clone()));
 }
 
 const FOLLOWED: &[&Kind] = &[

@@ -55,10 +55,7 @@ pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &Even
         memories: Mutex::default(),
         found: Mutex::default(),
     });
-    scope.supervise(NAME, move || {
-        let autoscaler = autoscaler.clone();
-        async move { autoscaler.run().await }
-    });
+    scope.supervise(NAME, move || autoscaler.clone().run());
 }
 
 /// The scale subresource of a target.
@@ -74,7 +71,7 @@ impl Scale {
 }
 
 impl Autoscaler {
-    async fn run(&self) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[&HORIZONTAL_POD_AUTOSCALER]);
         let mut queue = WorkQueue::default();

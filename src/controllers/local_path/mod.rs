@@ -105,18 +105,12 @@ pub fn start(
         usual,
     });
     let reporter = provisioner.clone();
-    scope.supervise("local-path orphans", move || {
-        let reporter = reporter.clone();
-        async move { reporter.report_orphans().await }
-    });
-    scope.supervise("local-path", move || {
-        let provisioner = provisioner.clone();
-        async move { provisioner.run().await }
-    });
+    scope.supervise("local-path orphans", move || reporter.clone().report_orphans());
+    scope.supervise("local-path", move || provisioner.clone().run());
 }
 
 impl Provisioner {
-    async fn run(&self) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[
             &CONFIG_MAP,

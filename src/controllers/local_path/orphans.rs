@@ -6,6 +6,7 @@ use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Failure, Provisioner, reclaim, snapshot, volume};
@@ -36,7 +37,7 @@ struct Findings {
 }
 
 impl Provisioner {
-    pub(super) async fn report_orphans(&self) -> Result<(), Infallible> {
+    pub(super) async fn report_orphans(self: Arc<Self>) -> Result<(), Infallible> {
         self.cache.synced().await;
         let mut changes = self.cache.subscribe(&[&NODE]);
         let mut queue = WorkQueue::default();

@@ -63,10 +63,7 @@ pub fn start(
             settings: settings.clone(),
             observation: observation.clone(),
         });
-        scope.supervise(controller.name, move || {
-            let driver = driver.clone();
-            async move { driver.run().await }
-        });
+        scope.supervise(controller.name, move || driver.clone().run());
     }
 }
 
@@ -122,7 +119,7 @@ fn due_at(now: Duration, delay: Duration) -> Duration {
 }
 
 impl Driver {
-    async fn run(&self) -> Result<(), Infallible> {
+    async fn run(self: Arc<Self>) -> Result<(), Infallible> {
         self.cache.synced().await;
         let mut changes = self.subscribe().without_heartbeats();
         let mut queue = WorkQueue::default();
