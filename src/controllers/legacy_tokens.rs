@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::runtime::{Controller, Plan};
+use crate::tokens::{ACCOUNT_NAME, ACCOUNT_UID, TYPE};
 use skiff_client::{DeleteOptions, ObjectView, Snapshot};
 use skiff_object::kind::SECRET;
 use skiff_object::tree::{Tree, TreePath, json};
@@ -20,9 +21,6 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-const TYPE: &str = "kubernetes.io/service-account-token";
-const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
-const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 const TRACKING: (&str, &str) = ("kube-system", "kube-apiserver-legacy-service-account-token-tracking");

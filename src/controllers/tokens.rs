@@ -21,9 +21,9 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-const TYPE: &str = "kubernetes.io/service-account-token";
-const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
-const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+pub(crate) const TYPE: &str = "kubernetes.io/service-account-token";
+pub(crate) const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+pub(crate) const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// Maps a created or deleted ServiceAccount to the Secrets that reference it.
 fn secrets_of_account(snap: &Snapshot, change: &Change) -> Vec<Key> {
