@@ -181,7 +181,7 @@ fn is_equivalent(a: &Tree, b: &Tree) -> bool {
     }
 }
 
-fn copy_fields(from: &Tree, to: &mut Tree, names: &[&str]) {
+pub(super) fn copy_fields(from: &Tree, to: &mut Tree, names: &[&str]) {
     for name in names {
         match from.at(name) {
             Some(value) => _ = to.set(name, value.clone()),

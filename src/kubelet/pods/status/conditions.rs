@@ -1,8 +1,8 @@
 //! Pod conditions. Those of other controllers are kept.
 
-use super::Facts;
 use super::containers::ReportedContainer;
 use super::phase::Phase;
+use super::{Facts, with_texts};
 use crate::pods::plan::{Ending, restart};
 use crate::spec::{Pod, Role};
 use skiff_object::tree::json;
@@ -69,10 +69,7 @@ pub fn conditions(facts: &Facts, statuses: &[ReportedContainer], phase: Phase, h
     for condition in pending.into_iter().chain(in_progress) {
         list.push(written(condition, old, pod.metadata.generation, now));
     }
-    let sandbox = match has_sandbox {
-        true => Condition::yes("PodReadyToStartContainers"),
-        false => Condition::no("PodReadyToStartContainers", "", String::new()),
-    };
+    let sandbox = Condition { holds: has_sandbox, ..Condition::yes("PodReadyToStartContainers") };
     let containers = containers_ready(statuses, phase);
     let ready = pod_ready(pod, &list, &containers);
     let initialized = initialized(statuses, phase, old);
@@ -88,19 +85,14 @@ fn written(condition: Condition, old: &[Tree], generation: i64, now: Timestamp) 
     let status = if condition.holds { "True" } else { "False" };
     let before = old.iter().find(|one| one["type"] == condition.kind && one["status"] == status);
     let since = before.and_then(|one| one.get("lastTransitionTime")).filter(|time| time.is_string()).cloned();
-    let mut tree = json!({
+    let tree = json!({
         "type": condition.kind,
         "status": status,
         "lastProbeTime": null,
         "lastTransitionTime": since.unwrap_or_else(|| now.into()),
         "observedGeneration": generation,
     });
-    for (key, value) in [("reason", condition.reason), ("message", condition.message.as_str())] {
-        if !value.is_empty() {
-            tree[key] = value.into();
-        }
-    }
-    tree
+    with_texts(tree, &[("reason", condition.reason), ("message", &condition.message)])
 }
 
 /// The condition of `RestartAllContainers`, for pods with such a rule.

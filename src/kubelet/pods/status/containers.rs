@@ -1,6 +1,6 @@
 //! Container statuses.
 
-use super::Facts;
+use super::{Facts, with_texts};
 use crate::pods::plan::{Steps, Waiting, restart};
 use crate::pods::seen::{Exit, Instance, Seen, State, User};
 use crate::spec::{Container, Pod, Resources, Role};
@@ -314,13 +314,8 @@ fn volume_mount(mount: &crate::spec::VolumeMount, report: &ReportedContainer) ->
 
 fn shown(state: &Shown) -> Tree {
     match state {
-        Shown::Waiting(waiting) => {
-            let mut tree = json!({});
-            for (key, value) in [("reason", &waiting.reason), ("message", &waiting.message)] {
-                if !value.is_empty() {
-                    tree[key] = value.as_str().into();
-                }
-            }
+        Shown::Waiting(Waiting { reason, message }) => {
+            let tree = with_texts(json!({}), &[("reason", reason), ("message", message)]);
             json!({ "waiting": tree })
         }
         Shown::Running { since } => json!({ "running": { "startedAt": since } }),
@@ -330,12 +325,8 @@ fn shown(state: &Shown) -> Tree {
 
 fn terminated(ended: &Ended) -> Tree {
     let exit = &ended.exit;
-    let mut tree = json!({ "exitCode": exit.code });
-    for (key, value) in [("reason", &exit.reason), ("message", &exit.message), ("containerID", &ended.container_id)] {
-        if !value.is_empty() {
-            tree[key] = value.as_str().into();
-        }
-    }
+    let texts = [("reason", &*exit.reason), ("message", &*exit.message), ("containerID", &*ended.container_id)];
+    let mut tree = with_texts(json!({ "exitCode": exit.code }), &texts);
     if let Some(started_at) = exit.started_at {
         tree["startedAt"] = started_at.into();
     }

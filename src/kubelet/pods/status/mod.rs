@@ -12,6 +12,7 @@ pub use phase::Phase;
 
 use super::allocate::Pending;
 use super::plan::{Ending, Memory, Steps, Waiting, restart};
+use super::report::copy_fields;
 use super::seen::{Instance, Seen};
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
@@ -57,11 +58,8 @@ pub fn status_of(facts: &Facts) -> Tree {
         "startTime": facts.start_time,
         "qosClass": old.get("qosClass").and_then(Tree::as_str).unwrap_or(QosClass::of_pod(pod).as_str()),
     });
-    for key in ["nominatedNodeName", "resourceClaimStatuses", "resize", "extendedResourceClaimStatus"] {
-        if let Some(kept) = old.get(key) {
-            status[key] = kept.clone();
-        }
-    }
+    let kept = ["nominatedNodeName", "resourceClaimStatuses", "resize", "extendedResourceClaimStatus"];
+    copy_fields(old, &mut status, &kept);
     reason(&mut status, phase, old_phase, facts);
     addresses(&mut status, facts);
     resources(&mut status, facts, phase);
@@ -114,11 +112,7 @@ fn reason(status: &mut Tree, phase: Phase, old_phase: Option<Phase>, facts: &Fac
         status["reason"] = reason.into();
         status["message"] = message.into();
     } else if Some(phase) == old_phase {
-        for key in ["reason", "message"] {
-            if let Some(kept) = facts.pod.status.get(key) {
-                status[key] = kept.clone();
-            }
-        }
+        copy_fields(&facts.pod.status, status, &["reason", "message"]);
     }
 }
 
@@ -136,11 +130,7 @@ fn addresses(status: &mut Tree, facts: &Facts) {
         status["podIPs"] = ip_list(&pod_ips);
     } else {
         // A stopped sandbox has no IPs. Keep those in the status.
-        for key in ["podIP", "podIPs"] {
-            if let Some(kept) = facts.pod.status.get(key) {
-                status[key] = kept.clone();
-            }
-        }
+        copy_fields(&facts.pod.status, status, &["podIP", "podIPs"]);
     }
 }
 
@@ -161,6 +151,14 @@ fn container_lists(status: &mut Tree, pod: &Pod, statuses: &[ReportedContainer])
             status[key] = trees.into();
         }
     }
+}
+
+/// Adds those of `fields` that are not empty.
+fn with_texts(mut tree: Tree, fields: &[(&str, &str)]) -> Tree {
+    for &(key, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        tree[key] = value.into();
+    }
+    tree
 }
 
 /// The status of a rejected pod.
