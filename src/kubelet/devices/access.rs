@@ -11,6 +11,7 @@ use super::records::{self, Assignment, Granted, Holders};
 use super::{Source, cpus, host};
 use crate::context::Context;
 use crate::dra;
+use crate::pods::make::resolv::append_new;
 use crate::spec::Pod;
 
 /// Everything for one container.
@@ -85,11 +86,7 @@ impl Grant {
 
         let Some(linux) = &mut config.linux else { return };
         if let Some(security) = &mut linux.security_context {
-            for group in self.groups {
-                if !security.supplemental_groups.contains(&group) {
-                    security.supplemental_groups.push(group);
-                }
-            }
+            append_new(&mut security.supplemental_groups, self.groups);
         }
         if let (Some(resources), Some(cpuset)) = (&mut linux.resources, self.cpuset) {
             resources.cpuset_cpus = cpuset;

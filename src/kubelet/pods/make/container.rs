@@ -6,6 +6,7 @@ use k8s_cri::v1::{
     ContainerConfig, ContainerMetadata, Device, Image, ImageSpec, KeyValue, LinuxContainerConfig, Mount,
 };
 
+use super::resolv::append_new;
 use super::{names, security};
 use crate::cgroups::amounts::{self, CgroupFeatures};
 use crate::config::Paths;
@@ -54,11 +55,7 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<Containe
     if parts.has_default_seccomp && security::has_no_seccomp_choice(pod, container) {
         security_context.seccomp = Some(security::runtime_default());
     }
-    for group in parts.volume_groups {
-        if !security_context.supplemental_groups.contains(&group) {
-            security_context.supplemental_groups.push(group);
-        }
-    }
+    append_new(&mut security_context.supplemental_groups, parts.volume_groups);
     Ok(ContainerConfig {
         metadata: Some(ContainerMetadata { name: container.name.clone(), attempt: parts.attempt }),
         image: Some(ImageSpec {

@@ -59,7 +59,7 @@ pub fn dns_config(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
     config
 }
 
-fn append_new(list: &mut Vec<String>, more: Vec<String>) {
+pub(crate) fn append_new<T: PartialEq>(list: &mut Vec<T>, more: Vec<T>) {
     for item in more {
         if !list.contains(&item) {
             list.push(item);
