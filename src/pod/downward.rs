@@ -76,15 +76,13 @@ pub fn resource(container: &Container, defaults: &StringMap, reference: &Resourc
         Some(other) => other.to_string(),
         None => String::new(),
     };
-    let (list, name) = reference
-        .resource
-        .split_once('.')
-        .ok_or_else(|| format!("unsupported container resource : {}", reference.resource))?;
+    let unsupported = || format!("unsupported container resource : {}", reference.resource);
+    let (list, name) = reference.resource.split_once('.').ok_or_else(unsupported)?;
     let resources = &container.resources;
     let amounts = match list {
         "limits" => &resources.limits,
         "requests" => &resources.requests,
-        _ => return Err(format!("unsupported container resource : {}", reference.resource)),
+        _ => return Err(unsupported()),
     };
     let can_be_open = list == "limits" && matches!(name, "cpu" | "memory" | "ephemeral-storage");
     let amounts = if can_be_open && millis(amounts, name) == 0 { defaults } else { amounts };

@@ -150,7 +150,7 @@ fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/")
 }
 
-fn short_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Waiting {
+pub(super) fn short_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Waiting {
     let message =
         format!("Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}");
     Waiting::new(format!("OutOf{name}"), message)

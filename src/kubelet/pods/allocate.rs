@@ -1,6 +1,6 @@
 //! Allocation of resized pods: the new resources if they fit, else the previous ones. Pure.
 
-use super::admit::{count, requests_of};
+use super::admit::{count, requests_of, short_of};
 use crate::cgroups::totals;
 use crate::spec::{Container, Pod, Resources};
 use skiff_object::tree::{Tree, from_tree};
@@ -49,10 +49,7 @@ fn obstacle(asked: &Pod, others: &[&Pod], allocatable: &StringMap) -> Option<Pen
         }
         let used = count(&all_used, name);
         if wanted + used > capacity {
-            let message = format!(
-                "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
-            );
-            return Some(Pending { reason: "Deferred", message });
+            return Some(Pending { reason: "Deferred", message: short_of(name, wanted, used, capacity).message });
         }
     }
     None

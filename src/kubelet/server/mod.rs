@@ -246,13 +246,8 @@ impl Server {
     fn running(&self, place: &Place) -> Result<String, Failure> {
         let (_, seen) = self.find(&place.namespace, &place.pod)?;
         let running = seen.newest(&place.container).filter(|instance| instance.is_running());
-        running.map(|instance| instance.id.clone()).ok_or_else(|| {
-            let container = &place.container;
-            Failure::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                format!("unable to upgrade connection: container not found ({container:?})"),
-            )
-        })
+        let missing = || format!("unable to upgrade connection: container not found ({:?})", place.container);
+        running.map(|instance| instance.id.clone()).ok_or_else(|| Failure::internal(missing()))
     }
 
     fn logs(&self, place: &Place, query: &Query) -> Result<Answer, Failure> {

@@ -137,8 +137,7 @@ async fn server_side(client: Upgraded) -> WebSocketStream<TokioIo<Upgraded>> {
 
 /// Upgrades a connection to the runtime's streaming server.
 async fn upgrade(scope: &Scope, url: &str, headers: HeaderMap) -> Result<(Upgraded, HeaderMap), Failure> {
-    let failed =
-        |why: String| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("error upgrading connection: {why}"));
+    let failed = |why: String| Failure::internal(format!("error upgrading connection: {why}"));
     let uri: Uri = url.parse().map_err(|error| failed(format!("bad address {url:?}: {error}")))?;
     let host = uri.authority().map(ToString::to_string).unwrap_or_default();
     let tcp = resolver::connect(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80)).await;

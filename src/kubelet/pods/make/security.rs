@@ -193,11 +193,10 @@ pub fn non_root_violation(pod: &Pod, container: &Container, image: &Image) -> Op
     match (own.run_as_user.or(of_pod.run_as_user), &image.uid, image.username.as_str()) {
         (Some(0), ..) => Some(format!("container's runAsUser breaks non-root policy {place}")),
         (Some(_), ..) => None,
-        (None, Some(uid), _) if uid.value == 0 => {
+        (None, Some(Int64Value { value: 0 }), _) | (None, None, "") => {
             Some(format!("container has runAsNonRoot and image will run as root {place}"))
         }
         (None, Some(_), _) => None,
-        (None, None, "") => Some(format!("container has runAsNonRoot and image will run as root {place}")),
         (None, None, name) => Some(format!(
             "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root {place}"
         )),
