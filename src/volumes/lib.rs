@@ -193,20 +193,17 @@ async fn one(
     };
     let files = payload(ctx, pod, volume, on_node, tokens, size).await?;
     let (group, now) = (fs_group(pod), ctx.now());
-    let path = dir.clone();
     let pods = ctx.paths.pods();
     // The write of a cancelled refresh may still be running.
     let lock = ctx.volume_locks.lock(&dir.to_string_lossy()).await;
-    let set_up = move || {
+    let set_up = move |dir: &Path| {
         let _alone = lock;
         close_pods(&pods).map_err(|error| error.into_parts().2)?;
-        empty_dir::make(&dir, medium, group)?;
-        files.map_or(Ok(false), |files| atomic::write(&dir, &files, group, now))
+        empty_dir::make(dir, medium, group)?;
+        files.map_or(Ok(false), |files| atomic::write(dir, &files, group, now))
     };
-    match Scope::blocking(set_up).await {
-        Ok(_) => Ok(MountedVolume { read_only: volume.shows_api_data(), ..MountedVolume::at(path) }),
-        Err(source) => Err(VolumeError::Io { path, source }),
-    }
+    blocking(&dir, set_up).await?;
+    Ok(MountedVolume { read_only: volume.shows_api_data(), ..MountedVolume::at(dir) })
 }
 
 /// Runs file operations on a thread. An error is reported for `path`.

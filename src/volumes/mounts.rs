@@ -178,11 +178,8 @@ pub fn remove_all(dir: &Path) -> io::Result<()> {
 
 /// `dir` without symbolic links, as in the mount table; `None` if it does not exist.
 fn real(dir: &Path) -> io::Result<Option<PathBuf>> {
-    match dir.parent().map(Path::canonicalize) {
-        Some(Ok(parent)) => Ok(dir.file_name().map(|name| parent.join(name))),
-        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(None),
-    }
+    let Some((parent, name)) = dir.parent().zip(dir.file_name()) else { return Ok(None) };
+    Ok(super::volume_dir::if_exists(parent.canonicalize())?.map(|parent| parent.join(name)))
 }
 
 /// All mount points, in mount order.

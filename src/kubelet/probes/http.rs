@@ -60,7 +60,7 @@ impl Request {
 
     /// Host and port.
     pub fn authority(&self) -> String {
-        format!("{}:{}", bracketed(&self.host), self.port)
+        skiff_base::address::join_host_port(&self.host, self.port)
     }
 
     /// Sends the request and follows redirects on the same host, within `limit`.
@@ -150,10 +150,6 @@ impl Request {
             ..self.clone()
         })
     }
-}
-
-fn bracketed(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
 /// Formats connection errors like Go.

@@ -34,7 +34,7 @@ const PASSED_ON: [&str; 6] =
 pub async fn exec(scope: &Scope, request: Request<Incoming>, url: &str, wanted: Wanted) -> Result<Answer, Failure> {
     match chosen(request.headers(), &websocket::PROTOCOLS) {
         Some(protocol) => {
-            let (runtime, _) = upgrade(scope, url, spdy_headers(Some(RUNTIME_PROTOCOL))).await?;
+            let (runtime, _) = upgrade(scope, url, spdy_headers(RUNTIME_PROTOCOL)).await?;
             let (client, answer) = accept_websocket(request, protocol)?;
             #[expect(clippy::disallowed_methods, reason = "one stream")]
             scope.spawn("exec stream", async move {
@@ -55,7 +55,7 @@ pub async fn port_forward(scope: &Scope, request: Request<Incoming>, url: &str) 
     let Some(protocol) = chosen(request.headers(), &[websocket::TUNNEL]) else {
         return join(scope, request, url, Streams::PortForward).await;
     };
-    let (runtime, _) = upgrade(scope, url, spdy_headers(Some("portforward.k8s.io"))).await?;
+    let (runtime, _) = upgrade(scope, url, spdy_headers("portforward.k8s.io")).await?;
     let (client, answer) = accept_websocket(request, protocol)?;
     #[expect(clippy::disallowed_methods, reason = "one stream")]
     scope.spawn("port-forward stream", async move {
@@ -102,9 +102,7 @@ async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams:
         let _ = tokio::io::copy_bidirectional(&mut client, &mut runtime).await;
     });
     let mut answer = empty(StatusCode::SWITCHING_PROTOCOLS);
-    for (name, value) in &answered {
-        answer.headers_mut().append(name, value.clone());
-    }
+    *answer.headers_mut() = answered;
     Ok(answer)
 }
 
@@ -113,13 +111,11 @@ fn chosen(headers: &HeaderMap, known: &[&'static str]) -> Option<&'static str> {
     handshake::is_upgrade(headers).then(|| handshake::select_protocol(headers, known)).flatten()
 }
 
-fn spdy_headers(protocol: Option<&'static str>) -> HeaderMap {
+fn spdy_headers(protocol: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("SPDY/3.1"));
-    if let Some(protocol) = protocol {
-        headers.insert(STREAM_PROTOCOL, HeaderValue::from_static(protocol));
-    }
+    headers.insert(STREAM_PROTOCOL, HeaderValue::from_static(protocol));
     headers
 }
 

@@ -211,10 +211,7 @@ fn portal_of(session: &Path) -> Option<String> {
     let connection = entries(&session.join("device")).find_map(|it| entries(&it.join("iscsi_connection")).next())?;
     let address = fs::read_to_string(connection.join("persistent_address")).ok()?;
     let port = fs::read_to_string(connection.join("persistent_port")).ok()?;
-    match address.trim() {
-        address if address.contains(':') => Some(format!("[{address}]:{}", port.trim())),
-        address => Some(format!("{address}:{}", port.trim())),
-    }
+    Some(skiff_base::address::join_host_port(address.trim(), port.trim()))
 }
 
 /// Whether the device is mounted, or a part of another.
