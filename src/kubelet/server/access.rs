@@ -1,7 +1,6 @@
 //! Authentication and authorization of the kubelet's API, with TokenReview and SubjectAccessReview. The API server may
 //! do everything.
 
-use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use sha2::{Digest, Sha256};
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
+use skiff_base::expiring::Expiring;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;
 use skiff_object::{Status, Tree, TreePath};
@@ -70,12 +70,12 @@ impl Peer {
 pub struct Access {
     ctx: ContextRef,
     /// Cached decisions by credential and request, with expiry.
-    decisions: Mutex<HashMap<[u8; 32], (bool, Duration)>>,
+    decisions: Mutex<Expiring<[u8; 32], bool>>,
 }
 
 impl Access {
     pub fn new(ctx: ContextRef) -> Self {
-        Self { ctx, decisions: Mutex::default() }
+        Self { ctx, decisions: Mutex::new(Expiring::new(DECISIONS_MAX)) }
     }
 
     /// Authenticates and authorizes a request.
@@ -90,16 +90,12 @@ impl Access {
         let (verb, parts) = (verb(method, path), parts(path));
         let cache_key = digest(&[token.unwrap_or_default(), &peer.name, verb, &parts.join(",")]);
         let now = self.ctx.clock.elapsed();
-        let known = self.lock().get(&cache_key).filter(|(_, until)| now < *until).map(|(allowed, _)| *allowed);
+        let known = self.lock().get(&cache_key, now);
         let allowed = match known {
             Some(allowed) => allowed,
             None => {
                 let allowed = self.judge(peer, token, verb, parts).await?;
-                let mut decisions = self.lock();
-                if decisions.len() >= DECISIONS_MAX {
-                    decisions.clear();
-                }
-                decisions.insert(cache_key, (allowed, now + if allowed { ALLOWED_FOR } else { DENIED_FOR }));
+                self.lock().put(cache_key, allowed, now + if allowed { ALLOWED_FOR } else { DENIED_FOR }, now);
                 allowed
             }
         };
@@ -145,7 +141,7 @@ impl Access {
         self.ctx.client.post(kind, &kind.key("", ""), "", body).await.map_err(failed)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<[u8; 32], (bool, Duration)>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Expiring<[u8; 32], bool>> {
         self.decisions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
