@@ -4,6 +4,7 @@ use crate::config::ServingTls;
 use crate::context::Context;
 use crate::pods::manager::Pods;
 use crate::pods::seen::State;
+use crate::usage::Used;
 use crate::usage::stats::{PodStats, StatsSnapshot};
 use crate::volumes::metrics::ClaimUse;
 use skiff_base::metrics::{self, Endpoint, Samples};
@@ -86,12 +87,12 @@ fn certificates(text: &mut String, tls: &ServingTls, now_secs: i64) {
 /// `/metrics/resource`: resource usage of pods and containers, with timestamps so that rates are exact.
 pub fn resource(measured: &StatsSnapshot) -> String {
     let mut text = String::new();
-    let mut per_container = |name, kind, help, value: &dyn Fn(&PodStats, usize) -> Option<String>| {
+    let mut per_container = |name, kind, help, value: &dyn Fn(&PodStats, &Used) -> Option<String>| {
         let mut samples = Samples::new(&mut text, name, kind, help);
         for pod in &measured.pods {
-            for (index, one) in pod.containers.iter().enumerate() {
+            for one in &pod.containers {
                 let labels = [("container", &*one.container), ("namespace", &*one.namespace), ("pod", &*one.pod)];
-                if let Some(value) = value(pod, index) {
+                if let Some(value) = value(pod, one) {
                     samples.add(&labels, value);
                 }
             }
@@ -101,25 +102,19 @@ pub fn resource(measured: &StatsSnapshot) -> String {
         "container_cpu_usage_seconds_total",
         "counter",
         "[STABLE] Cumulative cpu time consumed by the container in core-seconds",
-        &|pod, index| {
-            let one = &pod.containers[index];
-            Some(timed(one.cpu_nanos as f64 / NANOS, one.at()))
-        },
+        &|_, one| Some(timed(one.cpu_nanos as f64 / NANOS, one.at())),
     );
     per_container(
         "container_memory_working_set_bytes",
         "gauge",
         "[STABLE] Current working set of the container in bytes",
-        &|pod, index| {
-            let one = &pod.containers[index];
-            Some(timed(one.memory_bytes as f64, one.at()))
-        },
+        &|_, one| Some(timed(one.memory_bytes as f64, one.at())),
     );
     per_container(
         "container_start_time_seconds",
         "gauge",
         "[STABLE] Start time of the container since unix epoch in seconds",
-        &|pod, index| Some((pod.started_at(&pod.containers[index])?.as_nanos() as f64 / NANOS).to_string()),
+        &|pod, one| Some((pod.started_at(one)?.as_nanos() as f64 / NANOS).to_string()),
     );
     let node = [
         (
