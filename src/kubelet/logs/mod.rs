@@ -15,16 +15,8 @@ pub use skiff_cri::logs::{dir_of, line, open, read};
 pub fn tail(path: &str, lines_max: usize, bytes_max: usize) -> String {
     // Timestamp and stream precede the text.
     const OVERHEAD: u64 = 64;
-    let read = || -> io::Result<Vec<u8>> {
-        let mut file = open(Path::new(path))?;
-        let length = file.metadata()?.len();
-        let wanted = bytes_max as u64 + lines_max as u64 * OVERHEAD;
-        file.seek(SeekFrom::Start(length.saturating_sub(wanted)))?;
-        let mut content = Vec::new();
-        file.take(wanted).read_to_end(&mut content)?;
-        Ok(content)
-    };
-    let content = match read() {
+    let wanted = bytes_max as u64 + lines_max as u64 * OVERHEAD;
+    let content = match open(Path::new(path)).and_then(|file| last_bytes(file, wanted)) {
         Ok(content) => content,
         Err(error) => return format!("Error on reading termination message from logs: {error}"),
     };
@@ -39,6 +31,14 @@ pub fn tail(path: &str, lines_max: usize, bytes_max: usize) -> String {
     }
     let from = text.len().saturating_sub(bytes_max);
     String::from_utf8_lossy(&text[from..]).into_owned()
+}
+
+pub(crate) fn last_bytes(mut file: std::fs::File, count: u64) -> io::Result<Vec<u8>> {
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(count)))?;
+    let mut content = Vec::new();
+    file.take(count).read_to_end(&mut content)?;
+    Ok(content)
 }
 
 #[cfg(test)]

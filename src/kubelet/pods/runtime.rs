@@ -1,6 +1,5 @@
 //! Reads the state of a pod from the runtime.
 
-use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
 use k8s_cri::v1::{ContainerState, ContainerStatus, NamespaceMode, PodSandboxState};
@@ -121,15 +120,7 @@ fn last_words(status: &ContainerStatus) -> String {
 
 /// The last [`MESSAGE_BYTES_MAX`] bytes of a file. Symbolic links are not followed, since the file may be in a volume.
 fn read_end(path: &Path) -> String {
-    let read = || {
-        let mut file = beneath::open_file(path)?;
-        let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(MESSAGE_BYTES_MAX as u64)))?;
-        let mut content = Vec::new();
-        file.take(MESSAGE_BYTES_MAX as u64).read_to_end(&mut content)?;
-        Ok::<_, std::io::Error>(content)
-    };
-    match read() {
+    match beneath::open_file(path).and_then(|file| crate::logs::last_bytes(file, MESSAGE_BYTES_MAX as u64)) {
         Ok(content) => String::from_utf8_lossy(&content).into_owned(),
         Err(error) => format!("Error on reading termination log {}: {error}", path.display()),
     }
