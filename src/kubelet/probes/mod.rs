@@ -22,7 +22,7 @@ use super::metrics::{PROBE_TIMES, PROBES};
 use super::pods::plan::{Health, KillReason};
 use super::pods::seen::{Instance, Seen, State};
 use super::spec::{Container, Pod, Probe};
-use skiff_base::service::Scope;
+use skiff_base::service::{OwnedScope, Scope};
 use skiff_object::Timestamp;
 
 /// Attempts to run a probe before its result is discarded.
@@ -31,7 +31,7 @@ const TRIES_MAX: usize = 3;
 /// All probes of a pod.
 pub struct Probes {
     ctx: ContextRef,
-    scope: Scope,
+    scope: OwnedScope,
     /// Notified when a result changes.
     changed: Arc<Notify>,
     running: HashMap<String, Watched>,
@@ -39,7 +39,7 @@ pub struct Probes {
 
 /// The probes of one container.
 struct Watched {
-    scope: Scope,
+    _scope: OwnedScope,
     results: Arc<ProbeResults>,
 }
 
@@ -50,18 +50,12 @@ struct ProbeResults {
 
 impl Probes {
     pub fn new(ctx: ContextRef, scope: &Scope, changed: Arc<Notify>) -> Self {
-        Self { ctx, scope: scope.child("probes"), changed, running: HashMap::new() }
+        Self { ctx, scope: scope.owned_child("probes"), changed, running: HashMap::new() }
     }
 
     /// Starts probes of running containers and stops the others.
     pub fn follow(&mut self, pod: &Arc<Pod>, seen: &Seen) {
-        self.running.retain(|id, watched| {
-            let runs = seen.instance(id).is_some_and(Instance::is_running);
-            if !runs {
-                watched.scope.cancel();
-            }
-            runs
-        });
+        self.running.retain(|id, _| seen.instance(id).is_some_and(Instance::is_running));
         let pod_ip = match seen.sandboxes.first().and_then(|sandbox| sandbox.ips.first()) {
             Some(ip) if !pod.spec.host_network => ip.clone(),
             _ => self.ctx.config.node_ips().first().map(ToString::to_string).unwrap_or_default(),
@@ -99,7 +93,7 @@ impl Probes {
         };
         let started = watch::Sender::new(health.is_started);
         let results = Arc::new(ProbeResults { health: Mutex::new(health), started });
-        let scope = self.scope.child("probe");
+        let scope = self.scope.owned_child("probe");
         let probes = [
             (Purpose::Startup, &container.startup_probe),
             (Purpose::Liveness, &container.liveness_probe),
@@ -124,13 +118,7 @@ impl Probes {
             };
             scope.supervise_with("probe", task, |task| Box::pin(task.run()));
         }
-        Watched { scope, results }
-    }
-}
-
-impl Drop for Probes {
-    fn drop(&mut self) {
-        self.scope.cancel();
+        Watched { _scope: scope, results }
     }
 }
 
@@ -236,30 +224,18 @@ impl Task {
         let before = *health;
         let mut after = before;
         let grace = self.probe.termination_grace_period_seconds;
-        let is_done = match (self.purpose, success) {
-            (Purpose::Readiness, _) => {
-                after.is_ready = success;
-                false
-            }
-            (Purpose::Startup, true) => {
-                after.is_started = true;
-                true
-            }
-            (Purpose::Startup, false) => {
-                after.failed = Some((KillReason::StartupFailed, grace));
-                true
-            }
-            (Purpose::Liveness, true) => false,
-            (Purpose::Liveness, false) => {
-                after.failed = Some((KillReason::LivenessFailed, grace));
-                true
-            }
-        };
+        match (self.purpose, success) {
+            (Purpose::Readiness, _) => after.is_ready = success,
+            (Purpose::Startup, true) => after.is_started = true,
+            (Purpose::Startup, false) => after.failed = Some((KillReason::StartupFailed, grace)),
+            (Purpose::Liveness, true) => (),
+            (Purpose::Liveness, false) => after.failed = Some((KillReason::LivenessFailed, grace)),
+        }
         if after != before {
             *health = after;
             self.results.started.send_replace(after.is_started);
             self.changed.notify_one();
         }
-        is_done
+        matches!((self.purpose, success), (Purpose::Startup, _) | (Purpose::Liveness, false))
     }
 }
