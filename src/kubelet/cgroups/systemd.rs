@@ -29,15 +29,14 @@ pub enum SystemdError {
 /// Starts `slice` if it is not active, and sets its limits.
 pub async fn apply(slice: &str, config: &ResourceConfig) -> Result<(), SystemdError> {
     in_time(async {
-        let systemd = Systemd::connect().await?;
+        let bus = connect().await?;
         let auxiliary: Vec<(&str, Vec<Property>)> = Vec::new();
-        let started =
-            systemd.call("StartTransientUnit", slice, &(slice, "replace", accounting(slice), auxiliary)).await;
+        let started = call(&bus, "StartTransientUnit", slice, &(slice, "replace", accounting(slice), auxiliary)).await;
         match started {
             Err(SystemdError::Call { source, .. }) if is_called(&source, "UnitExists") => (),
             other => other?,
         }
-        systemd.call("SetUnitProperties", slice, &(slice, true, properties(config))).await
+        call(&bus, "SetUnitProperties", slice, &(slice, true, properties(config))).await
     })
     .await
 }
@@ -45,7 +44,7 @@ pub async fn apply(slice: &str, config: &ResourceConfig) -> Result<(), SystemdEr
 /// Stops a transient slice.
 pub async fn stop(slice: &str) -> Result<(), SystemdError> {
     in_time(async {
-        match Systemd::connect().await?.call("StopUnit", slice, &(slice, "replace")).await {
+        match call(&connect().await?, "StopUnit", slice, &(slice, "replace")).await {
             Err(SystemdError::Call { source, .. }) if is_called(&source, "NoSuchUnit") => Ok(()),
             other => other,
         }
@@ -55,37 +54,27 @@ pub async fn stop(slice: &str) -> Result<(), SystemdError> {
 
 /// Sends SIGHUP to a service, which not every version of systemd can reload otherwise.
 pub async fn reload(service: &str) -> Result<(), SystemdError> {
-    in_time(async { Systemd::connect().await?.call("KillUnit", service, &(service, "main", nix::libc::SIGHUP)).await })
-        .await
+    in_time(async { call(&connect().await?, "KillUnit", service, &(service, "main", nix::libc::SIGHUP)).await }).await
 }
 
 async fn in_time(work: impl Future<Output = Result<(), SystemdError>>) -> Result<(), SystemdError> {
     tokio::time::timeout(CALL_LIMIT, work).await.unwrap_or(Err(SystemdError::Timeout))
 }
 
-/// One connection for each operation, so that a restart of the bus needs no handling.
-struct Systemd(Connection);
-
-/// Connects to the system bus.
+/// Connects to the system bus: once for each operation, so that a restart of the bus needs no handling.
 pub async fn connect() -> Result<Connection, SystemdError> {
     let stream = UnixStream::connect(SYSTEM_BUS).map_err(SystemdError::Connect)?;
     let connection = connection::Builder::unix_stream(stream).build().await;
     connection.map_err(|error| SystemdError::Connect(std::io::Error::other(error)))
 }
 
-impl Systemd {
-    async fn connect() -> Result<Self, SystemdError> {
-        connect().await.map(Self)
-    }
-
-    async fn call<B>(&self, method: &'static str, unit: &str, body: &B) -> Result<(), SystemdError>
-    where
-        B: serde::Serialize + zbus::DynamicType,
-    {
-        let interface = Some("org.freedesktop.systemd1.Manager");
-        let answer = self.0.call_method(Some(SERVICE), "/org/freedesktop/systemd1", interface, method, body).await;
-        answer.map(drop).map_err(|source| SystemdError::Call { method, unit: unit.to_owned(), source })
-    }
+async fn call<B>(bus: &Connection, method: &'static str, unit: &str, body: &B) -> Result<(), SystemdError>
+where
+    B: serde::Serialize + zbus::DynamicType,
+{
+    let interface = Some("org.freedesktop.systemd1.Manager");
+    let answer = bus.call_method(Some(SERVICE), "/org/freedesktop/systemd1", interface, method, body).await;
+    answer.map(drop).map_err(|source| SystemdError::Call { method, unit: unit.to_owned(), source })
 }
 
 /// Whether the answer is an error such as `org.freedesktop.systemd1.<name>`.
