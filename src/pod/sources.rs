@@ -11,8 +11,8 @@ use serde::Deserialize;
 
 use crate::spec::{Container, Pod, Volume};
 use skiff_client::Client;
+use skiff_object::Status;
 use skiff_object::kind::{CONFIG_MAP, SECRET};
-use skiff_object::{Kind, Status};
 
 /// Decoded data of a ConfigMap or Secret.
 pub type Entries = BTreeMap<String, Vec<u8>>;
@@ -81,48 +81,23 @@ impl Wanted {
     }
 }
 
-/// Removes `binaryData` from `entries`.
-fn drop_binary(entries: &mut Entries, json: &[u8]) {
-    #[derive(Deserialize, Default)]
-    #[serde(rename_all = "camelCase", default)]
-    struct Binary {
-        binary_data: BTreeMap<String, String>,
-    }
-    let Binary { binary_data } = serde_json::from_slice(json).unwrap_or_default();
-    entries.retain(|key, _| !binary_data.contains_key(key));
-}
-
 /// Reads the referenced objects in `namespace`.
 pub async fn fetch(client: &Client, namespace: &str, wanted: &Wanted) -> Result<Sources, Status> {
     let mut sources = Sources::default();
     for name in &wanted.config_maps {
         if !sources.config_maps.contains_key(name) {
-            sources
-                .config_maps
-                .insert(name.clone(), read(client, &CONFIG_MAP, namespace, name, wanted.text_only).await?);
+            let found = client.find(&CONFIG_MAP, namespace, name).await?;
+            let content = if wanted.text_only { Content::Text } else { Content::TextAndBinary };
+            sources.config_maps.insert(name.clone(), found.map(|object| decode(&object.bytes(), content)));
         }
     }
     for name in &wanted.secrets {
         if !sources.secrets.contains_key(name) {
-            sources.secrets.insert(name.clone(), read(client, &SECRET, namespace, name, false).await?);
+            let found = client.find(&SECRET, namespace, name).await?;
+            sources.secrets.insert(name.clone(), found.map(|object| decode(&object.bytes(), Content::Secret)));
         }
     }
     Ok(sources)
-}
-
-async fn read(
-    client: &Client,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    text_only: bool,
-) -> Result<Option<Entries>, Status> {
-    let Some(object) = client.find(kind, namespace, name).await? else { return Ok(None) };
-    let mut entries = decode(&object.bytes(), kind == &SECRET);
-    if text_only {
-        drop_binary(&mut entries, &object.bytes());
-    }
-    Ok(Some(entries))
 }
 
 /// Reads image pull secrets. Also returns the names of missing ones.
@@ -138,7 +113,7 @@ pub async fn pull_secrets(
                 namespace: namespace.into(),
                 name: (*name).into(),
                 uid: object.meta().uid().into(),
-                entries: decode(&object.bytes(), true),
+                entries: decode(&object.bytes(), Content::Secret),
             }),
             None => missing.push((*name).to_owned()),
         }
@@ -146,7 +121,13 @@ pub async fn pull_secrets(
     Ok((found, missing))
 }
 
-fn decode(json: &[u8], is_secret: bool) -> Entries {
+enum Content {
+    Text,
+    TextAndBinary,
+    Secret,
+}
+
+fn decode(json: &[u8], content: Content) -> Entries {
     #[derive(Deserialize, Default)]
     #[serde(rename_all = "camelCase", default)]
     struct Data {
@@ -155,13 +136,13 @@ fn decode(json: &[u8], is_secret: bool) -> Entries {
     }
     let Data { data, binary_data } = serde_json::from_slice(json).unwrap_or_default();
     // Validated by the API server.
-    let decoded = |text: String| BASE64.decode(text).unwrap_or_default();
-    let plain = data.into_iter().map(|(key, value)| match is_secret {
-        true => (key, decoded(value)),
-        false => (key, value.into_bytes()),
-    });
-    let binary = binary_data.into_iter().map(|(key, value)| (key, decoded(value)));
-    plain.chain(binary).collect()
+    let decoded = |(key, text): (String, String)| (key, BASE64.decode(text).unwrap_or_default());
+    let plain = |(key, text): (String, String)| (key, text.into_bytes());
+    match content {
+        Content::Text => data.into_iter().map(plain).collect(),
+        Content::TextAndBinary => data.into_iter().map(plain).chain(binary_data.into_iter().map(decoded)).collect(),
+        Content::Secret => data.into_iter().map(decoded).collect(),
+    }
 }
 
 #[cfg(test)]
@@ -170,10 +151,10 @@ mod tests {
 
     #[test]
     fn secrets_and_binary_entries_are_decoded() {
-        let secret = decode(br#"{"data":{"password":"aHVudGVyMg=="}}"#, true);
+        let secret = decode(br#"{"data":{"password":"aHVudGVyMg=="}}"#, Content::Secret);
         assert_eq!(secret["password"], b"hunter2");
         let both = br#"{"data":{"a":"text"},"binaryData":{"b":"AAE="}}"#;
-        let map = decode(both, false);
+        let map = decode(both, Content::TextAndBinary);
         assert_eq!((map["a"].as_slice(), map["b"].as_slice()), (&b"text"[..], &[0, 1][..]));
         let mut text = map.clone();
         drop_binary(&mut text, both);
