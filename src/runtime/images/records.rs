@@ -67,6 +67,13 @@ struct TypeMeta {
     api_version: String,
 }
 
+impl Pulled {
+    fn empty(id: &str, last_updated_time: Timestamp) -> Self {
+        let kind = TypeMeta::of("ImagePulledRecord");
+        Self { kind, last_updated_time, image_ref: id.into(), credential_mapping: BTreeMap::new() }
+    }
+}
+
 impl TypeMeta {
     fn of(kind: &str) -> Self {
         Self { kind: kind.into(), api_version: API_VERSION.into() }
@@ -140,12 +147,7 @@ impl PullRecords {
     pub fn add(&self, name: &str, id: &str, access: Option<&Access>, now: Timestamp) -> Result<(), FileError> {
         let _whole = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = self.read(id)?;
-        let mut record = old.clone().unwrap_or_else(|| Pulled {
-            kind: TypeMeta::of("ImagePulledRecord"),
-            last_updated_time: now,
-            image_ref: id.into(),
-            credential_mapping: BTreeMap::new(),
-        });
+        let mut record = old.clone().unwrap_or_else(|| Pulled::empty(id, now));
         let changed = access.is_some_and(|access| {
             record.credential_mapping.entry(repository(name).to_owned()).or_default().add(access)
         });
@@ -195,12 +197,7 @@ impl PullRecords {
     /// An unreadable record gives no access.
     fn read(&self, id: &str) -> Result<Option<Pulled>, FileError> {
         let text = fs::read_if_exists(&file_of(&self.pulled(), id))?;
-        let unreadable = || Pulled {
-            kind: TypeMeta::of("ImagePulledRecord"),
-            last_updated_time: Timestamp::UNIX_EPOCH,
-            image_ref: id.into(),
-            credential_mapping: BTreeMap::new(),
-        };
+        let unreadable = || Pulled::empty(id, Timestamp::UNIX_EPOCH);
         Ok(text.map(|text| serde_json::from_str(&text).unwrap_or_else(|_| unreadable())))
     }
 
