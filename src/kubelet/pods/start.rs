@@ -232,18 +232,14 @@ pub async fn container(
     ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);
-    match &container.lifecycle.post_start {
-        Some(hook) => {
-            let pod_ip = sandbox.ips.first().cloned().unwrap_or_default();
-            let run = hooks::run(ctx, pod, container, &id, &pod_ip, hook, POST_START_LIMIT).await;
-            let Err(message) = run else { return Ok(()) };
-            ctx.record_event(pod, name, true, "FailedPostStartHook", "PostStartHook failed".into());
-            ctx.record_event(pod, name, false, "Killing", "FailedPostStartHook".into());
-            let _ = ctx.cri.stop_container(&id, pod.grace_seconds()).await;
-            Err(Failure { waiting: Waiting::new("PostStartHookError", message), retry_at: ctx.now() })
-        }
-        None => Ok(()),
-    }
+    let Some(hook) = &container.lifecycle.post_start else { return Ok(()) };
+    let pod_ip = sandbox.ips.first().cloned().unwrap_or_default();
+    let run = hooks::run(ctx, pod, container, &id, &pod_ip, hook, POST_START_LIMIT).await;
+    let Err(message) = run else { return Ok(()) };
+    ctx.record_event(pod, name, true, "FailedPostStartHook", "PostStartHook failed".into());
+    ctx.record_event(pod, name, false, "Killing", "FailedPostStartHook".into());
+    let _ = ctx.cri.stop_container(&id, pod.grace_seconds()).await;
+    Err(Failure { waiting: Waiting::new("PostStartHookError", message), retry_at: ctx.now() })
 }
 
 async fn environment(

@@ -124,9 +124,7 @@ impl Pods {
     pub fn evictable(&self) -> Vec<Arc<Pod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
-        let stays = |update: &PodUpdate| {
-            !update.is_gone && update.rejected.is_none() && update.evicted.is_none() && !update.pod.is_terminal()
-        };
+        let stays = |update: &PodUpdate| update.takes_room() && update.evicted.is_none();
         updates.filter(stays).map(|update| update.pod).collect()
     }
 
@@ -237,10 +235,7 @@ impl Pods {
         if let Some(object) = change.after.as_ref().filter(|object| !mirror::is_mirror(object))
             && let Some(pod) = self.own_pod(object)
         {
-            let replaced = self.lock().values().any(|worker| worker.key == *key && uid_of(worker) != pod.uid());
-            if replaced {
-                self.gone(key, Some(pod.uid()));
-            }
+            self.gone(key, Some(pod.uid()));
             self.dispatch(key, pod).await;
             return;
         }
@@ -374,7 +369,7 @@ impl Pods {
     /// Terminates the pods of the API that are called `key`, except the one with `kept_uid`.
     fn gone(&self, key: &Key, kept_uid: Option<&str>) {
         for worker in self.lock().values() {
-            if worker.key == *key && !worker.desired.is_static && kept_uid != Some(uid_of(worker).as_str()) {
+            if worker.key == *key && !worker.desired.is_static && kept_uid != Some(worker.desired.uid()) {
                 worker.handle.updates.send_modify(PodUpdate::mark_gone);
             }
         }
@@ -475,10 +470,6 @@ impl Pods {
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, WorkerEntry>> {
         self.workers.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn uid_of(worker: &WorkerEntry) -> String {
-    worker.handle.updates.borrow().pod.uid().to_owned()
 }
 
 fn created(object: Option<&ObjectRef>) -> Timestamp {

@@ -161,19 +161,13 @@ impl Memory {
     /// Whether the container is running and its startup probe has succeeded.
     pub fn is_started(&self, container: &Container, instance: &Instance) -> bool {
         instance.is_running()
-            && match self.health.get(&instance.id) {
-                Some(health) => health.is_started,
-                None => container.startup_probe.is_none(),
-            }
+            && self.health.get(&instance.id).map_or(container.startup_probe.is_none(), |health| health.is_started)
     }
 
     pub fn is_ready(&self, container: &Container, instance: &Instance) -> bool {
         !self.is_paused
             && self.is_started(container, instance)
-            && match self.health.get(&instance.id) {
-                Some(health) => health.is_ready,
-                None => container.readiness_probe.is_none(),
-            }
+            && self.health.get(&instance.id).map_or(container.readiness_probe.is_none(), |health| health.is_ready)
     }
 }
 
