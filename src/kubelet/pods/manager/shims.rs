@@ -27,6 +27,10 @@ impl Pods {
     pub(super) async fn end_shims(&self, suspects: &mut BTreeSet<Shim>) -> CriResult<()> {
         let earlier = std::mem::take(suspects);
         let socket = self.ctx.paths.containerd_socket();
+        // Another runtime knows nothing of their containers.
+        if socket != self.ctx.config.runtime_socket() {
+            return Ok(());
+        }
         let mut unused = Scope::blocking(move || childless_shims(Path::new("/proc"), &socket)).await;
         if unused.is_empty() {
             return Ok(());
@@ -37,7 +41,7 @@ impl Pods {
         sandboxes.retain(|one| one.state == PodSandboxState::SandboxReady as i32);
         unused.retain(|shim| sandboxes.iter().all(|one| one.id != shim.sandbox_id));
         let mut containers = self.ctx.cri.containers(&StringMap::new()).await?;
-        containers.retain(|one| one.state == ContainerState::ContainerRunning as i32);
+        containers.retain(|one| one.state != ContainerState::ContainerExited as i32);
         unused.retain(|shim| containers.iter().all(|one| one.pod_sandbox_id != shim.sandbox_id));
 
         for shim in unused.intersection(&earlier) {
