@@ -307,7 +307,7 @@ impl<'a> Planner<'a> {
         let main_began =
             self.pod.spec.containers.iter().any(|container| self.seen.newest_in(&container.name, sandbox).is_some());
         let init = if main_began { self.keep_sidecars(sandbox) } else { self.init_containers(sandbox) };
-        self.ephemeral_containers(sandbox);
+        self.ephemeral_containers();
         match init {
             Init::Failed => self.finish(),
             Init::Busy => (),
@@ -361,7 +361,7 @@ impl<'a> Planner<'a> {
         let pod = self.pod;
         for container in pod.spec.init_containers.iter().filter(|container| container.is_sidecar()) {
             match self.seen.newest_in(&container.name, sandbox) {
-                Some(instance) if instance.is_running() => self.kill_if_failed(instance),
+                Some(instance) if instance.is_running() => self.kill_if_due(container, instance),
                 Some(instance) => self.restart(container, Role::Init, instance),
                 None => self.start(container, Role::Init),
             }
@@ -380,10 +380,7 @@ impl<'a> Planner<'a> {
                 None if done_before => continue,
                 None => self.start(container, Role::Main),
                 Some(instance) => match &instance.state {
-                    State::Running { .. } if !is_hash_of(&instance.spec_hash, container) => {
-                        self.kill(instance, KillReason::SpecChanged, None);
-                    }
-                    State::Running { .. } => self.kill_if_failed(instance),
+                    State::Running { .. } => self.kill_if_due(container, instance),
                     State::Exited(exit) if !restarts(exit.code) => continue,
                     State::Exited(_) | State::Created | State::Unknown => {
                         self.restart(container, Role::Main, instance);
@@ -399,12 +396,21 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn ephemeral_containers(&mut self, sandbox: &Sandbox) {
+    /// Each runs once, also if the pod gets another sandbox.
+    fn ephemeral_containers(&mut self) {
         let pod = self.pod;
         for container in &pod.spec.ephemeral_containers {
-            if self.seen.newest_in(&container.name, sandbox).is_none() {
+            if self.seen.newest(&container.name).is_none() && self.ended(container).is_none() {
                 self.start(container, Role::Ephemeral);
             }
+        }
+    }
+
+    fn kill_if_due(&mut self, container: &Container, instance: &Instance) {
+        if is_hash_of(&instance.spec_hash, container) {
+            self.kill_if_failed(instance);
+        } else {
+            self.kill(instance, KillReason::SpecChanged, None);
         }
     }
 
