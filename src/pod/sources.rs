@@ -156,8 +156,7 @@ mod tests {
         let both = br#"{"data":{"a":"text"},"binaryData":{"b":"AAE="}}"#;
         let map = decode(both, Content::TextAndBinary);
         assert_eq!((map["a"].as_slice(), map["b"].as_slice()), (&b"text"[..], &[0, 1][..]));
-        let mut text = map.clone();
-        drop_binary(&mut text, both);
+        let text = decode(both, Content::Text);
         assert_eq!(text.keys().collect::<Vec<_>>(), ["a"]);
     }
 }
