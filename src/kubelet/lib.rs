@@ -34,7 +34,7 @@ pub use skiff_pod::spec;
 pub use skiff_runtime::{containerd, registries};
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cgroups::amounts::CgroupFeatures;
@@ -200,6 +200,10 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
         let server = server.clone();
         async move { server.run().await.map_err(|error| ErrorChain(&error).to_string()) }
     });
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The nearest existing parent directory.

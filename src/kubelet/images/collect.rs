@@ -1,7 +1,7 @@
 //! Image garbage collection: removes unused images under disk pressure, least recently used first.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_cri::v1::{Image, ImageSpec};
@@ -9,6 +9,7 @@ use k8s_cri::v1::{Image, ImageSpec};
 use crate::containerd::image::PAUSE_IMAGE;
 use crate::context::{Context, ContextRef};
 use crate::cri::CriResult;
+use crate::lock;
 use crate::metrics;
 use crate::pods::manager::Pods;
 use crate::usage::disk::Disk;
@@ -75,7 +76,7 @@ impl Collector {
             match ctx.cri.remove_image(spec).await {
                 Ok(()) => {
                     ctx.counts.add(&metrics::COLLECTED_IMAGES, &[if bytes > 0 { "space" } else { "age" }]);
-                    self.lock().remove(&image);
+                    lock(&self.0).remove(&image);
                 }
                 Err(error) => tracing::warn!(image, %error, "cannot remove an image"),
             }
@@ -105,7 +106,7 @@ impl Collector {
             |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|name| pinned.contains(name));
         used.extend(images.iter().filter(is_pinned).map(|image| image.id.clone()));
         let now = ctx.clock.elapsed();
-        let mut known = self.lock();
+        let mut known = lock(&self.0);
         known.retain(|id, _| images.iter().any(|image| image.id == *id));
         for image in images.iter().filter(|image| !is_kept(image, ctx)) {
             let entry =
@@ -119,10 +120,6 @@ impl Collector {
         } else {
             chosen(&known, &used, &ctx.config.settings.image_collection, bytes, now)
         })
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,7 @@ pub mod collect;
 pub use skiff_runtime::images::*;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use k8s_cri::v1::{Image, PodSandboxConfig};
 
@@ -21,6 +21,7 @@ use super::pods::plan::Waiting;
 use super::pods::sources;
 use super::registries::ALIAS_DOMAIN;
 use super::spec::{Container, Pod};
+use crate::lock;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
 use skiff_object::Timestamp;
@@ -192,7 +193,7 @@ impl Images {
         drop(turn);
         match pulled {
             Ok(image) => {
-                self.lock().forget(&key);
+                lock(&self.failures).forget(&key);
                 let message = format!(
                     "Successfully pulled image {name:?} in {} ({} including waiting). Image size: {} bytes.",
                     short(ended - began),
@@ -207,7 +208,7 @@ impl Images {
                 let error_message = format!("Failed to pull image {name:?}: {message}");
                 ctx.record_event(pod, request.container, true, "Failed", error_message.clone());
                 let now = ctx.now();
-                self.lock().remember(&key, &message, now);
+                lock(&self.failures).remember(&key, &message, now);
                 // Retried immediately, which reports the back-off.
                 Err(NoImage { waiting: Waiting::new("ErrImagePull", message), retry_at: now })
             }
@@ -262,7 +263,7 @@ impl Images {
     }
 
     fn still_waiting(&self, ctx: &Context, key: &str, name: &str) -> Option<NoImage> {
-        let failures = self.lock();
+        let failures = lock(&self.failures);
         let (failed_at, message) = failures.last.get(key)?;
         let wait = failures.waits.waiting(key, *failed_at, ctx.now())?;
         let message = format!("Back-off pulling image {name:?}: ErrImagePull: {message}");
@@ -272,15 +273,11 @@ impl Images {
     /// Removes the back-off of a deleted pod.
     pub fn forget_pod(&self, uid: &str) {
         let prefix = format!("{uid}_");
-        let mut failures = self.lock();
+        let mut failures = lock(&self.failures);
         let keys: Vec<String> = failures.last.keys().filter(|key| key.starts_with(&prefix)).cloned().collect();
         for key in keys {
             failures.forget(&key);
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Failures> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,7 +10,7 @@ mod recall;
 pub mod run;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -22,6 +22,7 @@ use super::metrics::{PROBE_TIMES, PROBES};
 use super::pods::plan::{Health, KillReason};
 use super::pods::seen::{Instance, Seen, State};
 use super::spec::{Container, Pod, Probe};
+use crate::lock;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_object::Timestamp;
 
@@ -74,7 +75,7 @@ impl Probes {
 
     /// Probe results by container ID.
     pub fn health(&self) -> HashMap<String, Health> {
-        self.running.iter().map(|(id, watched)| (id.clone(), *watched.results.lock())).collect()
+        self.running.iter().map(|(id, watched)| (id.clone(), *lock(&watched.results.health))).collect()
     }
 
     /// Stops all probes except readiness probes, for pods that are being deleted.
@@ -119,12 +120,6 @@ impl Probes {
             scope.supervise_with("probe", task, |task| Box::pin(task.run()));
         }
         Watched { _scope: scope, results }
-    }
-}
-
-impl ProbeResults {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -220,7 +215,7 @@ impl Task {
     /// Stores a result. Returns whether the probe is finished.
     fn set_result(&self, success: bool) -> bool {
         // Locked throughout: the result of another probe must not overwrite a failure, which is never repeated.
-        let mut health = self.results.lock();
+        let mut health = lock(&self.results.health);
         let before = *health;
         let mut after = before;
         let grace = self.probe.termination_grace_period_seconds;

@@ -1,7 +1,7 @@
 //! Authentication and authorization of the kubelet's API, with TokenReview and SubjectAccessReview. The API server may
 //! do everything.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
+use crate::lock;
 use skiff_base::expiring::Expiring;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;
@@ -90,12 +91,13 @@ impl Access {
         let (verb, parts) = (verb(method, path), parts(path));
         let cache_key = digest(&[token.unwrap_or_default(), &peer.name, verb, &parts.join(",")]);
         let now = self.ctx.clock.elapsed();
-        let known = self.lock().get(&cache_key, now);
+        let known = lock(&self.decisions).get(&cache_key, now);
         let allowed = match known {
             Some(allowed) => allowed,
             None => {
                 let allowed = self.judge(peer, token, verb, parts).await?;
-                self.lock().put(cache_key, allowed, now + if allowed { ALLOWED_FOR } else { DENIED_FOR }, now);
+                let until = now + if allowed { ALLOWED_FOR } else { DENIED_FOR };
+                lock(&self.decisions).put(cache_key, allowed, until, now);
                 allowed
             }
         };
@@ -139,10 +141,6 @@ impl Access {
         let failed = |status: Status| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, status.message);
         let body = json!({ "apiVersion": kind.api_version(), "kind": &*kind.kind, "spec": spec });
         self.ctx.client.post(kind, &kind.key("", ""), "", body).await.map_err(failed)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Expiring<[u8; 32], bool>> {
-        self.decisions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

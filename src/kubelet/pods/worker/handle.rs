@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 
+use crate::lock;
 use crate::pods::allocate::Pending;
 use crate::pods::plan::{Eviction, Waiting};
 use crate::pods::seen::Seen;
@@ -115,8 +116,4 @@ impl Signals {
     pub fn seen(&self) -> Arc<Seen> {
         lock(&self.seen).clone()
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

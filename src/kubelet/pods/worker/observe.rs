@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::handle::{PodUpdate, Signals, lock};
+use super::handle::{PodUpdate, Signals};
 use super::state::{Action, BUSY_PERIOD, Begun, Now, Observation, PodState};
 use crate::context::ContextRef;
 use crate::cri::CriResult;
@@ -21,7 +21,7 @@ use crate::probes::Probes;
 use crate::shutdown::interrupted;
 use crate::static_pods::mirror;
 use crate::volumes::persistent;
-use crate::{devices, dra};
+use crate::{devices, dra, lock};
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
 use skiff_object::Tree;
