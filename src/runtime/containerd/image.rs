@@ -64,19 +64,19 @@ pub async fn import(cri: &Cri, now: Timestamp) -> Result<(), ImageError> {
 /// Builds the pause image reproducibly.
 fn pause(arch: Arch) -> std::io::Result<Image> {
     let layer = Blob::of(tar_of("pause", &pause::elf(arch))?);
-    let config = Blob::of(to_bytes(&json!({
+    let config = Blob::of(serde_json::to_vec(&json!({
         "architecture": arch.name(),
         "os": "linux",
         "created": "1970-01-01T00:00:00Z",
         "config": { "Entrypoint": ["/pause"], "WorkingDir": "/", "User": "65535:65535" },
         "rootfs": { "type": "layers", "diff_ids": [layer.digest] },
-    })));
-    let manifest = Blob::of(to_bytes(&json!({
+    }))?);
+    let manifest = Blob::of(serde_json::to_vec(&json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST_TYPE,
         "config": { "mediaType": CONFIG_TYPE, "digest": config.digest, "size": config.bytes.len() },
         "layers": [{ "mediaType": LAYER_TYPE, "digest": layer.digest, "size": layer.bytes.len() }],
-    })));
+    }))?);
     Ok(Image { layer, config, manifest })
 }
 
@@ -88,10 +88,6 @@ fn tar_of(name: &str, program: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_data(&mut header, name, program)?;
     archive.into_inner()
-}
-
-fn to_bytes(value: &serde_json::Value) -> Vec<u8> {
-    value.to_string().into_bytes()
 }
 
 #[cfg(test)]

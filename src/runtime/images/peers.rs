@@ -89,15 +89,11 @@ fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
             tree.at("status.daemonEndpoints.kubeletEndpoint.Port").and_then(|port| u16::try_from(port.as_u64()?).ok());
         let Some(address) = ip.zip(port) else { continue };
         if is_same("status.nodeInfo.architecture") && !is_same("metadata.name") {
-            let lists = holders.iter().any(|holder| holder == node.name());
-            peers.push((
-                lists,
-                Peer { node: tree.text("metadata.name").into(), address: address.into(), tls: tls.clone() },
-            ));
+            peers.push(Peer { node: node.name().into(), address: address.into(), tls: tls.clone() });
         }
     }
-    peers.sort_by_key(|(lists, _)| !lists);
-    Some(peers.into_iter().map(|(_, peer)| peer).take(PEERS_MAX).collect())
+    peers.sort_by_key(|peer| !holders.contains(&peer.node));
+    Some(peers.into_iter().take(PEERS_MAX).collect())
 }
 
 /// The first peer to answer that it has the image, and the image's blobs.
