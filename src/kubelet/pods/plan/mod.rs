@@ -158,6 +158,12 @@ impl Memory {
         }
     }
 
+    /// Whether it was stopped for its health. It has then failed, even if it answers SIGTERM with 0.
+    pub(crate) fn owes_restart(&self, pod: &Pod, container: &Container, seen: &Seen) -> bool {
+        let failed = seen.newest(&container.name).and_then(|one| self.health.get(&one.id)?.failed);
+        failed.is_some() && container.own_restart_policy().unwrap_or(pod.restart_policy()) == RestartPolicy::OnFailure
+    }
+
     /// Whether the container is running and its startup probe has succeeded.
     pub fn is_started(&self, container: &Container, instance: &Instance) -> bool {
         instance.is_running()
@@ -290,7 +296,7 @@ impl<'a> Planner<'a> {
             (Role::Init, RestartPolicy::Always) => RestartPolicy::OnFailure,
             (_, policy) => policy,
         };
-        container.restarts(of_pod, code)
+        container.restarts(of_pod, code) || self.memory.owes_restart(self.pod, container, self.seen)
     }
 
     fn finish(&mut self) {

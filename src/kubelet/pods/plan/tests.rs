@@ -241,3 +241,20 @@ fn a_container_of_upstreams_kubelet_is_unchanged_until_its_image_is() {
     assert!(is_hash_of("8e45cbd0", &container("foo/image:v1")));
     assert!(!is_hash_of("8e45cbd0", &container("foo/image:v2")));
 }
+
+#[test]
+fn a_clean_exit_after_a_failed_probe_is_no_success() {
+    let health = Health { is_started: true, is_ready: false, failed: Some((KillReason::LivenessFailed, None)) };
+    let memory = Memory { health: [("c1-id".to_owned(), health)].into(), ..Memory::default() };
+    check_with("OnFailure", "c1", "ready", "c1=0", None, memory.clone(), expect!["start c1"]);
+    check_with("Never", "c1", "ready", "c1=0", None, memory, expect!["kill pod in 30s"]);
+}
+
+#[test]
+fn a_sidecar_follows_its_image_and_a_debug_container_runs_once() {
+    let mut pod = pod("Always", "s1 c1 e1");
+    let mut seen = seen(&pod, "ready", "e1=0 s1=running c1=running");
+    seen.instances[0].sandbox_id = "former".into();
+    pod.spec.init_containers[0].image = "newer".into();
+    assert_eq!(show(&next_steps(&pod, None, &seen, &Memory::default(), at(101))), "kill s1-id: SpecChanged");
+}

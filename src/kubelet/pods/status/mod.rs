@@ -48,7 +48,9 @@ pub fn status_of(facts: &Facts) -> Tree {
     if is_over && !old_phase.is_some_and(Phase::is_terminal) {
         containers::close(&mut statuses);
     }
-    let phase = settle(phase::phase_of(pod, &statuses, is_over, restart::is_due(pod, facts.seen)), old_phase, facts);
+    let owes_restart = pod.spec.containers.iter().any(|one| facts.memory.owes_restart(pod, one, facts.seen));
+    let goes_on = owes_restart || restart::is_due(pod, facts.seen);
+    let phase = settle(phase::phase_of(pod, &statuses, is_over, goes_on), old_phase, facts);
     let has_sandbox = facts.seen.sandboxes.first().is_some_and(|sandbox| sandbox.is_ready);
 
     let mut status = json!({

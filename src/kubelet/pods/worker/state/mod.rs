@@ -141,7 +141,10 @@ impl PodState {
         self.update = found.update;
         self.seen = found.seen;
         self.sources_version = found.sources_version;
-        self.memory.health = found.health;
+        // A failure outlasts its container, whose restart depends on it.
+        let has_exited = |id: &str| self.seen.instance(id).is_some_and(|one| one.exit().is_some());
+        self.memory.health.retain(|id, health| health.failed.is_some() && has_exited(id));
+        self.memory.health.extend(found.health);
         self.memory.device_health = found.device_health;
         self.memory.has_prepared_claims = found.has_prepared_claims;
         self.memory.is_paused = self.update.is_paused;
