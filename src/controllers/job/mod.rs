@@ -158,6 +158,10 @@ fn manage_job(
     }
     note_suspension(snap, job, conditions, status, plan);
     let change = pods::change(snap, job, pods, counts, plan);
+    // A tracked pod that is deleted would count against the back-off limit.
+    for pod in change.delete.iter().filter(|pod| has_finalizer(pod)) {
+        release(pod, plan);
+    }
     for pod in &change.delete {
         plan.delete(pod, Some(StepEvents::pod_deleted(job)));
         status.ready -= usize::from(pod.is_ready());

@@ -95,6 +95,7 @@ fn a_suspended_job_has_no_pods() {
         &format!("job j spec.suspend=true\n pod a owner=j ready {TRACKED}"),
         expect![[r#"
         event job/j Normal Suspended: Job suspended
+        patch pod/a {"metadata":{"$deleteFromPrimitiveList/finalizers":["batch.kubernetes.io/job-tracking"],"uid":"pod-a"}}
         delete pod/a
         status job/j Suspended=True(JobSuspended) ready=0 terminating=1 uncountedTerminatedPods={}
     "#]],
