@@ -37,8 +37,8 @@ async fn follow(count: watch::Sender<u64>) -> Result<(), NetlinkError> {
     count.send_modify(|count| *count += 1);
     let telling = async {
         while let Some((message, _)) = messages.next().await {
-            let NetlinkPayload::InnerMessage(message) = message.payload else { continue };
-            if is_relevant(&message) {
+            let has_lost_events = matches!(message.payload, NetlinkPayload::Overrun(_));
+            if has_lost_events || matches!(&message.payload, NetlinkPayload::InnerMessage(it) if is_relevant(it)) {
                 tokio::time::sleep(DEBOUNCE).await;
                 while messages.next().now_or_never().flatten().is_some() {}
                 count.send_modify(|count| *count += 1);
