@@ -28,6 +28,9 @@ pub async fn run(api: &Api, resolved: ResolvedRequest) -> Result<Answer, Status>
     if !sub.verbs().contains(&resolved.call.verb.as_str()) {
         return Err(no_such_method());
     }
+    if matches!(resolved.call.verb, Verb::Get) {
+        api.fresh(&resolved.call.options.resource_version).await?;
+    }
     match sub {
         Subresource::Status => part(api, resolved, Part::Status).await,
         Subresource::Scale(paths) => scale::run(api, resolved, &paths).await,
