@@ -402,7 +402,7 @@ fn number(what: &str, text: &str) -> Result<u32, String> {
 /// Parses a duration such as `5s`, `1h` or `30`.
 fn seconds(text: &str) -> Result<u32, String> {
     let nanos = skiff_object::time::go_duration(text)
-        .or_else(|why| text.parse().map(|secs: i64| secs * 1_000_000_000).map_err(|_| why))?;
+        .or_else(|why| text.parse().map(|secs: i64| secs.saturating_mul(1_000_000_000)).map_err(|_| why))?;
     Ok(u32::try_from(nanos / 1_000_000_000).unwrap_or_default())
 }
 
