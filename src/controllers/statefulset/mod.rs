@@ -280,7 +280,7 @@ impl State<'_> {
         let rolling = self.set.spec.update_strategy.rolling_update.as_ref();
         let partition = self.start() + rolling.and_then(|rolling| rolling.partition).unwrap_or(0);
         let max = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
-        let max = max.and_then(|max| max.of(self.end() - self.start(), true)).unwrap_or(1).max(1);
+        let max = max.and_then(|max| max.of(self.end() - self.start(), false)).unwrap_or(1).max(1);
         let available = self.wanted_pods().filter(|pod| self.is_available(pod)).count() as i64;
         let mut budget = max - (self.end() - self.start() - available);
         for ordinal in (partition..self.end()).rev() {
@@ -550,6 +550,15 @@ mod tests {
             "event statefulset/db Warning FailedCreate: \
              create Pod db-0 in StatefulSet db failed error: pvc data-db-0 is being deleted\n"
         );
+    }
+
+    #[test]
+    fn a_percentage_of_unavailable_pods_is_rounded_down() {
+        let set = r#"sts db replicas=3 spec.updateStrategy={"rollingUpdate":{"maxUnavailable":"50%"}}"#;
+        let pods: String = (0..3).map(|ordinal| format!("\npod db-{ordinal} owner=db ready")).collect();
+        let key = crate::testing::situation(set)[0].key().clone();
+        let plan = crate::testing::plan_of(&CONTROLLER, &key, &format!("{set}{pods}"));
+        assert_eq!(plan.matches("delete pod/").count(), 1, "{plan}");
     }
 
     #[test]
