@@ -3,11 +3,12 @@
 import re
 import time
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from api import Json, has_ended, name_of
 from health import POD_ADDRESS, real_addresses
 from host import Host
-from system import require
+from system import read, require
 
 from cluster import Cluster
 
@@ -86,13 +87,18 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
 
 
 def surplus(node: Host) -> Iterator[str]:
+    # Not by their number: every pod that starts or stops has such a shim for a moment.
+    in_use = {cgroup.name for cgroup, pids in node.containers().items() if pids}
+    for pid in node.processes("containerd-shim"):
+        if in_use.isdisjoint(read(Path(f"/proc/{pid}/cmdline")).split("\0")):
+            yield f"shim {pid}"
+
     pods = len(real_addresses(node))
     links = node.run("ip", "address")
     for kind, count, count_max in [
         ("veths", links.count(": veth"), pods),
         ("IPv4 bridge addresses", len(re.findall(r"10\.42\.\d+\.1/24", links)), 1),
         ("IPv6 bridge addresses", len(re.findall(r"fd00:42:\S*:1/64", links)), 1),
-        ("shims", len(node.processes("containerd-shim")), pods),
         ("skiff processes", len(node.processes("skiff|skiff-(?!pause).*")), 3),
         ("containerds", len(node.processes("containerd")), 1),
     ]:
