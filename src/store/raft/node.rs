@@ -229,6 +229,10 @@ impl Node {
         self.ended.is_none() && self.raw.raft.state == StateRole::Leader
     }
 
+    pub fn is_transferring(&self) -> bool {
+        self.raw.raft.lead_transferee.is_some()
+    }
+
     /// Transfers leadership to the most advanced reachable server among `voters`. This may take a moment or fail.
     pub fn transfer_leadership(&mut self, voters: &[u64]) {
         let id = self.raw.raft.id;

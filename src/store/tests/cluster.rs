@@ -522,6 +522,26 @@ async fn a_witness_replicates_missing_entries_to_a_lagging_server() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_witness_resigns_whenever_it_is_elected() {
+    let mut cluster = Cluster::founded(1).await;
+    cluster.join(2).await;
+    cluster.join_witness(3).await;
+
+    // Election timeouts are random, so the rounds cover each tick of the witness's timers.
+    for round in 0..40 {
+        let first = cluster.leader().await;
+        let other = 3 - first;
+        cluster.isolate([other]);
+        cluster.run(&format!("create a/x{round} 1")).await;
+        cluster.isolate([first]);
+        assert_eq!(cluster.leader().await, other);
+
+        cluster.isolate([]);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_log_of_a_witness_is_bounded_and_survives_its_restart() {
     let history = RingLimits { events: 3, ..RingLimits::default() };
     let mut cluster = Cluster::with(1, LogLimits { bytes: 0, entries: 8 }, history).await;

@@ -308,8 +308,9 @@ impl Driver {
             self.expire_undecided();
             self.manage_members();
             self.pass_renewals();
-            self.resign_witness();
         }
+        // On every tick: Raft periodically forgets which servers are reachable, and any other period could match that.
+        self.resign_witness();
     }
 
     fn accept_proposal(&mut self, proposal: Proposal) {

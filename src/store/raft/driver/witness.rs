@@ -23,7 +23,7 @@ impl Driver {
 
     /// A witness does not lead for long.
     pub(super) fn resign_witness(&mut self) {
-        if self.is_witness && self.node.is_leader() {
+        if self.is_witness && self.node.is_leader() && !self.node.is_transferring() {
             self.transfer_leadership();
         }
     }
