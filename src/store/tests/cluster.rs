@@ -527,17 +527,17 @@ async fn a_witness_resigns_whenever_it_is_elected() {
     cluster.join(2).await;
     cluster.join_witness(3).await;
 
-    // Election timeouts are random, so the rounds cover each tick of the witness's timers.
+    // The pauses differ, so that it is elected at each phase of its timers.
     for round in 0..40 {
         let first = cluster.leader().await;
         let other = 3 - first;
         cluster.isolate([other]);
         cluster.run(&format!("create a/x{round} 1")).await;
         cluster.isolate([first]);
-        assert_eq!(cluster.leader().await, other);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), cluster.leader()).await, Ok(other));
 
         cluster.isolate([]);
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        tokio::time::sleep(Duration::from_millis(2000 + 50 * (round % 10))).await;
     }
 }
 

@@ -88,7 +88,7 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
 
 def surplus(node: Host) -> Iterator[str]:
     # Not by their number: every pod that starts or stops has such a shim for a moment.
-    in_use = {cgroup.name for cgroup, pids in node.containers().items() if pids}
+    in_use = {cgroup.name for cgroup in node.containers()}
     for pid in node.processes("containerd-shim"):
         if in_use.isdisjoint(read(Path(f"/proc/{pid}/cmdline")).split("\0")):
             yield f"shim {pid}"
