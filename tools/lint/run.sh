@@ -23,7 +23,8 @@ fi
 status=0
 $tools/bin/shellcheck "${shell[@]}" || status=1
 if [ ${#python[@]} -gt 0 ]; then
-  $tools/bin/ruff check --quiet --no-cache --line-length 140 --extend-select B,E501,I,UP "${python[@]}" || status=1
+  # By default it takes the folders of src/ for Python packages.
+  $tools/bin/ruff check --quiet --no-cache --config 'src=["."]' --line-length 140 --extend-select B,E501,I,UP "${python[@]}" || status=1
   # One at a time: scripts in different directories may have the same name.
   for file in "${python[@]}"; do
     $tools/bin/mypy --no-error-summary --cache-dir $tools/cache --disallow-untyped-defs --follow-imports silent \

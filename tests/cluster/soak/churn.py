@@ -19,13 +19,12 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from api import NETWORKING, has, name_of
+from cluster import Cluster, Topology, parse_options
 from growth import growth, is_count_flat, is_heap_flat, second_half
 from host import Host
 from leaks import Leaks
 from system import FAILURES, isolated, program, read, require, run
 from traffic import fetch
-
-from cluster import Cluster, Topology, parse_options
 
 Sample = collections.Counter[str]
 

@@ -10,14 +10,13 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from api import Json, has
+from cluster import Cluster, Topology
 from disk import Unsynced
 from host import Host
 from outages import Kind, Outage
 from safety import Ledger, Writes
 from system import FAILURES, require, run, send
 from workload import delete_brief_namespaces
-
-from cluster import Cluster, Topology
 
 OVERLAPPING = ["kill", "kill_part", "freeze", "power", "blackout", "partition", "full_disk"]
 # An operator's procedures begin in a healthy cluster, and end after the other faults of their round.

@@ -8,11 +8,10 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from api import APPS, CORE, JOBS, Json, has, has_ended, is_deleting, name_of
+from cluster import Cluster
 from host import Host
 from system import read
 from traffic import Traffic, connect, fetch
-
-from cluster import Cluster
 
 POD_ADDRESS = r"(?:10\.42\.|fd00:42:)\S+"
 

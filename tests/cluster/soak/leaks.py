@@ -6,11 +6,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from api import Json, has_ended, name_of
+from cluster import Cluster
 from health import POD_ADDRESS, real_addresses
 from host import Host
 from system import read, require
-
-from cluster import Cluster
 
 # The kubelet looks for orphans every two minutes.
 LEAK_SECONDS = 150

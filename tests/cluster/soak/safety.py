@@ -9,10 +9,9 @@ import time
 from functools import partial
 
 from api import CORE, NETWORKING, has_ended, name_of, revision
+from cluster import Cluster
 from host import Host
 from system import read, require, timestamp, within
-
-from cluster import Cluster
 
 WRITES = "/api/v1/namespaces/kube-public/configmaps"
 

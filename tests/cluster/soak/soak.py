@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
+from cluster import Cluster, Topology, parse_options
 from faults import ALL, OVERLAPPING, PROCEDURES, SOLITARY, Faults, is_possible
 from health import unsettled
 from host import Host
@@ -23,8 +24,6 @@ from safety import Jail, Ledger, Writes
 from system import FAILURES, isolated, read, require, within
 from traffic import Traffic
 from workload import Workload
-
-from cluster import Cluster, Topology, parse_options
 
 TOPOLOGIES = [
     Topology(servers=3, witnesses=0, agents=1),

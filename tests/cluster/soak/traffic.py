@@ -16,10 +16,9 @@ from functools import partial
 from pathlib import Path
 
 from api import CORE
+from cluster import Cluster
 from outages import Kind
 from system import FAILURES, network_of, read, timestamp
-
-from cluster import Cluster
 
 # The kernel accepts a connection however busy the machine is. The response needs a process to run.
 CONNECT_SECONDS = 2.5

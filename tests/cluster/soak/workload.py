@@ -8,10 +8,9 @@ import time
 from pathlib import Path
 
 from api import APPS, CORE, JOBS, Api, name_of
+from cluster import Cluster
 from host import SWITCH_IPV4, SWITCH_IPV6
 from system import FAILURES, read, require
-
-from cluster import Cluster
 
 
 def delete_brief_namespaces(api: Api) -> bool:
