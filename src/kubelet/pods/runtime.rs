@@ -44,6 +44,7 @@ pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
             seen.instances.push(instance(status, listed.pod_sandbox_id));
         }
     }
+    seen.end_stranded();
     seen.sort();
     Ok(seen)
 }

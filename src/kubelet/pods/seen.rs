@@ -104,6 +104,22 @@ impl Seen {
         !self.sandboxes.iter().any(|sandbox| sandbox.is_ready) && !self.instances.iter().any(Instance::may_run)
     }
 
+    /// A container that is "created" in a dead sandbox may have run: containerd records a start only when the process
+    /// runs, and the power can fail in between. It ends like those whose start was recorded.
+    pub(crate) fn end_stranded(&mut self) {
+        for instance in self.instances.iter_mut().filter(|instance| instance.state == State::Created) {
+            if self.sandboxes.iter().any(|sandbox| sandbox.id == instance.sandbox_id && !sandbox.is_ready) {
+                instance.state = State::Exited(Exit {
+                    code: 255,
+                    reason: "Unknown".into(),
+                    message: "The sandbox ended while the container was starting.".into(),
+                    started_at: None,
+                    finished_at: instance.created_at,
+                });
+            }
+        }
+    }
+
     pub fn sort(&mut self) {
         self.sandboxes.sort_by_key(|sandbox| std::cmp::Reverse(sandbox.attempt));
         self.instances.sort_by_key(|instance| std::cmp::Reverse((instance.attempt, instance.created_at)));

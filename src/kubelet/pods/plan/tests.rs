@@ -258,3 +258,17 @@ fn a_sidecar_follows_its_image_and_a_debug_container_runs_once() {
     pod.spec.init_containers[0].image = "newer".into();
     assert_eq!(show(&next_steps(&pod, None, &seen, &Memory::default(), at(101))), "kill s1-id: SpecChanged");
 }
+
+#[test]
+fn a_start_that_a_power_cut_may_have_hidden_counts_as_a_run() {
+    let plan = |policy: &str, sandbox: &str| {
+        let pod = pod(policy, "c");
+        let mut seen = seen(&pod, sandbox, "c=created");
+        seen.end_stranded();
+        next_steps(&pod, None, &seen, &Memory::default(), at(100))
+    };
+
+    assert!(plan("Never", "dead").is_over);
+    assert_eq!(plan("OnFailure", "dead").steps, [Step::MakeSandbox { attempt: 1 }]);
+    assert!(matches!(plan("Never", "ready").steps[..], [Step::Start { .. }]));
+}
