@@ -121,6 +121,8 @@ lint() {
   count cargo fmt --all --check
   count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim -- -D warnings
   one tools/lint/run.sh
+  # The fuzzers have their own lock file, which has to follow the dependencies of the crates.
+  one cargo update --quiet --locked --workspace --manifest-path fuzz/Cargo.toml
 }
 
 # Sets SKIFF_BINARY, unless it is set, to the output of the given command.

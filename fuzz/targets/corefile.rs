@@ -10,7 +10,7 @@ const QUERIES: [&[u8]; 2] =
     [b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x03nas\x03lan\0\0\x01\0\x01", b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\0\0\xff\0\x01"];
 
 fuzz_target!(|text: &str| {
-    let zone = Zone { domain: "cluster.local".into(), own_addresses: Vec::new() };
+    let zone = Zone { domain: "cluster.local".into(), own_addresses: Vec::new(), servers: Vec::new() };
     let resolver = Resolver::new(zone, || Snapshot::new(Default::default(), Timestamp::UNIX_EPOCH));
     for key in ["a.override", "a.server"] {
         let (config, warnings) = config::parse(&[(key.into(), text.into())]);

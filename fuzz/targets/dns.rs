@@ -26,7 +26,11 @@ const OVERRIDES: &str = "hosts {\n192.0.2.2 nas.lan *.apps.lan\nfallthrough\n}\n
 static RESOLVER: LazyLock<Arc<Resolver>> = LazyLock::new(|| {
     let object = |(key, json): (&str, &'static str)| Object::new(Key::parse(key).expect("a key"), Revision(1), json.into());
     let snap = Snapshot::of(OBJECTS.map(object), Timestamp::UNIX_EPOCH);
-    let zone = Zone { domain: "cluster.local".into(), own_addresses: vec!["10.43.0.0/16".parse().expect("a range")] };
+    let zone = Zone {
+        domain: "cluster.local".into(),
+        own_addresses: vec!["10.43.0.0/16".parse().expect("a range")],
+        servers: vec![[10, 43, 0, 10].into()],
+    };
     let resolver = Resolver::new(zone, move || snap.clone());
     resolver.configure(config::parse(&[("a.override".into(), OVERRIDES.into())]).0);
     resolver
