@@ -49,7 +49,7 @@ def main(arguments):
         CONFORMANCE.write_text("".join(f"{name}\n" for name in names if MARK in name))
         EXTENDED.write_text("".join(f"{name}\n" for name in names if MARK not in name))
     print(f"{len(passed)} passed, {len(failed)} failed in the reports; {len(known)} on the list, {len(gained)} new, {len(lost)} lost")
-    return 1 if lost else 0
+    return 1 if lost or not passed else 0
 
 
 if __name__ == "__main__":
