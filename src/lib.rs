@@ -4,6 +4,7 @@
 #![warn(clippy::unwrap_used)]
 
 pub mod cmd;
+mod released_gate;
 
 pub use skiff_apiserver as api;
 pub use skiff_backup as backup;
@@ -14,7 +15,6 @@ pub use skiff_ingress as ingress;
 pub use skiff_kubectl as cli;
 pub use skiff_metrics_api as metrics_api;
 pub use skiff_migrate as migrate;
-pub use skiff_network as network;
 pub use skiff_network::proxy;
 pub use skiff_object as object;
 pub use skiff_resources as resources;
@@ -47,4 +47,16 @@ pub mod client {
 
 pub mod kubelet {
     pub use skiff_kubelet::*;
+}
+
+pub mod network {
+    pub use skiff_network::*;
+
+    pub mod policy {
+        pub use skiff_network::policy::*;
+
+        pub mod gate {
+            pub use crate::released_gate::*;
+        }
+    }
 }

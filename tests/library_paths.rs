@@ -40,3 +40,33 @@ mod kubelet {
     use volumes::{atomic, copies, holds, image, in_use, mounts, payload, provision, subpath, tokens, wanted};
     use volumes::{release, set_up, tear_down, unmount};
 }
+
+mod network {
+    use skiff::base::service::Scope;
+    use skiff::network::policy::{Sources, gate, ingress, model, ruleset};
+    use skiff::network::{PodNetwork, cni, dns, firewall, host, lb, netlink, overlay, proxy};
+
+    #[tokio::test]
+    async fn a_pod_of_two_fields_passes_the_gate_only_when_released() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("gate.sock");
+        let scope = Scope::root("test");
+        let mut waiting = gate::start(&scope, socket.clone());
+        let pod = gate::StartingPod { uid: "u1".into(), ips: vec![[192, 0, 2, 1].into()] };
+        let ask = || {
+            let socket = socket.clone();
+            let pod = pod.clone();
+            Scope::blocking(move || gate::wait(&socket, &pod))
+        };
+
+        let release = async {
+            let (asking, done): gate::Waiting = waiting.recv().await.unwrap();
+            done.send(()).unwrap();
+            asking
+        };
+        assert_eq!(tokio::join!(ask(), release), (Ok(()), pod.clone()));
+
+        drop(waiting);
+        assert!(ask().await.unwrap_err().contains("cannot be applied"));
+    }
+}
