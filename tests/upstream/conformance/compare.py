@@ -4,7 +4,7 @@
     compare.py [--update] REPORT.xml [REPORT.xml ...]
 
 REPORT is a JUnit report of upstream's e2e suite. Prints what passes anew and what no longer does.
-Exit code 1 when a test of the list failed in a report. A test that no report ran says nothing.
+Exit code 1 when a test of the list failed in a report, or when no test passed. A test that no report ran says nothing.
 With --update, tests that passed are added to passing.txt, or to extended.txt if they are not conformance tests;
 nothing is ever taken out by it.
 """
