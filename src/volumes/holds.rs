@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 
+use super::ownership::{self, Owner};
 use super::remote::iscsi::Lun;
 use super::volume_dir::if_exists;
 use super::{VolumeError, blocking, mounts};
@@ -143,6 +144,13 @@ impl Held {
         skiff_base::service::Scope::blocking(move || (work(), lock).0).await
     }
 
+    /// Applies `fsGroup`. That can take minutes, in which the disk must not be detached.
+    pub(super) async fn give_to_group(&self, owner: Option<Owner>) -> Result<(), VolumeError> {
+        let Some(owner) = owner else { return Ok(()) };
+        let path = self.hold.target.clone();
+        self.run(move || ownership::give_at(&path, owner).map_err(|source| VolumeError::Io { path, source })).await
+    }
+
     pub async fn advance(&mut self, progress: Progress) -> Result<(), VolumeError> {
         self.hold.progress = self.hold.progress.max(progress);
         self.hold.is_staged |= progress == Progress::Staged;
@@ -253,5 +261,36 @@ fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
         Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(Vec::new()),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_change_of_group_ends_before_the_next_operation() {
+        use std::os::unix::fs::MetadataExt;
+
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("a/".repeat(20))).unwrap();
+        let mutex = Arc::new(tokio::sync::Mutex::new(()));
+        let hold = Hold {
+            target: dir.path().to_owned(),
+            backing: Backing::Nfs,
+            progress: Progress::Publishing,
+            is_staged: false,
+            in_use: None,
+            capacity: None,
+        };
+        let lock = Arc::new(mutex.clone().lock_owned().await);
+        let held = Held { hold, is_ready: false, file: PathBuf::new(), pods: PathBuf::new(), lock };
+        let owner = Owner { group: dir.path().metadata().unwrap().gid(), only_on_root_mismatch: false };
+
+        drop(futures_util::FutureExt::now_or_never(held.give_to_group(Some(owner))));
+        drop(held);
+
+        let _next = mutex.lock().await;
+        assert_eq!(dir.path().metadata().unwrap().mode() & 0o2770, 0o2770);
     }
 }

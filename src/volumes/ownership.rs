@@ -53,6 +53,11 @@ pub fn give(root: &Dir, owner: Owner) -> io::Result<()> {
     Ok(())
 }
 
+/// [`give`] for the volume at `dir`.
+pub fn give_at(dir: &Path, owner: Owner) -> io::Result<()> {
+    give(&Dir::open(&dir.canonicalize()?)?, owner)
+}
+
 /// Tries the mode also if the group is refused. Writes nothing if both are right.
 fn give_one(handle: &Path, meta: &fs::Metadata, group: u32) -> io::Result<()> {
     let bits = if meta.is_dir() { DIR_MODE } else { FILE_MODE };

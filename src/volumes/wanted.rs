@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::ownership::{self, Owner};
 use super::{MountedVolume, VolumeError, blocking, fs_group};
 use crate::context::Context;
-use skiff_base::beneath::Dir;
 use skiff_object::kind::SECRET;
 use skiff_object::{Status, TreePath};
 use skiff_pod::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
@@ -98,9 +97,10 @@ impl Wanted {
         Some(Owner { group, only_on_root_mismatch: policy == Some("OnRootMismatch") })
     }
 
+    /// Takes no lock, so it is not for a volume with a hold.
     pub async fn give_to_group(&self, pod: &Pod, dir: &Path) -> Result<(), VolumeError> {
         let Some(owner) = self.owner(pod) else { return Ok(()) };
-        blocking(dir, move |dir| ownership::give(&Dir::open(&dir.canonicalize()?)?, owner)).await
+        blocking(dir, move |dir| ownership::give_at(dir, owner)).await
     }
 
     pub async fn link_device(&self, ctx: &Context, pod: &Pod, plugin: &str, device: &Path) -> Result<(), VolumeError> {

@@ -138,7 +138,7 @@ async fn prepare(
     }
     if !held.is_ready {
         if request.needs_ownership() {
-            wanted.give_to_group(pod, &publication.target_path).await?;
+            held.give_to_group(wanted.owner(pod)).await?;
         }
         if wanted.is_block {
             wanted.link_device(ctx, pod, PLUGIN, &publication.target_path).await?;

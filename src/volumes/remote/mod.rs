@@ -160,7 +160,7 @@ async fn mount_disk(
 
     // Only the first writer sets the group.
     if is_writable && !held.is_written_by_others().await? {
-        wanted.give_to_group(pod, &target).await?;
+        held.give_to_group(wanted.owner(pod)).await?;
     }
     held.advance(Progress::Ready).await?;
     Ok(wanted.mounted_at(target))
