@@ -53,6 +53,9 @@ struct Call {
     driver_instance: String,
     /// When it began or timed out, since the boot.
     at: Duration,
+    /// Whether the driver may still be working on the call before it.
+    #[serde(skip)]
+    follows_unanswered: bool,
 }
 
 impl Operation {
@@ -99,10 +102,10 @@ impl Operation {
 
         let started = Instant::now();
         let result = driver.call::<_, Empty>(self.method(), request).await.map(drop);
-        let has_timed_out = result.is_err() && started.elapsed() + DEADLINE_SLACK >= TIMEOUT;
+        let is_open = result.as_ref().is_err_and(|error| call.stays_open(error, started.elapsed()));
 
         // If this fails, the record expires.
-        let _ = Scope::blocking(move || match has_timed_out {
+        let _ = Scope::blocking(move || match is_open {
             true => Call { at: uptime()?, ..call }.save(&file),
             false => fs::remove_file(&file),
         })
@@ -125,28 +128,43 @@ impl Call {
     fn new(operation: Operation, path: PathBuf, endpoint: &Path) -> io::Result<Self> {
         let socket = fs::metadata(endpoint)?;
         let driver_instance = format!("{} {} {}.{}", boot_id(), socket.ino(), socket.mtime(), socket.mtime_nsec());
-        Ok(Self { operation, was_mounted: mounts::is_mounted(&path)?, path, driver_instance, at: uptime()? })
+        Ok(Self {
+            operation,
+            was_mounted: mounts::is_mounted(&path)?,
+            path,
+            driver_instance,
+            at: uptime()?,
+            follows_unanswered: false,
+        })
     }
 
     /// Records the call, unless it has to wait.
-    fn begin(self, file: &Path) -> io::Result<Option<Self>> {
+    fn begin(mut self, file: &Path) -> io::Result<Option<Self>> {
         // Only a power cut tears a record.
         let earlier = if_exists(fs::read(file))?.and_then(|json| serde_json::from_slice::<Self>(&json).ok());
 
         // A mount that has come or gone stands for the lost answer.
         if let Some(earlier) = earlier
-            && earlier.holds_back(&self)
+            && earlier.driver_instance == self.driver_instance
             && mounts::is_mounted(&earlier.path)? == earlier.was_mounted
         {
-            return Ok(None);
+            if earlier.holds_back(&self) {
+                return Ok(None);
+            }
+            self.follows_unanswered = true;
         }
         self.save(file).map(|()| Some(self))
+    }
+
+    /// A driver that is still busy with an earlier call refuses this one at once, which answers neither.
+    fn stays_open(&self, error: &CsiError, took: Duration) -> bool {
+        took + DEADLINE_SLACK >= TIMEOUT || (self.follows_unanswered && !error.is_final())
     }
 
     fn holds_back(&self, next: &Self) -> bool {
         let is_repeated = self.operation == next.operation && self.path == next.path;
         let pause = if is_repeated { REPEAT_AFTER } else { TIMEOUT };
-        self.driver_instance == next.driver_instance && next.at.saturating_sub(self.at) < pause
+        next.at.saturating_sub(self.at) < pause
     }
 
     fn save(&self, file: &Path) -> io::Result<()> {
@@ -168,7 +186,14 @@ mod tests {
 
     fn call(operation: Operation, at_secs: u64) -> Call {
         let at = Duration::from_secs(at_secs);
-        Call { operation, path: "/absent/mount".into(), was_mounted: false, driver_instance: "first".into(), at }
+        Call {
+            operation,
+            path: "/absent/mount".into(),
+            was_mounted: false,
+            driver_instance: "first".into(),
+            at,
+            follows_unanswered: false,
+        }
     }
 
     #[test]
@@ -190,5 +215,20 @@ mod tests {
             let earlier = earlier.begin(&file).unwrap().unwrap();
             assert_eq!(next.clone().begin(&file).unwrap().is_some(), may_begin, "{earlier:?} {next:?}");
         }
+    }
+
+    #[test]
+    fn a_refused_repeat_does_not_answer_the_first_call() {
+        let dir = tempfile::tempdir().unwrap();
+        let begin = |at| call(Operation::Stage, at).begin(&dir.path().join("record")).unwrap().unwrap();
+        let error = |code| CsiError::Call { method: "stage", source: tonic::Status::new(code, "").into() };
+
+        let first = begin(0);
+        assert!(!first.stays_open(&error(tonic::Code::Aborted), Duration::ZERO));
+        assert!(first.stays_open(&error(tonic::Code::DeadlineExceeded), TIMEOUT));
+
+        let repeat = begin(30);
+        assert!(repeat.stays_open(&error(tonic::Code::Aborted), Duration::ZERO));
+        assert!(!repeat.stays_open(&error(tonic::Code::NotFound), Duration::ZERO));
     }
 }
