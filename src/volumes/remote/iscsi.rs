@@ -140,10 +140,7 @@ impl Lun {
         if let Some(name) = multipath_device(&disks) {
             tools::run("multipath", &["-f".as_ref(), Path::new("/dev").join(name).as_os_str()], Some(TIMEOUT))?;
         }
-        for path in disks.iter().map(|disk| disk.join("device/delete")) {
-            fs::write(&path, "1").map_err(|source| RemoteError::Io { path, source })?;
-        }
-        Ok(())
+        delete_unused(&disks, is_busy)
     }
 
     /// Ends the target's session at `portal`, or all, and removes their records with the passwords. Idempotent.
@@ -200,6 +197,18 @@ impl Lun {
         let luns = targets.flat_map(|target| entries(&target)).filter(|lun| name_of(lun).ends_with(&suffix));
         luns.flat_map(|lun| entries(&lun.join("block"))).collect()
     }
+}
+
+/// Deletes all paths of a disk or none. The kernel would also delete one that is mounted, and lose what is not written.
+fn delete_unused(disks: &[PathBuf], is_busy: impl Fn(&Path) -> bool) -> Result<(), RemoteError> {
+    if let Some(device) = disks.iter().map(|disk| Path::new("/dev").join(name_of(disk))).find(|it| is_busy(it)) {
+        return Err(RemoteError::Busy(device));
+    }
+
+    for path in disks.iter().map(|disk| disk.join("device/delete")) {
+        fs::write(&path, "1").map_err(|source| RemoteError::Io { path, source })?;
+    }
+    Ok(())
 }
 
 fn iscsiadm(args: &[&str]) -> Result<String, ToolError> {
@@ -287,5 +296,21 @@ mod tests {
             ["nas", "nas:1", "fd00::1", "[fd00::1]:1"].map(with_port),
             ["nas:3260", "nas:1", "[fd00::1]:3260", "[fd00::1]:1"]
         );
+    }
+
+    #[test]
+    fn a_disk_in_use_keeps_all_its_paths() {
+        let sys = tempfile::tempdir().unwrap();
+        let disks = ["sda", "sdb"].map(|name| sys.path().join(name));
+        for disk in &disks {
+            fs::create_dir_all(disk.join("device")).unwrap();
+        }
+        let deleted = || disks.iter().filter(|disk| disk.join("device/delete").exists()).count();
+
+        assert!(matches!(delete_unused(&disks, |device| device.ends_with("sdb")), Err(RemoteError::Busy(_))));
+        assert_eq!(deleted(), 0);
+
+        delete_unused(&disks, |_| false).unwrap();
+        assert_eq!(deleted(), 2);
     }
 }

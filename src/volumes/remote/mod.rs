@@ -51,6 +51,8 @@ pub enum RemoteError {
     SameWwid(String),
     #[error("waiting until the pods that an older skiff has connected to target {0} are adopted or have ended")]
     UnknownPortal(String),
+    #[error("{} is still in use on this node, so it stays connected: unmount or close what lsblk shows on it", .0.display())]
+    Busy(PathBuf),
 }
 
 /// Whether a program would take it for a host or a name, not for an option or a path.
@@ -180,6 +182,8 @@ fn possible_users(wanted: &Wanted) -> Users {
 /// Unmounts the volume for the pod, and for the node if no other pod needs it.
 pub async fn tear_down(held: &Held) -> Result<(), VolumeError> {
     blocking(&held.hold.target, mounts::unmount_all).await?;
+    // This ends the copies of the mount in other namespaces, which would keep the disk busy.
+    let _ = blocking(&held.hold.target, |target| fs::remove_dir(target)).await;
     if !held.hold.is_staged || held.is_staged_for_others().await? {
         return Ok(());
     }
