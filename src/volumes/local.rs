@@ -120,13 +120,13 @@ fn is_used(pods: &Path, entry: &Path) -> bool {
 }
 
 /// Lock for the setup of a volume.
-struct SetupLock(PathBuf);
+pub struct SetupLock(PathBuf);
 
 static BUSY: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 static FREED: Condvar = Condvar::new();
 
 impl SetupLock {
-    fn with(path: &Path) -> Self {
+    pub fn with(path: &Path) -> Self {
         let busy = BUSY.lock().unwrap_or_else(PoisonError::into_inner);
         let mut busy = FREED.wait_while(busy, |busy| busy.contains(path)).unwrap_or_else(PoisonError::into_inner);
         busy.insert(path.to_owned());

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::tools::{self, ToolError};
+use crate::local::SetupLock;
 use crate::mounts;
 
 const DEFAULT_TYPE: &str = "ext4";
@@ -69,6 +70,7 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
         return Err(DeviceError::Type(wanted.kind.clone()));
     }
 
+    let _alone = lock(device)?;
     let kind = if wanted.kind.is_empty() { DEFAULT_TYPE } else { &wanted.kind };
     let kind = match probe(device)? {
         Content::Nothing if wanted.read_only => return Err(DeviceError::ReadOnly(device.to_owned())),
@@ -90,6 +92,12 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
     let args: [&OsStr; 6] =
         ["-t".as_ref(), kind.as_ref(), "-o".as_ref(), options.as_ref(), device.as_ref(), dir.as_ref()];
     Ok(tools::run("mount", &args, None).map(drop)?)
+}
+
+/// Two volumes may name one device, and must not both find it empty.
+fn lock(device: &Path) -> Result<SetupLock, DeviceError> {
+    let real = device.canonicalize().map_err(|source| DeviceError::Io { path: device.to_owned(), source })?;
+    Ok(SetupLock::with(&real))
 }
 
 /// Prepares [`mount`] for a writer, if the device was mounted for readers.
@@ -242,5 +250,23 @@ mod tests {
 
         sector[DOS_TABLE][9] = 8;
         assert_eq!(content_of(output, &sector), Content::Other("a dos partition table".into()));
+    }
+
+    #[test]
+    fn a_device_is_not_probed_while_it_is_formatted_under_another_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let image = dir.path().join("image");
+        let link = dir.path().join("link");
+        File::create(&image).unwrap().set_len(4 << 20).unwrap();
+        std::os::unix::fs::symlink(&image, &link).unwrap();
+        let wanted = Filesystem { kind: "xfs".into(), options: Vec::new(), read_only: true };
+
+        std::thread::scope(|threads| {
+            let first = lock(&image).unwrap();
+            let second = threads.spawn(|| mount(&link, &dir.path().join("mount"), &wanted));
+            format(&image, "ext4").unwrap();
+            drop(first);
+            assert!(matches!(second.join().unwrap(), Err(DeviceError::Occupied { .. })));
+        });
     }
 }
