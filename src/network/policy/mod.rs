@@ -14,6 +14,7 @@ mod sandboxes;
 mod tracker;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,7 @@ use self::ruleset::Ruleset;
 use self::sandboxes::Declared;
 use self::tracker::Tracker;
 use crate::nft::{ApplyError, Table, monitor};
+use crate::proxy::conntrack;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
@@ -91,6 +93,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         sources,
         to_confirm: BTreeSet::new(),
         waiting: Vec::new(),
+        waiting_ips: BTreeSet::new(),
         is_open: false,
         removals: kernel.own,
     };
@@ -112,6 +115,7 @@ struct Enforcer {
     to_confirm: BTreeSet<String>,
     /// Notified after the next successful sync.
     waiting: Vec<oneshot::Sender<()>>,
+    waiting_ips: BTreeSet<IpAddr>,
     /// Whether the kernel is known to have no table.
     is_open: bool,
     peers: PeerWatches,
@@ -200,6 +204,7 @@ impl Enforcer {
     }
 
     fn admit(&mut self, (pod, done): Waiting) {
+        self.waiting_ips.extend(&pod.ips);
         self.tracker.starting.push(pod);
         self.waiting.retain(|done| !done.is_closed());
         self.waiting.push(done);
@@ -234,6 +239,7 @@ impl Enforcer {
         let applied = if model == Model::default() { self.open().await } else { self.apply(model).await };
         match applied {
             Ok(()) => {
+                self.forget_earlier_connections().await;
                 // A caller that timed out retries.
                 self.waiting.drain(..).for_each(|done| _ = done.send(()));
                 true
@@ -242,6 +248,17 @@ impl Enforcer {
                 tracing::error!(error = %ErrorChain(&error), "cannot apply network policies; trying again");
                 false
             }
+        }
+    }
+
+    /// Established connections pass every policy, so a pod must not inherit those of its address.
+    async fn forget_earlier_connections(&mut self) {
+        let ips = Vec::from_iter(std::mem::take(&mut self.waiting_ips));
+        if self.is_open || ips.is_empty() {
+            return;
+        }
+        if let Err(error) = Scope::blocking(move || conntrack::forget_addresses(&ips)).await {
+            tracing::warn!(%error, "a new pod may continue the connections of its address; load nf_conntrack_netlink");
         }
     }
 

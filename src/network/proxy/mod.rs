@@ -5,7 +5,7 @@
 //! conntrack, and [`conntrack`] deletes stale UDP entries. [`health`] and [`healthz`] serve external load balancers.
 
 mod build;
-mod conntrack;
+pub(crate) mod conntrack;
 mod health;
 mod healthz;
 pub mod model;

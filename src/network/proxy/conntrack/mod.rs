@@ -1,4 +1,4 @@
-//! Deletes stale UDP conntrack entries.
+//! Deletes stale conntrack entries: those of a reused pod address, and those of UDP.
 //!
 //! NAT rules apply once per flow, and a client that keeps sending keeps its entry alive. Its packets would go to a
 //! removed endpoint, or to none, forever. Such entries are deleted when a UDP port's endpoints change, so that the next
@@ -40,6 +40,16 @@ impl UdpEndpoints {
         let listener = Endpoint { ip, port: crate::dns::LISTEN_PORT };
         self.addresses.insert(Endpoint { ip, port: crate::dns::PORT }, [listener].into());
     }
+}
+
+/// Deletes all entries in which one of `ips` sends or answers. Blocks.
+pub fn forget_addresses(ips: &[IpAddr]) -> io::Result<()> {
+    for family in Family::ALL {
+        if ips.iter().any(|ip| Family::of(*ip) == family) {
+            wire::Table::open(family)?.forget_all_of(ips)?;
+        }
+    }
+    Ok(())
 }
 
 /// The UDP ports of `model`.

@@ -58,9 +58,20 @@ impl Table {
         Ok(flows)
     }
 
-    /// Deletes an entry. A missing one is not an error.
     pub fn forget(&mut self, flow: &Flow) -> io::Result<()> {
-        self.send(DELETE, NLM_F_REQUEST | NLM_F_ACK, &attribute(NESTED | TUPLE_ORIGINAL, &flow.tuple))?;
+        self.delete(&flow.tuple)
+    }
+
+    pub fn forget_all_of(&mut self, ips: &[IpAddr]) -> io::Result<()> {
+        self.send(GET, NLM_F_REQUEST | NLM_F_DUMP, &[])?;
+        let mut tuples = Vec::new();
+        self.receive(|body| tuples.extend(tuple_involving(body, ips).map(<[u8]>::to_vec)))?;
+        tuples.iter().try_for_each(|tuple| self.delete(tuple))
+    }
+
+    /// Deletes an entry. A missing one is not an error.
+    fn delete(&mut self, tuple: &[u8]) -> io::Result<()> {
+        self.send(DELETE, NLM_F_REQUEST | NLM_F_ACK, &attribute(NESTED | TUPLE_ORIGINAL, tuple))?;
         match self.receive(|_| ()) {
             Err(error) if error.raw_os_error() == Some(ENOENT) => Ok(()),
             done => done,
@@ -115,14 +126,26 @@ fn flow(body: &[u8]) -> Option<Flow> {
     (protocol == UDP).then(|| Flow { to, from, tuple: tuple.to_vec() })
 }
 
-fn end(tuple: &[u8], [v4, v6]: [u16; 2], port: u16) -> Option<Endpoint> {
-    let ips = find(tuple, TUPLE_IP)?;
-    let ip = match find(ips, v4) {
-        Some(ip) => IpAddr::from(<[u8; 4]>::try_from(ip).ok()?),
-        None => IpAddr::from(<[u8; 16]>::try_from(find(ips, v6)?).ok()?),
-    };
+/// The tuple that identifies a message's entry, if one of `ips` sends or answers in it, with any protocol.
+fn tuple_involving<'a>(body: &'a [u8], ips: &[IpAddr]) -> Option<&'a [u8]> {
+    let attributes = body.get(FAMILY_LEN..)?;
+    let original = find(attributes, TUPLE_ORIGINAL)?;
+    let client = address(original, IP_SOURCE)?;
+    let server = address(find(attributes, TUPLE_REPLY)?, IP_SOURCE)?;
+    (ips.contains(&client) || ips.contains(&server)).then_some(original)
+}
+
+fn end(tuple: &[u8], ip: [u16; 2], port: u16) -> Option<Endpoint> {
     let port: [u8; 2] = find(find(tuple, TUPLE_PROTOCOL)?, port)?.try_into().ok()?;
-    Some(Endpoint { ip, port: u16::from_be_bytes(port) })
+    Some(Endpoint { ip: address(tuple, ip)?, port: u16::from_be_bytes(port) })
+}
+
+fn address(tuple: &[u8], [v4, v6]: [u16; 2]) -> Option<IpAddr> {
+    let ips = find(tuple, TUPLE_IP)?;
+    match find(ips, v4) {
+        Some(ip) => <[u8; 4]>::try_from(ip).ok().map(IpAddr::from),
+        None => <[u8; 16]>::try_from(find(ips, v6)?).ok().map(IpAddr::from),
+    }
 }
 
 /// The payload of the attribute of type `wanted`.
@@ -181,6 +204,13 @@ mod tests {
         assert_eq!(flow.to, Endpoint { ip: "10.43.0.10".parse().unwrap(), port: 53 });
         assert_eq!(flow.from, Endpoint { ip: "10.42.0.5".parse().unwrap(), port: 5353 });
         assert_eq!(flow.tuple, tuple("10.42.0.9:4000", "10.43.0.10:53", UDP));
+    }
+
+    #[test]
+    fn a_connection_belongs_to_its_client_and_to_the_pod_behind_the_service() {
+        let involves = |ip: &str| tuple_involving(&message(6), &[ip.parse().unwrap()]).is_some();
+        assert!(involves("10.42.0.9") && involves("10.42.0.5"));
+        assert!(!involves("10.42.0.6") && !involves("10.43.0.10"));
     }
 
     #[test]
