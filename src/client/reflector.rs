@@ -48,6 +48,8 @@ pub(super) async fn run(cache: &Cache, follow: &WatchSelector) {
                     follow,
                     ListWatchUpdate::Listed { found: HashSet::new(), rest: Vec::new(), revision: Revision::ZERO },
                 );
+                // A watch would not bring back the objects that were just dropped.
+                listed = false;
                 absences += 1;
                 ABSENT_RETRY.delay(absences)
             }

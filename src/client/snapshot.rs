@@ -39,6 +39,8 @@ struct WatchedKinds {
     kind: Kind,
     revision: Revision,
     synced: bool,
+    /// Whether the server had the resource at the last list.
+    served: bool,
 }
 
 /// An immutable state of the cache.
@@ -90,13 +92,14 @@ impl State {
         let watched = self.watched(kind);
         watched.synced = true;
         // A resource that is no longer served has none.
-        if revision != Revision::ZERO {
+        watched.served = revision != Revision::ZERO;
+        if watched.served {
             watched.revision = revision;
         }
     }
 
     fn watched(&mut self, kind: &Kind) -> &mut WatchedKinds {
-        let new = || WatchedKinds { kind: kind.clone(), revision: Revision::ZERO, synced: false };
+        let new = || WatchedKinds { kind: kind.clone(), revision: Revision::ZERO, synced: false, served: false };
         self.followed.entry(kind.resource()).or_insert_with(new)
     }
 
@@ -339,6 +342,11 @@ impl Snapshot {
     /// Whether `resource` is watched and known up to `revision`.
     pub fn has_reached(&self, resource: &GroupResource, revision: Revision) -> bool {
         self.state.revision(resource).is_some_and(|known| known >= revision)
+    }
+
+    /// Whether `resource` is watched, and the server has it. Otherwise its absent objects may still be stored.
+    pub fn is_served(&self, resource: &GroupResource) -> bool {
+        self.state.followed.get(resource).is_some_and(|watched| watched.served)
     }
 
     /// Whether every built-in resource has been listed.

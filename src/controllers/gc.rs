@@ -13,7 +13,7 @@ use skiff_client::{Change, DeleteOptions, ObjectEvent, Propagation, Snapshot};
 use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, NAMESPACE, POD};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::view::Reference;
-use skiff_object::{Key, Kind, ObjectRef, OwnerReference, PatchKind, Revision, TreePath};
+use skiff_object::{Key, Kind, ObjectRef, OwnerReference, PatchKind, TreePath};
 
 /// How long after the start foreground deletions wait for custom resources that are not listed yet.
 const LIST_WAIT: Duration = Duration::from_secs(30);
@@ -58,11 +58,9 @@ fn concerned(snap: &Snapshot, change: &Change) -> Vec<Key> {
 }
 
 /// The cache also drops the objects of a kind that is not served. They may still be stored, as when the finalizer of
-/// their definition is removed by hand, and return with the next definition. That is done when their own finalizers
-/// hold up the deletion, and the cache may drop them just before it stops watching the kind.
+/// their definition is removed by hand, and return with the next definition.
 fn went_with_definition(snap: &Snapshot, object: &ObjectRef) -> bool {
-    let is_watched = snap.has_reached(&object.key().group_resource(), Revision(1));
-    is_watched && object.meta().finalizers.is_empty() && loses_definition(snap, object.key().resource())
+    snap.is_served(&object.key().group_resource()) && loses_definition(snap, object.key().resource())
 }
 
 fn loses_definition(snap: &Snapshot, resource: &str) -> bool {
@@ -267,7 +265,7 @@ mod tests {
     use crate::testing::{check_key, plan_of, situation};
     use expect_test::{Expect, expect};
     use skiff_client::snapshot::State;
-    use skiff_object::{Object, Timestamp};
+    use skiff_object::{Object, Revision, Timestamp};
 
     #[track_caller]
     fn check(key: &str, situation: &str, expect: Expect) {
@@ -342,12 +340,13 @@ mod tests {
     const DEPENDENT: &str =
         r#"pod web metadata.ownerReferences=[{"apiVersion":"x.y/v1","kind":"Thing","name":"t","uid":"u"}]"#;
 
-    /// The plans after the owner of [`DEPENDENT`] has left the cache, once its kind is not served.
-    fn plans_without_owner(was_watched: bool, finalizers: &[&str], definition: &str) -> String {
+    /// The plans after the owner of [`DEPENDENT`] has left the cache, once its kind is not served. `lists` has the
+    /// revisions at which the kind was listed until then; 0 stands for a 404.
+    fn plans_without_owner(lists: &[u64], finalizers: &[&str], definition: &str) -> String {
         let mut state = State::default();
         state.replace(situation(DEPENDENT).remove(0), Timestamp::UNIX_EPOCH);
-        if was_watched {
-            state.reach(&Kind::fixed("x.y", "v1", "Thing", "things", true), Revision(1));
+        for revision in lists {
+            state.listed_at(&Kind::fixed("x.y", "v1", "Thing", "things", true), Revision(*revision));
         }
 
         let text = json!({"metadata": {"uid": "u", "finalizers": finalizers}}).to_string();
@@ -359,19 +358,21 @@ mod tests {
 
     #[test]
     fn dependents_stay_if_their_owner_only_left_the_cache_with_its_kind() {
-        assert_eq!(plans_without_owner(false, &[], ""), "");
-        assert_eq!(plans_without_owner(true, &["x.y/hold"], ""), "");
+        assert_eq!(plans_without_owner(&[], &[], ""), "");
+        assert_eq!(plans_without_owner(&[1, 0], &[], ""), "");
+        assert_eq!(plans_without_owner(&[1, 0], &["x.y/hold"], ""), "");
     }
 
     #[test]
     fn dependents_follow_an_owner_that_was_deleted_with_its_definition() {
-        let plan = |definition: &str| plans_without_owner(true, &[], definition);
+        let plan = |definition: &str| plans_without_owner(&[1], &[], definition);
         assert_eq!(plan("customresourcedefinition things.x.y deleting"), "again after 1s\n");
         assert_eq!(
             plan(""),
             "abort if exists: customresourcedefinition/things.x.y\ndelete pod/web propagation=Background\n"
         );
         assert_eq!(plan("customresourcedefinition things.x.y"), "", "it is only not served");
+        assert!(plans_without_owner(&[1], &["x.y/released"], "").contains("delete pod/web"));
     }
 
     #[test]

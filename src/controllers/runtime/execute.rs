@@ -7,7 +7,6 @@ use futures_util::StreamExt;
 use super::plan::{Failure, Step, StepEvents};
 use super::purge;
 use skiff_client::{Client, EventRecorder, ObjectEvent};
-use skiff_object::kind::CUSTOM_RESOURCE_DEFINITION;
 use skiff_object::{GroupResource, Key, Kind, ObjectRef, Options, Reason, Revision, Status};
 
 const PARALLEL_STEPS_MAX: usize = 64;
@@ -202,16 +201,13 @@ async fn find_confirmed(client: &Client, kind: &Kind, key: &Key) -> Result<Optio
         Err(status) if status.is(Reason::NotFound) => status,
         result => return result.map(Some),
     };
-    if status.details.as_ref().is_some_and(|details| !details.name.is_empty()) {
-        return Ok(None);
-    }
 
-    // A 404 without a name means that this version is not served. The objects exist as long as their definition does.
-    let definition = client.find(&CUSTOM_RESOURCE_DEFINITION, "", kind.resource().as_str()).await?;
-    match definition.filter(|definition| !definition.meta().is_deleting()) {
-        Some(_) => Err(Status::new(Reason::Conflict, format!("{kind:?} is defined but not served"))),
-        None => Ok(None),
+    // A 404 without a name means that the kind is not served. Its objects can even outlast their definition.
+    let names_object = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
+    if kind.is_custom() && !names_object {
+        return Err(Status::new(Reason::Conflict, format!("{} is not served", kind.resource())));
     }
+    Ok(None)
 }
 
 fn is_missed(object: &ObjectRef, until: Revision, seen: &HashMap<Key, Revision>) -> bool {
@@ -305,6 +301,32 @@ mod tests {
         backend.verbs.lock().unwrap().clone()
     }
 
+    /// Gives these answers in turn.
+    struct Script(Mutex<Vec<Result<ObjectRef, Status>>>);
+
+    impl Backend for Script {
+        fn call(&self, _: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+            let next = self.0.lock().unwrap().remove(0);
+            let answer = next.map(|object| Answer { reply: Reply::Object { object, created: false }, warnings: Vec::new() });
+            Box::pin(async { answer })
+        }
+
+        fn watch(&self, _: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
+            unreachable!()
+        }
+    }
+
+    /// Whether `step` succeeds. It must ask for all of the answers.
+    async fn succeeds(step: Step, answers: Vec<Result<ObjectRef, Status>>) -> bool {
+        let backend = Arc::new(Script(Mutex::new(answers)));
+        let client = Client::new(backend.clone(), Arc::new(User::default()), "test");
+        let recorder =
+            EventRecorder::start(&Scope::root("test"), client.clone(), ManualClock::starting_at(0), "test", "");
+        let outcome = execute(&client, &recorder, vec![step]).await;
+        assert!(backend.0.lock().unwrap().is_empty());
+        outcome.failure.is_none()
+    }
+
     fn object() -> skiff_object::Tree {
         json!({"metadata": {"namespace": "default", "name": "a"}})
     }
@@ -359,5 +381,13 @@ mod tests {
         assert!(is_missed(pod("seen", 5)), "it was changed since");
         assert!(is_missed(pod("new", 7)));
         assert!(!is_missed(pod("new", 8)), "its writer also changed the quota, so the quota update conflicts");
+    }
+
+    #[tokio::test]
+    async fn an_object_of_a_kind_that_is_not_served_is_not_confirmed_absent() {
+        let kind = Kind::fixed("x.y", "v1", "Thing", "things", true);
+        let check = || Step::EndIfAny(vec![(kind.clone(), kind.key("default", "t"), "u".into())]);
+        assert!(succeeds(check(), vec![Err(Status::not_found(&kind.resource(), "t"))]).await);
+        assert!(!succeeds(check(), vec![Err(Status::new(Reason::NotFound, "no such path"))]).await);
     }
 }
