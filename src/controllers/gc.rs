@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::unlisted;
-use skiff_client::{Change, DeleteOptions, ObjectEvent, Propagation, Snapshot};
+use skiff_client::{Change, ObjectEvent, Propagation, Snapshot};
 use skiff_object::kind::{CUSTOM_RESOURCE_DEFINITION, NAMESPACE, POD};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::view::Reference;
@@ -176,9 +176,7 @@ fn collect(snap: &Snapshot, kind: &Kind, object: &ObjectRef, undefined_uid: Opti
     };
 
     // The cache may show that the owner is gone before it shows that the object was orphaned or has another owner.
-    let resource_version = Some(object.revision().to_string());
-    let options = DeleteOptions { propagation: Some(propagation), resource_version, ..DeleteOptions::of_uid(uid) };
-    plan.steps.push(Step::Delete { kind: kind.clone(), key: object.key().clone(), options, step_events: None });
+    plan.steps.push(Step::Collect { kind: kind.clone(), seen: object.clone(), propagation });
 }
 
 fn look_up(snap: &Snapshot, object: &ObjectRef, reference: &OwnerReference) -> Owner {

@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 
 use super::plan::{Failure, Step, StepEvents};
 use super::purge;
-use skiff_client::{Client, EventRecorder, ObjectEvent};
+use skiff_client::{Client, DeleteOptions, EventRecorder, ObjectEvent, Propagation};
 use skiff_object::{GroupResource, Key, Kind, ObjectRef, Options, Reason, Revision, Status};
 
 const PARALLEL_STEPS_MAX: usize = 64;
@@ -51,7 +51,7 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
 
         let (at_once, skip_on_failure) = match step {
             Step::Create { .. } => (creates_at_once, Skip::UntilResume),
-            Step::Delete { .. } => (usize::MAX, Skip::UntilResume),
+            Step::Delete { .. } | Step::Collect { .. } => (usize::MAX, Skip::UntilResume),
             _ => (1, Skip::AllButStatuses),
         };
         let mut batch = vec![step];
@@ -89,7 +89,7 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
 fn may_run_together(first: &Step, next: &Step) -> bool {
     match (first, next) {
         (Step::Create { kind, .. }, Step::Create { kind: next_kind, .. }) => kind == next_kind,
-        (Step::Delete { .. }, Step::Delete { .. }) => true,
+        (Step::Delete { .. }, Step::Delete { .. }) | (Step::Collect { .. }, Step::Collect { .. }) => true,
         _ => false,
     }
 }
@@ -169,6 +169,17 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
                 Err(status) => finish("delete", recorder, step_events, &kind, Err(status)),
             }
         }
+        Step::Collect { kind, seen, propagation } => {
+            let guarded = deletion(&kind, &seen, propagation, Some(seen.revision()));
+            let result = Box::pin(take(client, recorder, guarded)).await;
+            let has_changed = result.as_ref().is_err_and(|failure| failure.reason == Reason::Conflict);
+
+            // An object that is written all the time would never have the revision of the plan.
+            if has_changed && keeps_ownership(client, &kind, &seen).await? {
+                return Box::pin(take(client, recorder, deletion(&kind, &seen, propagation, None))).await;
+            }
+            result
+        }
         Step::Purge(purge) => purge::run(client, &purge).await.map(|()| None),
         Step::Put { kind, subresource, object } => match client.put(&kind, subresource, object).await {
             Err(status) if status.is(Reason::NotFound) => Ok(None),
@@ -193,6 +204,27 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
             Ok(None)
         }
     }
+}
+
+fn deletion(kind: &Kind, seen: &ObjectRef, propagation: Propagation, revision: Option<Revision>) -> Step {
+    let options = DeleteOptions {
+        propagation: Some(propagation),
+        resource_version: revision.map(|revision| revision.to_string()),
+        ..DeleteOptions::of_uid(seen.meta().uid())
+    };
+    Step::Delete { kind: kind.clone(), key: seen.key().clone(), options, step_events: None }
+}
+
+/// Whether the API server has the object as `seen` in all that decides about its collection.
+async fn keeps_ownership(client: &Client, kind: &Kind, seen: &ObjectRef) -> Result<bool, Failure> {
+    let found = client.find(kind, seen.key().namespace(), seen.key().name()).await;
+    let Some(current) = found.map_err(|status| failure("get", &status))? else { return Ok(false) };
+
+    let (before, after) = (seen.meta(), current.meta());
+    Ok(after.uid() == before.uid()
+        && !after.is_deleting()
+        && after.owner_references == before.owner_references
+        && after.finalizers == before.finalizers)
 }
 
 /// As [`Client::find`], but fails if the answer says nothing about the object.
@@ -389,5 +421,20 @@ mod tests {
         let check = || Step::EndIfAny(vec![(kind.clone(), kind.key("default", "t"), "u".into())]);
         assert!(succeeds(check(), vec![Err(Status::not_found(&kind.resource(), "t"))]).await);
         assert!(!succeeds(check(), vec![Err(Status::new(Reason::NotFound, "no such path"))]).await);
+    }
+
+    fn dependent(owner_uid: &str, revision: u64) -> ObjectRef {
+        let text = json!({"metadata": {"uid": "u", "ownerReferences": [{"uid": owner_uid}]}}).to_string();
+        Object::new(POD.key("default", "a"), Revision(revision), text.into())
+    }
+
+    #[tokio::test]
+    async fn a_dependent_that_has_changed_is_collected_only_if_its_owners_have_not() {
+        let collect = || Step::Collect { kind: POD.clone(), seen: dependent("gone", 1), propagation: Propagation::Background };
+        let conflict = Status::new(Reason::Conflict, "changed");
+
+        let written = vec![Err(conflict.clone()), Ok(dependent("gone", 2)), Ok(dependent("gone", 3))];
+        assert!(succeeds(collect(), written).await);
+        assert!(!succeeds(collect(), vec![Err(conflict), Ok(dependent("adopter", 2))]).await);
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::Settings;
 use super::attempts::Attempts;
 use super::purge::{Leftovers, Purge};
-use skiff_client::{DeleteOptions, EventType, ObjectEvent, ObjectView};
+use skiff_client::{DeleteOptions, EventType, ObjectEvent, ObjectView, Propagation};
 use skiff_object::view::Reference;
-use skiff_object::{Key, Kind, PatchKind, Reason, Revision, Timestamp, Tree, TreePath, View};
+use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Revision, Timestamp, Tree, TreePath, View};
 
 /// Steps in execution order.
 ///
@@ -67,6 +67,12 @@ pub enum Step {
         key: Key,
         options: DeleteOptions,
         step_events: Option<StepEvents>,
+    },
+    /// Deletes a dependent, unless its owners or finalizers on the API server differ from those of `seen`.
+    Collect {
+        kind: Kind,
+        seen: ObjectRef,
+        propagation: Propagation,
     },
     /// Aborts the plan if the API server has one of these objects (with that UID, or any if it is empty). The cache may
     /// lack very new objects.

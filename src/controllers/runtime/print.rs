@@ -46,6 +46,9 @@ impl fmt::Display for Step {
                 }
                 Ok(())
             }
+            Self::Collect { kind, seen, propagation } => {
+                write!(f, "delete {} propagation={propagation:?}", of_key(kind, seen.key()))
+            }
             Self::EndIfAny(objects) => {
                 let names: Vec<String> = objects.iter().map(|(kind, key, _)| of_key(kind, key)).collect();
                 write!(f, "abort if exists: {}", names.join(", "))
