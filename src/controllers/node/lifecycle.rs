@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::zones::{self, Eviction};
 use super::{autonomy, taints};
+use crate::runtime::plan::Step;
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{self, Conditions, condition};
 use skiff_client::{Change, EventType, ObjectView, Snapshot};
@@ -182,6 +183,9 @@ fn mark_pods_not_ready(snap: &Snapshot, node: &ObjectView<Node>, plan: &mut Plan
         let body = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [changed]}});
         plan.patch_status(&POD, pod.key(), skiff_object::PatchKind::Strategic, body);
         plan.event(pod, EventType::Warning, "NodeNotReady", "Node is not ready");
+
+        // A webhook may refuse this pod for ever.
+        plan.steps.push(Step::Resume);
     }
 }
 
@@ -314,5 +318,13 @@ mod tests {
             reconcile(&Snapshot::of(objects, Timestamp::from_secs(NOW + secs)), &NODE.key("", "n1"), &mut plan);
             assert_eq!(plan.to_string().contains("Ready=Unknown"), is_marked, "after {secs} s");
         }
+    }
+
+    #[test]
+    fn each_pod_is_marked_whatever_happens_to_the_one_before() {
+        let node = r#"node n1 status.conditions=[{"type":"Ready","status":"Unknown"}]"#;
+        let situation = format!("{node}\n pod a node=n1 ready\n pod b node=n1 ready");
+        let steps = crate::testing::outline(&CONTROLLER, &situation).join(", ");
+        assert!(steps.contains("resume, patch pod/"), "{steps}");
     }
 }

@@ -52,6 +52,7 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
         let (at_once, skip_on_failure) = match step {
             Step::Create { .. } => (creates_at_once, Skip::UntilResume),
             Step::Delete { .. } | Step::Collect { .. } => (usize::MAX, Skip::UntilResume),
+            Step::Patch { subresource: "status", .. } => (1, Skip::UntilResume),
             _ => (1, Skip::AllButStatuses),
         };
         let mut batch = vec![step];
@@ -436,5 +437,13 @@ mod tests {
         let written = vec![Err(conflict.clone()), Ok(dependent("gone", 2)), Ok(dependent("gone", 3))];
         assert!(succeeds(collect(), written).await);
         assert!(!succeeds(collect(), vec![Err(conflict), Ok(dependent("adopter", 2))]).await);
+    }
+
+    #[tokio::test]
+    async fn a_plan_resumes_after_a_refused_patch_of_a_status() {
+        let mut plan = crate::runtime::Plan::default();
+        plan.patch_status(&POD, &POD.key("default", "a"), skiff_object::PatchKind::Merge, object());
+        plan.steps.extend([create(&POD), Step::Resume, update()]);
+        assert_eq!(verbs(Verb::Patch, plan.steps).await, [Verb::Patch, Verb::Update]);
     }
 }
