@@ -42,6 +42,9 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let mut taints = no_execute(&node);
     for taint in &mut taints {
         taint.time_added = Some(counts_from(taint, &counting, snap.now()));
+        if let Some(earlier) = longer_countdown(&pod, taint, &counting, snap.now()) {
+            taint.clone_from(earlier);
+        }
     }
     taints.retain(|taint| tolerated_until(&pod, taint, snap.now()).is_some());
     if taints.is_empty() {
@@ -70,6 +73,16 @@ fn counts_from(taint: &Taint, counting: &[Taint], now: Timestamp) -> Timestamp {
     let continues = |old: &&Taint| old.key == taint.key || (taints::is_evicting(old) && taints::is_evicting(taint));
     let since = counting.iter().find(continues).map_or(taint.time_added, |old| old.time_added);
     since.map_or(now, |since| since.min(now))
+}
+
+/// The taint that `taint` has replaced, if the pod tolerates both and that one for longer. The shorter toleration must
+/// not be charged with the time that has passed under the longer one.
+fn longer_countdown<'c>(pod: &ObjectView<Pod>, taint: &Taint, counting: &'c [Taint], now: Timestamp) -> Option<&'c Taint> {
+    if !taints::is_evicting(taint) || !pod.spec.tolerations.iter().any(|toleration| toleration.tolerates(taint)) {
+        return None;
+    }
+    let earlier = counting.iter().find(|old| taints::is_evicting(old) && old.key != taint.key)?;
+    (tolerated_until(pod, earlier, now)? > tolerated_until(pod, taint, now)?).then_some(earlier)
 }
 
 /// When the first toleration that matches the taint expires; `None` if it never does.
@@ -248,5 +261,11 @@ mod tests {
     #[test]
     fn a_taint_from_the_future_counts_from_now() {
         assert_eq!(evicted_after(&NODE.replace("2027", "2040"), 60), Some(30));
+    }
+
+    #[test]
+    fn a_shorter_toleration_for_the_next_taint_does_not_bring_the_eviction_forward() {
+        assert_eq!(plan_after(&["not-ready", "unreachable", "unreachable"], Some(300)), "again after 260.01s\n");
+        assert_eq!(plan_after(&["unreachable", "not-ready", "unreachable"], Some(300)), "again after 260.01s\n");
     }
 }
