@@ -35,7 +35,7 @@ fn is_huge_page(name: &str) -> bool {
 
 pub fn is_extended(name: &str) -> bool {
     let domain = name.split_once('/').map(|(domain, _)| domain);
-    domain.is_some_and(|domain| !domain.contains("kubernetes.io") || domain == "deviceclass.resource.kubernetes.io")
+    domain.is_some_and(|domain| !domain.ends_with("kubernetes.io") || domain == "deviceclass.resource.kubernetes.io")
 }
 
 pub fn use_of(pod: &Tree, now: Timestamp) -> Sum {
@@ -178,5 +178,11 @@ mod tests {
         ]}});
         let names = ["memory", "cpu", "pods"];
         assert_eq!(missing(&pod, names.into_iter()).unwrap(), "must specify cpu for: b; memory for: a,b");
+    }
+
+    #[test]
+    fn only_the_end_of_a_domain_makes_a_resource_native() {
+        assert!(is_limited("requests.kubernetes.io.example.com/gpu"));
+        assert!(!is_limited("requests.node.kubernetes.io/gpu"));
     }
 }
