@@ -3,9 +3,11 @@
 use crate::runtime::Plan;
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::kind::CONTROLLER_REVISION;
+use skiff_object::schema::{builtin, fill};
 use skiff_object::tree::json;
 use skiff_object::view::ControllerRevision;
 use skiff_object::{PatchKind, Tree, TreePath, View};
+use skiff_resources::podspec;
 
 use super::ownership::controller_ref;
 
@@ -37,6 +39,15 @@ fn holds(revision: &ControllerRevision, data: &Tree) -> bool {
     without_nulls(revision.data.tree()) == without_nulls(data.clone())
 }
 
+/// The data of a revision with the defaults that the API gives to a template.
+fn with_defaults(mut data: Tree) -> Tree {
+    if let Some(schema) = builtin().kind("apps/v1", "StatefulSet") {
+        fill(&mut data, schema);
+    }
+    podspec::template::default(&mut data, "spec.template");
+    without_nulls(data)
+}
+
 fn without_nulls(tree: Tree) -> Tree {
     match tree {
         Tree::Object(fields) => {
@@ -53,6 +64,12 @@ impl History {
         revisions.sort_by(|a, b| (a.revision, a.name()).cmp(&(b.revision, b.name())));
         let data = data_of(template);
         let present = revisions.iter().rposition(|revision| holds(revision, &data));
+
+        // The API adds new defaults to the template, but not to its revision. They must not restart the pods.
+        let present = present.or_else(|| {
+            let newest = revisions.last()?;
+            (with_defaults(newest.data.tree()) == with_defaults(data.clone())).then_some(revisions.len() - 1)
+        });
         Self { revisions, present, data }
     }
 

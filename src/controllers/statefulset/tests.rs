@@ -292,3 +292,13 @@ fn an_owned_pod_without_a_member_name_is_released() {
     let releases = |set: &str| plan(&format!("{set}\n pod debug owner=db")).contains("patch pod/debug");
     assert_eq!(["sts db", "sts db deleting"].map(releases), [true, false]);
 }
+
+#[test]
+fn a_default_that_the_revision_lacks_is_no_new_template() {
+    let keeps_revision = |field: &str| {
+        let set = format!("sts db replicas=0 spec.template.spec.{field}");
+        plan(&format!("{set}\n controllerrevision older owner=db {DATA}")).contains("updateRevision=older")
+    };
+    assert!(keeps_revision("dnsPolicy=ClusterFirst"));
+    assert!(!keeps_revision("dnsPolicy=Default"));
+}
