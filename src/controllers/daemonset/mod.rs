@@ -82,9 +82,16 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let (hash, taken) = history.free_hash(snap, &set, set.status.collision_count.unwrap_or(0), hash_of);
     history.record(snap, &set, &written, HASH_LABEL, &hash, plan);
 
+    let live: HashSet<&str> = pods.iter().filter_map(|pod| pod.meta().label(HASH_LABEL)).collect();
+    let in_use = |revision: &ObjectView<ControllerRevision>| {
+        revision.meta().label(HASH_LABEL).is_some_and(|hash| live.contains(hash))
+    };
+    let duplicates = history.duplicates(in_use);
+    let equal_hashes = duplicates.iter().filter_map(|revision| revision.meta().label(HASH_LABEL)).collect();
+
     let template = with_tolerations(written.clone());
     let hash = history.present().and_then(|revision| revision.meta().label(HASH_LABEL)).unwrap_or(&hash);
-    let rollout = Rollout { snap, set: &set, template: &template, hash };
+    let rollout = Rollout { snap, set: &set, template: &template, hash, equal_hashes };
     let nodes = Nodes::of(snap, &template, &pods);
 
     // An update counts the pods that stay, so it waits until each node has the right ones.
@@ -94,10 +101,6 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     }
     changes.write(&rollout, plan);
 
-    let live: HashSet<&str> = pods.iter().filter_map(|pod| pod.meta().label(HASH_LABEL)).collect();
-    let in_use = |revision: &ObjectView<ControllerRevision>| {
-        revision.meta().label(HASH_LABEL).is_some_and(|hash| live.contains(hash))
-    };
     let idle_max = set.spec.revision_history_limit.unwrap_or(10) - history.count_old(in_use);
     plan.resume();
     history.truncate(idle_max.max(0), in_use, plan);
@@ -428,5 +431,18 @@ mod tests {
     #[test]
     fn a_deleted_set_is_left_alone() {
         assert_eq!(plan("ds d deleting\n node n1"), "");
+    }
+
+    #[test]
+    fn a_pod_of_a_duplicate_revision_is_up_to_date() {
+        let data = r#"data={"spec":{"template":{"$patch":"replace","metadata":{"labels":{"app":"d"}},"spec":{"containers":[{"image":"i","name":"c"}]}}}}"#;
+        let plan = plan(&format!(
+            "ds d
+             node n1
+             controllerrevision first owner=d .revision=1 {data} labels=app:d,controller-revision-hash:one
+             controllerrevision second owner=d .revision=2 {data} labels=app:d,controller-revision-hash:two
+             pod a owner=d node=n1 ready labels=app:d,controller-revision-hash:one"
+        ));
+        assert!(!plan.contains("delete") && plan.contains("updatedNumberScheduled=1"), "{plan}");
     }
 }

@@ -13,6 +13,8 @@ pub struct Rollout<'a> {
     pub template: &'a Tree,
     /// The hash of the current template.
     pub hash: &'a str,
+    /// The hashes of further revisions with that template, as another version or a restore leaves them.
+    pub equal_hashes: Vec<&'a str>,
 }
 
 impl Rollout<'_> {
@@ -24,7 +26,8 @@ impl Rollout<'_> {
         let generation = self.set.meta().annotation(GENERATION_ANNOTATION);
         let has_generation = generation.is_some() && pod.meta().label(GENERATION_LABEL) == generation;
         let is_own = pod.meta().creation_timestamp >= self.set.meta().creation_timestamp;
-        pod.meta().label(HASH_LABEL) == Some(self.hash) || (has_generation && is_own)
+        let hash = pod.meta().label(HASH_LABEL);
+        hash.is_some_and(|hash| hash == self.hash || self.equal_hashes.contains(&hash)) || (has_generation && is_own)
     }
 
     pub fn is_available(&self, pod: &ObjectView<Pod>) -> bool {

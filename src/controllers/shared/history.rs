@@ -86,6 +86,14 @@ impl History {
         self.present.map(|index| &self.revisions[index])
     }
 
+    /// The further revisions with the current template that are `in_use`.
+    pub(crate) fn duplicates(
+        &self,
+        in_use: impl Fn(&ObjectView<ControllerRevision>) -> bool,
+    ) -> Vec<&ObjectView<ControllerRevision>> {
+        self.old().filter(|revision| in_use(revision) && holds(revision, &self.data)).collect()
+    }
+
     /// The hash for the current template's name: `hash_of` the collision count. A name collides if a revision with
     /// another template has it, whoever owns that.
     pub fn free_hash<V: View>(
