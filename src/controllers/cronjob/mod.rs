@@ -1,7 +1,8 @@
 //! CronJob: creates a job each time its schedule is due.
 //!
 //! A job's name contains its scheduled minute, so it is never created twice. An annotation holds the scheduled time, so
-//! a status update lost after the creation can be recovered from the job.
+//! a status update lost after the creation can be recovered from the job. Until the status has that time, a
+//! memo holds it too: the job may be deleted before any reconcile sees it.
 
 mod due;
 mod history;
@@ -10,7 +11,7 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::runtime::plan::reference;
+use crate::runtime::plan::{STATUS_VERB, reference};
 use crate::runtime::{Controller, Plan, StepEvents, Wake};
 use crate::shared::ownership::controller_ref;
 use crate::shared::seconds;
@@ -43,6 +44,7 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     let mut jobs = snap.owned_by::<Job>(cron.uid());
     jobs.retain(|job| job.namespace() == cron.namespace());
     let mut status = Status::of(&cron, &jobs, plan);
+    status.last_schedule_time = status.last_schedule_time.max(unrecorded_start(&cron, plan));
     if !cron.is_deleting() && cron.spec.suspend != Some(true) {
         start(snap, &cron, &jobs, &mut status, plan);
     }
@@ -51,6 +53,30 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
     plan.resume();
     plan.status(&cron, status.to_tree());
     history::truncate(&cron, &jobs, plan);
+}
+
+/// The last job that a plan was to create.
+struct Start {
+    cron_uid: String,
+    due: Timestamp,
+    is_created: bool,
+}
+
+/// The scheduled time of a job that was created, and that the CronJob's status lacks.
+fn unrecorded_start(cron: &ObjectView<CronJob>, plan: &mut Plan) -> Option<Timestamp> {
+    let start = plan.take_memo::<Option<Start>>()?;
+    if start.cron_uid != cron.uid() || cron.status.last_schedule_time >= Some(start.due) {
+        return None;
+    }
+
+    // A plan reports its first failure, and writes the status after the job.
+    let is_created = start.is_created || plan.failure().is_none_or(|failure| failure.verb == STATUS_VERB);
+    if !is_created {
+        return None;
+    }
+    let due = start.due;
+    plan.keep_memo(Some(Start { is_created, ..start }));
+    Some(due)
 }
 
 /// The status after this plan.
@@ -167,6 +193,7 @@ fn start(snap: &Snapshot, cron: &ObjectView<CronJob>, jobs: &[ObjectView<Job>], 
     let step_events =
         StepEvents::both(cron, ("SuccessfulCreate", "Created job {}"), ("FailedCreate", "Error creating job: {}"));
     plan.create_with_events(&JOB, job(cron, &name, &named_zone.unwrap_or(Zone::UTC).print(due)), step_events);
+    plan.keep_memo(Some(Start { cron_uid: cron.uid().into(), due, is_created: false }));
 }
 
 /// Parses the schedule and the time zone that it names. The error is an event's reason and message.

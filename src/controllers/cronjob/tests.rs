@@ -3,8 +3,10 @@
 use expect_test::{Expect, expect};
 
 use super::CONTROLLER;
-use crate::runtime::{Plan, Settings};
+use crate::runtime::plan::STATUS_VERB;
+use crate::runtime::{Failure, Plan, Settings};
 use crate::testing;
+use skiff_object::Reason;
 use skiff_object::kind::CRON_JOB;
 use skiff_object::zone::Zone;
 
@@ -156,4 +158,19 @@ fn a_time_zone_in_the_schedule_works_with_a_warning() {
     let situation = HOURLY.replace(r#"schedule=""#, r#"schedule="TZ=Asia/Kolkata\u0020"#);
     let plan = testing::first_plan(&CONTROLLER, &situation).to_string();
     assert!(plan.contains("UnsupportedSchedule") && plan.contains("create job/c-29999970"), "{plan}");
+}
+
+#[test]
+fn a_job_that_is_deleted_at_once_does_not_run_again_but_a_refused_one_does() {
+    let next_plan = |failed_verb: Option<&'static str>| {
+        let failure = failed_verb.map(|verb| Failure::new(verb, Reason::Forbidden, ""));
+        let mut plan = Plan::new(Settings::default().into(), failure);
+        plan.memo = testing::first_plan(&CONTROLLER, HOURLY).memo;
+        super::reconcile(&testing::snapshot(HOURLY), &CRON_JOB.key("default", "c"), &mut plan);
+        plan.to_string()
+    };
+    let recorded = "status cronjob/c lastScheduleTime=2027-01-15T08:00:00Z\nagain after 3600.1s\n";
+    assert_eq!(next_plan(None), recorded);
+    assert_eq!(next_plan(Some(STATUS_VERB)), recorded);
+    assert!(next_plan(Some("create")).starts_with("create job/c-30000000"));
 }

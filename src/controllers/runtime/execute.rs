@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use futures_util::StreamExt;
 
-use super::plan::{Failure, Step, StepEvents};
+use super::plan::{Failure, STATUS_VERB, Step, StepEvents};
 use super::purge;
 use skiff_client::{Client, DeleteOptions, EventRecorder, ObjectEvent, Propagation};
 use skiff_object::{GroupResource, Key, Kind, ObjectRef, Options, Reason, Revision, Status};
@@ -107,7 +107,7 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
         }
         Step::Update { kind, object } => finish("update", recorder, None, &kind, client.update(&kind, object).await),
         Step::Status { kind, object } => {
-            finish("update status of", recorder, None, &kind, client.update_status(&kind, object).await)
+            finish(STATUS_VERB, recorder, None, &kind, client.update_status(&kind, object).await)
         }
         Step::Patch { kind, key, subresource, patch, body, step_events } => {
             let result = client.patch(&kind, &key, subresource, patch, &body).await;

@@ -143,6 +143,9 @@ impl StepEvents {
     }
 }
 
+/// The [`Failure::verb`] of a [`Step::Status`].
+pub(crate) const STATUS_VERB: &str = "update status of";
+
 /// Why the last attempt ended early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
