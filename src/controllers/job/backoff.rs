@@ -36,7 +36,7 @@ impl Failures {
         Self { counted: read(COUNTED), ignored: read(IGNORED) }
     }
 
-    pub fn including(job: &Job, failed: &ObjectView<Pod>) -> Self {
+    pub fn including(job: &ObjectView<Job>, failed: &ObjectView<Pod>) -> Self {
         let mut failures = Self::before(failed);
         match end_of(job, failed) {
             Some(PodOutcome::Ignored) => failures.ignored += 1,
@@ -78,7 +78,7 @@ struct End {
 }
 
 impl End {
-    fn of(job: &Job, pod: &ObjectView<Pod>, now: Timestamp) -> Option<Self> {
+    fn of(job: &ObjectView<Job>, pod: &ObjectView<Pod>, now: Timestamp) -> Option<Self> {
         let succeeded = end_of(job, pod).filter(|_| belongs_to_job(job, pod))? == PodOutcome::Succeeded;
         Some(Self { pod_uid: pod.uid().into(), at: ended_at(pod, now), succeeded })
     }
@@ -110,7 +110,7 @@ impl DeletedPods {
     }
 
     /// The time until the Job may create pods. It doubles with each failure since the last success.
-    pub fn backoff(&self, job: &Job, pods: &[ObjectView<Pod>], now: Timestamp) -> Duration {
+    pub fn backoff(&self, job: &ObjectView<Job>, pods: &[ObjectView<Pod>], now: Timestamp) -> Duration {
         let kept = pods.iter().filter(|pod| !pod.is_deleting()).filter_map(|pod| End::of(job, pod, now));
         let mut ends: Vec<End> = kept.chain(self.ends.iter().cloned()).collect();
         sort(&mut ends);
@@ -129,9 +129,13 @@ fn ended_at(pod: &ObjectView<Pod>, now: Timestamp) -> Timestamp {
         statuses.map(|status| status.state.terminated.as_ref()?.finished_at).collect();
     let finished = all_finished.and_then(|times| times.into_iter().max());
     let unready = pod.condition("Ready").filter(|ready| !ready.is_true()).and_then(|ready| ready.last_transition_time);
-    let grace = seconds(pod.meta().deletion_grace_period_seconds().unwrap_or(0));
-    let deleted = pod.meta().deletion_timestamp().map(|deadline| deadline - grace);
 
     // A rejected pod has none of these times, and a node whose clock is behind reports them too early.
-    finished.or(unready).or(deleted).max(pod.meta().creation_timestamp).unwrap_or(now)
+    finished.or(unready).or(deleted_at(pod)).max(pod.meta().creation_timestamp).unwrap_or(now)
+}
+
+/// When the pod's deletion was requested.
+pub fn deleted_at(pod: &ObjectView<Pod>) -> Option<Timestamp> {
+    let grace = seconds(pod.meta().deletion_grace_period_seconds().unwrap_or(0));
+    pod.meta().deletion_timestamp().map(|deadline| deadline - grace)
 }

@@ -50,13 +50,18 @@ pub enum PodOutcome {
 }
 
 /// How a pod ended, if it did. A terminating pod counts as failed unless only failed pods are replaced.
-pub fn end_of(job: &Job, pod: &ObjectView<Pod>) -> Option<PodOutcome> {
+pub fn end_of(job: &ObjectView<Job>, pod: &ObjectView<Pod>) -> Option<PodOutcome> {
     let failed = match pod.status.phase.as_str() {
         "Succeeded" => return Some(PodOutcome::Succeeded),
         "Failed" => true,
-        _ => pod.is_deleting() && !only_replaces_failed(job),
+        _ => pod.is_deleting() && !only_replaces_failed(job) && !goes_with_job(job, pod),
     };
     failed.then(|| failure_of(job, pod))
+}
+
+/// In a foreground deletion, the garbage collector may delete a pod before the Job has released it.
+fn goes_with_job(job: &ObjectView<Job>, pod: &ObjectView<Pod>) -> bool {
+    job.meta().deletion_timestamp().is_some_and(|since| backoff::deleted_at(pod) >= Some(since))
 }
 
 fn failure_of(job: &Job, pod: &ObjectView<Pod>) -> PodOutcome {

@@ -356,3 +356,14 @@ fn a_job_goes_on_if_the_pod_that_it_adopts_is_gone() {
     let plan = plan("job j\n pod a labels=app:j");
     assert!(plan.ends_with("again after 1s\n"), "{plan}");
 }
+
+#[test]
+fn a_pod_that_is_deleted_with_its_job_has_not_failed() {
+    let job = format!("{INDEXED} spec.backoffLimitPerIndex=0 deleting");
+    let collected = format!("{job}\n {} ready deleting", pod("a", 0, 0));
+    let released = plan(&collected);
+    assert!(released.contains("patch pod/a") && !released.contains("failedIndexes=0"), "{released}");
+
+    let deleted_before = plan(&format!("{collected} metadata.deletionGracePeriodSeconds=30"));
+    assert!(deleted_before.contains("failedIndexes=0"), "{deleted_before}");
+}
