@@ -123,7 +123,7 @@ impl DeletedPods {
     }
 }
 
-fn ended_at(pod: &ObjectView<Pod>, now: Timestamp) -> Timestamp {
+pub fn ended_at(pod: &ObjectView<Pod>, now: Timestamp) -> Timestamp {
     let statuses = pod.status.container_statuses.iter().chain(sidecar_statuses(pod));
     let all_finished: Option<Vec<Timestamp>> =
         statuses.map(|status| status.state.terminated.as_ref()?.finished_at).collect();

@@ -7,9 +7,9 @@ use super::outcome::JobOutcome;
 use super::{INDEX, backoff, has_finalizer, outcome};
 use crate::shared::status::sparse;
 use skiff_client::ObjectView;
-use skiff_object::Tree;
 use skiff_object::tree::json;
 use skiff_object::view::{Job, Pod};
+use skiff_object::{Timestamp, Tree};
 
 /// Maximum size of `uncountedTerminatedPods`.
 const UNCOUNTED_MAX: usize = 500;
@@ -67,6 +67,11 @@ fn goes_with_job(job: &ObjectView<Job>, pod: &ObjectView<Pod>) -> bool {
 fn failure_of(job: &Job, pod: &ObjectView<Pod>) -> PodOutcome {
     let is_ignored = outcome::policy_action(job, pod).is_some_and(|(action, _)| action == "Ignore");
     if is_ignored { PodOutcome::Ignored } else { PodOutcome::Failed }
+}
+
+/// Sorts the failed pods of an index, the latest last.
+fn attempt_order(pod: &ObjectView<Pod>) -> (i64, Timestamp) {
+    (backoff::Failures::before(pod).total(), backoff::ended_at(pod, Timestamp::UNIX_EPOCH))
 }
 
 pub fn only_replaces_failed(job: &Job) -> bool {
@@ -202,8 +207,7 @@ impl PodCounts {
         let running: HashSet<i64> = self.active.iter().filter_map(index_of).collect();
         for (index, _, pod) in failed {
             let is_open = !self.done.contains(index) && !self.lost.contains(index) && !running.contains(&index);
-            let tries = |pod: &ObjectView<Pod>| backoff::Failures::before(pod).total();
-            if is_open && self.to_replace.get(&index).is_none_or(|other| tries(other) <= tries(pod)) {
+            if is_open && self.to_replace.get(&index).is_none_or(|other| attempt_order(other) <= attempt_order(pod)) {
                 self.to_replace.insert(index, pod.clone());
             }
         }

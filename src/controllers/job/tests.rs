@@ -367,3 +367,12 @@ fn a_pod_that_is_deleted_with_its_job_has_not_failed() {
     let deleted_before = plan(&format!("{collected} metadata.deletionGracePeriodSeconds=30"));
     assert!(deleted_before.contains("failedIndexes=0"), "{deleted_before}");
 }
+
+#[test]
+fn the_back_off_of_an_index_begins_with_the_last_of_two_equal_failures() {
+    let (a, b) = (pod("a", 0, 1), pod("b", 0, 1));
+    for (a_age, b_age) in [(5, 60), (60, 5)] {
+        let pods = format!("{a} phase=Failed age={a_age}\n {b} phase=Failed age={b_age}");
+        assert!(plan(&format!("{INDEXED} spec.backoffLimitPerIndex=3\n {pods}")).ends_with("again after 15s\n"));
+    }
+}
