@@ -77,7 +77,12 @@ fn counts_from(taint: &Taint, counting: &[Taint], now: Timestamp) -> Timestamp {
 
 /// The taint that `taint` has replaced, if the pod tolerates both and that one for longer. The shorter toleration must
 /// not be charged with the time that has passed under the longer one.
-fn longer_countdown<'c>(pod: &ObjectView<Pod>, taint: &Taint, counting: &'c [Taint], now: Timestamp) -> Option<&'c Taint> {
+fn longer_countdown<'c>(
+    pod: &ObjectView<Pod>,
+    taint: &Taint,
+    counting: &'c [Taint],
+    now: Timestamp,
+) -> Option<&'c Taint> {
     if !taints::is_evicting(taint) || !pod.spec.tolerations.iter().any(|toleration| toleration.tolerates(taint)) {
         return None;
     }

@@ -340,7 +340,8 @@ mod tests {
     impl Backend for Script {
         fn call(&self, _: Call) -> BoxFuture<'_, Result<Answer, Status>> {
             let next = self.0.lock().unwrap().remove(0);
-            let answer = next.map(|object| Answer { reply: Reply::Object { object, created: false }, warnings: Vec::new() });
+            let answer =
+                next.map(|object| Answer { reply: Reply::Object { object, created: false }, warnings: Vec::new() });
             Box::pin(async { answer })
         }
 
@@ -431,7 +432,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_dependent_that_has_changed_is_collected_only_if_its_owners_have_not() {
-        let collect = || Step::Collect { kind: POD.clone(), seen: dependent("gone", 1), propagation: Propagation::Background };
+        let collect =
+            || Step::Collect { kind: POD.clone(), seen: dependent("gone", 1), propagation: Propagation::Background };
         let conflict = Status::new(Reason::Conflict, "changed");
 
         let written = vec![Err(conflict.clone()), Ok(dependent("gone", 2)), Ok(dependent("gone", 3))];
