@@ -28,6 +28,7 @@ mod quota;
 mod race_tests;
 mod remote;
 pub mod subpath;
+mod syscalls;
 pub mod tokens;
 mod unmounted;
 mod volume_dir;
@@ -48,6 +49,8 @@ use skiff_base::service::Scope;
 use skiff_pod::downward::OnNode;
 use skiff_pod::sources;
 use skiff_pod::spec::{Pod, Volume};
+
+pub use self::remote::pin::unpin_devices;
 
 /// Mounted volumes of a pod by name.
 pub type Mounted = BTreeMap<String, MountedVolume>;

@@ -1,31 +1,28 @@
 //! Directory size limits on file systems with project quotas (ext4 and XFS with the mount option `prjquota`).
 //!
-//! Each volume is its own project. As in the upstream kubelet, `xfs_quota` is used for both file systems. Project IDs
-//! are recorded in a file, because they must be unique.
+//! Each volume is its own project. Project IDs are recorded in a file, because they must be unique.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use crate::syscalls;
+use skiff_base::beneath::{Dir, Visit};
 use skiff_base::fs::{self, FileError};
 use skiff_base::mounts;
 
-const PROGRAM: &str = "xfs_quota";
 /// Above the IDs that administrators assign manually and those that the upstream kubelet uses.
 const FIRST_PROJECT: u32 = 20_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum QuotaError {
-    #[error("project quotas need {PROGRAM}; install xfsprogs on the node")]
-    NoProgram,
-    #[error("{PROGRAM} does not support paths with spaces")]
-    Spaces,
-    #[error("{PROGRAM}: {0}")]
-    Refused(String),
-    #[error("cannot run {PROGRAM}: {0}")]
-    Run(io::Error),
+    #[error("cannot set a project quota on {}: {source}", point.display())]
+    Limit { point: PathBuf, source: io::Error },
+    #[error("cannot assign {} to its quota project: {source}", path.display())]
+    Assign { path: PathBuf, source: io::Error },
     #[error("{0}")]
     Projects(#[from] FileError),
     #[error("{} is corrupted; it must map each volume's path to the ID that `lsattr -pd` shows: {source}", path.display())]
@@ -65,9 +62,6 @@ impl Projects {
 pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
     let Some(mount) = mount_of(path) else { return Ok(()) };
     let shown = path.display().to_string();
-    if shown.contains(char::is_whitespace) {
-        return Err(QuotaError::Spaces);
-    }
     let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut known = projects.read()?;
     let project = match known.get(&shown) {
@@ -79,17 +73,18 @@ pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaEr
             project
         }
     };
-    run(&mount, projects, &format!("limit -p bhard={bytes} bsoft={bytes} {project}"))?;
-    run(&mount, projects, &format!("project -s -p {shown} {project}"))
+    set_limit(&mount, project, bytes)?;
+
+    let assign = |dir: Dir| for_each_file(&dir, &mut |file| syscalls::set_project(file, project));
+    Dir::open(path).and_then(assign).map_err(|source| QuotaError::Assign { path: path.to_owned(), source })
 }
 
-/// Changes the limit of a directory that has one. Unlike [`limit`], it is safe while a pod writes there: to assign a
-/// project, `xfs_quota` opens each file by its path, which the pod could lead to the host.
+/// Changes the limit of a directory that has one.
 pub fn resize(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
     let Some(mount) = mount_of(path) else { return Ok(()) };
     let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(project) = projects.read()?.remove(&path.display().to_string()) else { return Ok(()) };
-    run(&mount, projects, &format!("limit -p bhard={bytes} bsoft={bytes} {project}"))
+    set_limit(&mount, project, bytes)
 }
 
 /// Releases the quota of a removed directory.
@@ -99,7 +94,7 @@ pub fn release(path: &Path, projects: &Projects) {
         let mut known = projects.read()?;
         let Some(project) = known.remove(&path.display().to_string()) else { return Ok(()) };
         if let Some(mount) = path.parent().and_then(mount_of) {
-            run(&mount, projects, &format!("limit -p bhard=0 bsoft=0 {project}"))?;
+            set_limit(&mount, project, 0)?;
         }
         Ok::<_, QuotaError>(projects.write(&known)?)
     })();
@@ -113,10 +108,10 @@ fn free_project_id(known: &BTreeMap<String, u32>) -> u32 {
     (FIRST_PROJECT..).find(is_free).unwrap_or(FIRST_PROJECT)
 }
 
-/// A file system with project quotas: its line in the format of fstab, and where it is mounted.
+/// A file system with project quotas.
 #[derive(Debug, PartialEq, Eq)]
 struct Mount {
-    line: String,
+    device: String,
     point: PathBuf,
 }
 
@@ -129,32 +124,33 @@ fn mount_of(path: &Path) -> Option<Mount> {
 fn quota_mount(table: &str, path: &Path) -> Option<Mount> {
     let mount = mounts::containing(table, path)?;
     let has_quotas = mount.fs_options.split(',').any(|option| matches!(option, "prjquota" | "pquota"));
-    let line = format!("{} {} {} {} 0 0", mount.source, mount.escaped_point, mount.fs_type, mount.fs_options);
-    has_quotas.then_some(Mount { line, point: mount.point })
+    has_quotas.then(|| Mount { device: mount.source.to_owned(), point: mount.point })
 }
 
-/// Runs a command with a mount table of only this file system: `xfs_quota` inspects every mount that it knows, and
-/// hangs if one of them does.
-fn run(mount: &Mount, projects: &Projects, command: &str) -> Result<(), QuotaError> {
-    let table = projects.dir.join("volume-mounts");
-    fs::write_atomic(&table, format!("{}\n", mount.line).as_bytes(), 0o600)?;
-    let output = Command::new(PROGRAM)
-        .arg("-t")
-        .arg(&table)
-        .args(["-P/dev/null", "-D/dev/null", "-x", "-f"])
-        .arg(&mount.point)
-        .args(["-c", command])
-        .stdin(Stdio::null())
-        .output();
-    let output = match output {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(QuotaError::NoProgram),
-        output => output.map_err(QuotaError::Run)?,
-    };
-    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    match output.status.success() && message.is_empty() {
-        true => Ok(()),
-        false => Err(QuotaError::Refused(if message.is_empty() { output.status.to_string() } else { message })),
-    }
+fn set_limit(mount: &Mount, project: u32, bytes: u64) -> Result<(), QuotaError> {
+    let set = File::open(&mount.point).and_then(|dir| syscalls::set_project_limit(&dir, &mount.device, project, bytes));
+    set.map_err(|source| QuotaError::Limit { point: mount.point.clone(), source })
+}
+
+/// Opens `root`, and the directories and regular files below it on its file system. A directory precedes its contents.
+fn for_each_file(root: &Dir, act: &mut dyn FnMut(&File) -> io::Result<()>) -> io::Result<()> {
+    let device = root.as_file().metadata()?.dev();
+    act(root.as_file())?;
+
+    root.walk(&mut |dir, entry| {
+        let meta = entry.metadata()?;
+        if meta.dev() != device {
+            return Ok(Visit::Done);
+        }
+        if meta.is_dir() {
+            act(dir.enter(entry.file_name())?.as_file())?;
+            return Ok(Visit::Descend);
+        }
+        if meta.is_file() {
+            act(&dir.open_file(entry.file_name())?)?;
+        }
+        Ok(Visit::Done)
+    })
 }
 
 #[cfg(test)]
@@ -169,8 +165,8 @@ mod tests {
 1 0 0:1 / /data/more\\040room rw - xfs /dev/c rw,noquota
 1 0 0:1 / /data rw - xfs /dev/d rw,usrquota,prjquota
 ";
-        let at = |path: &str| quota_mount(mounts, Path::new(path)).map(|mount| mount.line);
-        assert_eq!(at("/data/volumes/a").as_deref(), Some("/dev/d /data xfs rw,usrquota,prjquota 0 0"));
+        let at = |path: &str| quota_mount(mounts, Path::new(path)).map(|mount| mount.device);
+        assert_eq!(at("/data/volumes/a").as_deref(), Some("/dev/d"));
         assert_eq!((at("/srv"), at("/database")), (None, None));
         let plain = quota_mount(&mounts.replace("/data rw - xfs", "/other rw - xfs"), Path::new("/data/more room/x"));
         assert_eq!(plain, None);
@@ -189,5 +185,22 @@ mod tests {
         assert!(projects.read().unwrap().is_empty());
         std::fs::write(projects.file(), r#"{"/volume": 2000"#).unwrap();
         assert!(matches!(projects.read(), Err(QuotaError::Corrupted { .. })));
+    }
+
+    #[test]
+    fn a_project_gets_the_files_of_its_volume_and_none_behind_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        std::fs::create_dir_all(at("my volume/a")).unwrap();
+        std::fs::write(at("my volume/a/file"), "").unwrap();
+        std::fs::write(at("outside"), "").unwrap();
+        std::os::unix::fs::symlink(at("outside"), at("my volume/link")).unwrap();
+
+        let mut inodes = Vec::new();
+        let root = Dir::open(&at("my volume")).unwrap();
+        for_each_file(&root, &mut |file| file.metadata().map(|meta| inodes.push(meta.ino()))).unwrap();
+
+        let expected = ["my volume", "my volume/a", "my volume/a/file"].map(|name| at(name).metadata().unwrap().ino());
+        assert_eq!(inodes, expected);
     }
 }

@@ -6,20 +6,26 @@
 //! The loop device is read-only and begins behind the end of any disk, so udev and LVM find nothing on it. Its offset
 //! follows from the pod's link to the device, which makes that link its only record.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::libc::{EBUSY, ENXIO};
 use sha2::{Digest, Sha256};
 
 use super::tools;
+use crate::syscalls;
 use crate::volume_dir::if_exists;
+use crate::wanted::DEVICES_DIR;
 
 const BLOCK_DEVICES: &str = "/sys/block";
 const OFFSET_MIN: u64 = 1 << 62;
-const TIMEOUT: Duration = Duration::from_secs(60);
+const LOOP_CONTROL: &str = "/dev/loop-control";
+const MODPROBE_TIMEOUT: Duration = Duration::from_secs(60);
+const ATTEMPTS_MAX: u32 = 100;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Pins the device at `link`, which is `UID/volumeDevices/PLUGIN/NAME`. Idempotent.
 pub fn hold(link: &Path) -> io::Result<()> {
@@ -30,22 +36,63 @@ pub fn hold(link: &Path) -> io::Result<()> {
 
     // Opened through a driver's bind mount, it would keep the driver from unmounting that.
     let device = node_in_dev(meta.rdev()).unwrap_or_else(|| link.to_owned());
-    let offset = offset_of(link).to_string();
-    losetup(&["-r".as_ref(), "-o".as_ref(), offset.as_ref(), "-f".as_ref(), &device])
+    let backing = File::open(device)?;
+    let control = open_control()?;
+
+    // Others may take a free loop device first.
+    let mut attempts = 1;
+    loop {
+        let number = syscalls::free_loop_number(&control)?;
+        let pin = File::open(format!("/dev/loop{number}"));
+        match pin.and_then(|pin| syscalls::attach_loop(&pin, &backing, offset_of(link))) {
+            Err(error) if attempts < ATTEMPTS_MAX && matches!(error.raw_os_error(), Some(EBUSY | ENXIO)) => {
+                attempts += 1
+            }
+            result => return result,
+        }
+        std::thread::sleep(ATTEMPT_PAUSE);
+    }
 }
 
 /// Releases the devices whose links are in `dir`, the `volumeDevices` of a pod. Idempotent.
 pub fn release_all(dir: &Path) -> io::Result<()> {
-    for plugin in entries(dir)? {
-        for link in entries(&plugin)? {
-            pins_of(&link, BLOCK_DEVICES.as_ref())?.iter().try_for_each(|pin| losetup(&["-d".as_ref(), pin]))?;
+    links_in(dir)?.iter().try_for_each(|link| release(link))
+}
+
+/// Releases the raw block devices of all pods in `pods`, whose containers must have ended. Idempotent and blocking.
+///
+/// The links in `pods` are the only record, so this has to precede their removal.
+pub fn unpin_devices(pods: &Path) -> io::Result<()> {
+    let dirs = entries(pods)?.into_iter().map(|pod| pod.join(DEVICES_DIR)).filter(|dir| dir.is_dir());
+    // A failure does not keep the pins of other pods.
+    let results: Vec<io::Result<()>> = dirs.map(|dir| release_all(&dir)).collect();
+    results.into_iter().collect()
+}
+
+fn release(link: &Path) -> io::Result<()> {
+    for pin in pins_of(link, BLOCK_DEVICES.as_ref())? {
+        match File::open(pin).and_then(|pin| syscalls::detach_loop(&pin)) {
+            // An earlier release had to wait for a reader, such as udev, and has just ended.
+            Err(error) if error.raw_os_error() == Some(ENXIO) => (),
+            result => result?,
         }
     }
     Ok(())
 }
 
-fn losetup(args: &[&Path]) -> io::Result<()> {
-    tools::run("losetup", args, Some(TIMEOUT)).map(drop).map_err(io::Error::other)
+fn links_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let each: io::Result<Vec<_>> = entries(dir)?.iter().map(|plugin| entries(plugin)).collect();
+    Ok(each?.concat())
+}
+
+fn open_control() -> io::Result<File> {
+    // Without udev, the file appears only with the module. If that is missing too, the error below says so.
+    if !Path::new(LOOP_CONTROL).exists() {
+        let _ = tools::run("modprobe", &["loop"], Some(MODPROBE_TIMEOUT));
+    }
+    File::open(LOOP_CONTROL).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot open {LOOP_CONTROL}, which needs CONFIG_BLK_DEV_LOOP: {error}"))
+    })
 }
 
 /// It does not depend on the kubelet's directory, which has several names.
@@ -91,5 +138,19 @@ mod tests {
 
         assert_eq!(pins_of(&link("/moved/pods", "a", "pv"), sys.path()).unwrap(), [Path::new("/dev/loop1")]);
         assert!(pins_of(&link("/pods", "a", "other"), sys.path()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn unpinning_passes_over_what_has_no_pin() {
+        let pods = tempfile::tempdir().unwrap();
+        let devices = pods.path().join("raw").join(DEVICES_DIR);
+        fs::create_dir_all(devices.join("csi")).unwrap();
+        std::os::unix::fs::symlink("/absent", devices.join("csi/pv")).unwrap();
+        fs::create_dir(pods.path().join("plain")).unwrap();
+        fs::write(pods.path().join("file"), "").unwrap();
+
+        assert_eq!(links_in(&devices).unwrap(), [devices.join("csi/pv")]);
+        unpin_devices(pods.path()).unwrap();
+        unpin_devices(&pods.path().join("absent")).unwrap();
     }
 }

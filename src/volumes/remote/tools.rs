@@ -24,7 +24,6 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iscsiadm", "open-iscsi or iscsi-initiator-utils"),
     ("blkid", "util-linux or blkid"),
     ("mount", "mount or util-linux"),
-    ("losetup", "mount, util-linux or losetup"),
     ("mkfs.ext", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
     ("mkfs.xfs", "xfsprogs"),
