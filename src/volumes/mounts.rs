@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use nix::errno::Errno;
 pub use nix::mount::MsFlags as Flags;
 use nix::mount::{MntFlags, mount, umount2};
 use nix::sys::statvfs::{FsFlags, statvfs};
@@ -62,6 +63,22 @@ pub fn huge_pages(dir: &Path, page_bytes: u64, group: Option<u32>) -> io::Result
     let owner = group.map_or(String::new(), |group| format!(",mode=2775,gid={group}"));
     let options = format!("pagesize={page_bytes}{owner}");
     Ok(mount(Some("nodev"), dir, Some("hugetlbfs"), Flags::empty(), Some(options.as_str()))?)
+}
+
+/// Mounts the file system of a device; read-only if the device is write-protected, as mount(8) does.
+pub(super) fn disk(device: &Path, dir: &Path, kind: &str, flags: Flags) -> io::Result<()> {
+    let device = device.canonicalize()?;
+    let with = |flags: Flags| mount(Some(device.as_path()), dir, Some(kind), flags, None::<&str>);
+    match with(flags) {
+        Err(Errno::EACCES | Errno::EROFS) => Ok(with(flags | Flags::MS_RDONLY)?),
+        result => Ok(result?),
+    }
+}
+
+/// Remounts a file system that was mounted with `ro`.
+pub(super) fn make_writable(dir: &Path) -> io::Result<()> {
+    let kept = restrictions(dir)?.difference(Flags::MS_RDONLY);
+    Ok(mount(None::<&str>, dir, None::<&str>, Flags::MS_REMOUNT | kept, None::<&str>)?)
 }
 
 /// Bind-mounts `from` on `to`, which must exist.

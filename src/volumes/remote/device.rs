@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::superblock;
 use super::tools::{self, MountLock, ToolError};
 use crate::local::SetupLock;
 use crate::mounts;
@@ -24,6 +25,8 @@ pub enum DeviceError {
     Tool(#[from] ToolError),
     #[error("cannot use {}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
+    #[error("cannot mount {} as {kind} (dmesg may say more): {source}", device.display())]
+    Mount { device: PathBuf, kind: String, source: io::Error },
     #[error("fsType {0:?} is not the name of a file system")]
     Type(String),
     #[error("{} is not formatted as {wanted}, because it already contains {found}", device.display())]
@@ -89,11 +92,23 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
     };
 
     fs::create_dir_all(dir).map_err(failed)?;
+    if let Some(flags) = kernel_flags(&kind, wanted) {
+        let failed = |source| DeviceError::Mount { device: device.to_owned(), kind: kind.clone(), source };
+        return mounts::disk(device, dir, &kind, flags).map_err(failed);
+    }
+
     let access = if wanted.read_only { "ro" } else { "defaults" };
     let options = wanted.options.iter().map(String::as_str).chain([access]).collect::<Vec<_>>().join(",");
     let args: [&OsStr; 6] =
         ["-t".as_ref(), kind.as_ref(), "-o".as_ref(), options.as_ref(), device.as_ref(), dir.as_ref()];
     Ok(programs.run("mount", &args, None).map(drop)?)
+}
+
+/// `None` if it takes mount(8): that knows the helpers of other file systems, and which options are not for the kernel.
+fn kernel_flags(kind: &str, wanted: &Filesystem) -> Option<mounts::Flags> {
+    let mut flags = mounts::flags(&wanted.options).ok()?;
+    flags.set(mounts::Flags::MS_RDONLY, wanted.read_only);
+    matches!(kind, "ext2" | "ext3" | "ext4" | "xfs" | "btrfs").then_some(flags)
 }
 
 /// Two volumes may name one device, and must not both find it empty.
@@ -103,7 +118,7 @@ fn lock(device: &Path) -> Result<SetupLock, DeviceError> {
 }
 
 /// Prepares [`mount`] for a writer, if the device was mounted for readers.
-pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<(), DeviceError> {
+pub fn admit_writer(device: &Path, dir: &Path, wanted: &Filesystem, users: Users) -> Result<(), DeviceError> {
     let failed = |source| DeviceError::Io { path: dir.to_owned(), source };
     if !mounts::is_mounted_read_only(dir).map_err(failed)? || is_write_protected(device) {
         return Ok(());
@@ -112,6 +127,7 @@ pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<(), Devic
     match users {
         Users::Nobody => unmount(dir)?,
         // The bind mounts of the readers stay read-only.
+        Users::ThisNode if mounts::flags(&wanted.options).is_ok() => mounts::make_writable(dir).map_err(failed)?,
         Users::ThisNode => {
             MountLock::acquire(dir)?.run("mount", &["-o".as_ref(), "remount,rw".as_ref(), dir.as_os_str()], None)?;
         }
@@ -121,7 +137,7 @@ pub fn admit_writer(device: &Path, dir: &Path, users: Users) -> Result<(), Devic
     Ok(())
 }
 
-/// mount(8) mounts such a device read-only, whatever it is asked.
+/// Such a device is mounted read-only, whatever is asked.
 fn is_write_protected(device: &Path) -> bool {
     let Ok(number) = fs::metadata(device).map(|meta| meta.rdev()) else { return false };
     let flag = format!("/sys/dev/block/{}:{}/ro", rustix::fs::major(number), rustix::fs::minor(number));
@@ -140,7 +156,19 @@ fn probe(device: &Path) -> Result<Content, DeviceError> {
     read.map_err(|source| DeviceError::Io { path: device.to_owned(), source })?;
 
     let args: [&OsStr; 4] = ["-p".as_ref(), "-o".as_ref(), "export".as_ref(), device.as_ref()];
-    match tools::run("blkid", &args, None) {
+    let answer = tools::run("blkid", &args, None);
+
+    // BusyBox's version does not know this format.
+    let is_unanswered = match &answer {
+        Ok(output) => !output.contains("DEVNAME="),
+        Err(error) => matches!(error, ToolError::Missing { .. }),
+    };
+    let failed = |source| DeviceError::Io { path: device.to_owned(), source };
+    if is_unanswered && let Some(kind) = superblock::filesystem_of(device, &head).map_err(failed)? {
+        return Ok(Content::Filesystem(kind.to_owned()));
+    }
+
+    match answer {
         Ok(output) => Ok(content_of(&output, &head)),
         Err(ToolError::Failed { status, output, .. }) if status.code() == Some(NOTHING_FOUND) && output.is_empty() => {
             Ok(Content::Nothing)
@@ -285,5 +313,14 @@ mod tests {
         for result in [mount(&dir.path().join("image"), &point, &wanted), unmount(&point)] {
             assert!(matches!(result, Err(DeviceError::Tool(ToolError::StillRunning(_)))));
         }
+    }
+
+    #[test]
+    fn the_usual_file_systems_and_options_need_no_mount_program() {
+        let flags = |kind: &str, option: &str| {
+            kernel_flags(kind, &Filesystem { kind: String::new(), options: vec![option.into()], read_only: true })
+        };
+        assert_eq!(flags("ext4", "noexec"), Some(mounts::Flags::MS_NOEXEC | mounts::Flags::MS_RDONLY));
+        assert_eq!([flags("ext4", "_netdev"), flags("ntfs", "noexec")], [None, None]);
     }
 }

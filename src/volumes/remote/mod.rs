@@ -8,6 +8,7 @@ pub mod iscsi;
 pub mod nfs;
 pub mod pin;
 mod sharing;
+mod superblock;
 mod tools;
 
 use std::fs;
@@ -154,7 +155,7 @@ async fn mount_disk(
         mounts::unmount_all(&entry).and_then(|()| fs::create_dir_all(&entry)).map_err(failed)?;
 
         if is_writable {
-            device::admit_writer(&device, &mount, users)?;
+            device::admit_writer(&device, &mount, &filesystem, users)?;
         }
         device::mount(&device, &mount, &filesystem)?;
         let flags = if is_writable { mounts::Flags::empty() } else { mounts::Flags::MS_RDONLY };
