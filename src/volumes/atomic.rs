@@ -49,6 +49,9 @@ pub(super) fn write_around(
     }
     let dir = Dir::open(dir)?;
 
+    // First, so that no link takes the place of a directory that has both items and a mount point.
+    make_mount_points(&dir, files, mount_points, group)?;
+
     // A key that appears later must not replace such a directory: removing it would unmount the other volume.
     let is_taken = |name: &str| mount_points.iter().any(|point| point.starts_with(name)) && dir.enter(name).is_ok();
     let names = files.iter().filter_map(|file| file.path.split('/').next());
@@ -57,14 +60,45 @@ pub(super) fn write_around(
 
     // Also without a change, since the last update may have been cut off. And after a failure, or each retry would leave a copy.
     let replaced = if is_changed { replace_data(&dir, files, group, now) } else { Ok(()) };
-    let linked = replaced.and_then(|()| link(&dir, &wanted));
+    let linked = replaced.and_then(|()| link(&dir, Path::new(DATA), &wanted));
     let cleaned = remove_old_data(&dir);
     linked.and(cleaned)?;
 
-    for point in mount_points.iter().filter(|point| !wanted.iter().any(|name| point.starts_with(name))) {
-        make_dirs(&dir, point, group)?;
-    }
+    link_beside_mount_points(&dir, files, mount_points)?;
+    // The link of a key that is gone may have been in the way.
+    make_mount_points(&dir, files, mount_points, group)?;
     Ok(is_changed)
+}
+
+/// Creates those that are not the path of an item.
+fn make_mount_points(dir: &Dir, files: &[File], mount_points: &[PathBuf], group: Option<u32>) -> io::Result<()> {
+    for point in mount_points.iter().filter(|point| !files.iter().any(|file| Path::new(&file.path).starts_with(point)))
+    {
+        match make_dirs(dir, point, group) {
+            // A link, through which a running container may have its mount.
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => (),
+            made => drop(made?),
+        }
+    }
+    Ok(())
+}
+
+/// The directories above a mount point are real ones, so the items in them need links of their own.
+fn link_beside_mount_points(root: &Dir, files: &[File], mount_points: &[PathBuf]) -> io::Result<()> {
+    let above = mount_points.iter().flat_map(|point| point.ancestors().skip(1));
+    let parents: BTreeSet<&Path> = above.filter(|parent| !parent.as_os_str().is_empty()).collect();
+
+    for parent in parents {
+        // A link shows its items by itself.
+        let Ok(dir) = root.enter(parent) else { continue };
+        let inside = files.iter().filter_map(|file| Path::new(&file.path).strip_prefix(parent).ok());
+        let names = inside.filter_map(|path| path.iter().next()?.to_str());
+        let names: BTreeSet<&str> = names.filter(|name| dir.enter(name).is_err()).collect();
+
+        let to_root: PathBuf = parent.iter().map(|_| "..").collect();
+        link(&dir, &to_root.join(DATA).join(parent), &names)?;
+    }
+    Ok(())
 }
 
 fn replace_data(dir: &Dir, files: &[File], group: Option<u32>, now: Timestamp) -> io::Result<()> {
@@ -88,11 +122,11 @@ fn replace_data(dir: &Dir, files: &[File], group: Option<u32>, now: Timestamp) -
     fs::rename(dir.at(DATA_NEXT)?, dir.at(DATA)?)
 }
 
-/// Makes `names` the visible links.
-fn link(dir: &Dir, names: &BTreeSet<&str>) -> io::Result<()> {
-    for name in names.iter().filter(|name| !is_linked(dir, name)) {
+/// Makes `names` the visible links. `data` leads from `dir` to its counterpart in `..data`.
+fn link(dir: &Dir, data: &Path, names: &BTreeSet<&str>) -> io::Result<()> {
+    for name in names.iter().filter(|name| !is_linked(dir, data, name)) {
         dir.remove(name)?;
-        symlink(Path::new(DATA).join(name), dir.at(name)?)?;
+        symlink(data.join(name), dir.at(name)?)?;
     }
 
     for (name, kind) in dir.entries()? {
@@ -163,15 +197,15 @@ pub(super) fn is_inside(path: &str) -> bool {
 }
 
 /// Whether `name` is a link to its counterpart in `..data`.
-fn is_linked(dir: &Dir, name: &str) -> bool {
-    dir.at(name).and_then(fs::read_link).is_ok_and(|target| target == Path::new(DATA).join(name))
+fn is_linked(dir: &Dir, data: &Path, name: &str) -> bool {
+    dir.at(name).and_then(fs::read_link).is_ok_and(|target| target == data.join(name))
 }
 
 fn shows(dir: &Dir, names: &BTreeSet<&str>, files: &[File], group: Option<u32>) -> bool {
     let current = || dir.enter(fs::read_link(dir.at(DATA)?)?);
     let files: BTreeMap<PathBuf, &File> = files.iter().map(|file| (PathBuf::from(&file.path), file)).collect();
     let same = |data: Dir| is_same(&data, Path::new(""), &files, group).is_ok_and(|count| count == Some(files.len()));
-    names.iter().all(|name| is_linked(dir, name)) && current().is_ok_and(same)
+    names.iter().all(|name| is_linked(dir, Path::new(DATA), name)) && current().is_ok_and(same)
 }
 
 /// The number of `files` in `dir`; `None` if anything differs.
@@ -289,5 +323,23 @@ mod tests {
         assert!(update(&[file("key", "2"), file("conf.d", "")], 2).unwrap());
         assert!(!update(&[file("key", "2"), file("conf.d", "")], 3).unwrap());
         assert_eq!(inode(), first);
+    }
+
+    #[test]
+    fn a_directory_has_both_items_and_a_mount_point() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let points = ["conf.d/a", "conf.d/more"].map(PathBuf::from);
+        let update = |files: &[File], secs| write_around(dir.path(), files, &points, None, Timestamp::from_secs(secs));
+
+        update(&[file("conf.d/a", "1"), file("conf.d/b/c", "2")], 1).unwrap();
+        let first = at("conf.d/more").metadata().unwrap().ino();
+        assert_eq!(fs::read_to_string(at("conf.d/b/c")).unwrap(), "2");
+
+        assert!(update(&[file("conf.d/a", "3")], 2).unwrap());
+        assert!(!update(&[file("conf.d/a", "3")], 3).unwrap());
+        assert_eq!(fs::read_to_string(at("conf.d/a")).unwrap(), "3");
+        assert!(!at("conf.d/b").is_symlink());
+        assert_eq!(at("conf.d/more").metadata().unwrap().ino(), first);
     }
 }
