@@ -40,6 +40,8 @@ pub struct Directory<'a> {
     pub pods: &'a Path,
     pub mount_options: &'a [String],
     pub read_only: bool,
+    /// Whether mounts have to pass between a container and `path`.
+    pub has_propagation: bool,
     /// `None` for read-only volumes.
     pub owner: Option<Owner>,
 }
@@ -70,9 +72,10 @@ pub fn set_up(wanted: &Directory) -> Result<Ready, LocalError> {
     let failed = |source| LocalError::Io { path: path.to_owned(), source };
     let mut flags = mounts::flags(wanted.mount_options)?;
 
-    // Containers get the path itself where they can, with what is mounted below it. Readers get the read-only entry if it
-    // shows the same, so that no subPath is created for them.
-    let shows_entry = !flags.is_empty() || (wanted.read_only && !mounts::has_mounts_below(path).map_err(failed)?);
+    // Containers get the path itself where they can, with what is mounted below it. They get the entry if it shows the same,
+    // and they are readers, for whom no subPath must be created, or its disk could be unmounted under them.
+    let prefers_entry = wanted.read_only || (!wanted.has_propagation && is_on_other_disk(wanted).map_err(failed)?);
+    let shows_entry = !flags.is_empty() || (prefers_entry && !mounts::has_mounts_below(path).map_err(failed)?);
     let shown = if shows_entry { wanted.entry } else { path }.to_owned();
     flags.set(mounts::Flags::MS_RDONLY, wanted.read_only);
 
@@ -94,6 +97,13 @@ pub fn set_up(wanted: &Directory) -> Result<Ready, LocalError> {
     }
     enter(wanted.entry, path, flags).map_err(failed)?;
     Ok(Ready { path: shown, other_group })
+}
+
+/// Whether the volume is on another file system than the pods. The entry keeps that when the path has lost it.
+fn is_on_other_disk(wanted: &Directory) -> io::Result<bool> {
+    let volume = if mounts::is_mounted(wanted.entry)? { wanted.entry } else { wanted.path };
+    let device = fs::metadata(volume)?.dev();
+    Ok(fs::metadata(wanted.pods).is_ok_and(|pods| pods.dev() != device))
 }
 
 fn stat_path(path: &Path) -> Result<fs::Metadata, LocalError> {
@@ -162,5 +172,29 @@ mod tests {
         fs::remove_dir(entry("old")).unwrap();
         std::os::unix::fs::symlink("/absent", entry("old")).unwrap();
         assert!(is_used(pods.path(), &entry("new")).unwrap());
+    }
+
+    #[test]
+    fn a_volume_whose_disk_was_unmounted_is_still_on_that_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_on_other = |path: &Path, entry: &Path| {
+            let pods = dir.path();
+            is_on_other_disk(&Directory {
+                path,
+                entry,
+                pods,
+                mount_options: &[],
+                read_only: false,
+                has_propagation: false,
+                owner: None,
+            })
+            .unwrap()
+        };
+        let mounted = Path::new("/proc");
+        let absent = dir.path().join("entry");
+
+        assert!(!is_on_other(dir.path(), &absent));
+        assert!(is_on_other(mounted, &absent));
+        assert!(is_on_other(dir.path(), mounted));
     }
 }

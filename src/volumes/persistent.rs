@@ -78,6 +78,7 @@ async fn local_volume(
     let pods = ctx.paths.pods();
     let options = wanted.mount_options.clone();
     let read_only = wanted.read_only;
+    let has_propagation = propagates_mounts(pod);
     let set_up = Scope::blocking(move || {
         local::set_up(&local::Directory {
             path: &path,
@@ -85,6 +86,7 @@ async fn local_volume(
             pods: &pods,
             mount_options: &options,
             read_only,
+            has_propagation,
             owner,
         })
     });
@@ -98,6 +100,11 @@ async fn local_volume(
         ctx.recorder.record(ObjectEvent::warning(pod.reference(None), "AlreadyMountedVolume", message));
     }
     Ok(wanted.mounted_at(ready.path))
+}
+
+fn propagates_mounts(pod: &Pod) -> bool {
+    let mut mounts = pod.all_containers().flat_map(|(_, container)| &container.volume_mounts);
+    mounts.any(|mount| matches!(mount.mount_propagation.as_deref(), Some("HostToContainer" | "Bidirectional")))
 }
 
 /// Unmounts the local directories of a terminated pod, unless it also holds disks or volumes of drivers, which take time.
