@@ -4,6 +4,7 @@
 //! lock is held until the program has returned.
 
 pub mod device;
+mod grow;
 pub mod iscsi;
 pub mod nfs;
 pub mod pin;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use self::device::{DeviceError, Filesystem, Users};
+use self::grow::MountedDisk;
 use self::iscsi::Lun;
 use self::sharing::Disk;
 use self::tools::{MountLock, ToolError};
@@ -55,6 +57,8 @@ pub enum RemoteError {
     UnknownPortal(String),
     #[error("{} is still in use on this node, so it stays connected: unmount or close what lsblk shows on it", .0.display())]
     Busy(PathBuf),
+    #[error("a file system of type {0:?} cannot be grown while it is mounted")]
+    CannotGrow(String),
 }
 
 /// Whether a program would take it for a host or a name, not for an option or a path.
@@ -131,7 +135,12 @@ pub async fn local_disk(
         return Ok(wanted.mounted_at(held.hold.target));
     }
     held.advance(Progress::Staged).await?;
-    mount_disk(ctx, pod, wanted, &mut held, device.to_owned(), mount, fs_type).await
+    let mounted = mount_disk(ctx, pod, wanted, &mut held, device.to_owned(), mount.clone(), fs_type).await?;
+
+    if !only_reads(wanted) {
+        grow::if_needed(ctx, pod, wanted, &held, MountedDisk { device: device.to_owned(), point: mount }).await;
+    }
+    Ok(mounted)
 }
 
 async fn mount_disk(

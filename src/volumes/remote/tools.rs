@@ -26,7 +26,10 @@ const PACKAGES: &[(&str, &str)] = &[
     ("mount", "mount or util-linux"),
     ("mkfs.ext", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
+    ("resize2fs", "e2fsprogs"),
     ("mkfs.xfs", "xfsprogs"),
+    ("xfs_growfs", "xfsprogs"),
+    ("btrfs", "btrfs-progs"),
     ("mkfs.btrfs", "btrfs-progs"),
 ];
 
