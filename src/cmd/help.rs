@@ -57,7 +57,7 @@ pub fn with_kubectl_hint(error: anyhow::Error, args: &[OsString]) -> anyhow::Err
 /// `word` as a shell reads it back.
 pub fn quoted(word: &str) -> String {
     let is_plain = !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "-_=./:,@+".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if is_plain { word.to_owned() } else { skiff_host::quote(word) }
 }
 
 /// Writes to standard output. A reader that stops early, such as `head`, is no error.

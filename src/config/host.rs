@@ -10,6 +10,10 @@ use super::flags::Cli;
 use super::merge::boolean;
 use super::{CONFIG_FILE, DATA_DIR, default_kubeconfig, local};
 
+/// In the data directory. A server or agent locks it with `fcntl` while it runs: unlike `flock`, that can be tested
+/// without getting in the way of a start.
+pub const PROCESS_LOCK: &str = "process.lock";
+
 const INSTALL: &str = "\
 Examples:
   skiff install                                   A server, or an upgrade to this file with the installed settings

@@ -11,11 +11,12 @@ use super::say;
 use skiff_base::fs::{read_if_exists, write_atomic};
 use skiff_base::mounts;
 use skiff_config::DATA_DIR;
+use skiff_config::host::PROCESS_LOCK;
 
 /// In `server` and `agent`: the names that were there before the first installation.
 const FOREIGN_LIST: &str = ".before-skiff";
 /// What only a skiff that has run leaves.
-const TRACES: [&str; 5] = ["process.lock", "server/tls", "server/token", "agent/kubelet", "agent/node-password"];
+const TRACES: [&str; 5] = [PROCESS_LOCK, "server/tls", "server/token", "agent/kubelet", "agent/node-password"];
 /// Folders that users fill for skiff before they install it.
 const INPUTS: [&str; 3] = ["manifests", "pod-manifests", "images"];
 /// Each directory is skiff's if it has one of these. An agent makes no `server`, and a server without a node no `agent`.
@@ -24,7 +25,7 @@ const PARTS: [(&str, &[&str]); 3] = [
     ("agent", &["kubelet", "containerd", "images", "node-password", "runtime/current"]),
     ("crashes", &["running"]),
 ];
-const FILES: [&str; 4] = ["reserve", "process.json", "process.lock", "skiff.yaml"];
+const FILES: [&str; 4] = ["reserve", "process.json", PROCESS_LOCK, "skiff.yaml"];
 
 /// Removes files, but nothing that is mounted. Comparing devices would miss a bind mount.
 struct Eraser {

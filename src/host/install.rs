@@ -19,6 +19,7 @@ use super::request::{self, Request};
 use super::service::Service;
 use super::{erase, k3s, links, say, templates};
 use skiff_base::fs::{private_dir, remove_if_exists, write_atomic};
+use skiff_config::host::Locations;
 use skiff_runtime::embedded::Payload;
 
 pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Result<()> {
@@ -37,13 +38,15 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
         if k3s::adopts_files(&options, &service.locations()?) { k3s::Copies::make()? } else { Default::default() };
     check(&options, service, &binary)?;
 
-    let data_dir = service.locations()?.data_dir;
+    // The files of k3s may have changed them.
+    let locations = service.locations()?;
+    let data_dir = locations.data_dir.clone();
     let installed = service.layout.binary();
     let is_upgrade = installed.is_file() && service.files().environment.is_file() && !is_same_file(&binary, &installed);
     erase::note_foreign_files(&data_dir)?;
     install_images(&options, &data_dir)?;
 
-    let installation = installation_of(init, &options, service)?;
+    let installation = installation_of(init, &options, service, locations);
     let changed = installation.change(&staging, || {
         install_programs(&options, &service.layout, &binary)?;
         write_service(init, &options, &request, &data_dir)
@@ -72,16 +75,15 @@ fn run_plan_step(init: InitSystem, options: &Options, service: &Service, step: P
     }
 
     let is_upgrade = !is_same_file(&binary, &service.layout.binary());
-    let installation = installation_of(init, options, service)?;
+    let installation = installation_of(init, options, service, service.locations()?);
     let delayed = installation.change(&staging, || install_programs(options, &service.layout, &binary))?;
     let change = if is_upgrade { staging.keep_as_previous().map(|()| Change::Version)? } else { Change::NoVersion };
     drop(delayed);
     activate(&installation, options, &staging, change)
 }
 
-fn installation_of(init: InitSystem, options: &Options, service: &Service) -> Result<Installation> {
-    let locations = service.locations()?;
-    Ok(Installation {
+fn installation_of(init: InitSystem, options: &Options, service: &Service, locations: Locations) -> Installation {
+    Installation {
         init,
         layout: service.layout.clone(),
         linking: options.linking(),
@@ -89,7 +91,7 @@ fn installation_of(init: InitSystem, options: &Options, service: &Service) -> Re
         role: service.role,
         has_node: locations.has_node,
         kubeconfig: locations.kubeconfig,
-    })
+    }
 }
 
 /// Returns a durable copy of the binary to install, which has run from its file system.

@@ -26,7 +26,7 @@ use super::{erase, say};
 use skiff_base::error::ErrorChain;
 use skiff_base::hex::hex;
 use skiff_config::DATA_DIR;
-use skiff_config::host::{Locations, belongs_to_k3s};
+use skiff_config::host::{Locations, PROCESS_LOCK, belongs_to_k3s};
 use skiff_cri::paths::{Paths, embedded_runtimes, find_program};
 use skiff_network::KernelNames;
 use skiff_network::netlink::{NetlinkError, with_netlink};
@@ -197,7 +197,7 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
 
 /// Ends a process that no service has stopped. It would start the containers again.
 fn stop_skiff(data_dir: &Path) {
-    let Ok(lock) = File::open(data_dir.join("process.lock")) else { return };
+    let Ok(lock) = File::open(data_dir.join(PROCESS_LOCK)) else { return };
     let holder = || Some(fcntl_getlk(&lock, &FlockType::WriteLock.into()).ok()??.pid?.as_raw_nonzero().get());
 
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {

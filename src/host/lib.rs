@@ -33,6 +33,7 @@ use anyhow::{Result, ensure};
 use init::InitSystem;
 use layout::Layout;
 use options::Options;
+pub use quoting::quote;
 use skiff_config::host::HostCommand;
 
 /// Runs the command. Its error is the last line of the output, which a Plan shows in its status.

@@ -16,11 +16,10 @@ use super::report::MachineRole;
 use crate::cmd::notify;
 use skiff_base::{address, fs};
 use skiff_cluster::kubeconfig::Kubeconfig;
+use skiff_config::host::PROCESS_LOCK;
 use skiff_config::{AgentConfig, ServerConfig};
 
 const RECORD: &str = "process.json";
-/// Locked with `fcntl` while the process runs. Unlike `flock`, that can be tested without getting in the way of a start.
-const LOCK: &str = "process.lock";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -92,7 +91,7 @@ impl Process {
 
     /// Only for other processes: closing the file would release the caller's own lock.
     pub fn is_running(&self) -> bool {
-        let Ok(file) = File::open(self.data_dir.join(LOCK)) else { return false };
+        let Ok(file) = File::open(self.data_dir.join(PROCESS_LOCK)) else { return false };
         fcntl_getlk(&file, &FlockType::WriteLock.into()).is_ok_and(|holder| holder.is_some())
     }
 
@@ -118,7 +117,7 @@ impl Process {
 
     fn lock(&self) -> Result<File> {
         fs::private_dir(&self.data_dir)?;
-        let path = self.data_dir.join(LOCK);
+        let path = self.data_dir.join(PROCESS_LOCK);
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
         fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(file)
