@@ -53,13 +53,16 @@ impl EnvironmentFile {
             let name = key_of(line);
             let Some(value) = line.get(name.len() + 1..).filter(|_| is_for_service(&name)) else { continue };
             let value = str::from_utf8(value).with_context(|| format!("{name} is not valid UTF-8"))?;
-            let value = match value.starts_with(['"', '\'']) {
-                true => split_words(value).with_context(|| format!("the value of {name}"))?.concat(),
-                false => value.to_owned(),
-            };
+            let value = unquoted(value).with_context(|| format!("the value of {name}"))?;
             variables.insert(name, value);
         }
         Ok(variables)
+    }
+
+    /// Also those that are not skiff's, which a command may refer to. Without the lines that are no assignment.
+    pub fn all_variables(&self) -> Variables {
+        let assignments = self.0.iter().filter_map(|line| str::from_utf8(line).ok()?.split_once('='));
+        assignments.filter_map(|(name, value)| Some((name.trim().to_owned(), unquoted(value.trim()).ok()?))).collect()
     }
 
     /// The variables that were given to an installation, without those that it has added.
@@ -90,6 +93,10 @@ impl Environment<'_> {
         let others = kept.0.iter().filter(|line| !decided.contains(&key_of(line))).map(Vec::as_slice);
         lines.iter().map(String::as_bytes).chain(others).flat_map(|line| [line, b"\n"]).flatten().copied().collect()
     }
+}
+
+fn unquoted(value: &str) -> Result<String> {
+    Ok(if value.starts_with(['"', '\'']) { split_words(value)?.concat() } else { value.to_owned() })
 }
 
 fn key_of(line: &[u8]) -> String {

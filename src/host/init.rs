@@ -160,7 +160,7 @@ fn unit(name: &str) -> String {
 }
 
 /// Empty if systemd does not answer.
-fn property(name: &str, property: &str) -> String {
+pub fn property(name: &str, property: &str) -> String {
     let output = Command::new("systemctl").args(["show", "--value", "-p", property, &unit(name)]).output();
     output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }

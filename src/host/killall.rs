@@ -22,7 +22,7 @@ use super::layout::{Layout, entries, file_name};
 use super::options::Options;
 use super::processes::{self, wait_until};
 use super::service::{Role, Service};
-use super::{erase, say};
+use super::{erase, overrides, say};
 use skiff_base::error::ErrorChain;
 use skiff_base::hex::hex;
 use skiff_config::DATA_DIR;
@@ -56,7 +56,7 @@ impl Target {
 
         let mut other_names = Service::installed_names(init, &layout);
         other_names.retain(|name| services.iter().all(|service| service.name != *name));
-        let others = other_names.iter().filter_map(|name| Service::read(init, &layout, name).ok());
+        let others = other_names.iter().filter_map(|name| read_service(init, &layout, name).ok());
         // The units of a package exist whether or not they are used.
         let others: Vec<Service> = others.filter(|other| !other.layout.is_of_package()).collect();
 
@@ -74,7 +74,7 @@ impl Target {
         if let Some(data_dir) = data_dir {
             let data_dir = std::path::absolute(data_dir)?;
             // One that cannot be read is not known to be meant.
-            let all = installed.iter().filter_map(|name| Service::read(init, layout, name).ok());
+            let all = installed.iter().filter_map(|name| read_service(init, layout, name).ok());
             let services: Vec<Service> = all.filter(|service| uses(service, &data_dir)).collect();
             let wanted = match services.first() {
                 Some(service) => service.locations()?,
@@ -84,7 +84,7 @@ impl Target {
         }
 
         let names = choose_names(installed, options.name()?)?;
-        let mut services = names.iter().map(|name| Service::read(init, layout, name)).collect::<Result<Vec<_>>>()?;
+        let mut services = names.iter().map(|name| read_service(init, layout, name)).collect::<Result<Vec<_>>>()?;
         if let Some(name) = options.name()? {
             // The service with the other default name is meant too only if it has the same directory, as in a package.
             let data_dir_of = |service: &Service| locations_of(service).ok().map(|found| found.data_dir);
@@ -111,6 +111,13 @@ impl Target {
             (found, _) => found.context("cannot tell the data directory; name it with --data-dir")?,
         };
         locations.dedup_by(|one, other| one.data_dir == other.data_dir);
+
+        // The setting may have gone with its file, and the default directory may be that of another cluster.
+        let is_default = matches!(&locations[..], [only] if only.data_dir == Path::new(DATA_DIR));
+        let last = options.path("LAST_DATA_DIR").filter(|last| is_default && last != Path::new(DATA_DIR));
+        if let Some(last) = last.filter(|last| last.join(PROCESS_LOCK).exists()) {
+            bail!("skiff has run in {}, but its settings lead to {DATA_DIR}; name one with --data-dir", last.display());
+        }
         Ok(Self { services, locations })
     }
 
@@ -120,6 +127,10 @@ impl Target {
         }
         self.locations.iter().try_for_each(|locations| stop_node(init, &locations.data_dir))
     }
+}
+
+fn read_service(init: InitSystem, layout: &Layout, name: &str) -> Result<Service> {
+    overrides::apply(init, Service::read(init, layout, name)?)
 }
 
 /// Without its configuration file, a service seems to have the default directory, which may be that of another cluster.

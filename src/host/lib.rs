@@ -15,6 +15,7 @@ mod layout;
 mod links;
 pub mod machine;
 mod options;
+mod overrides;
 mod processes;
 mod quoting;
 mod request;

@@ -130,9 +130,10 @@ impl Service {
 }
 
 /// The last `ExecStart`, on one line.
-fn exec_start(unit: &str) -> String {
+pub fn exec_start(unit: &str) -> String {
     let joined = unit.replace("\r\n", "\n").replace("\\\n", " ");
-    joined.lines().rev().find_map(|line| line.strip_prefix("ExecStart=")).unwrap_or_default().to_owned()
+    let last = joined.lines().rev().filter_map(|line| line.split_once('=')).find(|(key, _)| key.trim() == "ExecStart");
+    last.map_or("", |(_, command)| command.trim_start()).to_owned()
 }
 
 fn after_first_word(line: &str) -> &str {

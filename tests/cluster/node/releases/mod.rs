@@ -364,6 +364,14 @@ fn a_missing_configuration_file_does_not_lead_the_uninstaller_to_the_default_dir
 }
 
 #[test]
+fn a_lost_setting_does_not_lead_the_uninstaller_to_the_default_directory() {
+    let m = Machine::start();
+    m.run("mkdir -p /etc/skiff data; echo data-dir: $ROOT/data >/etc/skiff/config.yaml; touch data/process.lock");
+    m.run("unset SKIFF_DATA_DIR; program v1; install v1; rm /etc/skiff/config.yaml");
+    m.fails("bin/skiff-killall.sh", "but its settings lead to /var/lib/skiff");
+}
+
+#[test]
 fn uninstalling_an_agent_keeps_the_server_beside_it() {
     let m = Machine::start();
     m.run("mkdir -p data/server/tls node/agent/kubelet; program v1; unset SKIFF_INSTALL_NAME; install v1 server");
