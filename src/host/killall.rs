@@ -45,7 +45,7 @@ pub struct Target {
 }
 
 pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>) -> Result<()> {
-    Target::find(init, options, data_dir)?.stop(init)
+    Target::find(init, options, data_dir)?.stop(init, Duration::ZERO)
 }
 
 impl Target {
@@ -121,11 +121,16 @@ impl Target {
         Ok(Self { services, locations })
     }
 
-    pub fn stop(&self, init: InitSystem) -> Result<()> {
+    /// Fails if a skiff that no known service has stopped is started again within `respawn_wait`.
+    pub fn stop(&self, init: InitSystem, respawn_wait: Duration) -> Result<()> {
         for service in &self.services {
             init.stop(&service.name);
         }
-        self.locations.iter().try_for_each(|locations| stop_node(init, &locations.data_dir))
+        for Locations { data_dir, .. } in &self.locations {
+            stop_skiff(data_dir, respawn_wait)?;
+            stop_node(init, data_dir)?;
+        }
+        Ok(())
     }
 }
 
@@ -176,7 +181,6 @@ fn choose_names(mut installed: Vec<String>, wanted: Option<&str>) -> Result<Vec<
 fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     let paths = Paths::of(data_dir);
     let names = KernelNames::of(skiff_cri::paths::instance_id(data_dir).as_deref());
-    stop_skiff(data_dir);
 
     let is_ours = |pid: &Pid| is_of_node(&processes::arguments(*pid), &paths.run, data_dir);
     let pids = processes::with_descendants(processes::all().into_iter().filter(is_ours));
@@ -207,16 +211,29 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
 }
 
 /// Ends a process that no service has stopped. It would start the containers again.
-fn stop_skiff(data_dir: &Path) {
-    let Ok(lock) = File::open(data_dir.join(PROCESS_LOCK)) else { return };
-    let holder = || Some(fcntl_getlk(&lock, &FlockType::WriteLock.into()).ok()??.pid?.as_raw_nonzero().get());
+fn stop_skiff(data_dir: &Path, respawn_wait: Duration) -> Result<()> {
+    let Ok(file) = File::open(data_dir.join(PROCESS_LOCK)) else { return Ok(()) };
+    let lock = || fcntl_getlk(&file, &FlockType::WriteLock.into()).ok().flatten();
+    // The kernel gives no valid number for a process that this namespace cannot see.
+    let holder = || Some(lock()?.pid?.as_raw_nonzero().get()).filter(|pid| *pid > 0);
+    if lock().is_none() {
+        return Ok(());
+    }
 
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        // The kernel gives no valid number for a process that this namespace cannot see.
-        let Some(pid) = holder().filter(|pid| *pid > 0) else { return };
+        let Some(pid) = holder() else { break };
         let _ = kill(Pid::from_raw(pid), signal);
-        wait_until(Instant::now() + STOP_LIMIT, || holder().is_none());
+        if wait_until(Instant::now() + STOP_LIMIT, || holder() != Some(pid)) {
+            break;
+        }
     }
+
+    ensure!(
+        !wait_until(Instant::now() + respawn_wait, || lock().is_some()),
+        "skiff keeps running in {}: stop it where it is started, such as /etc/inittab or a container, and run this again",
+        data_dir.display()
+    );
+    Ok(())
 }
 
 /// Whether these are the arguments of the node's containerd, of one of its shims, or of its ingress or DNS server.

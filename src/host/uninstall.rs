@@ -5,6 +5,7 @@
 use std::fs;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
@@ -18,6 +19,8 @@ use skiff_base::fs::remove_if_exists;
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
 
+/// Of the common supervisors, OpenWrt's procd waits longest before a restart: 5 s.
+const RESPAWN_WAIT: Duration = Duration::from_secs(6);
 const KUBELET_LINK: &str = "/var/lib/kubelet";
 
 pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_confirmed: bool) -> Result<()> {
@@ -29,7 +32,7 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
         confirm(&target)?;
     }
 
-    target.stop(init)?;
+    target.stop(init, RESPAWN_WAIT)?;
     // While the service's files exist, a repeated run finds the data directory.
     target.locations.iter().try_for_each(remove_data)?;
     for service in &target.services {

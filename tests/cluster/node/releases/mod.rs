@@ -395,6 +395,18 @@ fn the_uninstaller_keeps_the_directory_of_another_service_or_of_k3s() {
 }
 
 #[test]
+fn the_uninstaller_erases_nothing_while_something_starts_skiff_again() {
+    let m = Machine::start();
+    let skiff = "import fcntl, signal; f = open('data/process.lock', 'w'); fcntl.lockf(f, fcntl.LOCK_EX); \
+                 open('locked', 'w'); signal.pause()";
+    m.run(&format!(r#"mkdir -p data/server/tls; while :; do python3 -c "{skiff}" || true; done >/dev/null 2>&1 &"#));
+    m.run("timeout 60 sh -c 'until [ -e locked ]; do sleep 0.05; done'");
+
+    m.fails("$REAL uninstall --data-dir data", "stop it where it is started");
+    m.run("test -e data/server/tls");
+}
+
+#[test]
 fn killall_finds_a_node_by_another_spelling_of_its_directory() {
     let m = Machine::start();
     let run_dir = "/run/skiff-$(printf %s $ROOT/data | sha256sum | cut -c1-8)";
