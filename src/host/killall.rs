@@ -1,7 +1,7 @@
 //! `skiff killall`: stops skiff and its containers, and removes what they have in the kernel and in `/run`. Keeps all data.
 //!
 //! Only what carries the name of the data directory is touched, so Docker, k3s and other instances go on.
-//! The exception is routes, which carry no name: those of all instances in this network namespace go.
+//! Routes outside of tunnels carry no name, so they go with the last instance in this network namespace.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -19,10 +19,11 @@ use sha2::{Digest, Sha256};
 
 use super::init::InitSystem;
 use super::layout::{Layout, entries, file_name};
+use super::neighbours::KUBELET_DIR;
 use super::options::Options;
 use super::processes::{self, wait_until};
 use super::service::{Role, Service};
-use super::{erase, overrides, say};
+use super::{erase, neighbours, overrides, say};
 use skiff_base::error::ErrorChain;
 use skiff_base::hex::hex;
 use skiff_config::DATA_DIR;
@@ -65,6 +66,18 @@ impl Target {
             say(format!("leaving {} alone: it belongs to {owner}", found.data_dir.display()));
             false
         });
+
+        // A kubelet that came after skiff has followed the link. Its pods would be taken for this node's.
+        let is_default = locations.iter().any(|found| found.data_dir == Path::new(DATA_DIR));
+        if is_default
+            && neighbours::is_kubelet_dir_linked()
+            && let Some(other) = neighbours::other_kubelet()
+        {
+            bail!(
+                "{other} runs here, and {KUBELET_DIR} leads into {DATA_DIR}: stop {other} and its pods (k3s-killall.sh \
+                 does for k3s), and run this again"
+            );
+        }
         Ok(Self { services, locations })
     }
 
@@ -276,6 +289,9 @@ fn remove_links_and_routes(names: &KernelNames) -> Result<()> {
     let removal = with_netlink(|links| async move {
         for name in names.tunnels.all().chain([&names.bridge]) {
             links.remove(name).await?;
+        }
+        if neighbours::has_other_instance(&names.bridge) {
+            return Ok(());
         }
         for known in links.routes().await?.iter().filter(|known| known.is_ours) {
             links.remove_route(&known.route).await?;

@@ -14,6 +14,7 @@ mod killall;
 mod layout;
 mod links;
 pub mod machine;
+mod neighbours;
 mod options;
 mod overrides;
 mod processes;

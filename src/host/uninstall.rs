@@ -12,6 +12,7 @@ use anyhow::{Result, ensure};
 use super::init::InitSystem;
 use super::killall::Target;
 use super::layout::{CACHE_DIR, ETC_DIR, Layout, ServiceFiles, entries, file_name};
+use super::neighbours::{self, KUBELET_DIR};
 use super::options::Options;
 use super::service::Service;
 use super::{erase, links, say};
@@ -21,7 +22,6 @@ use skiff_config::host::Locations;
 
 /// Of the common supervisors, OpenWrt's procd waits longest before a restart: 5 s.
 const RESPAWN_WAIT: Duration = Duration::from_secs(6);
-const KUBELET_LINK: &str = "/var/lib/kubelet";
 
 pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_confirmed: bool) -> Result<()> {
     let names_data_dir = data_dir.is_some();
@@ -91,12 +91,11 @@ fn remove_data(locations: &Locations) -> Result<()> {
     }
 
     // Another kubelet, such as that of k3s, has a directory there, and shares the directories of logs.
-    let link = Path::new(KUBELET_LINK);
-    let own_targets = [Path::new("skiff/agent/kubelet"), &data_dir.join("agent/kubelet")];
-    if fs::read_link(link).is_ok_and(|target| own_targets.contains(&target.as_path())) {
+    let link = Path::new(KUBELET_DIR);
+    if neighbours::is_kubelet_dir_linked() {
         remove_if_exists(link)?;
     }
-    if entries(&link.join("pods")).is_empty() {
+    if entries(&link.join("pods")).is_empty() && neighbours::other_kubelet().is_none() {
         ["/var/log/pods", "/var/log/containers"].iter().try_for_each(|dir| erase::remove_tree(Path::new(dir)))?;
     }
     Ok(())
