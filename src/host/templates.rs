@@ -147,6 +147,11 @@ pub fn uninstall_script(service: &Service, data_dir: &Path) -> String {
     wrapper(service, data_dir, purpose, "uninstall --yes")
 }
 
+/// In place of the script for `command`, once its service is gone.
+pub fn retired_script(command: &str, removed: &str, other: &str) -> String {
+    format!("#!/bin/sh\necho '[skiff] {removed} is uninstalled; for {other}, run: SKIFF_INSTALL_NAME={other} skiff {command}'\n")
+}
+
 fn wrapper(service: &Service, data_dir: &Path, purpose: &str, command: &str) -> String {
     let installed = quote(service.layout.binary());
     let previous = quote(service.layout.previous().join("skiff"));

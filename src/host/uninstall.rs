@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
+use super::backup::Installation;
 use super::init::InitSystem;
 use super::killall::Target;
 use super::layout::{CACHE_DIR, ETC_DIR, Layout, ServiceFiles, entries, file_name};
 use super::neighbours::{self, KUBELET_DIR};
-use super::options::Options;
+use super::options::{Linking, Options};
 use super::service::Service;
-use super::{erase, links, say};
-use skiff_base::fs::remove_if_exists;
+use super::{erase, links, say, templates};
+use skiff_base::fs::{read_if_exists, remove_if_exists, write_atomic};
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
 
@@ -56,6 +57,7 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     if layout.is_of_package() {
         say("removed the data; remove the package skiff to finish");
     } else if let Some(other) = others.iter().find(|other| other.layout.bin_dir == layout.bin_dir) {
+        target.services.iter().try_for_each(|removed| forget(init, &layout, &removed.name, &other.name))?;
         say(format!("removed; the programs stay for {}", other.name));
     } else if names_data_dir && target.services.is_empty() {
         say("removed the data");
@@ -111,6 +113,23 @@ fn remove_logs(files: &ServiceFiles) -> Result<()> {
     logs.retain(|file| *file == files.log || is_rotated(file));
     logs.extend(Some(files.log_rotation.clone()).filter(|file| file.exists()));
     Ok(logs.iter().try_for_each(|file| remove_if_exists(file))?)
+}
+
+/// Takes a removed service out of the files that it has shared with `other`.
+fn forget(init: InitSystem, layout: &Layout, removed: &str, other: &str) -> Result<()> {
+    // A rollback would bring it back.
+    if Installation::previous(init, layout.clone(), Linking::Skip).is_ok_and(|previous| previous.name == removed) {
+        erase::remove_tree(&layout.previous())?;
+    }
+
+    // They do not turn to `other`: whoever runs the uninstaller twice must not lose a second cluster.
+    for command in ["killall", "uninstall"] {
+        let script = layout.script(command);
+        if read_if_exists(&script)?.is_some_and(|text| text.contains(&format!("SKIFF_INSTALL_NAME={removed} "))) {
+            write_atomic(&script, templates::retired_script(command, removed, other).as_bytes(), 0o755)?;
+        }
+    }
+    Ok(())
 }
 
 fn remove_programs(layout: &Layout) -> Result<()> {

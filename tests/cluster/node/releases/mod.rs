@@ -382,6 +382,17 @@ fn uninstalling_an_agent_keeps_the_server_beside_it() {
 }
 
 #[test]
+fn an_uninstalled_service_leaves_no_rollback_and_no_script_that_erases() {
+    let m = Machine::start();
+    let twin = "export SKIFF_INSTALL_NAME=twin SKIFF_DATA_DIR=$ROOT/twin";
+    m.run(&format!("program v1; program v2; install v1; {twin}; install v1 server; install v2"));
+    m.run("test -e bin/.skiff/previous; bin/skiff-uninstall.sh");
+
+    m.fails("bin/skiff rollback", "no previous version");
+    m.run("mkdir -p twin/server/tls; bin/skiff-uninstall.sh | grep 'NAME=skiff-test skiff'; test -e twin/server/tls");
+}
+
+#[test]
 fn the_uninstaller_keeps_the_directory_of_another_service_or_of_k3s() {
     let m = Machine::start();
     m.run("mkdir -p data/server/tls; program v1; install v1; SKIFF_INSTALL_NAME=twin install v1 server");
