@@ -22,23 +22,11 @@
 #   SKIFF_INSTALL_PUBLIC_KEY    PEM file that verifies releases (default: the key that this script was released with)
 #   SKIFF_INSTALL_SKIP_SIGNATURE "true": verify only the checksum
 #   SKIFF_INSTALL_SKIP_DOWNLOAD "true": keep the installed binary
-#   SKIFF_INSTALL_SKIP_CHECK    "true": do not run `skiff check` first
-#   SKIFF_INSTALL_SKIP_ROLLBACK "true": keep a new binary that does not become ready
-#   SKIFF_INSTALL_SKIP_PLANS    "true": do not let Plan objects upgrade this machine
 #   SKIFF_INSTALL_SKIP_K3S      "true": ignore the variables and configuration files of k3s
-#   SKIFF_INSTALL_CHANGE_ROLE   "true": replace an installed agent with a server, or a server with an agent
-#   SKIFF_INSTALL_SYMLINK       "skip": do not link kubectl, crictl and ctr; "force": also if they are elsewhere in PATH
-#   SKIFF_INSTALL_EXEC          arguments of skiff, with shell quoting but without expansion
-#   SKIFF_INSTALL_NAME          name of the service (default: skiff or skiff-agent)
 #   SKIFF_INSTALL_BIN_DIR       directory of the binary (default: /usr/local/bin)
-#   SKIFF_INSTALL_SYSTEMD_DIR   directory of the systemd unit (default: /etc/systemd/system)
-#   SKIFF_INSTALL_SKIP_START    "true": do not start the service
-#   SKIFF_INSTALL_SKIP_ENABLE   "true": neither enable nor start the service
 #   SKIFF_INSTALL_SKIP_PACKAGES "true": do not install containerd, runc and nftables for a binary without them
-#   SKIFF_INSTALL_WAIT_SECS     seconds to wait for the node to become Ready (default: 120)
 #   SKIFF_BUILD_*               settings of a build from source: see build.sh
-# The service's environment file, readable by root only, contains all other SKIFF_* variables, HTTP_PROXY, HTTPS_PROXY,
-# NO_PROXY and ALL_PROXY in either letter case, and CONTAINERD_*, which apply to containerd only, without the prefix.
+# `skiff install --help` lists the variables of the installation itself, and those that the service keeps.
 set -eu
 
 # release.sh sets these in its copy: the address of the releases, and their public key as DER in base64.

@@ -20,8 +20,22 @@ Examples:
   skiff install server --tls-san k8s.example.com  With these flags in place of the installed ones
   SKIFF_URL=https://first:6443 SKIFF_TOKEN=TOKEN skiff install
 
-The service keeps the SKIFF_*, CONTAINERD_* and proxy variables of this command. SKIFF_INSTALL_NAME, SKIFF_INSTALL_BIN_DIR,
-SKIFF_INSTALL_SKIP_START and the other variables in docs/install.md change the installation.";
+Variables, of which the SKIP and CHANGE ones take `true`:
+  SKIFF_INSTALL_EXEC           Arguments, with shell quoting but without expansion
+  SKIFF_INSTALL_NAME           Name of the service [default: skiff or skiff-agent]
+  SKIFF_INSTALL_BIN_DIR        Directory of the binary [default: /usr/local/bin]
+  SKIFF_INSTALL_SYSTEMD_DIR    Directory of the unit [default: /etc/systemd/system]
+  SKIFF_INSTALL_SYMLINK        Links kubectl, crictl and ctr: `skip`, or `force` [default: if the machine lacks them]
+  SKIFF_INSTALL_WAIT_SECS      Time for the node to become Ready [default: 120]
+  SKIFF_INSTALL_SKIP_START     Do not start the service
+  SKIFF_INSTALL_SKIP_ENABLE    Neither enable nor start the service
+  SKIFF_INSTALL_SKIP_CHECK     Do not run `skiff check` first
+  SKIFF_INSTALL_SKIP_ROLLBACK  Keep a new binary that does not become ready
+  SKIFF_INSTALL_SKIP_PLANS     Do not let Plans upgrade this machine
+  SKIFF_INSTALL_SKIP_K3S       Ignore the variables and configuration files of k3s
+  SKIFF_INSTALL_CHANGE_ROLE    Replace an installed agent with a server, or a server with an agent
+
+The service keeps the other SKIFF_* variables, the proxy variables, and CONTAINERD_*, which containerd gets without the prefix.";
 
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
