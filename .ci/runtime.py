@@ -26,6 +26,8 @@ PLACEHOLDER = "/@skiff-runtime@".ljust(512, "_")
 # The CNI library keeps its results in a fixed directory, and starts no pod if that is read-only. Go strings have a fixed length.
 CNI_CACHE = b"/var/lib/cni"
 CNI_CACHE_IN_RUN = b"/run/cni/lib"
+# Some builds of patchelf align new segments for their own machine. The Raspberry Pi 5 has pages of 16 KiB, and some servers of 64 KiB.
+PAGE_BYTES_MAX = {"aarch64-linux-gnu": 65536}
 
 
 @dataclass
@@ -46,7 +48,7 @@ class Runtime:
         if loader:
             for library in [loader, *libraries]:
                 self.add_library(library)
-            content = with_placeholders(file, loader)
+            content = with_placeholders(file, loader, PAGE_BYTES_MAX.get(self.root.triplet, 4096))
             for match in re.finditer(re.escape(PLACEHOLDER.encode()) + rb"/([^\0]+)\0", content):
                 self.relocations.append(f"bin/{name} {match.start()} {match[1].decode()}\n")
 
@@ -71,13 +73,14 @@ def dependencies_of(file: Path) -> tuple[str | None, list[str]]:
     return PurePosixPath(loader[1]).name if loader else None, re.findall(r"\(NEEDED\).*\[(.*)\]", headers)
 
 
-def with_placeholders(file: Path, loader: str) -> bytes:
+def with_placeholders(file: Path, loader: str, page_bytes: int) -> bytes:
     """The paths must be absolute, since runc executes a copy of itself. RPATH, unlike RUNPATH, also holds for libraries."""
     with tempfile.TemporaryDirectory() as folder:
         copy = shutil.copy(file, folder)
+        patchelf = ["patchelf", "--page-size", str(page_bytes)]
         # Older versions of patchelf damage a program if they get both at once.
-        subprocess.run(["patchelf", "--set-interpreter", f"{PLACEHOLDER}/lib/{loader}", copy], check=True)
-        subprocess.run(["patchelf", "--force-rpath", "--set-rpath", f"{PLACEHOLDER}/lib", copy], check=True)
+        subprocess.run([*patchelf, "--set-interpreter", f"{PLACEHOLDER}/lib/{loader}", copy], check=True)
+        subprocess.run([*patchelf, "--force-rpath", "--set-rpath", f"{PLACEHOLDER}/lib", copy], check=True)
         return Path(copy).read_bytes()
 
 
