@@ -57,7 +57,9 @@ impl Target {
 
         let mut other_names = Service::installed_names(init, &layout);
         other_names.retain(|name| services.iter().all(|service| service.name != *name));
-        let others = other_names.iter().filter_map(|name| read_service(init, &layout, name).ok());
+        // Where its drop-ins are not understood, the directory of its own files is still spared.
+        let others = other_names.iter().filter_map(|name| Service::read(init, &layout, name).ok());
+        let others = others.map(|other| overrides::apply(init, other.clone()).unwrap_or(other));
         // The units of a package exist whether or not they are used.
         let others: Vec<Service> = others.filter(|other| !other.layout.is_of_package()).collect();
 

@@ -29,7 +29,8 @@ pub fn apply(init: InitSystem, service: Service) -> Result<Service> {
 /// The unit and its drop-ins. `systemctl show` has the command too, but without the bounds of its words.
 fn text_of(name: &str, unit: String) -> Result<String> {
     let files = [unit].into_iter().chain(split_words(&property(name, "DropInPaths"))?);
-    let texts = files.map(|file| skiff_base::text::read(Path::new(&file)).with_context(|| format!("cannot read {file}")));
+    let texts =
+        files.map(|file| skiff_base::text::read(Path::new(&file)).with_context(|| format!("cannot read {file}")));
     Ok(texts.collect::<Result<Vec<_>>>()?.join("\n"))
 }
 
@@ -66,7 +67,7 @@ fn flags_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
     let is_start = |pair: &[String]| pair[0].ends_with("/skiff") && Role::parse(&pair[1]).is_some();
     match words.windows(2).position(is_start) {
         Some(at) if !words[..at].iter().any(|word| word.contains("SKIFF_")) => Ok(words.split_off(at + 2)),
-        _ => bail!("ExecStart does not run skiff directly; stop the service, and name the directory with --data-dir"),
+        _ => bail!("ExecStart does not run skiff directly; change that, or stop the service and use --data-dir"),
     }
 }
 

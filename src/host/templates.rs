@@ -149,7 +149,9 @@ pub fn uninstall_script(service: &Service, data_dir: &Path) -> String {
 
 /// In place of the script for `command`, once its service is gone.
 pub fn retired_script(command: &str, removed: &str, other: &str) -> String {
-    format!("#!/bin/sh\necho '[skiff] {removed} is uninstalled; for {other}, run: SKIFF_INSTALL_NAME={other} skiff {command}'\n")
+    format!(
+        "#!/bin/sh\necho '[skiff] {removed} is uninstalled; for {other}, run: SKIFF_INSTALL_NAME={other} skiff {command}'\n"
+    )
 }
 
 fn wrapper(service: &Service, data_dir: &Path, purpose: &str, command: &str) -> String {
