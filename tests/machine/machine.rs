@@ -96,6 +96,11 @@ impl Machine {
         self.script(&[&["put", &self.number], &files[..], &[folder]].concat());
     }
 
+    /// Adds the files of Debian's packages, without running their scripts.
+    pub fn unpack(&self, packages: &[&str]) {
+        self.script(&[&["unpack", &self.number], packages].concat());
+    }
+
     /// What a shell command prints; a failure fails the step.
     pub fn run(&self, command: &str) -> String {
         outcome(&self.output(command)).unwrap_or_else(|printed| panic!("{command}\n{printed}"))

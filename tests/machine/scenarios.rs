@@ -41,7 +41,13 @@ pub const SCENARIOS: &[&[Step]] = &[
     &[
         step("embedded_site", embedded::publish, &[]),
         step("embedded_switch", embedded::switch, &["embedded_site"]),
+        // Before the steps that remove the containerd and runc that Docker needs.
+        step("embedded_docker", embedded::beside_docker, &["embedded_site"]),
         step("embedded_script", embedded::by_script, &["embedded_site"]),
+        step("embedded_drop_in", embedded::drop_in, &["embedded_site"]),
+        step("embedded_power_cut", embedded::power_cut, &["embedded_site"]),
+        step("embedded_rpm", embedded::by_rpm, &["embedded_site"]),
+        step("embedded_openrc", embedded::under_openrc, &["embedded_site"]),
         step("embedded_package", embedded::by_package, &["embedded_site"]),
     ],
     &[step("offline", offline::install, &[]), step("uninstall_offline", offline::uninstall, &["offline"])],
