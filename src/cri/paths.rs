@@ -9,6 +9,9 @@ use sha2::{Digest, Sha256};
 /// The default of `--data-dir`.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/skiff";
 
+/// Linux's `NAME_MAX`.
+pub const FILE_NAME_BYTES_MAX: usize = 255;
+
 /// Appended to `PATH`.
 const PROGRAM_DIRS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -72,12 +75,19 @@ impl Paths {
     }
 
     pub fn pod_log_dir(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
-        self.pod_logs.join(format!("{namespace}_{name}_{uid}"))
+        self.pod_logs.join(pod_log_dir_name(namespace, name, uid))
     }
 
     pub fn containerd_socket(&self) -> PathBuf {
         self.run.join("containerd/containerd.sock")
     }
+}
+
+/// `NAMESPACE_POD_UID`. The pod's name is cut if that is too long for a file name: the UID still tells pods apart.
+pub fn pod_log_dir_name(namespace: &str, name: &str, uid: &str) -> String {
+    let room = FILE_NAME_BYTES_MAX.saturating_sub(namespace.len() + uid.len() + "__".len());
+    let name: String = name.chars().take(room).collect();
+    format!("{namespace}_{name}_{uid}")
 }
 
 /// Tells the files and kernel objects of several nodes on one machine apart. `None` for the default data directory.

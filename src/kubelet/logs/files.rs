@@ -17,6 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use skiff_base::beneath::Dir;
+use skiff_cri::paths::{FILE_NAME_BYTES_MAX, pod_log_dir_name};
 use skiff_object::StringMap;
 
 pub const HISTORY: &str = ".history";
@@ -65,7 +66,13 @@ impl PodId {
     }
 
     pub fn dir(&self) -> PathBuf {
-        format!("{}_{}_{}", self.namespace, self.name, self.uid).into()
+        pod_log_dir_name(&self.namespace, &self.name, &self.uid).into()
+    }
+
+    /// Whether the pod's name may begin with `prefix`. The directory has only the beginning of a long name.
+    pub fn may_begin_with(&self, prefix: &str) -> bool {
+        let may_be_cut = || self.dir().as_os_str().len() == FILE_NAME_BYTES_MAX;
+        self.name.starts_with(prefix) || (prefix.starts_with(&self.name) && may_be_cut())
     }
 
     pub fn history_dir(&self) -> PathBuf {
@@ -193,4 +200,21 @@ fn log_file(pod: &Arc<PodId>, container: &str, name: &str, path: PathBuf, meta: 
         modified_secs: meta.mtime(),
         changed_secs: meta.ctime(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_with_the_longest_name_has_a_log_directory_and_is_found_by_that_name() {
+        let root = tempfile::tempdir().unwrap();
+        let pod = PodId { namespace: "n".repeat(63), name: "p".repeat(253), uid: "u".repeat(36) };
+        fs::create_dir(root.path().join(pod.dir())).unwrap();
+
+        let found = LogFiles(root.path().into()).current_pods().remove(0);
+        assert_eq!((&found.uid, found.dir()), (&pod.uid, pod.dir()));
+        assert!(found.may_begin_with(&pod.name) && !found.may_begin_with("q"));
+        assert!(!PodId::parse("ns_web_u").unwrap().may_begin_with("web-1"));
+    }
 }

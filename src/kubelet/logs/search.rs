@@ -62,7 +62,7 @@ fn matches(wanted: &str, value: &str) -> bool {
 }
 
 fn selects(files: &LogFiles, query: &Query, pod: &PodId) -> bool {
-    if !matches(&query.namespace, &pod.namespace) || !pod.name.starts_with(&query.pod_prefix) {
+    if !matches(&query.namespace, &pod.namespace) || !pod.may_begin_with(&query.pod_prefix) {
         return false;
     }
     let record = files.record(pod);

@@ -13,9 +13,7 @@ use crate::config::Paths;
 use crate::pods::expand::{Budget, TooLarge};
 use crate::pods::plan::spec_hash;
 use crate::spec::{Container, Pod};
-
-/// Linux's `NAME_MAX`.
-const FILE_NAME_BYTES_MAX: usize = 255;
+use skiff_cri::paths::FILE_NAME_BYTES_MAX;
 
 /// Inputs of a container's configuration besides its specification.
 pub struct Parts<'a> {
