@@ -12,6 +12,7 @@ use super::Pods;
 use super::addresses::{AddressError, Suspects};
 use crate::context::Context;
 use crate::cri::{CriError, CriResult};
+use crate::pods::make::container::log_link_name;
 use crate::pods::make::names;
 use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
@@ -135,7 +136,7 @@ impl Pods {
 
         // The link of a container dangles while its log is rotated.
         let containers = self.ctx.cri.containers(&StringMap::new()).await?;
-        links.retain(|link| containers.iter().all(|one| !link.to_string_lossy().contains(&one.id)));
+        links.retain(|link| containers.iter().all(|one| !is_link_of(link, one)));
         for link in links {
             let _ = std::fs::remove_file(link); // or else by the next sweep
         }
@@ -181,6 +182,13 @@ fn is_file_name(uid: &str) -> bool {
     Path::new(uid).file_name().is_some_and(|name| name == uid)
 }
 
+/// The link of a pod with a long name has lost the end of the ID.
+fn is_link_of(link: &Path, container: &k8s_cri::v1::Container) -> bool {
+    let name = container.labels.get(names::CONTAINER_NAME).map_or("", String::as_str);
+    link.to_string_lossy().contains(&container.id)
+        || pod_of(&container.labels).is_some_and(|pod| link.ends_with(log_link_name(&pod, name, &container.id)))
+}
+
 fn dangling_links(dir: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(|path| matches!(path.try_exists(), Ok(false))).collect()
@@ -194,5 +202,20 @@ mod tests {
     fn a_uid_that_would_name_another_directory_is_no_pod() {
         let is_pod = |uid: &str| pod_of(&HashMap::from([(names::POD_UID.to_owned(), uid.to_owned())])).is_some();
         assert_eq!(["1-2", "", ".", "..", "../a", "/"].map(is_pod), [true, false, false, false, false, false]);
+    }
+
+    fn listed(pod: &str) -> k8s_cri::v1::Container {
+        let labels =
+            [(names::POD_UID, "u"), (names::POD_NAMESPACE, "ns"), (names::POD_NAME, pod), (names::CONTAINER_NAME, "c")];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        k8s_cri::v1::Container { id: "f".repeat(64), labels, ..Default::default() }
+    }
+
+    #[test]
+    fn a_shortened_link_belongs_to_its_container() {
+        let name = "p".repeat(200);
+        let container = listed(&name);
+        let link = Path::new("/links").join(log_link_name(&named("ns", &name, "u"), "c", &container.id));
+        assert!(is_link_of(&link, &container) && !is_link_of(&link, &listed("other")));
     }
 }
