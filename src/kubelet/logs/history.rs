@@ -110,15 +110,23 @@ pub async fn retire(ctx: &Context, pod: Arc<PodId>, is_selected: impl Fn(&LogFil
 
 /// Removes all retired files, if that frees space for pods or images.
 pub async fn reclaim(ctx: &Context) {
-    if reclaim_in(&ctx.paths).await > 0 {
+    if reclaim_beside(&ctx.paths, &ctx.image_dir).await > 0 {
         ctx.log_history.changed.send_replace(());
     }
 }
 
 /// As [`reclaim`], without a container runtime. Returns the number of removed files.
 pub async fn reclaim_in(paths: &Paths) -> usize {
+    reclaim_beside(paths, &paths.containerd).await
+}
+
+fn takes_space_of_pods(paths: &Paths, image_dir: &Path) -> bool {
     let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
-    if ![device(&paths.kubelet), device(&paths.containerd)].contains(&device(&paths.pod_logs)) {
+    [device(&paths.kubelet), device(image_dir)].contains(&device(&paths.pod_logs))
+}
+
+async fn reclaim_beside(paths: &Paths, image_dir: &Path) -> usize {
+    if !takes_space_of_pods(paths, image_dir) {
         return 0;
     }
     let files = LogFiles(paths.pod_logs.clone());
@@ -195,4 +203,17 @@ pub(super) fn trim(files: &LogFiles, deleted: &[Arc<PodId>], limits: Limits, now
     deleted.iter().filter(|pod| !with_logs.contains(pod.uid.as_str())).for_each(|pod| files.remove(&pod.history_dir()));
     BYTES.with(&[]).set(kept.iter().map(|file| file.bytes as i64).sum());
     kept.iter().map(|file| limits.age - age(file)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_logs_make_room_for_the_images_of_any_runtime() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths { pod_logs: dir.path().into(), kubelet: "/proc".into(), ..Paths::of(dir.path()) };
+        assert!(takes_space_of_pods(&paths, dir.path()));
+        assert!(!takes_space_of_pods(&paths, Path::new("/proc")));
+    }
 }
