@@ -145,6 +145,8 @@ pub struct Memory {
     pub has_prepared_claims: bool,
     /// The pod cannot start on this node, and fails.
     pub given_up: Option<Eviction>,
+    /// How often each container has run before this process, according to its logs. Only for static pods.
+    pub logged_runs: BTreeMap<String, u32>,
 }
 
 /// A failed start and its retry time.
@@ -546,15 +548,16 @@ impl<'a> Planner<'a> {
         self.out.ask_again_at = Some(self.out.ask_again_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// The next attempt number, from the runtime or the pod's status.
+    /// The next attempt number, from the runtime, or else from the pod's status or its logs.
     fn next_attempt(&self, container: &Container) -> u32 {
         if let Some(last) = self.seen.newest(&container.name) {
             return last.attempt + 1;
         }
-        let Some(status) = self.reported(container) else { return 0 };
+        let logged = self.memory.logged_runs.get(&container.name).copied().unwrap_or(0);
+        let Some(status) = self.reported(container) else { return logged };
         let ran = status["containerID"].as_str().is_some_and(|id| !id.is_empty());
         let count = status["restartCount"].as_u64().unwrap_or_default() as u32;
-        if ran { count + 1 } else { count }
+        logged.max(count + u32::from(ran))
     }
 }
 

@@ -43,13 +43,23 @@ pub(super) struct Observer {
     /// Until a new pod has its first container.
     starting_since: Option<Duration>,
     has_seen_mirror: bool,
+    has_seen_logs: bool,
 }
 
 impl Observer {
     pub fn new(ctx: ContextRef, scope: &Scope, updates: watch::Receiver<PodUpdate>, signals: Arc<Signals>) -> Self {
         let probes = Probes::new(ctx.clone(), scope, signals.wake.clone());
         let starting_since = updates.borrow().pod.start_time().is_none().then(|| ctx.clock.elapsed());
-        Self { ctx, updates, signals, probes, log_record: PodRecord::default(), starting_since, has_seen_mirror: false }
+        Self {
+            ctx,
+            updates,
+            signals,
+            probes,
+            log_record: PodRecord::default(),
+            starting_since,
+            has_seen_mirror: false,
+            has_seen_logs: false,
+        }
     }
 
     pub fn now(&self) -> Now {
@@ -67,6 +77,16 @@ impl Observer {
         if !update.is_gone && update.rejected.is_none() {
             history::record(&self.ctx, &update.pod, &mut self.log_record).await;
         }
+        // Other pods have their restart counts in the API.
+        if update.pod.is_static && !self.has_seen_logs {
+            let files = self.ctx.log_history.files.clone();
+            let id = history::id_of(&update.pod);
+            for log in Scope::blocking(move || files.current(&id)).await {
+                state.recall_run(log.container, log.restart);
+            }
+            self.has_seen_logs = true;
+        }
+
         let seen = self.look(update.pod.uid()).await?;
         self.feed(state, update, seen);
         self.publish(state).await;

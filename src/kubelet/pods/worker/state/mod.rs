@@ -160,6 +160,12 @@ impl PodState {
         }
     }
 
+    /// Notes a log of the run `attempt`. If the runtime has forgotten that run, the next one must not append to its log.
+    pub fn recall_run(&mut self, container: String, attempt: u32) {
+        let runs = self.memory.logged_runs.entry(container).or_default();
+        *runs = attempt.saturating_add(1).max(*runs);
+    }
+
     pub fn observe(&mut self, found: Observation) {
         self.retry_what_changed(&found);
         let now = found.now;

@@ -191,3 +191,16 @@ fn a_pod_that_the_node_gives_up_is_announced_once() {
     world.settle();
     assert_eq!(world.events(), ["VolumeAttachmentLimitExceeded"]);
 }
+
+#[test]
+fn a_static_pod_counts_on_from_its_logs_if_the_runtime_has_forgotten_it() {
+    let mut world = World::with(json!({}));
+    world.node.runtime.instances.clear();
+    world.edit().status = json!({"phase": "Pending"});
+    world.restart_kubelet();
+    for attempt in [4, 3] {
+        world.state.recall_run("main1".into(), attempt);
+    }
+    world.settle();
+    assert_eq!(world.status()["containerStatuses"][0].int("restartCount"), Some(5));
+}
