@@ -98,7 +98,9 @@ impl Seen {
 
     /// Where probes and hooks reach the pod; empty if it has no address.
     pub fn pod_ip(&self, pod: &Pod, node_ips: &[IpAddr]) -> String {
-        let address = match pod.spec.host_network {
+        // Of an orphan, only the sandbox tells that.
+        let on_host_network = self.sandboxes.first().is_some_and(|sandbox| sandbox.on_host_network);
+        let address = match pod.spec.host_network || on_host_network {
             true => node_ips.first().map(IpAddr::to_string),
             false => self.sandboxes.first().and_then(|sandbox| sandbox.ips.first().cloned()),
         };

@@ -1,6 +1,6 @@
 //! Container specifications.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{LocalRef, Profile, RestartPolicy, SeLinuxOptions};
 use skiff_object::{StringMap, Tree};
@@ -95,7 +95,7 @@ impl ExitCodes {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerPort {
     pub name: String,
@@ -229,7 +229,7 @@ pub struct Probe {
 }
 
 /// An action of a probe or lifecycle hook.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Handler {
     pub exec: Option<ExecAction>,
@@ -238,13 +238,13 @@ pub struct Handler {
     pub sleep: Option<Sleep>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ExecAction {
     pub command: Vec<String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpGet {
     pub path: String,
@@ -255,21 +255,21 @@ pub struct HttpGet {
     pub http_headers: Vec<HttpHeader>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpHeader {
     pub name: String,
     pub value: String,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TcpSocket {
     pub port: Tree,
     pub host: String,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Sleep {
     pub seconds: u64,

@@ -1,6 +1,6 @@
 //! Builds the CRI configuration of a container.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use k8s_cri::v1::{
     ContainerConfig, ContainerMetadata, Device, Image, ImageSpec, KeyValue, LinuxContainerConfig, Mount,
@@ -12,8 +12,9 @@ use crate::cgroups::amounts::{self, CgroupFeatures};
 use crate::config::Paths;
 use crate::pods::expand::{Budget, TooLarge};
 use crate::pods::plan::spec_hash;
-use crate::spec::{Container, Pod};
+use crate::spec::{Container, Lifecycle, Pod};
 use skiff_cri::paths::FILE_NAME_BYTES_MAX;
+use skiff_object::tree::to_tree;
 
 /// Inputs of a container's configuration besides its specification.
 pub struct Parts<'a> {
@@ -51,6 +52,7 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<Containe
         (names::MESSAGE_POLICY, container.termination_message_policy.clone()),
         (names::GRACE_PERIOD, pod.grace_seconds().to_string()),
     ];
+    let annotations = annotations.into_iter().chain(hook_annotations(container));
     let mut security_context =
         security::of_container(pod, container, parts.image, &parts.paths.seccomp, parts.target_id);
     if parts.has_default_seccomp && security::has_no_seccomp_choice(pod, container) {
@@ -71,7 +73,7 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<Containe
         mounts: parts.mounts,
         devices: parts.devices,
         labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-        annotations: annotations.map(|(key, value)| (key.to_owned(), value)).into(),
+        annotations: annotations.map(|(key, value)| (key.to_owned(), value)).collect(),
         log_path: log_path(&container.name, parts.attempt),
         stdin: container.stdin,
         stdin_once: container.stdin_once,
@@ -82,6 +84,21 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<Containe
         }),
         ..Default::default()
     })
+}
+
+/// The preStop hook, and the ports that it may name. A pod can be gone from the API when its containers are stopped.
+fn hook_annotations(container: &Container) -> Vec<(&'static str, String)> {
+    let Some(hook) = &container.lifecycle.pre_stop else { return Vec::new() };
+    vec![(names::PRE_STOP, to_tree(hook).to_string()), (names::PORTS, to_tree(&container.ports).to_string())]
+}
+
+/// What the annotations of a container tell about stopping it. `None` if they have no readable preStop hook.
+pub(crate) fn with_hook(name: &str, annotations: &HashMap<String, String>) -> Option<Container> {
+    let hook = serde_json::from_str(annotations.get(names::PRE_STOP)?).ok()?;
+    // Upstream's kubelet omits an empty list.
+    let ports = annotations.get(names::PORTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let lifecycle = Lifecycle { post_start: None, pre_stop: Some(hook) };
+    Some(Container { name: name.to_owned(), ports, lifecycle, ..Container::default() })
 }
 
 /// Path of a container log in the pod's log directory.
@@ -108,5 +125,23 @@ mod tests {
         };
         assert_eq!(name("p"), format!("p_ns_c-{}.log", "f".repeat(64)));
         assert_eq!(name(&"p".repeat(200)), format!("{}_ns_c-{}.log", "p".repeat(200), "f".repeat(45)));
+    }
+
+    #[test]
+    fn a_container_carries_its_pre_stop_hook() {
+        let recalled = |spec: serde_json::Value| {
+            let annotations = hook_annotations(&serde_json::from_value(spec).unwrap());
+            with_hook("c", &annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+        };
+        assert!(recalled(serde_json::json!({})).is_none());
+
+        let container = recalled(serde_json::json!({
+            "ports": [{"name": "web", "containerPort": 8080}],
+            "lifecycle": {"preStop": {"httpGet": {"path": "/drain", "port": "web"}}},
+        }))
+        .unwrap();
+        let get = container.lifecycle.pre_stop.unwrap().http_get.unwrap();
+        assert_eq!(get.path, "/drain");
+        assert_eq!(crate::spec::container::port_number(&get.port, &container.ports), Some(8080));
     }
 }

@@ -18,4 +18,6 @@ pub mod names {
     pub const MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";
     pub const MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";
     pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
+    pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
+    pub const PORTS: &str = "io.kubernetes.container.ports";
 }

@@ -12,7 +12,7 @@ use super::Pods;
 use super::addresses::{AddressError, Suspects};
 use crate::context::Context;
 use crate::cri::{CriError, CriResult};
-use crate::pods::make::container::log_link_name;
+use crate::pods::make::container::{log_link_name, with_hook};
 use crate::pods::make::names;
 use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
@@ -70,12 +70,15 @@ impl Pods {
         }
     }
 
-    /// The pods that have a sandbox or a container, by UID. They have nothing but their names.
+    /// The pods that have a sandbox or a container, by UID. They have nothing but their names and preStop hooks.
     pub(super) async fn in_runtime(&self) -> CriResult<BTreeMap<String, Pod>> {
         let sandboxes = self.ctx.cri.sandboxes(&StringMap::new()).await?;
         let containers = self.ctx.cri.containers(&StringMap::new()).await?;
         let labels = sandboxes.iter().map(|one| &one.labels).chain(containers.iter().map(|one| &one.labels));
-        Ok(labels.filter_map(pod_of).map(|pod| (pod.uid().to_owned(), pod)).collect())
+        let mut pods: BTreeMap<String, Pod> =
+            labels.filter_map(pod_of).map(|pod| (pod.uid().to_owned(), pod)).collect();
+        add_hooks(&mut pods, &containers);
+        Ok(pods)
     }
 
     /// UIDs of the pods that the API has on this node.
@@ -151,6 +154,17 @@ pub(super) fn pod_of(labels: &HashMap<String, String>) -> Option<Pod> {
     is_file_name(uid).then(|| named(label(names::POD_NAMESPACE), label(names::POD_NAME), uid))
 }
 
+/// Gives the pods those of their containers that have a preStop hook.
+fn add_hooks(pods: &mut BTreeMap<String, Pod>, containers: &[k8s_cri::v1::Container]) {
+    for listed in containers {
+        let Some(name) = listed.labels.get(names::CONTAINER_NAME) else { continue };
+        let Some(pod) = listed.labels.get(names::POD_UID).and_then(|uid| pods.get_mut(uid)) else { continue };
+        if pod.container(name).is_none() {
+            pod.spec.containers.extend(with_hook(name, &listed.annotations));
+        }
+    }
+}
+
 fn named(namespace: &str, name: &str, uid: &str) -> Pod {
     let mut pod = Pod::default();
     pod.metadata.namespace = namespace.to_owned();
@@ -217,5 +231,16 @@ mod tests {
         let container = listed(&name);
         let link = Path::new("/links").join(log_link_name(&named("ns", &name, "u"), "c", &container.id));
         assert!(is_link_of(&link, &container) && !is_link_of(&link, &listed("other")));
+    }
+
+    #[test]
+    fn a_pod_that_only_the_runtime_knows_has_the_hook_of_each_container_once() {
+        let mut container = listed("p");
+        container.annotations.insert(names::PRE_STOP.into(), r#"{"exec":{"command":["flush"]}}"#.into());
+        let mut pods = BTreeMap::from([("u".to_owned(), named("ns", "p", "u"))]);
+        add_hooks(&mut pods, &[container.clone(), container]);
+
+        let containers = &pods["u"].spec.containers;
+        assert!(containers.len() == 1 && containers[0].lifecycle.pre_stop.is_some());
     }
 }
