@@ -178,6 +178,13 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
     let signal = met.observed.threshold.signal.name;
     tracing::warn!(signal, available = met.observed.available, "eviction threshold met");
 
+    // A pod that has to go anyway spares another one.
+    if !met.is_soft
+        && let Some(pod) = pods.hurry_eviction()
+    {
+        return Some((Pod::clone(&pod), Duration::ZERO));
+    }
+
     // A runtime that is short of memory or disk may be unable to answer. Priorities still tell which pod goes first.
     let used = usage::of_containers(ctx).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the usage of containers; choosing a pod to evict without it");

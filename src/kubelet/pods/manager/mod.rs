@@ -139,6 +139,16 @@ impl Pods {
         }
     }
 
+    /// Stops a pod at once that still runs in the grace period of a soft eviction, and returns it.
+    pub(crate) fn hurry_eviction(&self) -> Option<Arc<Pod>> {
+        for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
+            if !signals.seen().is_quiet() && updates.send_if_modified(PodUpdate::hurry_eviction) {
+                return Some(updates.borrow().pod.clone());
+            }
+        }
+        None
+    }
+
     /// Has the containers of ended pods removed. Returns whether there are any.
     pub fn reclaim_ended(&self) -> bool {
         let mut is_any = false;

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::lock;
 use crate::pods::allocate::Pending;
-use crate::pods::plan::{Eviction, Waiting};
+use crate::pods::plan::{EVICTED, Eviction, Waiting};
 use crate::pods::seen::Seen;
 use crate::spec::Pod;
 
@@ -60,6 +60,14 @@ impl PodUpdate {
         if self.evicted.as_ref().is_none_or(|earlier| eviction.grace_seconds < earlier.grace_seconds) {
             self.evicted = Some(eviction);
         }
+    }
+
+    /// Ends the grace period of an eviction for a soft threshold. Returns whether the pod was in one.
+    pub(crate) fn hurry_eviction(&mut self) -> bool {
+        let is_soft = |eviction: &&Eviction| eviction.reason == EVICTED && eviction.grace_seconds > 1;
+        let Some(soft) = self.evicted.as_ref().filter(is_soft) else { return false };
+        self.evicted = Some(Eviction { grace_seconds: 1, ..soft.clone() });
+        true
     }
 
     pub(super) fn is_deleted(&self) -> bool {

@@ -204,3 +204,20 @@ fn a_static_pod_counts_on_from_its_logs_if_the_runtime_has_forgotten_it() {
     world.settle();
     assert_eq!(world.status()["containerStatuses"][0].int("restartCount"), Some(5));
 }
+
+#[test]
+fn a_hard_threshold_cuts_a_soft_eviction_short_but_no_preemption() {
+    let mut world = World::with(json!({"terminationGracePeriodSeconds": 3600}));
+    let soft = Eviction { grace_seconds: 3600, ..Eviction::at_once("little memory".into(), true) };
+    let mut preempted = world.api.clone();
+    preempted.evict(Eviction { reason: "Preempting", ..soft.clone() });
+    assert!(!preempted.hurry_eviction() && !world.api.hurry_eviction());
+
+    world.api.evict(soft);
+    world.observe();
+    let begun = world.state.begin();
+    let kill = world.state.agenda(world.now()).actions.remove(0);
+    assert!(world.api.hurry_eviction());
+    assert!(world.state.is_obsolete(&kill, &begun, &world.api, world.now()));
+    assert!(!world.api.hurry_eviction(), "the next pod must get its turn");
+}
