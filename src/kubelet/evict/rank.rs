@@ -88,10 +88,20 @@ pub fn is_critical(pod: &Pod) -> bool {
     pod.priority() >= CRITICAL_PRIORITY
 }
 
-/// The part of the eviction message about containers that exceed their requests.
+/// The part of the eviction message about the pod and the containers that exceed their requests.
 pub fn blame(candidate: &Candidate, shared: Shared) -> String {
     let mut text = String::new();
     let resource = shared.resource();
+    if let Some((uses, requested)) = excess_of_pod(candidate, shared) {
+        let name = candidate.pod.name();
+        let _ = write!(
+            text,
+            "Pod {name} was using {}, request is {}, has larger consumption of {resource}. ",
+            bytes(uses),
+            bytes(requested)
+        );
+    }
+
     let containers = candidate.pod.spec.containers.iter().chain(&candidate.pod.spec.init_containers);
     for container in containers {
         let Some(uses) = uses_of(candidate, container, shared) else { continue };
@@ -107,6 +117,14 @@ pub fn blame(candidate: &Candidate, shared: Shared) -> String {
         }
     }
     text
+}
+
+/// Usage and request of a pod that exceeds its pod-level request of memory.
+fn excess_of_pod(candidate: &Candidate, shared: Shared) -> Option<(u64, u64)> {
+    let resources = candidate.pod.spec.resources.as_ref().filter(|_| shared == Shared::Memory)?;
+    let requested = whole(&resources.requests, "memory").max(0) as u64;
+    let uses = candidate.uses(shared);
+    (requested > 0 && uses > requested).then_some((uses, requested))
 }
 
 fn uses_of(candidate: &Candidate, container: &Container, shared: Shared) -> Option<u64> {
@@ -184,5 +202,10 @@ mod tests {
 
         let names: Vec<&str> = order(&candidates, Shared::Memory).iter().map(|one| one.pod.name()).collect();
         assert_eq!(names, ["hoarding", "tight", "roomy"]);
+        assert_eq!(
+            blame(&candidates[2], Shared::Memory),
+            "Pod hoarding was using 200Mi, request is 100Mi, has larger consumption of memory. "
+        );
+        assert_eq!(blame(&candidates[0], Shared::Memory), "");
     }
 }
