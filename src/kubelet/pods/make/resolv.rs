@@ -81,6 +81,12 @@ fn wanted(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
         };
         set_option(&mut config.options, option);
     }
+
+    // A runtime may take an empty configuration for none, and copy the host's file. This is what an empty file means.
+    if config == DnsConfig::default() {
+        config.servers.push("127.0.0.1".into());
+        config.searches.push(".".into());
+    }
     config
 }
 
@@ -185,5 +191,13 @@ mod tests {
         // Nine domains and eight spaces.
         let full: String = (0..8).map(|number| format!("{number:0250} ")).collect::<String>() + &"x".repeat(40);
         assert_eq!(reasons(&format!("search {full}")), ["MissingClusterDNS"]);
+    }
+
+    #[test]
+    fn a_pod_that_inherits_nothing_asks_localhost() {
+        let pod: Pod = serde_json::from_value(json!({"spec": {"dnsPolicy": "Default"}})).unwrap();
+        let config = dns_config(&pod, &ClusterDns { servers: Vec::new(), domain: "cluster.local".into() }, "");
+        assert_eq!(config.servers, ["127.0.0.1"]);
+        assert_eq!(config.searches, ["."]);
     }
 }
