@@ -162,6 +162,7 @@ impl Startup {
                 Box::pin(node::enforce::retry(ctx.clone(), facts.clone()))
             });
         }
+        pods::start::check_host_resolver(&ctx);
         start_loops(&self.scope, ctx, &self.shutdown);
     }
 }

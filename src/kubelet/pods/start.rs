@@ -30,6 +30,7 @@ use crate::spec::{Container, Pod, Role, VolumeMount};
 use crate::volumes::{self, Mounted};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_client::ObjectEvent;
 use skiff_object::kind::RUNTIME_CLASS;
 use skiff_object::view::Service;
 use skiff_object::{Status, TreePath};
@@ -78,6 +79,20 @@ pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32, users: Option<Mapp
 
 fn cluster_dns(ctx: &Context) -> ClusterDns {
     ClusterDns { servers: ctx.config.cluster_dns.clone(), domain: ctx.config.cluster_domain.clone() }
+}
+
+/// Reports on the Node what is wrong with its `resolv.conf`, before any pod suffers from it.
+pub(crate) fn check_host_resolver(ctx: &Context) {
+    let path = &ctx.config.host_resolv_conf;
+    let problem = match hosts::read_host_file(path) {
+        Ok(host) => make::resolv::excess_of_host(&cluster_dns(ctx), &host),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(problem) = problem {
+        let node = crate::node::reference(&ctx.config.node_name);
+        let message = format!("{}: {problem}", path.display());
+        ctx.recorder.record(ObjectEvent::warning(node, "CheckLimitsForResolvConf", message));
+    }
 }
 
 /// Fails if the pod cannot get its host name or resolver, and reports what its resolver will lack.

@@ -45,6 +45,18 @@ pub fn warnings(pod: &Pod, cluster: &ClusterDns, host: &str) -> Vec<(&'static st
     warnings
 }
 
+/// Why pods that use the cluster's DNS cannot have all search domains of `host`, the host's `resolv.conf`.
+pub(crate) fn excess_of_host(cluster: &ClusterDns, host: &str) -> Option<String> {
+    let wanted = wanted(&Pod::default(), cluster, host);
+    let lost = wanted.searches.len() - within_limits(wanted.clone()).searches.len();
+    (lost > 0).then(|| {
+        format!(
+            "pods lose {lost} of its search domains: with the cluster's, they may have {SEARCHES_MAX}, \
+             of {DOMAIN_CHARS_MAX} characters each and {SEARCH_CHARS_MAX} in all"
+        )
+    })
+}
+
 fn policy(pod: &Pod) -> &str {
     match pod.spec.dns_policy.as_str() {
         // `ClusterFirst` means `Default` for pods with `hostNetwork`.
@@ -199,5 +211,16 @@ mod tests {
         let config = dns_config(&pod, &ClusterDns { servers: Vec::new(), domain: "cluster.local".into() }, "");
         assert_eq!(config.servers, ["127.0.0.1"]);
         assert_eq!(config.searches, ["."]);
+    }
+
+    #[test]
+    fn the_search_domains_of_the_host_must_leave_room_for_those_of_the_cluster() {
+        let cluster = ClusterDns { servers: vec!["10.43.0.10".parse().unwrap()], domain: "cluster.local".into() };
+        let excess = |count: usize| {
+            let domains: Vec<String> = (0..count).map(|number| format!("d{number}")).collect();
+            excess_of_host(&cluster, &format!("search {}", domains.join(" ")))
+        };
+        assert_eq!(excess(29), None);
+        assert!(excess(31).unwrap().starts_with("pods lose 2 "));
     }
 }
