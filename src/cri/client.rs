@@ -243,12 +243,29 @@ impl Cri {
         auth: Option<AuthConfig>,
         sandbox_config: Option<PodSandboxConfig>,
     ) -> CriResult<String> {
-        let spec = ImageSpec { image: name.into(), ..Default::default() };
-        let request = PullImageRequest { image: Some(spec), auth, sandbox_config };
+        let request = pull_request(name, auth, sandbox_config);
         Ok(call!(self.images, pull_image(request))?.into_inner().image_ref)
     }
 }
 
+/// Runtimes and snapshotters may choose by the pod's annotations how to fetch and unpack an image.
+fn pull_request(name: &str, auth: Option<AuthConfig>, sandbox_config: Option<PodSandboxConfig>) -> PullImageRequest {
+    let annotations = sandbox_config.as_ref().map(|sandbox| sandbox.annotations.clone()).unwrap_or_default();
+    let spec = ImageSpec { image: name.into(), annotations, ..Default::default() };
+    PullImageRequest { image: Some(spec), auth, sandbox_config }
+}
+
 fn as_hash(labels: &StringMap) -> std::collections::HashMap<String, String> {
     labels.to_pairs().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_pulled_with_the_annotations_of_its_pod() {
+        let sandbox = PodSandboxConfig { annotations: [("a".to_owned(), "b".to_owned())].into(), ..Default::default() };
+        assert_eq!(pull_request("app", None, Some(sandbox)).image.unwrap().annotations["a"], "b");
+    }
 }
