@@ -44,6 +44,7 @@ use super::logs::read::{self, Options};
 use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::spec::Pod;
+use super::static_pods::mirror;
 use super::usage::stats;
 use skiff_base::service::{Scope, status};
 use skiff_object::tree::json;
@@ -190,14 +191,14 @@ impl Server {
                 let id = self.running(&place)?;
                 let mut wanted = wanted(&query);
                 // Attach uses the container's `tty`, not that of the request.
-                let (pod, _) = self.find(&place.namespace, &place.pod)?;
+                let (pod, _) = self.find(&place.namespace, &place.pod, place.uid.as_deref())?;
                 wanted.tty = pod.container(&place.container).is_some_and(|(_, container)| container.tty);
                 let stderr = wanted.stderr && !wanted.tty;
                 let url = cri.attach(&id, wanted.stdin, wanted.tty, wanted.stdout, stderr).await.map_err(internal)?;
                 streams::exec(&self.scope, request, &url, wanted).await
             }
-            Route::PortForward { namespace, pod } => {
-                let (_, seen) = self.find(&namespace, &pod)?;
+            Route::PortForward { namespace, pod, uid } => {
+                let (_, seen) = self.find(&namespace, &pod, uid.as_deref())?;
                 let sandbox = seen.sandboxes.first().filter(|sandbox| sandbox.is_ready);
                 let sandbox = sandbox.ok_or_else(|| Failure::bad_request(format!("pod {pod:?} is not running")))?;
                 let ports = query.all("port").iter().filter_map(|port| port.parse().ok()).collect();
@@ -237,21 +238,24 @@ impl Server {
         json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items })
     }
 
-    fn find(&self, namespace: &str, pod: &str) -> Result<(Arc<Pod>, Arc<Seen>), Failure> {
-        let found = self.pods.find(namespace, pod);
+    fn find(&self, namespace: &str, pod: &str, uid: Option<&str>) -> Result<(Arc<Pod>, Arc<Seen>), Failure> {
+        let snap = self.ctx.cache.snapshot();
+        let found = self.pods.find(namespace, pod).filter(|(found, _)| {
+            route::means_pod(uid, found.uid(), mirror::of(&snap, found).map(|mirror| mirror.meta().uid()))
+        });
         found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("pod does not exist: {pod}_{namespace}")))
     }
 
     /// The ID of a running container.
     fn running(&self, place: &Place) -> Result<String, Failure> {
-        let (_, seen) = self.find(&place.namespace, &place.pod)?;
+        let (_, seen) = self.find(&place.namespace, &place.pod, place.uid.as_deref())?;
         let running = seen.newest(&place.container).filter(|instance| instance.is_running());
         let missing = || format!("unable to upgrade connection: container not found ({:?})", place.container);
         running.map(|instance| instance.id.clone()).ok_or_else(|| Failure::internal(missing()))
     }
 
     fn logs(&self, place: &Place, query: &Query) -> Result<Answer, Failure> {
-        let (pod, seen) = self.find(&place.namespace, &place.pod)?;
+        let (pod, seen) = self.find(&place.namespace, &place.pod, place.uid.as_deref())?;
         let instance = instance_for_logs(&pod, &seen, place, query.flag("previous"))?;
         let since_seconds = query.number::<u64>("sinceSeconds").map(|secs| self.ctx.now() - Duration::from_secs(secs));
         let options = Options {

@@ -26,6 +26,7 @@ pub enum Route {
     PortForward {
         namespace: String,
         pod: String,
+        uid: Option<String>,
     },
     Run(Place),
     /// A path in the node's log directory.
@@ -37,17 +38,31 @@ pub enum Route {
 pub struct Place {
     pub namespace: String,
     pub pod: String,
+    /// If the path has one, no other pod of that name is meant.
+    pub uid: Option<String>,
     pub container: String,
+}
+
+impl Place {
+    /// `NAMESPACE/POD[/UID]/CONTAINER`.
+    fn parse(parts: &[&str]) -> Option<Self> {
+        let (namespace, pod, uid, container) = match *parts {
+            [namespace, pod, container] => (namespace, pod, None, container),
+            [namespace, pod, uid, container] => (namespace, pod, Some(uid.to_owned()), container),
+            _ => return None,
+        };
+        Some(Self { namespace: namespace.into(), pod: pod.into(), uid, container: container.into() })
+    }
+}
+
+/// Whether a path with `wanted` means the pod with `uid`. The API knows a static pod by the UID of its mirror.
+pub(super) fn means_pod(wanted: Option<&str>, uid: &str, mirror_uid: Option<&str>) -> bool {
+    wanted.is_none_or(|wanted| wanted.is_empty() || wanted == uid || Some(wanted) == mirror_uid)
 }
 
 impl Route {
     pub fn parse(path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-        let place = |namespace: &str, pod: &str, container: &str| Place {
-            namespace: namespace.into(),
-            pod: pod.into(),
-            container: container.into(),
-        };
         Some(match parts.as_slice() {
             ["healthz"] | ["healthz", "ping" | "log" | "syncloop"] => Self::Healthz,
             ["pods"] => Self::Pods,
@@ -61,19 +76,13 @@ impl Route {
             ["metrics", "slis"] => Self::HealthMetrics,
             ["localVolumes"] | ["localVolumes", "list"] => Self::LocalVolumes,
             ["logSearch"] => Self::LogSearch,
-            ["containerLogs", namespace, pod, container] => Self::Logs(place(namespace, pod, container)),
-            // The UID before the container name is optional.
-            ["exec", namespace, pod, container] | ["exec", namespace, pod, _, container] => {
-                Self::Exec(place(namespace, pod, container))
-            }
-            ["attach", namespace, pod, container] | ["attach", namespace, pod, _, container] => {
-                Self::Attach(place(namespace, pod, container))
-            }
-            ["run", namespace, pod, container] | ["run", namespace, pod, _, container] => {
-                Self::Run(place(namespace, pod, container))
-            }
-            ["portForward", namespace, pod] | ["portForward", namespace, pod, _] => {
-                Self::PortForward { namespace: (*namespace).into(), pod: (*pod).into() }
+            ["containerLogs", rest @ ..] if rest.len() == 3 => Self::Logs(Place::parse(rest)?),
+            ["exec", rest @ ..] => Self::Exec(Place::parse(rest)?),
+            ["attach", rest @ ..] => Self::Attach(Place::parse(rest)?),
+            ["run", rest @ ..] => Self::Run(Place::parse(rest)?),
+            ["portForward", namespace, pod, uid @ ..] if uid.len() <= 1 => {
+                let uid = uid.first().map(|uid| (*uid).to_owned());
+                Self::PortForward { namespace: (*namespace).into(), pod: (*pod).into(), uid }
             }
             ["logs", path @ ..] => Self::NodeLogs(path.join("/")),
             _ => return None,
@@ -116,10 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_with_and_without_a_uid_name_the_same_container() {
-        let with = Route::parse("/exec/ns/pod/some-uid/c");
-        assert_eq!(with, Route::parse("/exec/ns/pod/c"));
-        assert!(matches!(with, Some(Route::Exec(place)) if place.container == "c"));
+    fn a_path_may_have_the_uid_of_its_pod() {
+        let exec = |uid: Option<&str>| {
+            let uid = uid.map(str::to_owned);
+            Some(Route::Exec(Place { namespace: "ns".into(), pod: "pod".into(), uid, container: "c".into() }))
+        };
+        assert_eq!(Route::parse("/exec/ns/pod/some-uid/c"), exec(Some("some-uid")));
+        assert_eq!(Route::parse("/exec/ns/pod/c"), exec(None));
+        assert!(matches!(Route::parse("/portForward/ns/pod/u"), Some(Route::PortForward { uid: Some(_), .. })));
         assert_eq!(Route::parse("/exec/ns"), None);
     }
 
@@ -128,5 +141,12 @@ mod tests {
         let query = Query::parse("command=sh&command=-c&command=echo+a%26b&tty=1");
         assert_eq!(query.all("command"), ["sh", "-c", "echo a&b"]);
         assert!(query.flag("tty") && !query.flag("input"));
+    }
+
+    #[test]
+    fn a_uid_does_not_reach_a_later_pod_of_the_same_name() {
+        let means =
+            [None, Some("own"), Some("mirror"), Some("earlier")].map(|uid| means_pod(uid, "own", Some("mirror")));
+        assert_eq!(means, [true, true, true, false]);
     }
 }
