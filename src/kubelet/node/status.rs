@@ -10,6 +10,14 @@ use skiff_object::{Timestamp, Tree, TreePath};
 /// Maximum number of images in the status.
 const IMAGES_MAX: usize = 50;
 
+/// What Kubernetes' scheduler, admission and API server ask of a node before they rely on it. Sorted, as the API demands.
+const DECLARED_FEATURES: [&str; 4] = [
+    "ExtendWebSocketsToKubelet",
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+];
+
 /// The Ready condition, or the reason why the node is not ready.
 pub type Readiness = Result<(), String>;
 
@@ -97,11 +105,16 @@ pub fn status(old: &Tree, parts: Parts, readiness: &Readiness, pressure: Pressur
     status["daemonEndpoints"] = json!({ "kubeletEndpoint": { "Port": config.listen.port() } });
     status["nodeInfo"] = parts.info;
     set_list(&mut status, "runtimeHandlers", parts.handlers);
-    status["features"] = json!({ "supplementalGroupsPolicy": parts.has_strict_groups });
+    set_features(&mut status, parts.has_strict_groups);
     set_list(&mut status, "images", images(parts.images));
     let conditions = conditions(old.items("conditions"), readiness, pressure, now);
     status["conditions"] = conditions.into();
     status
+}
+
+fn set_features(status: &mut Tree, has_strict_groups: bool) {
+    status["features"] = json!({ "supplementalGroupsPolicy": has_strict_groups });
+    status["declaredFeatures"] = DECLARED_FEATURES.into_iter().map(Tree::from).collect::<Vec<Tree>>().into();
 }
 
 /// An entry of `runtimeHandlers`.
@@ -275,5 +288,13 @@ mod tests {
         let reasons = [false, true, true, false]
             .map(|is_cordoned| cordon_change(&mut was_cordoned, &json!({ "spec": { "unschedulable": is_cordoned } })));
         assert_eq!(reasons, [None, Some("NodeNotSchedulable"), None, Some("NodeSchedulable")]);
+    }
+
+    #[test]
+    fn features_are_declared_in_the_order_that_the_api_accepts() {
+        let mut status = json!({});
+        set_features(&mut status, true);
+        let names: Vec<&str> = status.items("declaredFeatures").iter().filter_map(|name| name.as_str()).collect();
+        assert!(names.contains(&"RestartAllContainersOnContainerExits") && names.is_sorted_by(|a, b| a < b));
     }
 }
