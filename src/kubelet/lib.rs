@@ -173,6 +173,7 @@ fn start_loops(scope: &Scope, ctx: ContextRef, shutdown: &Arc<Shutdown>) {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
     });
 
+    scope.supervise_with("system OOM", ctx.clone(), |ctx| Box::pin(node::oom::run(ctx)));
     scope.supervise_with("plugin registration", ctx.clone(), |ctx| Box::pin(plugins::run(ctx)));
     scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(&ctx.volumes)));
     scope.supervise_with("resource slices", ctx.clone(), |ctx| Box::pin(dra::slices::run(ctx)));

@@ -8,6 +8,7 @@ pub mod facts;
 pub mod host;
 pub mod kernel;
 pub(crate) mod lease;
+pub(crate) mod oom;
 mod readiness;
 pub mod reserved;
 pub mod status;
