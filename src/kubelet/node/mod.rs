@@ -8,6 +8,7 @@ pub mod facts;
 pub mod host;
 pub mod kernel;
 pub(crate) mod lease;
+mod listing;
 pub(crate) mod oom;
 mod readiness;
 pub mod reserved;
@@ -20,12 +21,14 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use self::facts::Facts;
+use self::listing::ListingHealth;
 use self::readiness::{ReadinessTracker, RuntimeState};
 use self::status::{Pressure, Readiness};
 use super::config::Config;
 use super::cri::Cri;
 use super::devices;
 use super::evict::pressure::Pressures;
+use super::pods::make::names::POD_UID;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
@@ -33,7 +36,7 @@ use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
-use skiff_object::{Reason, Status, Timestamp, Tree, TreePath};
+use skiff_object::{Reason, Status, StringMap, Timestamp, Tree, TreePath};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Poll interval while the node is not ready.
@@ -75,6 +78,7 @@ pub struct Node {
 struct StatusState {
     images: Vec<k8s_cri::v1::Image>,
     images_at: Option<Duration>,
+    listing: ListingHealth,
     runtime_version: String,
     handlers: Vec<Tree>,
     has_strict_groups: bool,
@@ -205,10 +209,22 @@ impl Node {
         tracked.has_strict_groups =
             answer.features.as_ref().is_some_and(|features| features.supplemental_groups_policy);
         let is_due = tracked.images_at.is_none_or(|at| self.clock.elapsed() - at >= IMAGES_PERIOD);
-        if is_due && let Ok(images) = cri.images().await {
+        if is_due && let Ok(Ok(images)) = tokio::time::timeout(LOOK_PERIOD, cri.images()).await {
             tracked.images = images;
             tracked.images_at = Some(self.clock.elapsed());
         }
+
+        if tracked.listing.is_check_due(self.clock.elapsed()) {
+            // No container has this label, so the answer is small.
+            let labels = StringMap::from([(POD_UID.to_owned(), "none".to_owned())]);
+            let listed = tokio::time::timeout(LOOK_PERIOD, cri.containers(&labels)).await;
+            tracked.listing.record(matches!(listed, Ok(Ok(_))), self.clock.elapsed());
+        }
+        if tracked.listing.is_stuck(self.clock.elapsed()) {
+            let why = "container runtime does not list its containers; see its log, or restart it";
+            return (RuntimeState::NotReady(why.into()), pressure);
+        }
+
         // The runtime only checks for a CNI configuration, which may be left from an earlier start.
         let state = match &*self.network.borrow() {
             Some(why) => RuntimeState::NotReady(format!("pod network is not ready: {why}")),
