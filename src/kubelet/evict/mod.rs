@@ -25,6 +25,7 @@ use super::metrics::EVICTIONS;
 use super::node::facts::{self, meminfo};
 use super::pods::manager::Pods;
 use super::pods::plan::Eviction;
+use super::pods::seen::Seen;
 use super::spec::Pod;
 use super::usage::disk::{Disk, size_of};
 use super::usage::{self, Used};
@@ -64,8 +65,7 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
         let message = format!("Attempting to reclaim {}", short.resource());
         ctx.recorder.record(ObjectEvent::warning(node, "EvictionThresholdMet", message));
 
-        // A pod over its own limit goes before its neighbours. A lack of memory cannot wait until disks are measured.
-        if short.is_on_disk() && hold_to_limits(&ctx, &pods).await {
+        if limits_come_first(short) && hold_to_limits(&ctx, &pods).await {
             tokio::time::sleep(SETTLE).await;
             continue;
         }
@@ -82,7 +82,7 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
             settled_at = ctx.clock.elapsed().saturating_add(grace);
             let _ = tokio::time::timeout(SETTLE, until_freed(&pods, &pod, lacks_disk(&met))).await;
         }
-        if !short.is_on_disk() {
+        if !limits_come_first(short) {
             hold_to_limits(&ctx, &pods).await;
         }
     }
@@ -96,6 +96,11 @@ fn note_pressure(ctx: &Context, met: &[Met]) {
 fn worst(met: &[Met], is_settled: bool) -> Option<&Met> {
     let due = || met.iter().filter(|one| one.is_due && (is_settled || !one.is_soft));
     ORDER.iter().find_map(|shared| due().find(|one| one.observed.shared() == *shared))
+}
+
+/// A pod over its own limit goes before its neighbours. A lack of memory cannot wait until disks are measured.
+fn limits_come_first(short: Shared) -> bool {
+    short.is_on_disk()
 }
 
 fn lacks_disk(met: &[Met]) -> bool {
@@ -146,11 +151,15 @@ impl Space {
     }
 }
 
-/// Memory and PIDs are free when the pod has stopped. Nothing tells when its files are gone.
 async fn until_freed(pods: &Pods, pod: &Pod, lacks_disk: bool) {
-    while lacks_disk || pods.find(pod.namespace(), pod.name()).is_some_and(|(_, seen)| !seen.is_quiet()) {
+    while !is_freed(pods.find(pod.namespace(), pod.name()).map(|(_, seen)| seen).as_deref(), lacks_disk) {
         tokio::time::sleep(STOP_POLL_PERIOD).await;
     }
+}
+
+/// Memory and PIDs are free when the pod has stopped, or is gone. Nothing tells when its files are.
+fn is_freed(seen: Option<&Seen>, lacks_disk: bool) -> bool {
+    !lacks_disk && seen.is_none_or(Seen::is_quiet)
 }
 
 fn readings(ctx: &Context) -> Vec<Reading> {
@@ -332,5 +341,20 @@ mod tests {
             std::fs::write(dir.path().join(file), &content).unwrap();
             assert!(limits::breach(&pod, &use_of_files(dir.path())).is_some(), "{file}");
         }
+    }
+
+    #[test]
+    fn storage_limits_are_enforced_first_only_if_a_disk_is_short() {
+        let first = [Shared::Disk, Shared::Inodes, Shared::Memory, Shared::Pids].map(limits_come_first);
+        assert_eq!(first, [true, true, false, false]);
+    }
+
+    #[test]
+    fn the_next_eviction_for_memory_waits_only_until_the_last_pod_has_stopped() {
+        let sandbox = crate::pods::seen::Sandbox { is_ready: true, ..Default::default() };
+        let running = Seen { sandboxes: vec![sandbox], instances: Vec::new() };
+        assert!(!is_freed(Some(&running), false));
+        assert!(is_freed(Some(&Seen::default()), false) && is_freed(None, false));
+        assert!(!is_freed(None, true));
     }
 }

@@ -23,7 +23,7 @@ const GRACE_SECONDS_MIN: i64 = 2;
 /// All preStop hooks run concurrently. A sidecar is stopped when the main containers and all later sidecars have
 /// exited, or the grace period is over.
 pub async fn pod(ctx: &Context, pod: &Pod, seen: &Seen, grace_seconds: i64) -> Result<(), CriError> {
-    let live: Vec<&Instance> = seen.instances.iter().filter(|one| one.may_run()).collect();
+    let live = to_stop(seen);
     let running = watch::Sender::new(live.iter().map(|one| one.name.clone()).collect::<BTreeSet<_>>());
     join_all(live.into_iter().map(async |one| {
         let turn = Turn { running: running.subscribe(), after: stopped_before(pod, &one.name) };
@@ -32,12 +32,18 @@ pub async fn pod(ctx: &Context, pod: &Pod, seen: &Seen, grace_seconds: i64) -> R
     }))
     .await;
     for sandbox in seen.sandboxes.iter().filter(|sandbox| sandbox.is_ready) {
-        match ctx.cri.stop_sandbox(&sandbox.id).await {
-            Err(error) if !error.is_not_found() => return Err(error),
-            _ => (),
-        }
+        ctx.cri.stop_sandbox(&sandbox.id).await.or_else(unless_gone)?;
     }
     Ok(())
+}
+
+/// A container that was only created gets no signal, hook or Event.
+fn to_stop(seen: &Seen) -> Vec<&Instance> {
+    seen.instances.iter().filter(|one| one.may_run()).collect()
+}
+
+fn unless_gone(error: CriError) -> Result<(), CriError> {
+    if error.is_not_found() { Ok(()) } else { Err(error) }
 }
 
 /// Termination order: the containers to wait for after the preStop hook.
@@ -160,7 +166,9 @@ fn message(pod: &Pod, role: Role, spec: &Container, why: Option<KillReason>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pods::seen::State;
     use serde_json::json;
+    use skiff_object::Timestamp;
 
     #[test]
     fn sidecars_end_after_what_they_serve() {
@@ -181,5 +189,33 @@ mod tests {
         let limit = |hook| hook_limit(&serde_json::from_value(hook).unwrap(), 5).as_secs();
         assert_eq!(limit(json!({"exec": {"command": ["flush"]}})), 7);
         assert_eq!(limit(json!({"sleep": {"seconds": 30}})), 5);
+    }
+
+    #[test]
+    fn a_container_that_was_never_started_is_not_killed() {
+        let instance = |state| Instance {
+            id: String::new(),
+            name: String::new(),
+            attempt: 0,
+            sandbox_id: String::new(),
+            state,
+            created_at: Timestamp::UNIX_EPOCH,
+            image: String::new(),
+            image_id: String::new(),
+            spec_hash: String::new(),
+            log_path: String::new(),
+            user: None,
+            recursive_read_only: Vec::new(),
+            devices: Default::default(),
+        };
+        let states = [State::Created, State::Unknown, State::Running { started_at: Timestamp::UNIX_EPOCH }];
+        let seen = Seen { sandboxes: Vec::new(), instances: states.map(instance).into() };
+        assert_eq!(to_stop(&seen), [&seen.instances[1], &seen.instances[2]]);
+    }
+
+    #[test]
+    fn a_sandbox_that_is_gone_has_stopped() {
+        assert!(unless_gone(tonic::Status::not_found("no such sandbox").into()).is_ok());
+        assert!(unless_gone(tonic::Status::unavailable("no connection").into()).is_err());
     }
 }

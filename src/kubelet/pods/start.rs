@@ -18,7 +18,7 @@ use super::plan::{Failure, Waiting};
 use super::seen::Seen;
 use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
-use crate::cgroups::{amounts, qos::QosClass};
+use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
 use crate::context::Context;
 use crate::cri::CriError;
 use crate::devices::access::Grant;
@@ -124,8 +124,7 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
         let made = cgroups.make_pod(pod.uid(), QosClass::of_pod(pod), &amounts::of_pod(&pod.spec, policy)).await;
         if let Err(error) = made {
             tracing::warn!(pod = %pod.display(), error = %ErrorChain(&error), "cannot limit the pod");
-            let message = format!("The pod runs without limits of its own: {}", ErrorChain(&error));
-            ctx.record_event(pod, None, true, "FailedCreatePodContainer", message);
+            ctx.recorder.record(unlimited_event(pod, &error));
         }
     }
     let config = sandbox_config(ctx, pod, attempt, users);
@@ -135,6 +134,11 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
     }
     let _whole = calls.lock().await;
     Ok(ctx.cri.run_sandbox(config, &handler).await?)
+}
+
+fn unlimited_event(pod: &Pod, error: &CgroupError) -> ObjectEvent {
+    let message = format!("The pod runs without limits of its own: {}", ErrorChain(error));
+    ObjectEvent::warning(pod.reference(None), "FailedCreatePodContainer", message)
 }
 
 fn check_network(answer: &StatusResponse) -> Result<(), SandboxError> {
@@ -277,8 +281,7 @@ pub async fn container(
     };
     ctx.record_event(pod, name, false, "Created", "Container created".into());
     if let Err(error) = ctx.cri.start_container(&id).await {
-        // With the ID, no two of these Events would be equal.
-        return Err(failed("RunContainerError", error.message().replace(&id, &container.name)));
+        return Err(failed("RunContainerError", without_id(&error, &id, &container.name)));
     }
     drop(whole);
     ctx.cpus_changed.notify_one();
@@ -291,6 +294,11 @@ pub async fn container(
     ctx.record_event(pod, name, true, "FailedPostStartHook", "PostStartHook failed".into());
     kill::after_failed_hook(ctx, pod, container, &id, seen).await;
     Err(Failure { waiting: Waiting::new("PostStartHookError", message), retry_at: ctx.now() })
+}
+
+/// With the ID, no two Events about a failed start would be equal.
+fn without_id(error: &CriError, id: &str, name: &str) -> String {
+    error.message().replace(id, name)
 }
 
 async fn environment(
@@ -356,5 +364,19 @@ mod tests {
         };
         assert!(matches!(check("NetworkReady", false), Err(SandboxError::NetworkNotReady(_))));
         assert!(check("NetworkReady", true).is_ok() && check("ContainerdHasNoDeprecationWarnings", false).is_ok());
+    }
+
+    #[test]
+    fn repeated_failures_of_a_start_have_the_same_message() {
+        let message = |id: &str| without_id(&tonic::Status::unknown(format!("cannot start {id}")).into(), id, "web");
+        assert_eq!([message("1f"), message("2e")], ["cannot start web"; 2]);
+    }
+
+    #[test]
+    fn a_pod_is_told_why_it_has_no_cgroup() {
+        let error = CgroupError::Write { path: "/kubepods".into(), source: std::io::Error::other("read-only") };
+        let event = unlimited_event(&Pod::default(), &error);
+        assert_eq!(event.reason, "FailedCreatePodContainer");
+        assert!(event.message.contains("/kubepods") && event.message.contains("read-only"), "{event:?}");
     }
 }

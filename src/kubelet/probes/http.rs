@@ -329,4 +329,18 @@ fY5tDGLGMAoGCCqGSM49BAMCA0cAMEQCIFWTSL7QLSKMd3iUl/n4XF0yE5GgrAV9
         let (answer, _) = converse("/", &[garbled], LIMIT).await;
         assert!(answer.code == 200 && answer.body.is_ok());
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_does_not_arrive_in_time_is_an_error_that_keeps_its_status() {
+        let (_listener, request) = server().await;
+        // In memory, so that the paused clock advances only when both sides wait.
+        let (near, mut far) = tokio::io::duplex(1024);
+        let serving = async {
+            let _ = far.read(&mut [0; 1024]).await;
+            far.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nok").await.unwrap();
+        };
+        let (done, ()) = tokio::join!(request.exchange(TokioIo::new(near), Instant::now() + LIMIT), serving);
+        let (answer, _) = done.unwrap();
+        assert!(answer.code == 200 && answer.body.is_err(), "{answer:?}");
+    }
 }

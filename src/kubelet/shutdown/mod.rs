@@ -65,7 +65,7 @@ impl Shutdown {
             return;
         }
         tracing::info!("the machine is shutting down: stopping all pods");
-        announce(ctx, "The machine is shutting down");
+        ctx.recorder.record(Notice::Begun.event(&ctx.config.node_name));
         self.obstacle.send_replace(Some(SHUTTING_DOWN.into()));
 
         for (group, &(priority, period)) in self.periods.groups().iter().enumerate() {
@@ -94,16 +94,27 @@ impl Shutdown {
             && self.is_done.try_lock().is_ok_and(|mut is_done| std::mem::take(&mut *is_done))
         {
             tracing::info!("the shutdown was cancelled: starting the pods again");
-            announce(ctx, "The shutdown of the machine was cancelled");
+            ctx.recorder.record(Notice::Cancelled.event(&ctx.config.node_name));
             pods.resume();
             self.obstacle.send_replace(None);
         }
     }
 }
 
-fn announce(ctx: &Context, message: &str) {
-    let node = crate::node::reference(&ctx.config.node_name);
-    ctx.recorder.record(ObjectEvent::normal(node, "Shutdown", message));
+/// What the Node's Events tell about a shutdown.
+enum Notice {
+    Begun,
+    Cancelled,
+}
+
+impl Notice {
+    fn event(self, node_name: &str) -> ObjectEvent {
+        let message = match self {
+            Self::Begun => "The machine is shutting down",
+            Self::Cancelled => "The shutdown of the machine was cancelled",
+        };
+        ObjectEvent::normal(crate::node::reference(node_name), "Shutdown", message)
+    }
 }
 
 async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
@@ -136,5 +147,17 @@ async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<Pod>, seen: &See
     if pod.restart_policy() == RestartPolicy::Never {
         let message = "Pod was terminated in response to imminent node shutdown.".to_owned();
         pods.evict(pod, Eviction { reason: "Terminated", message, is_disruption: true, grace_seconds });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shutdown_and_its_cancellation_are_events_of_the_node() {
+        let events = [Notice::Begun, Notice::Cancelled].map(|notice| notice.event("n1"));
+        assert!(events.iter().all(|event| event.reason == "Shutdown" && event.regarding.name == "n1"));
+        assert_ne!(events[0].message, events[1].message, "equal Events would be counted as one");
     }
 }
