@@ -89,6 +89,22 @@ pub fn shorten_messages(report: &mut [ReportedContainer]) {
     }
 }
 
+/// Shows an init container as terminated while it runs again after an end that is final by its policy, as it does in a
+/// new sandbox. The API refuses any other state for it, and with that the whole status.
+pub fn keep_final_ends(report: &mut [ReportedContainer], pod: &Pod) {
+    if restart::is_possible(pod) {
+        return;
+    }
+    for one in report.iter_mut().filter(|one| one.role == Role::Init && !matches!(one.now, Shown::Ended(_))) {
+        let Some(stored) = reported(one, pod).and_then(|old| read_ended(&old["state"]["terminated"])) else { continue };
+        let Some((_, container)) = pod.container(&one.name) else { continue };
+        if !container.restarts(pod.restart_policy(), stored.exit.code) {
+            // The latest end: once the API has a failure, it accepts the back-off that follows.
+            one.now = Shown::Ended(one.before.take().unwrap_or(stored));
+        }
+    }
+}
+
 /// For terminated pods: containers without a known exit become `ContainerStatusUnknown`. Containers that were never due
 /// stay waiting: main containers of a pod that was not initialized, and init containers after the last started one.
 pub fn close(report: &mut [ReportedContainer]) {

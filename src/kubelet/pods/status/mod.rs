@@ -76,6 +76,7 @@ pub fn status_of(facts: &Facts) -> Tree {
     reason(&mut status, phase, old_phase, facts);
     addresses(&mut status, facts);
     resources(&mut status, facts, phase);
+    containers::keep_final_ends(&mut statuses, pod);
     container_lists(&mut status, pod, &statuses);
     status
 }

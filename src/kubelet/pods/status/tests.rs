@@ -124,6 +124,20 @@ fn a_pod_in_its_init_container_is_pending() {
 }
 
 #[test]
+fn an_init_container_that_runs_again_has_a_state_that_the_api_accepts() {
+    let is_shown_running = |policy: &str, exit_code: i32| {
+        let mut pod = pod(policy);
+        let stored = json!({"name": "i", "state": {"terminated": {"exitCode": exit_code}}});
+        pod["status"] = json!({"initContainerStatuses": [stored]});
+        let status = status(pod, None, true, vec![running("i")]);
+        status["initContainerStatuses"][0]["state"]["running"].is_object()
+    };
+    assert!(!is_shown_running("OnFailure", 0));
+    assert!(is_shown_running("OnFailure", 1));
+    assert!(is_shown_running("Always", 0));
+}
+
+#[test]
 fn a_running_pod_is_ready() {
     let both = vec![instance("i", exited(0)), instance("c", State::Running { started_at: at(2) })];
     check(
