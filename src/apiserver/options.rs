@@ -39,6 +39,13 @@ pub fn read(line: &RequestLine, verb: Verb, patch: Option<PatchKind>) -> Result<
         }
     }
     let mut errors = FieldErrors::default();
+    // The query of a collection's deletion holds options of two kinds.
+    if verb == Verb::DeleteCollection {
+        check_list(&options, false, &mut errors);
+        if !errors.is_empty() {
+            return Err(invalid("ListOptions", errors));
+        }
+    }
     let kind = match verb {
         Verb::Get => return Ok(options),
         Verb::List | Verb::Watch => {
@@ -181,6 +188,16 @@ mod tests {
             Verb::Watch,
             "watch=1&sendInitialEvents=x",
             "ListOptions.meta.k8s.io \"\" is invalid: resourceVersionMatch: Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
+        );
+    }
+
+    #[test]
+    fn the_deletion_of_a_collection_has_the_options_of_a_list() {
+        check(Verb::DeleteCollection, "limit=5&resourceVersion=1&resourceVersionMatch=NotOlderThan", "Some(5)");
+        check(
+            Verb::DeleteCollection,
+            "sendInitialEvents=true",
+            "ListOptions.meta.k8s.io \"\" is invalid: sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list",
         );
     }
 }
