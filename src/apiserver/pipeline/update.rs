@@ -8,6 +8,7 @@ use crate::alloc::Reservations;
 use crate::crd::CustomView;
 use crate::subresources::scale;
 use skiff_object::patch::keep_times;
+use skiff_object::schema::{builtin, respell_quantities};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Answer, Call, FieldErrors, Key, ObjectRef, Reason, Reply, Revision, Status, Verb};
 use skiff_resources::meta;
@@ -168,20 +169,13 @@ impl Api {
             new.set("metadata.generation", old.int("metadata.generation").unwrap_or(0) + 1);
         }
 
-        let mut errors = collect_errors(|errors| {
-            device_access::check(&attributes, resolved.call.verb.as_str(), &new, errors);
-            match part {
-                Part::Main => meta::check_object(&resolved.resource, &new, Some(&old), errors),
-                Part::Status => {
-                    meta::validate_status(&resolved.resource, &new, &old, errors);
-                    rules.validate_status(&new, &old, errors);
-                }
-                Part::Special(name) => {
-                    meta::validate(&resolved.resource, &new, Some(&old), errors);
-                    rules.validate_subresource(name, &new, &old, errors);
-                }
-            }
-        });
+        let mut errors = check_update(resolved, part, &attributes, &new, &old);
+        // Immutable fields are compared as text. Only a refused update pays for comparing their quantities by value.
+        if !errors.is_empty()
+            && let Some(old) = with_quantities_of(resolved, &old, &new)
+        {
+            errors = check_update(resolved, part, &attributes, &new, &old);
+        }
         warnings.extend(errors.take_tolerated());
         if !errors.is_empty() {
             return Err(errors.into_status(&resolved.gvk(), resolved.name()));
@@ -256,6 +250,34 @@ impl Api {
             command
         }
     }
+}
+
+fn check_update(resolved: &ResolvedRequest, part: Part, on: &Attributes<'_>, new: &Tree, old: &Tree) -> FieldErrors {
+    let rules = &resolved.resource.rules;
+    collect_errors(|errors| {
+        device_access::check(on, resolved.call.verb.as_str(), new, errors);
+        match part {
+            Part::Main => meta::check_object(&resolved.resource, new, Some(old), errors),
+            Part::Status => {
+                meta::validate_status(&resolved.resource, new, old, errors);
+                rules.validate_status(new, old, errors);
+            }
+            Part::Special(name) => {
+                meta::validate(&resolved.resource, new, Some(old), errors);
+                rules.validate_subresource(name, new, old, errors);
+            }
+        }
+    })
+}
+
+/// `old` with its quantities written as in `new`, if `new` writes some of the same amounts differently.
+fn with_quantities_of(resolved: &ResolvedRequest, old: &Tree, new: &Tree) -> Option<Tree> {
+    if resolved.resource.is_custom {
+        return None;
+    }
+    let schema = builtin().kind(old.text("apiVersion"), old.text("kind"))?;
+    let mut old = old.clone();
+    respell_quantities(&mut old, new, schema).then_some(old)
 }
 
 /// The body of a PUT, unless it names another UID than `old` has. Such a request must not reach admission.

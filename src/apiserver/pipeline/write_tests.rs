@@ -270,3 +270,18 @@ async fn a_put_for_an_earlier_object_reaches_no_webhook() {
         assert!(hook.take_reviews().is_empty(), "{line}");
     }
 }
+
+#[tokio::test]
+async fn an_immutable_quantity_may_be_written_in_another_unit() {
+    let world = cluster().await;
+    let env = json!([{"name": "SIZE", "value": "1Ki"}]);
+    let container = json!({"name": "c", "image": "i", "env": env, "resources": {"limits": {"memory": "1Ki"}}});
+    ok(&world, "POST pods", json!({"metadata": {"name": "sized"}, "spec": {"containers": [container]}})).await;
+
+    let change = |path: &str, value: &str| json!([{"op": "replace", "path": format!("/spec/containers/0/{path}"), "value": value}]);
+    let line = "PATCH /api/v1/namespaces/default/pods/sized";
+    let headers = [("content-type", "application/json-patch+json")];
+    assert_eq!(world.send_with(line, change("resources/limits/memory", "1024"), &headers).await.0, 200);
+    assert_eq!(world.send_with(line, change("resources/limits/memory", "1025"), &headers).await.0, 422);
+    assert_eq!(world.send_with(line, change("env/0/value", "1024"), &headers).await.0, 422, "it is no quantity");
+}

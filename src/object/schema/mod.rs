@@ -5,11 +5,13 @@ mod decode;
 pub(crate) mod elements;
 mod fill;
 mod path;
+mod quantities;
 pub mod table;
 pub mod types;
 
 pub use decode::{DecodeError, Decoded, decode, decode_untyped, go_type, is_empty, zero};
 pub use fill::{fill, fill_zeroes, zeroes};
+pub use quantities::respell_quantities;
 pub use table::builtin;
 pub use types::{
     AnyKind, Empty, Field, Limits, ListKind, Name, Node, NodeId, PatchStrategy, Schema, SchemaOr, Shape, Types, Unknown,
