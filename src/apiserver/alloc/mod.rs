@@ -1,9 +1,10 @@
 //! Allocates cluster IPs and node ports for Services.
 //!
 //! Allocations are derived from the stored Services, so they cannot leak or drift. Values that are not stored yet stay
-//! reserved until their [`Reservations`] are dropped.
+//! reserved by [`Reservations`].
 
 mod fields;
+mod reservations;
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -16,14 +17,16 @@ use skiff_base::rand::Rand;
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::view::{Service, ServiceCidr};
-use skiff_object::{GroupResource, Reason, Status};
+use skiff_object::{GroupResource, Key, Reason, Status};
 use skiff_resources::core::service_checks::{is_headless, needs_health_check};
 use skiff_resources::ip::parse_sloppy;
-use skiff_store::{KeyRange, Store};
+use skiff_store::{KeyRange, State, Store};
 
 use super::admission::{Attributes, Operation};
 use super::settings::Settings;
 use fields::{FAMILIES, IPS, allocates_node_ports, is_external};
+pub use reservations::Reservations;
+use reservations::{Pending, Reserved};
 
 const HEALTH_PORT: &str = "spec.healthCheckNodePort";
 
@@ -31,28 +34,7 @@ pub struct Allocator {
     cidrs: Vec<IpNet>,
     ports: RangeInclusive<u16>,
     store: Store,
-    pending: Arc<Mutex<Allocations>>,
-}
-
-/// Reserves addresses and ports until dropped.
-#[derive(Default)]
-pub struct Reservations {
-    addresses: Vec<IpAddr>,
-    ports: Vec<u16>,
-    pending: Option<Arc<Mutex<Allocations>>>,
-}
-
-impl Drop for Reservations {
-    fn drop(&mut self) {
-        let Some(pending) = &self.pending else { return };
-        let mut pending = pending.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        for address in &self.addresses {
-            pending.addresses.remove(address);
-        }
-        for port in &self.ports {
-            pending.ports.remove(port);
-        }
-    }
+    pending: Arc<Mutex<Pending>>,
 }
 
 /// The allocations of Services, stored or pending.
@@ -60,6 +42,21 @@ impl Drop for Reservations {
 struct Allocations {
     addresses: HashSet<IpAddr>,
     ports: HashSet<u16>,
+}
+
+impl Allocations {
+    fn add(&mut self, other: &Self) {
+        self.addresses.extend(other.addresses.iter().copied());
+        self.ports.extend(other.ports.iter().copied());
+    }
+
+    fn add_service(&mut self, service: &Service) {
+        let spec = &service.spec;
+        self.addresses.extend(spec.cluster_ips.iter().filter_map(|text| text.parse::<IpAddr>().ok()));
+        let health_check = std::iter::once(spec.health_check_node_port);
+        let ports = spec.ports.iter().map(|port| port.node_port).chain(health_check);
+        self.ports.extend(ports.filter(|port| *port != 0));
+    }
 }
 
 impl Allocator {
@@ -91,10 +88,11 @@ impl Allocator {
             return refuse(errors, service);
         }
         let mut pending = self.pending.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let mut used = self.stored();
-        used.addresses.extend(pending.addresses.iter().copied());
-        used.ports.extend(pending.ports.iter().copied());
-        let mut mine = Reservations::default();
+        let state = self.store.state();
+        let key = Key::of("services", on.namespace, service.text("metadata.name"));
+        let mut used = stored(&state);
+        pending.add_to(&mut used, &key, &state, on.now);
+        let mut mine = Allocations::default();
         self.set_addresses(on, service, &used, &mut mine, &mut errors)?;
         if errors.is_empty() {
             let (range, used) = (&self.ports, &used.ports);
@@ -112,13 +110,11 @@ impl Allocator {
             return refuse(errors, service);
         }
         // Otherwise it would refuse the real request that runs beside it.
-        if on.dry_run {
+        if on.dry_run || (mine.addresses.is_empty() && mine.ports.is_empty()) {
             return Ok(Reservations::default());
         }
-        pending.addresses.extend(mine.addresses.iter().copied());
-        pending.ports.extend(mine.ports.iter().copied());
-        mine.pending = Some(self.pending.clone());
-        Ok(mine)
+        let revision = state.get(&key).map(|stored| stored.revision());
+        Ok(pending.hold(self.pending.clone(), Reserved { values: mine, service: key, revision, since: on.now }))
     }
 
     /// The configured ranges, then those of additional ServiceCIDRs that are not being deleted.
@@ -133,27 +129,13 @@ impl Allocator {
         ranges
     }
 
-    /// Includes the Service being updated: it keeps what it has without allocating, and must get none of it twice.
-    fn stored(&self) -> Allocations {
-        let mut used = Allocations::default();
-        let state = self.store.state();
-        for object in state.range(&KeyRange::resource(&GroupResource::new("", "services"))) {
-            let spec = &object.view::<Service>().spec;
-            used.addresses.extend(spec.cluster_ips.iter().filter_map(|text| text.parse::<IpAddr>().ok()));
-            let health_check = std::iter::once(spec.health_check_node_port);
-            let ports = spec.ports.iter().map(|port| port.node_port).chain(health_check);
-            used.ports.extend(ports.filter(|port| *port != 0));
-        }
-        used
-    }
-
     /// Allocates the cluster IPs that the Service needs: one for each family, but only the new ones of an update.
     fn set_addresses(
         &self,
         on: &Attributes<'_>,
         service: &mut Tree,
         used: &Allocations,
-        mine: &mut Reservations,
+        mine: &mut Allocations,
         errors: &mut FieldErrors,
     ) -> Result<(), Status> {
         let families: Vec<String> =
@@ -188,7 +170,7 @@ impl Allocator {
                     if text.is_empty() {
                         *text = address.to_string();
                     }
-                    mine.addresses.push(address);
+                    mine.addresses.insert(address);
                 }
                 Err(why) => {
                     errors.invalid(IPS, given, why);
@@ -202,6 +184,15 @@ impl Allocator {
         }
         Ok(())
     }
+}
+
+/// Includes the Service being updated: it keeps what it has without allocating, and must get none of it twice.
+fn stored(state: &State) -> Allocations {
+    let mut used = Allocations::default();
+    for object in state.range(&KeyRange::resource(&GroupResource::new("", "services"))) {
+        used.add_service(&object.view::<Service>());
+    }
+    used
 }
 
 /// Allocation of the node ports of one Service.

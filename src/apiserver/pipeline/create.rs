@@ -52,7 +52,7 @@ impl Api {
         let mut warnings = Vec::new();
         let prepared = self.prepare_create(resolved, tree, &mut warnings).await;
         resolved.warnings.extend(warnings);
-        let ready = prepared?;
+        let mut reservations = prepared?;
 
         let name = tree.text("metadata.name").to_owned();
         if resolved.resource.verbs == Verbs::CustomTerminating {
@@ -70,10 +70,11 @@ impl Api {
             return Ok(Reply::Tree { tree, created: true });
         }
         let payload = self.encode_to_fit(resolved, tree).await?;
+        reservations.begin_write();
         let committed =
-            self.propose_charged(resolved, Operation::Create, None, tree, Command::create(key, payload)).await?;
-        drop(ready);
-        match committed {
+            self.propose_charged(resolved, Operation::Create, None, tree, Command::create(key, payload)).await;
+        reservations.end_write(committed.as_ref().err());
+        match committed? {
             Outcome::Committed { objects, .. } => Ok(Reply::Object { object: stored(objects)?, created: true }),
             Outcome::Failed { current, .. } => {
                 let deleting = current.is_some_and(|object| object.meta().is_deleting());

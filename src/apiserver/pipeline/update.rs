@@ -116,12 +116,13 @@ impl Api {
             let current = Stored { state: &state, tree: old_tree, revision: old.revision() };
             let prepared = self.prepare_update(resolved, part, new, current, &mut warnings).await;
             resolved.warnings.extend(warnings);
-            let (change, reservations) = prepared?;
+            let (change, mut reservations) = prepared?;
 
-            let done = self.commit_change(resolved, &key, &old, change).await?;
-            drop(reservations);
+            reservations.begin_write();
+            let done = self.commit_change(resolved, &key, &old, change).await;
+            reservations.end_write(done.as_ref().err());
             // If the client has named a version, the next attempt finds it outdated.
-            if let Some(reply) = done {
+            if let Some(reply) = done? {
                 return Ok(reply);
             }
         }
