@@ -146,7 +146,7 @@ fn check_success(policy: &Field, spec: &Field, errors: &mut FieldErrors) {
 }
 
 /// Counts the indexes in a list such as `1,3-5,7`; they have to be in ascending order and below `completions`.
-fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
+pub(super) fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
     let number = |text: &str| -> Result<i64, String> {
         let index: i64 = text.parse().map_err(|_| format!("cannot convert string to integer for index: {text:?}"))?;
         if index >= completions {
