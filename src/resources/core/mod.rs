@@ -3,6 +3,7 @@
 pub mod binding;
 pub mod component_status;
 pub mod config_map;
+mod container_status;
 pub mod endpoints;
 pub mod event;
 pub mod event_checks;

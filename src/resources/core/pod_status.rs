@@ -1,5 +1,6 @@
 //! Defaults and validation of the status of pods.
 
+use super::container_status;
 use crate::check::{Field, at, immutable};
 use crate::{ip, names};
 use skiff_object::field::FieldErrors;
@@ -63,6 +64,10 @@ pub fn check(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
     check_transitions(&status, old, "initContainerStatuses", "initContainers", errors);
     check_transitions(&status, old, "ephemeralContainerStatuses", "", errors);
     check_claim_statuses(&status, new, errors);
+    let extended = status.child("extendedResourceClaimStatus");
+    if extended.exists() && extended.value != at(old, "status.extendedResourceClaimStatus") {
+        check_extended_claim(&extended, at(new, "spec"), errors);
+    }
     check_addresses(&status, "podIPs", errors);
     let hosts = status.child("hostIPs");
     if let Some(first) = hosts.items().next()
@@ -71,6 +76,7 @@ pub fn check(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
         first.child("ip").invalid_text(errors, "must be equal to `hostIP`");
     }
     check_addresses(&status, "hostIPs", errors);
+    container_status::check(&status, at(new, "spec"), at(old, "status"), errors);
 }
 
 fn check_conditions(conditions: &Field, errors: &mut FieldErrors) {
@@ -147,6 +153,37 @@ fn check_claim_statuses(status: &Field, pod: &Tree, errors: &mut FieldErrors) {
     }
 }
 
+/// Validates the claim that the scheduler has made for the pod's extended resources.
+fn check_extended_claim(claim: &Field, spec: &Tree, errors: &mut FieldErrors) {
+    const NO_CONTAINER: &str = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
+    const NO_RESOURCE: &str = "must match the extended resource name of an entry in \
+                               spec.initContainers.resources.requests or spec.containers.resources.requests";
+    let mappings = claim.child("requestMappings");
+    mappings.nonempty(errors, "at least one request mapping is required");
+
+    let mut seen = std::collections::BTreeSet::new();
+    for mapping in mappings.items() {
+        let [name, resource, request] =
+            ["containerName", "resourceName", "requestName"].map(|field| mapping.child(field));
+        let mut containers = spec.items("containers").iter().chain(spec.items("initContainers"));
+        match containers.find(|container| container.text("name") == name.str()) {
+            None => name.invalid_text(errors, NO_CONTAINER),
+            Some(container) if at(container, "resources.requests").get(resource.str()).is_none() => {
+                resource.invalid_text(errors, NO_RESOURCE);
+            }
+            Some(_) => (),
+        }
+        // Upstream reports the error beside the list, not in it.
+        Field::new(request.value, claim.path_to("requestName")).format(errors, names::is_dns1123_label(request.str()));
+        if !seen.insert((name.str(), resource.str(), request.str())) {
+            for field in [name, resource, request] {
+                field.duplicate(errors);
+            }
+        }
+    }
+    claim.child("resourceClaimName").required_format(errors, names::is_dns1123_subdomain);
+}
+
 fn check_addresses(status: &Field, list: &str, errors: &mut FieldErrors) {
     let place = status.child(list);
     // Upstream reports the error under the entry, not the field.
@@ -154,5 +191,59 @@ fn check_addresses(status: &Field, list: &str, errors: &mut FieldErrors) {
     let addresses: Vec<_> = named.filter_map(|address| ip::check_legacy(&address, errors)).collect();
     if place.len() > 1 && (!ip::is_dual_stack(&addresses) || place.len() > 2) {
         place.invalid(errors, "may specify no more than one IP for each IP family");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(status: &Tree) -> Tree {
+        let resources = json!({"requests": {"a.io/gpu": "1"}, "claims": [{"name": "net", "request": "fast"}]});
+        json!({"spec": {"containers": [{"name": "c", "resources": resources}]}, "status": status})
+    }
+
+    /// Whether a new status is valid. A stored one always is.
+    fn is_valid(status: Tree) -> bool {
+        let mut errors = FieldErrors::default();
+        check(&pod(&status), &pod(&status), &mut errors);
+        assert!(errors.is_empty(), "{errors:?}");
+
+        check(&pod(&status), &pod(&json!({})), &mut errors);
+        errors.is_empty()
+    }
+
+    #[test]
+    fn a_container_runs_with_ids_that_linux_has() {
+        let running_as =
+            |uid: i64| json!({"containerStatuses": [{"name": "c", "user": {"linux": {"uid": uid, "gid": 0}}}]});
+        assert!(is_valid(running_as(4_294_967_294)));
+        assert!(!is_valid(running_as(-1)));
+    }
+
+    #[test]
+    fn health_is_reported_for_the_devices_of_the_container() {
+        let reporting = |name: &str, devices: &[(&str, &str)]| {
+            let devices: Vec<Tree> =
+                devices.iter().map(|(id, health)| json!({"resourceID": id, "health": health})).collect();
+            json!({"containerStatuses": [{"name": "c", "allocatedResourcesStatus": [{"name": name, "resources": devices}]}]})
+        };
+        assert!(is_valid(reporting("a.io/gpu", &[("0", "Healthy"), ("1", "Unknown")])));
+        assert!(is_valid(reporting("claim:net/fast", &[])));
+        assert!(!is_valid(reporting("claim:net", &[])));
+        assert!(!is_valid(reporting("a.io/other", &[])));
+        assert!(!is_valid(reporting("a.io/gpu", &[("0", "Fine")])));
+        assert!(!is_valid(reporting("a.io/gpu", &[("0", "Healthy"), ("0", "Healthy")])));
+    }
+
+    #[test]
+    fn the_claim_for_extended_resources_names_requests_of_the_pod() {
+        let mapping = |container: &str, resource: &str| {
+            let mapping = json!({"containerName": container, "resourceName": resource, "requestName": "r"});
+            json!({"extendedResourceClaimStatus": {"resourceClaimName": "claim", "requestMappings": [mapping]}})
+        };
+        assert!(is_valid(mapping("c", "a.io/gpu")));
+        assert!(!is_valid(mapping("d", "a.io/gpu")));
+        assert!(!is_valid(mapping("c", "a.io/other")));
     }
 }
