@@ -42,7 +42,8 @@ impl Rules for Node {
     }
 
     fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
-        check_taints(new, errors);
+        check_annotations(new, old, errors);
+        check_taints(&taints_of(new), errors);
         check_resources(new, errors);
         let swap = Field::new(at(new, "status.nodeInfo.swap.capacity"), "metadata.nodeSwapStatus.capacity");
         if swap.int().is_some_and(|bytes| bytes <= 0) {
@@ -94,9 +95,47 @@ impl Rules for Node {
     }
 }
 
+/// Validates the obsolete annotations that hold JSON. A stored value is tolerated, or it would block the node's status.
+fn check_annotations(new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let annotations = Field::root(new).child("metadata.annotations");
+    let changed = |key: &str| {
+        let value = annotations.key(key);
+        let before = old.and_then(|old| at(old, "metadata.annotations").get(key));
+        (!value.is_empty() && before != Some(value.value)).then(|| serde_json::from_str::<Tree>(value.str()))
+    };
+
+    match changed(TAINTS) {
+        Some(Ok(taints)) => check_taints(&Field::new(&taints, annotations.path_to(TAINTS)), errors),
+        Some(Err(error)) => errors.invalid(&*annotations.path, TAINTS, error),
+        None => (),
+    }
+    match changed(AVOID_PODS) {
+        Some(Ok(avoided)) => {
+            let entries = Field::new(at(&avoided, "preferAvoidPods"), annotations.path_to(AVOID_PODS));
+            entries.items().for_each(|entry| check_avoided_pods(&entry, errors));
+        }
+        Some(Err(error)) => errors.invalid(annotations.path_to("AvoidPods"), AVOID_PODS, error),
+        None => (),
+    }
+}
+
+fn check_avoided_pods(entry: &Field, errors: &mut FieldErrors) {
+    let owner = entry.child("podSignature.podController");
+    if !owner.exists() {
+        errors.required(entry.path_to("PodSignature"), "");
+    } else if !owner.child("controller").flag() {
+        errors.invalid(entry.path_to("PodSignature.PodController.Controller"), false, "must point to a controller");
+    }
+}
+
 /// Upstream reports errors about taints below `metadata`.
-fn check_taints(node: &Tree, errors: &mut FieldErrors) {
-    let taints = Field::new(at(node, "spec.taints"), "metadata.taints");
+fn taints_of(node: &Tree) -> Field<'_> {
+    Field::new(at(node, "spec.taints"), "metadata.taints")
+}
+
+fn check_taints(taints: &Field, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for taint in taints.items() {
         let (key, value, effect) = (taint.child("key"), taint.child("value"), taint.child("effect"));
@@ -160,6 +199,7 @@ fn check_features(node: &Tree, errors: &mut FieldErrors) {
 
 /// Validates a node update; upstream validates some fields twice.
 fn check_update(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
+    check_annotations(new, Some(old), errors);
     check_resources(new, errors);
     check_features(new, errors);
     let mut seen: Vec<&Tree> = Vec::new();
@@ -181,7 +221,7 @@ fn check_update(new: &Tree, old: &Tree, errors: &mut FieldErrors) {
     if source.exists() {
         check_config_source(&source, errors);
     }
-    check_taints(new, errors);
+    check_taints(&taints_of(new), errors);
     if old.text("spec.externalID") != new.text("spec.externalID") {
         errors.forbidden("spec.externalID", "may not be updated");
     }
@@ -221,5 +261,33 @@ fn check_feature_name(feature: &Field, errors: &mut FieldErrors) {
         feature.invalid_text(errors, format!("invalid feature name {name:?}: must be no more than 253 characters"));
     } else if !name.starts_with(|c: char| c.is_ascii_uppercase()) || !name.split('/').all(is_part) {
         feature.invalid_text(errors, format!("invalid feature name {name:?}: {FORM}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_valid(name: &str, value: &str) -> bool {
+        let key = format!("scheduler.alpha.kubernetes.io/{name}");
+        let node = json!({"metadata": {"annotations": {(key): value}}});
+        let mut errors = FieldErrors::default();
+        Node.validate(&node, Some(&node), &mut errors);
+        assert!(errors.is_empty(), "a stored value is tolerated");
+
+        Node.validate(&node, None, &mut errors);
+        errors.is_empty()
+    }
+
+    #[test]
+    fn obsolete_annotations_are_validated() {
+        assert!(is_valid("taints", r#"[{"key": "a", "effect": "NoSchedule"}]"#));
+        assert!(!is_valid("taints", r#"[{"key": "a"}]"#));
+        assert!(!is_valid("taints", "a=b"));
+
+        let avoiding = |entry: &str| is_valid("preferAvoidPods", &format!(r#"{{"preferAvoidPods": [{entry}]}}"#));
+        assert!(avoiding(r#"{"podSignature": {"podController": {"controller": true}}}"#));
+        assert!(!avoiding(r#"{"podSignature": {"podController": {}}}"#));
+        assert!(!avoiding("{}"));
     }
 }
