@@ -43,8 +43,8 @@ impl Reservations {
         self.may_commit = true;
     }
 
-    /// Releases the values, unless `error` leaves the outcome open.
-    pub fn end_write(mut self, error: Option<&Status>) {
+    /// Lets the values go with `self`, unless `error` leaves the outcome open.
+    pub fn end_write(&mut self, error: Option<&Status>) {
         self.may_commit =
             error.is_some_and(|status| status.is(Reason::Timeout) || status.is(Reason::ServiceUnavailable));
     }
