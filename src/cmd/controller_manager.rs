@@ -18,12 +18,14 @@ use skiff_apiserver::Api;
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
-use skiff_client::{Cache, Client, EventRecorder};
+use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
 use skiff_config::components::{COREDNS, LOCAL_STORAGE};
 use skiff_controllers::CONTROLLERS;
 use skiff_controllers::runtime::{self, Settings, SignerRef};
 use skiff_controllers::{autoscaler, local_path};
 use skiff_object::User;
+use skiff_object::kind::SERVICE;
+use skiff_object::view::Reference;
 use skiff_scheduler as scheduler;
 use skiff_store::Role;
 
@@ -113,6 +115,7 @@ impl ControllerManager {
                 EventRecorder::start(scope, client.clone(), self.clock.clone(), "kube-controller-manager", "");
             runtime::start(scope, &self.cache, &client, &recorder, self.settings.clone(), CONTROLLERS);
             autoscaler::start(scope, &self.cache, &client, &recorder);
+            self.report_allocation_faults(&recorder);
             if self.has_dns {
                 dns::watch(scope, &self.cache, &recorder);
             }
@@ -126,6 +129,14 @@ impl ControllerManager {
             let client = self.client(user, "kube-scheduler", term);
             let recorder = EventRecorder::start(scope, client.clone(), self.clock.clone(), scheduler::NAME, "");
             scheduler::start(scope, config, &self.cache, &client, &recorder, &self.rand);
+        }
+    }
+
+    /// Once for each leader is enough: the API stores no such Service, and its ranges change with a restart.
+    fn report_allocation_faults(&self, recorder: &EventRecorder) {
+        for fault in self.api.allocator.faults() {
+            tracing::warn!(service = fault.service.key().as_str(), "{}", fault.message);
+            recorder.record(ObjectEvent::warning(Reference::to(&SERVICE, &fault.service), fault.reason, fault.message));
         }
     }
 

@@ -3,6 +3,7 @@
 //! Allocations are derived from the stored Services, so they cannot leak or drift. Values that are not stored yet stay
 //! reserved by [`Reservations`].
 
+mod faults;
 mod fields;
 mod reservations;
 
@@ -24,6 +25,7 @@ use skiff_store::{KeyRange, State, Store};
 
 use super::admission::{Attributes, Operation};
 use super::settings::Settings;
+pub use faults::AllocationFault;
 use fields::{FAMILIES, IPS, allocates_node_ports, is_external};
 pub use reservations::Reservations;
 use reservations::{Pending, Reserved};
