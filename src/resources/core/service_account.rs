@@ -27,6 +27,14 @@ impl Rules for ServiceAccount {
     fn prepare_update(&self, new: &mut Tree, _old: &Tree) {
         keep_names(new);
     }
+
+    fn warnings(&self, new: &Tree, old: Option<&Tree>) -> Vec<String> {
+        const KEY: &str = "kubernetes.io/enforce-mountable-secrets";
+        const ADVICE: &str = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets";
+        let has_it = |account: &Tree| account.at("metadata.annotations").is_some_and(|map| map.get(KEY).is_some());
+        let is_added = has_it(new) && !old.is_some_and(has_it);
+        if is_added { vec![format!("metadata.annotations[{KEY}]: {ADVICE}")] } else { Vec::new() }
+    }
 }
 
 /// Drops all fields of secret references except the name.
@@ -48,5 +56,12 @@ mod tests {
         let mut account = json!({"secrets": [{"name": "a", "namespace": "b", "kind": "Secret"}, {"kind": "Secret"}]});
         ServiceAccount.prepare_create(&mut account);
         assert_eq!(account, json!({"secrets": [{"name": "a"}, {}]}));
+    }
+
+    #[test]
+    fn adding_the_deprecated_annotation_warns() {
+        let account = json!({"metadata": {"annotations": {"kubernetes.io/enforce-mountable-secrets": "true"}}});
+        assert_eq!(ServiceAccount.warnings(&account, None).len(), 1);
+        assert!(ServiceAccount.warnings(&account, Some(&account)).is_empty());
     }
 }
