@@ -57,6 +57,7 @@ mod strict;
 pub mod subresources;
 mod uploads;
 pub mod version;
+mod watch_socket;
 
 pub use pipeline::{Api, Events, Setup};
 pub use settings::Settings;

@@ -13,6 +13,7 @@ use skiff_object::tree::{Tree, json};
 use skiff_object::{Call, Encoding, Event, ObjectRef, Revision, Status, Verb};
 use skiff_resources::Resource;
 use skiff_transport::listener::rarely;
+use skiff_transport::websocket;
 
 use super::answer::{Answer, LongRunningResponse, write};
 use super::body::{Body, BoxError};
@@ -22,13 +23,14 @@ use super::negotiate::{self, Format, Shape};
 use super::node_sync::Whole;
 use super::pipeline::{Api, Events};
 use super::respond::{EncodedResponse, Include, View};
+use super::watch_socket::{self, Messages};
 use super::{encode, options};
 
 /// No more events are added to a chunk of this size.
 const JOINED_BYTES: usize = 12 * 1024;
 
 /// Responds with the requested event stream.
-pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -> Result<Answer, Status> {
+pub fn watch(api: &Arc<Api>, mut context: RequestContext, resource: Arc<Resource>) -> Result<Answer, Status> {
     let format = negotiate::accept_for(&resource, "", Verb::Watch, context.header(header::ACCEPT), false)?;
     let target = context.line.target.clone().unwrap_or_default();
     let mut options = options::read(&context.line, Verb::Watch, None)?;
@@ -95,7 +97,13 @@ pub fn watch(api: &Arc<Api>, context: RequestContext, resource: Arc<Resource>) -
         std::future::ready(frame)
     });
     // A silent watch would keep its client from looking for a server that has news.
-    let chunks = Joined(frames.fuse()).take_until(rarely(api.store.until_quorum_is(false)));
+    let no_quorum = rarely(api.store.until_quorum_is(false));
+    if let Some(client) = context.upgrade.take().filter(|_| websocket::is_upgrade(&context.headers)) {
+        let messages = Messages { events: frames.take_until(no_quorum).boxed(), encoding: format.encoding };
+        return watch_socket::accept(api, &context.headers, client, messages);
+    }
+
+    let chunks = Joined(frames.fuse()).take_until(no_quorum);
     let content_type = match format.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch".into(),
         encoding => negotiate::content_type(encoding).into(),
