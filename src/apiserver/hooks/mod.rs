@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
 use tokio::sync::Mutex;
 
-use super::outgoing::{Outgoing, TransportError};
+use super::outgoing::{Outgoing, TransportError, retry_after};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
@@ -97,6 +97,10 @@ impl Hook {
 
     /// Posts a JSON body without retries.
     pub async fn post(&self, body: Bytes) -> Result<(StatusCode, Bytes), TransportError> {
+        self.exchange(body).await.map(|response| (response.status(), response.into_body()))
+    }
+
+    async fn exchange(&self, body: Bytes) -> Result<Response<Bytes>, TransportError> {
         let login = tokio::time::timeout(self.timeout, self.login()).await.or(Err(TransportError::TimedOut))?;
         let (outgoing, headers) = login.map_err(|error| ErrorChain(&error).to_string())?;
         let request = Request::builder()
@@ -107,11 +111,11 @@ impl Hook {
         let mut request = request.body(body).map_err(|error| error.to_string())?;
         request.headers_mut().extend(headers);
 
-        let (code, body) = outgoing.send(request).await?;
-        if code == StatusCode::UNAUTHORIZED {
+        let response = outgoing.exchange(request).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
             self.kubeconfig.logout();
         }
-        Ok((code, body))
+        Ok(response)
     }
 
     /// Sends `review`, retrying transient failures. `on_attempt` receives the outcome and duration of each attempt.
@@ -126,7 +130,10 @@ impl Hook {
         let mut attempt = 1;
         loop {
             let since = self.clock.elapsed();
-            let (failed, is_passing) = match parse_response(self.post(body.clone()).await) {
+            let response = self.exchange(body.clone()).await;
+            let asked_wait = response.as_ref().ok().and_then(|response| retry_after(response, self.timeout));
+            let response = response.map(|response| (response.status(), response.into_body()));
+            let (failed, is_passing) = match parse_response(response) {
                 Ok(answer) => {
                     on_attempt("success", self.clock.elapsed().saturating_sub(since));
                     return Ok(answer);
@@ -134,10 +141,11 @@ impl Hook {
                 Err(failed) => failed,
             };
             on_attempt(failed.outcome, self.clock.elapsed().saturating_sub(since));
-            if !is_passing || attempt == ATTEMPTS_MAX {
+            let is_retried = is_passing || asked_wait.is_some();
+            if !is_retried || attempt == ATTEMPTS_MAX {
                 return Err(Failed { why: format!("Post \"{}\": {}", self.url, failed.why), ..failed });
             }
-            tokio::time::sleep(backoff).await;
+            tokio::time::sleep(asked_wait.unwrap_or(backoff)).await;
             backoff = backoff.mul_f64(BACKOFF_FACTOR);
             attempt += 1;
         }

@@ -6,7 +6,7 @@ pub mod pool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use rustls::ClientConfig;
 
@@ -48,12 +48,17 @@ impl Outgoing {
 
     /// Sends an idempotent request to an absolute `https` URL.
     pub async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
+        self.exchange(request).await.map(|response| (response.status(), response.into_body()))
+    }
+
+    /// As [`Outgoing::send`], with the headers of the response.
+    pub(crate) async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, TransportError> {
         let url = request.uri().to_string();
         let answer = tokio::time::timeout(self.timeout, self.round_trip(request)).await;
         answer.unwrap_or(Err(TransportError::TimedOut)).map_err(|why| why.about(&url))
     }
 
-    async fn round_trip(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
+    async fn round_trip(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, TransportError> {
         let uri = request.uri().clone();
         if uri.scheme_str() != Some("https") {
             return Err(NOT_HTTPS.to_owned().into());
@@ -64,10 +69,9 @@ impl Outgoing {
         let peer = Peer { address: host.into(), port, node: String::new(), name, trust: String::new() };
         let host = HeaderValue::from_str(authority.as_str()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(header::HOST, host);
-        let response = self.pool.send(&peer, request).await?;
-        let code = response.status();
-        let body = Limited::new(response.into_body(), self.answer_bytes_max).collect().await;
-        Ok((code, body.map_err(|error| error.to_string())?.to_bytes()))
+        let (head, body) = self.pool.send(&peer, request).await?.into_parts();
+        let body = Limited::new(body, self.answer_bytes_max).collect().await;
+        Ok(Response::from_parts(head, body.map_err(|error| error.to_string())?.to_bytes()))
     }
 }
 
@@ -97,6 +101,16 @@ impl From<String> for TransportError {
     fn from(why: String) -> Self {
         Self::Other(why)
     }
+}
+
+/// How long a busy or failing server asks its client to wait before the same request, if that is less than `limit`.
+pub(crate) fn retry_after<B>(response: &Response<B>, limit: Duration) -> Option<Duration> {
+    let code = response.status();
+    if !code.is_server_error() && code != StatusCode::TOO_MANY_REQUESTS {
+        return None;
+    }
+    let secs: u64 = response.headers().get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(secs)).filter(|wait| *wait < limit)
 }
 
 /// The system's root certificates, in PEM.

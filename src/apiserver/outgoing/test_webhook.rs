@@ -16,9 +16,9 @@ use skiff_base::service::Scope;
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_store::Store;
 
-/// What the webhook does with a request.
 const REDIRECT: &[u8] = b"HTTP/1.1 307 Temporary Redirect\r\nLocation: /elsewhere\r\nContent-Length: 0\r\n\r\n";
 
+/// What the webhook does with a request.
 #[derive(Clone, Copy)]
 pub enum Behavior {
     Answer,
@@ -28,6 +28,8 @@ pub enum Behavior {
     Hang,
     /// Redirects to another path of its own.
     Redirect,
+    /// Answers 503, with these seconds as `Retry-After`.
+    Busy(u32),
 }
 
 /// A webhook that allows everything, if it answers.
@@ -71,6 +73,7 @@ impl Webhook {
                             Behavior::Hang => std::future::pending().await,
                             Behavior::Close => break,
                             Behavior::Redirect => stream.write_all(REDIRECT).await.unwrap(),
+                            Behavior::Busy(secs) => stream.write_all(&busy(secs)).await.unwrap(),
                             Behavior::Answer | Behavior::AnswerAndClose => {
                                 stream.write_all(&allowed(&review)).await.unwrap()
                             }
@@ -193,6 +196,10 @@ async fn next(stream: &mut (impl AsyncBufReadExt + Unpin)) -> Option<(Vec<(Strin
     stream.read_exact(&mut body).await.ok()?;
     let body = if body.is_empty() { Tree::Null } else { serde_json::from_slice(&body).ok()? };
     Some((head, body))
+}
+
+fn busy(secs: u32) -> Vec<u8> {
+    format!("HTTP/1.1 503 Service Unavailable\r\nRetry-After: {secs}\r\nContent-Length: 0\r\n\r\n").into_bytes()
 }
 
 fn allowed(review: &Tree) -> Vec<u8> {

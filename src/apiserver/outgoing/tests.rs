@@ -163,3 +163,35 @@ async fn connections_that_nobody_uses_are_closed_and_the_scope_does_not_wait_for
     assert!(scope.stop(Duration::from_secs(1)).await);
     assert!(pool.peers().is_empty());
 }
+
+#[tokio::test]
+async fn an_admission_webhook_is_called_again_if_it_asks_for_that_in_time() {
+    for (busy_calls, wait_secs, code, calls) in [(2, 0, 201, 3), (1, 3_600, 500, 1)] {
+        let act = move |call: usize, _: usize| if call < busy_calls { Behavior::Busy(wait_secs) } else { Behavior::Answer };
+        let webhook = Webhook::start(act).await;
+        let world = world().await;
+        webhook.configure(&world, &webhook.authority).await;
+
+        assert_eq!(create(&world, "a").await.0, code);
+        assert_eq!(webhook.counts().1, calls);
+    }
+}
+
+#[tokio::test]
+async fn a_review_is_sent_again_if_its_webhook_asks_for_that_but_not_forever() {
+    for (busy_calls, is_answered, calls) in [(2, true, 3), (100, false, 5)] {
+        let act = move |call: usize, _: usize| if call < busy_calls { Behavior::Busy(0) } else { Behavior::Answer };
+        let webhook = Webhook::start(act).await;
+        let world = world().await;
+        let kubeconfig = skiff_security::kubeconfig::Kubeconfig {
+            server: format!("{}/review", webhook.url),
+            authorities: Some(webhook.authority.clone()),
+            ..Default::default()
+        };
+        let timeout = std::time::Duration::from_secs(30);
+        let hook = crate::hooks::Hook::new(&kubeconfig, &world.api.scope, timeout, world.clock.clone()).unwrap();
+
+        assert_eq!(hook.ask(&json!({}), |_, _| ()).await.is_ok(), is_answered);
+        assert_eq!(webhook.counts().1, calls);
+    }
+}

@@ -6,8 +6,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http::{Method, Request, header};
+use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
 
 use crate::outgoing;
 use crate::outgoing::pool::{Dial, Peer, Pool};
@@ -22,6 +23,8 @@ use skiff_store::{KeyRange, State, Store};
 
 /// Maximum response size.
 const ANSWER_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// How often a call is repeated for a webhook that asks for it with `Retry-After`.
+const RETRIES_MAX: usize = 10;
 
 /// Calls webhooks of every kind.
 pub struct WebhookClient {
@@ -109,13 +112,14 @@ impl WebhookClient {
         }
     }
 
-    async fn context(
+    /// Each call picks an endpoint anew, so that a retry can reach another one.
+    async fn send(
         &self,
         place: &WebhookEndpoint,
         ca_bundle: &str,
         body: &Tree,
         timeout: Duration,
-    ) -> Result<Tree, CallError> {
+    ) -> Result<Response<Incoming>, String> {
         let Backend { address, port, node } = match &place.service {
             Some((namespace, name)) => self.backend(namespace, name, place.port)?,
             None => Backend { address: place.host.clone(), port: place.port, node: String::new() },
@@ -130,7 +134,26 @@ impl WebhookClient {
             .header(header::USER_AGENT, "kube-apiserver-admission")
             .body(Bytes::from(body.to_string()))
             .map_err(text)?;
-        let response = self.pool.send(&peer, request).await.map_err(text)?;
+        self.pool.send(&peer, request).await.map_err(text)
+    }
+
+    async fn context(
+        &self,
+        place: &WebhookEndpoint,
+        ca_bundle: &str,
+        body: &Tree,
+        timeout: Duration,
+    ) -> Result<Tree, CallError> {
+        let mut retries = 0..RETRIES_MAX;
+        let response = loop {
+            let response = self.send(place, ca_bundle, body, timeout).await?;
+            let Some(wait) = outgoing::retry_after(&response, timeout).filter(|_| retries.next().is_some()) else {
+                break response;
+            };
+            drop(response);
+            tokio::time::sleep(wait).await;
+        };
+
         let code = response.status();
         let bytes = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(text)?.to_bytes();
         if !code.is_success() {
