@@ -10,13 +10,13 @@ use skiff_apiserver::admission::Config;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Admission")]
 pub struct AdmissionFlags {
-    /// Admission plugins to add to the defaults: AlwaysPullImages, DenyServiceExternalIPs
+    /// Admission plugins to add to the defaults: AlwaysPullImages, DenyServiceExternalIPs, ImagePolicyWebhook
     #[arg(long, value_name = "NAME", env = "SKIFF_ENABLE_ADMISSION_PLUGINS", value_delimiter = ',')]
     enable_admission_plugins: Vec<String>,
     /// Admission plugins to remove from the defaults
     #[arg(long, value_name = "NAME", env = "SKIFF_DISABLE_ADMISSION_PLUGINS", value_delimiter = ',')]
     disable_admission_plugins: Vec<String>,
-    /// AdmissionConfiguration (apiserver.config.k8s.io/v1) with the defaults and exemptions of PodSecurity
+    /// AdmissionConfiguration (apiserver.config.k8s.io/v1) for PodSecurity and ImagePolicyWebhook
     #[arg(long, value_name = "FILE", env = "SKIFF_ADMISSION_CONTROL_CONFIG_FILE")]
     admission_control_config_file: Option<PathBuf>,
 }
@@ -38,6 +38,7 @@ impl AdmissionFlags {
             let invalid = |why| anyhow!("--admission-control-config-file {}: {why}", file.display());
             warnings.extend(config.load(file).map_err(invalid)?);
         }
+        config.check().map_err(|why| anyhow!(why))?;
         Ok(config)
     }
 }

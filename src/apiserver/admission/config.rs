@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use super::{PLUGINS, pod_security};
+use super::{PLUGINS, image_policy, pod_security};
 use crate::strict::Shape::{self, Any, Guard, List, Map, Text};
 use crate::strict::{self, Document};
 use skiff_base::text;
@@ -34,7 +34,6 @@ const NOT_IMPLEMENTED: &[&str] = &[
     "ClusterTrustBundleAttest",
     "EventRateLimit",
     "ExtendedResourceToleration",
-    "ImagePolicyWebhook",
     "JobValidation",
     "LimitPodHardAntiAffinityTopology",
     "NamespaceAutoProvision",
@@ -51,11 +50,13 @@ const NOT_IMPLEMENTED: &[&str] = &[
 pub struct Config {
     pub(super) disabled: Vec<&'static str>,
     pub(super) pod_security: pod_security::Config,
+    reviews_images: bool,
+    pub(super) image_policy: Option<image_policy::Settings>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { disabled: OFF_BY_DEFAULT.to_vec(), pod_security: pod_security::Config::default() }
+        Self { disabled: OFF_BY_DEFAULT.to_vec(), pod_security: pod_security::Config::default(), reviews_images: false, image_policy: None }
     }
 }
 
@@ -64,6 +65,10 @@ impl Config {
     pub fn switch(&mut self, name: &str, is_enabled: bool) -> Result<Option<String>, String> {
         if ALWAYS_ON.contains(&name) {
             return Ok((!is_enabled).then(|| format!("admission plugin {name} cannot be disabled")));
+        }
+        if name == image_policy::NAME {
+            self.reviews_images = is_enabled;
+            return Ok(None);
         }
         if NOT_IMPLEMENTED.contains(&name) {
             let advice = "skiff does not have it; use an admission policy, a webhook or a FlowSchema";
@@ -78,7 +83,16 @@ impl Config {
         Ok(None)
     }
 
-    /// Reads an AdmissionConfiguration. Returns a warning for each entry that has no effect.
+    /// Fails if an enabled plugin lacks its configuration: it would admit everything.
+    pub fn check(&self) -> Result<(), String> {
+        if self.reviews_images && self.image_policy.is_none() {
+            let name = image_policy::NAME;
+            return Err(format!("{name} is enabled: name its webhook in --admission-control-config-file, or remove the plugin"));
+        }
+        Ok(())
+    }
+
+    /// Reads an AdmissionConfiguration, after the plugins were switched. Returns a warning for each entry that has no effect.
     pub fn load(&mut self, file: &Path) -> Result<Vec<String>, String> {
         let mut document = Document::decode(&text::read(file).map_err(|error| error.to_string())?, &FILE)?;
         let version = document.tree.text("apiVersion").to_owned();
@@ -87,7 +101,8 @@ impl Config {
         }
 
         let plugins = document.tree.items("plugins").to_vec();
-        for (index, _) in plugins.iter().enumerate().filter(|(_, plugin)| plugin.text("name") != "PodSecurity") {
+        let has_effect = |name: &str| name == "PodSecurity" || (name == image_policy::NAME && self.reviews_images);
+        for (index, _) in plugins.iter().enumerate().filter(|(_, plugin)| !has_effect(plugin.text("name"))) {
             document.tolerate(&format!("plugins[{index}].configuration"));
         }
         let (_, mut warnings) = document.accept()?;
@@ -107,8 +122,15 @@ impl Config {
                     warnings.extend(self.pod_security.warnings());
                     is_configured = true;
                 }
+                name @ image_policy::NAME if self.reviews_images && self.image_policy.is_none() => {
+                    let settings = settings_of(plugin, file).and_then(|tree| image_policy::Settings::read(&tree));
+                    self.image_policy = Some(settings.map_err(|why| format!("{name}: {why}"))?);
+                }
+                name @ image_policy::NAME => {
+                    warnings.push(format!("ignoring a configuration of {name}: it is not enabled, or an earlier one applies"));
+                }
                 name => warnings.push(format!(
-                    "ignoring the configuration of admission plugin {name:?}: only PodSecurity can be configured"
+                    "ignoring the configuration of admission plugin {name:?}: only PodSecurity and ImagePolicyWebhook can be configured"
                 )),
             }
         }

@@ -11,6 +11,7 @@ mod default_class;
 mod default_tolerations;
 pub mod device_access;
 mod external_ips;
+mod image_policy;
 mod limit_ranger;
 mod mountable_secrets;
 pub mod mutation;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::Rand;
+use skiff_base::service::Scope;
 use skiff_object::tree::Tree;
 use skiff_object::{GroupResource, Gvk, Key, ObjectRef, Options, Status, Target, Timestamp, User};
 use skiff_resources::{Resource, Subresource};
@@ -47,6 +49,7 @@ use super::pipeline::Api;
 use super::pipeline::delete::DeleteOptions;
 use super::pipeline::resolved_request::ResolvedRequest;
 pub use config::Config;
+use image_policy::ImagePolicy;
 use timing::{Step, Timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -367,13 +370,15 @@ static PLUGINS: &[PluginEntry] = {
 pub struct Admission {
     /// The enabled plugins.
     plugins: Vec<&'static PluginEntry>,
+    image_policy: Option<ImagePolicy>,
     timing: Timing,
 }
 
 impl Admission {
-    pub fn new(config: &Config, metrics: Arc<Metrics>, clock: ClockRef) -> Self {
+    pub fn new(config: &Config, metrics: Arc<Metrics>, scope: &Scope, clock: ClockRef) -> Self {
         let plugins: Vec<_> = PLUGINS.iter().filter(|row| !config.disabled.contains(&row.name)).collect();
-        Self { timing: Timing::new(metrics, clock, plugins.len()), plugins }
+        let image_policy = config.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, scope, clock.clone()));
+        Self { timing: Timing::new(metrics, clock, plugins.len()), plugins, image_policy }
     }
 
     pub fn admit(&self, on: &Attributes<'_>, object: &mut Tree, warnings: &mut Vec<String>) -> Result<(), Status> {

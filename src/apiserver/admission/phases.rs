@@ -19,6 +19,10 @@ impl Api {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         self.admission.validate(on, object, warnings)?;
+        if let (Some(policy), Some(object)) = (&self.admission.image_policy, object) {
+            // Boxed, so that the future of every write does not grow by a call that few clusters make.
+            Box::pin(policy.validate(on, object)).await?;
+        }
         self.validate_by_policies(on, object, warnings).await?;
         self.validate_by_hooks(on, object, warnings).await
     }

@@ -1,4 +1,4 @@
-//! Authentication and authorization webhooks.
+//! Authentication and authorization webhooks, and the client that they share with audit and image policy.
 //!
 //! A kubeconfig gives the address. A webhook receives a review and returns it with a status. Transient failures are
 //! retried a few times.
@@ -39,6 +39,7 @@ pub struct Hook {
     url: Uri,
     scope: Scope,
     timeout: Duration,
+    backoff_first: Duration,
     clock: ClockRef,
 }
 
@@ -75,7 +76,12 @@ impl Hook {
     pub fn new(to: &Kubeconfig, scope: &Scope, timeout: Duration, clock: ClockRef) -> Result<Self, String> {
         let url: Uri = to.server.parse().map_err(|error| format!("invalid server URL: {error}"))?;
         let login = Arc::new(Login::new(to, scope, timeout).map_err(|error| ErrorChain(&error).to_string())?.into());
-        Ok(Self { kubeconfig: Arc::new(to.clone()), login, url, scope: scope.clone(), timeout, clock })
+        Ok(Self { kubeconfig: Arc::new(to.clone()), login, url, scope: scope.clone(), timeout, backoff_first: BACKOFF_FIRST, clock })
+    }
+
+    /// Sets the wait before the first retry.
+    pub(crate) fn with_backoff(self, backoff_first: Duration) -> Self {
+        Self { backoff_first, ..self }
     }
 
     async fn login(&self) -> Result<(Outgoing, HeaderMap), KubeconfigError> {
@@ -126,7 +132,7 @@ impl Hook {
     }
 
     async fn attempts(&self, body: Bytes, on_attempt: impl Fn(Outcome, Duration) + Send) -> Result<Tree, Failed> {
-        let mut backoff = BACKOFF_FIRST;
+        let mut backoff = self.backoff_first;
         let mut attempt = 1;
         loop {
             let since = self.clock.elapsed();
