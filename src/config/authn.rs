@@ -217,7 +217,7 @@ fn from_flags(flags: &AuthenticationFlags, issuers: &[String]) -> Result<Config>
     let algorithm = |name: &String| match ALGORITHMS.iter().find(|(known, _)| known == name) {
         Some((_, algorithm)) => Ok(*algorithm),
         None => bail!(
-            "invalid value '{name}' for '--oidc-signing-algs': expected one of RS256, RS384, RS512, ES256, ES384, PS256, PS384 and PS512"
+            "invalid value '{name}' for '--oidc-signing-algs': expected one of RS256, RS384, RS512, ES256, ES384, ES512, PS256, PS384 and PS512"
         ),
     };
     let required = |pair: &String| match pair.split_once('=') {

@@ -115,6 +115,13 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 }
 
+/// Verifies a signature of a JSON Web Token with the algorithm ES512. `point` is a P-521 key in SEC 1.
+pub fn is_es512_signature(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    let Ok(key) = p521::ecdsa::VerifyingKey::from_sec1_bytes(point) else { return false };
+    let Ok(signature) = p521::ecdsa::Signature::from_slice(signature) else { return false };
+    key.verify_prehash(digest::digest(&SHA512, message).as_ref(), &signature).is_ok()
+}
+
 impl KeyProvider for Keys {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         rustls::crypto::ring::sign::any_supported_type(&key).or_else(|error| {

@@ -24,7 +24,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 pub use self::chain::{Roots, verify_name};
-pub use self::curves::ALGORITHMS;
+pub use self::curves::{ALGORITHMS, is_es512_signature};
 use self::link::Purpose;
 pub use self::signature::{verify_tls12_signature, verify_tls13_signature};
 use super::dynamic_certificate::DynamicCertificate;

@@ -3,8 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use jsonwebtoken::Algorithm;
+use jsonwebtoken::Algorithm as Common;
 
+pub use super::keys::Algorithm;
 use super::mapping::{Check, Expression, Mapping, Source};
 use crate::strict::Shape::{self, Flag, Guard, List, Map, Text};
 use crate::strict::{self, Document};
@@ -45,14 +46,15 @@ const PREFIXED: Shape = Map(&[("claim", Text), ("prefix", Text), ("expression", 
 
 /// The accepted signature algorithms. All are asymmetric, so a public key cannot be used to sign.
 pub const ALGORITHMS: &[(&str, Algorithm)] = &[
-    ("ES256", Algorithm::ES256),
-    ("ES384", Algorithm::ES384),
-    ("PS256", Algorithm::PS256),
-    ("PS384", Algorithm::PS384),
-    ("PS512", Algorithm::PS512),
-    ("RS256", Algorithm::RS256),
-    ("RS384", Algorithm::RS384),
-    ("RS512", Algorithm::RS512),
+    ("ES256", Algorithm::Common(Common::ES256)),
+    ("ES384", Algorithm::Common(Common::ES384)),
+    ("ES512", Algorithm::Es512),
+    ("PS256", Algorithm::Common(Common::PS256)),
+    ("PS384", Algorithm::Common(Common::PS384)),
+    ("PS512", Algorithm::Common(Common::PS512)),
+    ("RS256", Algorithm::Common(Common::RS256)),
+    ("RS384", Algorithm::Common(Common::RS384)),
+    ("RS512", Algorithm::Common(Common::RS512)),
 ];
 
 #[derive(Debug, Default)]

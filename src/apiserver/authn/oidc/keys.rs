@@ -3,9 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{DecodingKey, Validation};
 
 use skiff_object::tree::{Tree, TreePath, from_tree};
+use skiff_security::tls;
 
 /// Further keys of an issuer are ignored.
 const KEYS_MAX: usize = 100;
@@ -13,24 +14,86 @@ const KEYS_MAX: usize = 100;
 pub const TOKEN_BYTES_MAX: usize = 64 * 1024;
 /// How far the issuer's clock may be ahead.
 const NOT_BEFORE_LEEWAY_SECS: i64 = 300;
+/// The first byte of a point that has both coordinates.
+const UNCOMPRESSED: u8 = 4;
+
+/// A signature algorithm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Algorithm {
+    /// One of those that jsonwebtoken verifies.
+    Common(jsonwebtoken::Algorithm),
+    Es512,
+}
+
+/// What a token says about its signature.
+pub struct Header {
+    name: String,
+    algorithm: Algorithm,
+    pub kid: Option<String>,
+}
 
 /// Public keys with their IDs.
 #[derive(Default)]
-pub struct Keys(Vec<(Option<String>, DecodingKey)>);
+pub struct Keys(Vec<(Option<String>, Key)>);
+
+enum Key {
+    Common(DecodingKey),
+    /// An uncompressed point.
+    P521(Vec<u8>),
+}
+
+impl Header {
+    fn of(token: &str) -> Option<Self> {
+        let header = decode_part(token.split('.').next()?)?;
+        let algorithm = match header.text("alg") {
+            "ES512" => Algorithm::Es512,
+            name => Algorithm::Common(name.parse().ok()?),
+        };
+        Some(Self { name: header.text("alg").to_owned(), algorithm, kid: key_id(&header) })
+    }
+}
+
+impl Key {
+    fn read(key: &Tree) -> Option<Self> {
+        // Anyone could sign with a published symmetric key.
+        if key.text("use") == "enc" || key.text("kty") == "oct" {
+            return None;
+        }
+        if key.text("kty") == "EC" && key.text("crv") == "P-521" {
+            let x = BASE64.decode(key.text("x")).ok()?;
+            let y = BASE64.decode(key.text("y")).ok()?;
+            return Some(Self::P521([vec![UNCOMPRESSED], x, y].concat()));
+        }
+        let jwk: Jwk = from_tree(key).ok()?;
+        DecodingKey::from_jwk(&jwk).ok().map(Self::Common)
+    }
+
+    /// The claims of `token`, if this key has signed it.
+    fn open(&self, token: &str, algorithm: Algorithm) -> Option<Tree> {
+        match (self, algorithm) {
+            (Self::Common(key), Algorithm::Common(algorithm)) => {
+                let mut validation = Validation::new(algorithm);
+                // The library would read the system clock. Times and audiences are checked in `check`.
+                validation.validate_exp = false;
+                validation.validate_aud = false;
+                validation.required_spec_claims.clear();
+                jsonwebtoken::decode::<Tree>(token, key, &validation).ok().map(|decoded| decoded.claims)
+            }
+            (Self::P521(point), Algorithm::Es512) => {
+                let (signed, signature) = token.rsplit_once('.')?;
+                let is_signed = tls::is_es512_signature(point, signed.as_bytes(), &BASE64.decode(signature).ok()?);
+                untrusted_claims(token).filter(|_| is_signed)
+            }
+            (Self::Common(_), Algorithm::Es512) | (Self::P521(_), Algorithm::Common(_)) => None,
+        }
+    }
+}
 
 impl Keys {
     /// Parses a JWKS document, skipping unsupported key types.
     pub fn read(document: &Tree) -> Self {
-        let usable = |key: &Tree| {
-            if key.text("use") == "enc" {
-                return None;
-            }
-            let jwk: Jwk = from_tree(key).ok()?;
-            let decoding = DecodingKey::from_jwk(&jwk).ok()?;
-            // Anyone could sign with a published symmetric key.
-            (key.text("kty") != "oct").then_some((jwk.common.key_id, decoding))
-        };
-        Self(document.items("keys").iter().take(KEYS_MAX).filter_map(usable).collect())
+        let keys = document.items("keys").iter().take(KEYS_MAX);
+        Self(keys.filter_map(|key| Some((key_id(key), Key::read(key)?))).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -43,35 +106,41 @@ impl Keys {
 
     /// Verifies the signature with one of the keys and `algorithms`. Returns the claims.
     pub fn verify(&self, token: &str, algorithms: &[Algorithm]) -> Result<Tree, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|error| format!("malformed token: {error}"))?;
-        if !algorithms.contains(&header.alg) {
-            return Err(format!("id token signed with unsupported algorithm {:?}", header.alg));
+        let header = Header::of(token).ok_or("malformed token")?;
+        if !algorithms.contains(&header.algorithm) {
+            return Err(format!("id token signed with unsupported algorithm {}", header.name));
         }
-        let mut validation = Validation::new(header.alg);
-        // The library would read the system clock. Times and audiences are checked in `check`.
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
         let fits = |own: &Option<String>| match (&header.kid, own) {
             (Some(wanted), Some(own)) => wanted == own,
             _ => true,
         };
         let mut keys = self.0.iter().filter(|(own, _)| fits(own));
-        let verified = keys.find_map(|(_, key)| jsonwebtoken::decode::<Tree>(token, key, &validation).ok());
-        verified.map(|decoded| decoded.claims).ok_or_else(|| "failed to verify signature".to_owned())
+        let claims = keys.find_map(|(_, key)| key.open(token, header.algorithm));
+        claims.ok_or_else(|| "failed to verify signature".to_owned())
     }
 }
 
 /// The unverified issuer and header of a token.
 pub fn untrusted(token: &str) -> Option<(String, Header)> {
-    let parts: Vec<&str> = token.split('.').collect();
-    let [_, payload, _] = parts.as_slice() else { return None };
+    let claims = untrusted_claims(token)?;
+    Some((issuer_of(&claims)?.to_owned(), Header::of(token)?))
+}
+
+pub fn untrusted_claims(token: &str) -> Option<Tree> {
     if token.len() > TOKEN_BYTES_MAX {
         return None;
     }
-    let claims: Tree = serde_json::from_slice(&BASE64.decode(payload).ok()?).ok()?;
-    let issuer = issuer_of(&claims)?.to_owned();
-    Some((issuer, jsonwebtoken::decode_header(token).ok()?))
+    let parts: Vec<&str> = token.split('.').collect();
+    let [_, payload, _] = parts.as_slice() else { return None };
+    decode_part(payload)
+}
+
+fn decode_part(part: &str) -> Option<Tree> {
+    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
+}
+
+fn key_id(of: &Tree) -> Option<String> {
+    of.get("kid").and_then(Tree::as_str).map(str::to_owned)
 }
 
 /// Validates the claims that the mapping does not cover. Returns the expiry time.

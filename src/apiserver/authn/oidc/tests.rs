@@ -297,3 +297,22 @@ fn what_has_no_effect_or_may_fail_is_a_warning() {
     assert!(warnings("", "extra: [{key: a.b/c d, valueExpression: claims.a}]", "").contains("extra[0].key"));
     assert!(warnings("", "", "  claimValidationRules: [{expression: \"'a'\"}]").contains("no boolean"));
 }
+
+/// OpenSSL made the key and the signature.
+#[test]
+fn a_token_may_be_signed_on_p521() {
+    let x = "AWiy3lsKmAxyd0Y-0R8_BuSh39cN07Zz-rv6H-TzQ4sDmxiCqGG79f9Nvfvum8sD0eW5pOPmRGdEa8jQxlFl7jj1";
+    let y = "AJYAkFDu5ACoZdXLz-tFADsEDl7njo93dE53iIEYGYlSHsKggEg_TUzAFRLSn45KmOdZK0YzzdfLMAaXgvKwTwTY";
+    let signature = concat!(
+        "ACm4AizN8hu5aqtAz1pmtwXicaYXj-okYfmACcJqb1ld5KD-WinVB_Ir7CrqUBSYRDsXegJs1y2JhuqrsH4r10rx",
+        "AVx4x6tH1nysmxv0xfknO8m51ajEhZkUolbalQFPI-febsBLQqG8BhVQokAtcAGO8uic4J3hqyo9tXizQa1F24Ux",
+    );
+    let keys = keys::Keys::read(&json!({"keys": [{"kty": "EC", "crv": "P-521", "alg": "ES512", "x": x, "y": y}]}));
+    let header = BASE64.encode(r#"{"alg":"ES512"}"#);
+    let token = |claims: &str| format!("{header}.{}.{signature}", BASE64.encode(claims));
+
+    let es512 = [keys::Algorithm::Es512];
+    assert_eq!(keys.verify(&token(r#"{"sub":"17"}"#), &es512), Ok(json!({"sub": "17"})));
+    assert!(keys.verify(&token(r#"{"sub":"18"}"#), &es512).is_err());
+    assert!(keys.verify(&token(r#"{"sub":"17"}"#), &[keys::Algorithm::Common(Algorithm::ES256)]).is_err());
+}
