@@ -174,9 +174,9 @@ impl Authn {
         }
     }
 
-    /// Fetches the issuer's keys if the token's key ID is unknown.
+    /// Fetches an unknown key of the token's issuer, and the token's distributed groups.
     async fn prepare_for(&self, token: &str) {
-        self.others.load_full().look_for_key_of(token).await;
+        self.others.load_full().prepare_for(token, self.now().as_secs()).await;
     }
 
     /// Falls back to the webhook for a token that was rejected locally with `why`.

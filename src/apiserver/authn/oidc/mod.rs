@@ -1,6 +1,7 @@
 //! OpenID Connect authentication: verifies tokens of external issuers and maps their claims to users.
 
 pub mod config;
+mod distributed;
 mod keys;
 mod mapping;
 mod provider;
@@ -33,6 +34,7 @@ pub struct Issuers {
 struct Issuer {
     config: IssuerConfig,
     provider: Arc<Provider>,
+    groups: distributed::Groups,
 }
 
 impl Issuers {
@@ -40,7 +42,7 @@ impl Issuers {
     pub fn new(config: Config, scope: &Scope) -> Result<Self, String> {
         let issuer = |config: IssuerConfig| {
             let provider = Provider::new(&config, scope).map_err(|why| format!("issuer {}: {why}", config.url))?;
-            Ok::<_, String>(Issuer { provider: Arc::new(provider), config })
+            Ok::<_, String>(Issuer { provider: Arc::new(provider), config, groups: distributed::Groups::new() })
         };
         let issuers = config.issuers.into_iter().map(issuer).collect::<Result<_, _>>()?;
         Ok(Self { issuers, anonymous: config.anonymous, remembered: Mutex::default() })
@@ -63,15 +65,21 @@ impl Issuers {
         Ok(())
     }
 
-    /// Fetches the issuer's keys if the token's key ID is unknown.
-    pub async fn look_for_key_of(&self, token: &str) {
+    /// The token's issuer, after its keys were fetched if the token's key ID is unknown.
+    async fn with_key_of(&self, token: &str) -> Option<&Issuer> {
         if self.issuers.is_empty() {
-            return;
+            return None;
         }
-        if let Some((issuer, header)) = keys::untrusted(token)
-            && let Some(issuer) = self.of(&issuer)
-        {
-            issuer.provider.look_for(header.kid.as_deref()).await;
+        let (issuer, header) = keys::untrusted(token)?;
+        let issuer = self.of(&issuer)?;
+        issuer.provider.look_for(header.kid.as_deref()).await;
+        Some(issuer)
+    }
+
+    /// Fetches what [`Issuers::user`] needs for this token: an unknown key, and distributed groups.
+    pub async fn prepare_for(&self, token: &str, now_secs: i64) {
+        if let Some(issuer) = self.with_key_of(token).await {
+            issuer.groups.resolve(&issuer.config, &issuer.provider, token, now_secs).await;
         }
     }
 
@@ -91,9 +99,21 @@ impl Issuers {
         if let Some((user, _)) = known.filter(|(_, until)| now_secs <= *until) {
             return Ok(user);
         }
-        let claims = issuer.provider.keys().verify(token, &issuer.config.algorithms)?;
+        let mut claims = issuer.provider.keys().verify(token, &issuer.config.algorithms)?;
         let ends = keys::check(&claims, &issuer.config.url, &issuer.config.audiences, now_secs)?;
-        let user = authenticated(Arc::new(issuer.config.mapping.user(&claims)?));
+
+        // Without groups, a user keeps what is bound to the name. But a rule might have refused one of the groups.
+        let mapping = &issuer.config.mapping;
+        let has_rules = !mapping.user_checks.is_empty() || !mapping.claim_checks.is_empty();
+        let is_complete = match issuer.groups.add_to(&mut claims, &issuer.config, token, now_secs) {
+            Err(why) if has_rules => return Err(format!("could not expand distributed claims: {why}")),
+            added => added.is_ok(),
+        };
+        let user = authenticated(Arc::new(mapping.user(&claims)?));
+        if !is_complete {
+            return Ok(user);
+        }
+
         let mut remembered = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();

@@ -37,7 +37,7 @@ impl Provider {
     pub fn new(config: &IssuerConfig, scope: &Scope) -> Result<Self, String> {
         let discovery_url = match &config.discovery_url {
             Some(url) => url.clone(),
-            None => format!("{}{WELL_KNOWN}", config.url.trim_end_matches('/')),
+            None => well_known(&config.url),
         };
         let tls = outgoing::trusting(config.authorities.as_deref())?;
         Ok(Self {
@@ -98,13 +98,21 @@ impl Provider {
         Ok(())
     }
 
+    /// Fetches the keys of another issuer, trusting the same authorities.
+    pub async fn keys_of_other(&self, issuer: &str) -> Result<Keys, String> {
+        self.discover(issuer, &well_known(issuer)).await
+    }
+
     async fn fetch(&self) -> Result<Keys, String> {
-        let document = self.get(&self.discovery_url).await?;
+        self.discover(&self.issuer, &self.discovery_url).await
+    }
+
+    async fn discover(&self, expected: &str, discovery_url: &str) -> Result<Keys, String> {
+        let document = self.get(discovery_url).await?;
         let issuer = document.text("issuer");
-        if issuer != self.issuer {
+        if issuer != expected {
             return Err(format!(
-                "oidc: issuer did not match the issuer returned by provider, expected {:?} got {issuer:?}",
-                self.issuer
+                "oidc: issuer did not match the issuer returned by provider, expected {expected:?} got {issuer:?}"
             ));
         }
         let keys = Keys::read(&self.get(document.text("jwks_uri")).await?);
@@ -112,13 +120,24 @@ impl Provider {
     }
 
     async fn get(&self, url: &str) -> Result<Tree, String> {
-        let uri: Uri = url.parse().map_err(|error| format!("{url:?}: {error}"))?;
-        let request = Request::get(uri).header(header::ACCEPT, "application/json").body(Bytes::new());
-        let (code, body) =
-            self.outgoing.send(request.map_err(|error| error.to_string())?).await.map_err(|why| why.to_string())?;
-        if !code.is_success() {
-            return Err(format!("{url}: {code}"));
-        }
+        let body = self.download(url, "application/json", "").await?;
         serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
     }
+
+    /// An empty `access_token` is not sent.
+    pub async fn download(&self, url: &str, media_type: &str, access_token: &str) -> Result<Bytes, String> {
+        let uri: Uri = url.parse().map_err(|error| format!("{url:?}: {error}"))?;
+        let mut request = Request::get(uri).header(header::ACCEPT, media_type);
+        if !access_token.is_empty() {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {access_token}"));
+        }
+        let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
+
+        let (code, body) = self.outgoing.send(request).await.map_err(|why| why.to_string())?;
+        if code.is_success() { Ok(body) } else { Err(format!("{url}: {code}")) }
+    }
+}
+
+fn well_known(issuer: &str) -> String {
+    format!("{}{WELL_KNOWN}", issuer.trim_end_matches('/'))
 }

@@ -62,6 +62,9 @@ impl TestIssuer {
                 return (200, json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}).to_string());
             }
             count.fetch_add(1, Ordering::SeqCst);
+            if let Some(token) = path.strip_prefix("/echo/") {
+                return (200, token.to_owned());
+            }
             (200, json!({"keys": served.lock().unwrap().clone()}).to_string())
         });
         let (Loopback { url, authority }, working) = serving.await;
@@ -160,11 +163,11 @@ async fn an_unknown_key_id_triggers_a_rate_limited_key_refresh() {
     let token = new.sign(&issuing.claims());
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     issuing.keys.lock().unwrap().push(new.jwk());
-    issuers.look_for_key_of(&token).await;
+    issuers.prepare_for(&token, NOW).await;
     assert!(outcome(&issuers, &token, NOW).starts_with("oidc:17 "));
     let before = issuing.asked.load(Ordering::SeqCst);
     for n in 0..20 {
-        issuers.look_for_key_of(&Signer::new(&format!("unknown-{n}")).sign(&issuing.claims())).await;
+        issuers.prepare_for(&Signer::new(&format!("unknown-{n}")).sign(&issuing.claims()), NOW).await;
     }
     assert!(issuing.asked.load(Ordering::SeqCst) <= before + 1);
 }
@@ -315,4 +318,52 @@ fn a_token_may_be_signed_on_p521() {
     assert_eq!(keys.verify(&token(r#"{"sub":"17"}"#), &es512), Ok(json!({"sub": "17"})));
     assert!(keys.verify(&token(r#"{"sub":"18"}"#), &es512).is_err());
     assert!(keys.verify(&token(r#"{"sub":"17"}"#), &[keys::Algorithm::Common(Algorithm::ES256)]).is_err());
+}
+
+/// Claims whose groups are in a second token by `signer`.
+fn with_distributed_groups(issuing: &TestIssuer, signer: &Signer) -> Tree {
+    let second = signer.sign(&json!({"iss": issuing.url, "aud": "skiff", "exp": NOW + 60, "groups": ["far"]}));
+    let source = json!({"endpoint": format!("{}/echo/{second}", issuing.url), "access_token": "t"});
+    json!({
+        "iss": issuing.url, "aud": "skiff", "exp": NOW + 60, "sub": "17",
+        "_claim_names": {"groups": "s"}, "_claim_sources": {"s": source},
+    })
+}
+
+#[tokio::test]
+async fn distributed_groups_are_fetched_once_and_only_for_a_valid_token() {
+    let signer = Signer::new("a");
+    let issuing = TestIssuer::start(&signer).await;
+    let issuers = issuing.trusted_issuers(PLAIN).await;
+    let claims = with_distributed_groups(&issuing, &signer);
+    let before = issuing.asked.load(Ordering::SeqCst);
+
+    issuers.prepare_for(&Signer::new("a").sign(&claims), NOW).await;
+    assert_eq!(issuing.asked.load(Ordering::SeqCst), before);
+
+    let token = signer.sign(&claims);
+    for now in [NOW, NOW + 20] {
+        issuers.prepare_for(&token, now).await;
+        assert_eq!(outcome(&issuers, &token, now), "oidc:17 [far, system:authenticated] {}");
+    }
+    assert_eq!(issuing.asked.load(Ordering::SeqCst), before + 1);
+}
+
+#[tokio::test]
+async fn distributed_groups_that_cannot_be_verified_grant_nothing_and_pass_no_rule() {
+    let signer = Signer::new("a");
+    let issuing = TestIssuer::start(&signer).await;
+    let token = signer.sign(&with_distributed_groups(&issuing, &Signer::new("a")));
+
+    for (rules, expected) in [
+        ("", "oidc:17 [system:authenticated] {}"),
+        (
+            "\n  userValidationRules: [{expression: \"!('far' in user.groups)\", message: too far}]",
+            "oidc: could not expand distributed claims: failed to verify signature",
+        ),
+    ] {
+        let issuers = issuing.trusted_issuers(&format!("{PLAIN}{rules}")).await;
+        issuers.prepare_for(&token, NOW).await;
+        assert_eq!(outcome(&issuers, &token, NOW), expected);
+    }
 }
