@@ -107,6 +107,7 @@ impl Setup {
         if self.components.has(&UPGRADE_CONTROLLER) {
             self.upgrader(client.clone()).start(scope);
         }
+        let proxy_events = Some(recorder.reporting_as("kube-proxy"));
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
         let shutdown = kubelet::start(
@@ -118,7 +119,7 @@ impl Setup {
             network_failure,
         );
         let proxies = plan.proxies(&self.ips.borrow());
-        proxy::start_with_relay(scope, self.cache.clone(), proxies, plan.nftables.clone(), self.api_relay);
+        proxy::start_with_relay(scope, self.cache.clone(), proxies, plan.nftables.clone(), self.api_relay, proxy_events);
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {

@@ -24,8 +24,9 @@ use tokio::time::sleep;
 use super::healthz::SyncStatus;
 use super::model::{Health, Model};
 use skiff_base::service::{OwnedScope, Scope};
-use skiff_client::Cache;
+use skiff_client::{Cache, EventRecorder, ObjectEvent, Snapshot};
 use skiff_object::Timestamp;
+use skiff_object::view::{Reference, Service};
 use skiff_transport::listener::{Budget, Limits, WhenFull};
 
 /// For each port.
@@ -40,13 +41,14 @@ pub struct Servers {
     scope: Scope,
     /// Lends its clock.
     cache: Arc<Cache>,
+    recorder: Option<EventRecorder>,
     progress: watch::Receiver<SyncStatus>,
     running: BTreeMap<u16, (OwnedScope, watch::Sender<Health>)>,
 }
 
 impl Servers {
-    pub fn new(scope: &Scope, cache: Arc<Cache>, progress: watch::Receiver<SyncStatus>) -> Self {
-        Self { scope: scope.child("service health"), cache, progress, running: BTreeMap::new() }
+    pub fn new(scope: &Scope, cache: Arc<Cache>, recorder: Option<EventRecorder>, progress: watch::Receiver<SyncStatus>) -> Self {
+        Self { scope: scope.child("service health"), cache, recorder, progress, running: BTreeMap::new() }
     }
 
     /// Starts, stops and updates servers to match the models of all IP families.
@@ -64,12 +66,35 @@ impl Servers {
                     let cache = self.cache.clone();
                     let progress = self.progress.clone();
                     let answer = move |_: &str| answer(&seen.borrow(), *progress.borrow(), cache.snapshot().now());
-                    start(&scope, *port, Arc::new(answer));
+                    start(&scope, *port, Arc::new(answer), self.report(&health.service, *port));
                     self.running.insert(*port, (scope, sender));
                 }
             }
         }
     }
+
+    /// Tells the owner of `service`, who cannot read the node's log, why its load balancer leaves this node out.
+    fn report(&self, service: &str, port: u16) -> Option<Report> {
+        let recorder = self.recorder.clone()?;
+        let cache = self.cache.clone();
+        let service = service.to_owned();
+        Some(Arc::new(move |error: &io::Error| recorder.record(failure(&cache.snapshot(), &service, port, error))))
+    }
+}
+
+fn failure(snap: &Snapshot, service: &str, port: u16, error: &io::Error) -> ObjectEvent {
+    let (namespace, name) = service.split_once('/').unwrap_or_default();
+    let regarding = Reference {
+        api_version: "v1".into(),
+        kind: "Service".into(),
+        namespace: namespace.into(),
+        name: name.into(),
+        // `kubectl describe` finds events by it.
+        uid: snap.find::<Service>(namespace, name).map(|found| found.meta().uid().to_owned()).unwrap_or_default(),
+        ..Reference::default()
+    };
+    let message = format!("cannot listen on the health check port {port}: {error}");
+    ObjectEvent::warning(regarding, "FailedToStartServiceHealthcheck", message)
 }
 
 /// One port answers for both families. A pod is an endpoint in each, so the counts are not added.
@@ -86,11 +111,14 @@ fn of_all_families<'a>(models: impl Iterator<Item = &'a Model>) -> BTreeMap<u16,
 /// A handler that maps a path to a response.
 pub type Answer = Arc<dyn Fn(&str) -> Response<Full<Bytes>> + Send + Sync>;
 
+/// Receives the first failure to listen.
+pub type Report = Arc<dyn Fn(&io::Error) + Send + Sync>;
+
 /// Answers on `port` of every address until the scope stops.
-pub fn start(scope: &Scope, port: u16, answer: Answer) {
-    let state = (scope.clone(), port, answer, Budget::new("health", LIMITS));
-    scope.supervise_with("health port", state, |(scope, port, answer, clients)| {
-        Box::pin(accept(scope, *port, answer, clients))
+pub fn start(scope: &Scope, port: u16, answer: Answer, report: Option<Report>) {
+    let state = (scope.clone(), port, answer, report, Budget::new("health", LIMITS));
+    scope.supervise_with("health port", state, |(scope, port, answer, report, clients)| {
+        Box::pin(accept(scope, *port, answer, report.as_ref(), clients))
     });
 }
 
@@ -104,8 +132,8 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
     }
 }
 
-async fn accept(scope: &Scope, port: u16, answer: &Answer, clients: &Arc<Budget>) {
-    let listener = listen_when_free(port).await;
+async fn accept(scope: &Scope, port: u16, answer: &Answer, report: Option<&Report>, clients: &Arc<Budget>) {
+    let listener = listen_when_free(port, report).await;
     loop {
         let (stream, _, place) = clients.accept(&listener).await;
         let answer = answer.clone();
@@ -129,13 +157,16 @@ async fn accept(scope: &Scope, port: u16, answer: &Answer, clients: &Arc<Budget>
     }
 }
 
-async fn listen_when_free(port: u16) -> TcpListener {
+async fn listen_when_free(port: u16, report: Option<&Report>) -> TcpListener {
     let mut was_told = false;
     loop {
         match listen(port).await {
             Ok(listener) => return listener,
             Err(error) if !std::mem::replace(&mut was_told, true) => {
                 tracing::warn!(port, %error, "cannot listen on a health check port; trying again");
+                if let Some(report) = report {
+                    report(&error);
+                }
             }
             Err(_) => (),
         }
@@ -180,6 +211,24 @@ mod tests {
         let lagging = SyncStatus { pending_since: Some(Timestamp::UNIX_EPOCH), ..CURRENT };
         let status = |secs| answer(&web(1), lagging, Timestamp::from_secs(secs)).status();
         assert_eq!([59, 60].map(status), [StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE]);
+    }
+
+    #[tokio::test]
+    async fn a_port_that_is_taken_is_an_event_of_its_service() {
+        let taken = listen(0).await.unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
+        let report: Report = Arc::new(move |error: &io::Error| {
+            let snap = Snapshot::of(Vec::<skiff_object::ObjectRef>::new(), Timestamp::UNIX_EPOCH);
+            sender.send(failure(&snap, "shop/web", port, error)).unwrap();
+        });
+
+        let event = tokio::select! {
+            _ = listen_when_free(port, Some(&report)) => panic!("the port is taken"),
+            event = events.recv() => event.unwrap(),
+        };
+        assert_eq!(event.reason, "FailedToStartServiceHealthcheck");
+        assert_eq!([event.regarding.namespace, event.regarding.name], ["shop", "web"]);
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl SyncStatus {
 /// Serves until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, progress: watch::Receiver<SyncStatus>) {
     let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *progress.borrow());
-    health::start(scope, PORT, Arc::new(answer));
+    health::start(scope, PORT, Arc::new(answer), None);
 }
 
 fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Response<Full<Bytes>> {

@@ -26,7 +26,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
-use skiff_client::{Change, ObjectView, Snapshot};
+use skiff_client::{Change, EventRecorder, ObjectView, Snapshot};
 use skiff_object::view::Pod;
 use skiff_object::{Key, kind};
 
@@ -47,16 +47,16 @@ metrics! { Kubelet:
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
 pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes) {
-    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1);
+    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1, None);
 }
 
 /// While it is set, the Service `kubernetes` leads to this port of the node.
 pub type ApiRelay = watch::Receiver<Option<u16>>;
 
-pub fn start_with_relay(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes, relay: ApiRelay) {
-    let state = (scope.clone(), cache, nodes, kernel.own, relay);
-    scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay)| {
-        Box::pin(run(scope, cache, nodes.clone(), removals, relay))
+pub fn start_with_relay(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes, relay: ApiRelay, recorder: Option<EventRecorder>) {
+    let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder);
+    scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay, recorder)| {
+        Box::pin(run(scope, cache, nodes.clone(), removals, relay, recorder.clone()))
     });
 }
 
@@ -66,6 +66,7 @@ async fn run(
     nodes: Vec<Node>,
     removals: &mut watch::Receiver<()>,
     relay: &mut ApiRelay,
+    recorder: Option<EventRecorder>,
 ) {
     let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
@@ -73,7 +74,7 @@ async fn run(
     let Some(main) = nodes.first() else { return };
     let mut next_check = Instant::now() + CHECK_EVERY;
     let progress = watch::Sender::new(SyncStatus { pending_since: None, updated: cache.snapshot().now() });
-    let mut health = health::Servers::new(scope, cache.clone(), progress.subscribe());
+    let mut health = health::Servers::new(scope, cache.clone(), recorder, progress.subscribe());
     if main.proxies_services {
         healthz::start(scope, cache.clone(), main.name.clone(), progress.subscribe());
     }
