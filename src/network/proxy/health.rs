@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::healthz::SyncStatus;
+use super::healthz::{Progress, SyncStatus};
 use super::model::{Health, Model};
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_client::{Cache, EventRecorder, ObjectEvent, Snapshot};
@@ -42,12 +42,12 @@ pub struct Servers {
     /// Lends its clock.
     cache: Arc<Cache>,
     recorder: Option<EventRecorder>,
-    progress: watch::Receiver<SyncStatus>,
+    progress: watch::Receiver<Progress>,
     running: BTreeMap<u16, (OwnedScope, watch::Sender<Health>)>,
 }
 
 impl Servers {
-    pub fn new(scope: &Scope, cache: Arc<Cache>, recorder: Option<EventRecorder>, progress: watch::Receiver<SyncStatus>) -> Self {
+    pub fn new(scope: &Scope, cache: Arc<Cache>, recorder: Option<EventRecorder>, progress: watch::Receiver<Progress>) -> Self {
         Self { scope: scope.child("service health"), cache, recorder, progress, running: BTreeMap::new() }
     }
 
@@ -65,7 +65,7 @@ impl Servers {
                     let scope = self.scope.owned_child("health port");
                     let cache = self.cache.clone();
                     let progress = self.progress.clone();
-                    let answer = move |_: &str| answer(&seen.borrow(), *progress.borrow(), cache.snapshot().now());
+                    let answer = move |_: &str| answer(&seen.borrow(), progress.borrow().overall(), cache.snapshot().now());
                     start(&scope, *port, Arc::new(answer), self.report(&health.service, *port));
                     self.running.insert(*port, (scope, sender));
                 }

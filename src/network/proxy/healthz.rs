@@ -3,15 +3,17 @@
 //! Both fail if a change has been pending for over a minute. `/healthz` also fails on a node that is about to be
 //! deleted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Response, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::health;
+use crate::nft::Family;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Snapshot};
 use skiff_object::Timestamp;
@@ -37,20 +39,47 @@ impl SyncStatus {
     }
 }
 
+/// The sync state of each IP family of the node.
+#[derive(Clone, Debug)]
+pub struct Progress(BTreeMap<Family, SyncStatus>);
+
+impl Progress {
+    pub fn new(families: impl IntoIterator<Item = Family>, now: Timestamp) -> Self {
+        Self(families.into_iter().map(|family| (family, SyncStatus { pending_since: None, updated: now })).collect())
+    }
+
+    /// Notes a change for all families. One that is behind keeps the time of its oldest.
+    pub fn begin(&mut self, now: Timestamp) {
+        for status in self.0.values_mut() {
+            status.pending_since.get_or_insert(now);
+        }
+    }
+
+    pub fn finish(&mut self, family: Family, now: Timestamp) {
+        self.0.insert(family, SyncStatus { pending_since: None, updated: now });
+    }
+
+    /// The oldest pending change and the latest update of any family.
+    pub fn overall(&self) -> SyncStatus {
+        SyncStatus {
+            pending_since: self.0.values().filter_map(|status| status.pending_since).min(),
+            updated: self.0.values().map(|status| status.updated).max().unwrap_or(Timestamp::UNIX_EPOCH),
+        }
+    }
+}
+
 /// Serves until the scope stops.
-pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, progress: watch::Receiver<SyncStatus>) {
-    let answer = move |path: &str| answer(path, &cache.snapshot(), &node, *progress.borrow());
+pub fn start(scope: &Scope, cache: Arc<Cache>, node: String, progress: watch::Receiver<Progress>) {
+    let answer = move |path: &str| answer(path, &cache.snapshot(), &node, &progress.borrow());
     health::start(scope, PORT, Arc::new(answer), None);
 }
 
-fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Response<Full<Bytes>> {
+fn answer(path: &str, snap: &Snapshot, node: &str, families: &Progress) -> Response<Full<Bytes>> {
     let now = snap.now();
+    let progress = families.overall();
     let is_current = progress.is_current(now);
     let mut is_healthy = is_current;
-    let mut body = json!({
-        "currentTime": now.micros(),
-        "status": { "IPv4": { "lastUpdated": progress.updated.micros(), "healthy": is_current } },
-    });
+    let mut body = json!({ "currentTime": now.micros(), "status": by_family(families, now) });
     match path {
         "/livez" => (),
         "/healthz" => {
@@ -69,10 +98,20 @@ fn answer(path: &str, snap: &Snapshot, node: &str, progress: SyncStatus) -> Resp
     health::response(status, body.to_string())
 }
 
+fn by_family(progress: &Progress, now: Timestamp) -> Value {
+    let mut all = json!({});
+    for (family, status) in &progress.0 {
+        let name = match family {
+            Family::V4 => "IPv4",
+            Family::V6 => "IPv6",
+        };
+        all[name] = json!({ "lastUpdated": status.updated.micros(), "healthy": status.is_current(now) });
+    }
+    all
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
     use skiff_object::{Key, Object, Revision};
 
@@ -82,8 +121,8 @@ mod tests {
             json!({"metadata": {"name": "n1"}, "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}});
         let node = Object::new(Key::of("nodes", "", "n1"), Revision(1), body.to_string().into());
         let pending_since = pending_secs.map(|secs| Timestamp::from_secs(1_000 - secs));
-        let progress = SyncStatus { pending_since, updated: Timestamp::from_secs(900) };
-        answer(path, &Snapshot::of([node], now), "n1", progress).status().as_u16()
+        let progress = Progress([(Family::V4, SyncStatus { pending_since, updated: Timestamp::from_secs(900) })].into());
+        answer(path, &Snapshot::of([node], now), "n1", &progress).status().as_u16()
     }
 
     #[test]
@@ -93,6 +132,20 @@ mod tests {
         assert_eq!(status("/healthz", "x", Some(60)), 503);
         assert_eq!(status("/livez", "x", Some(60)), 503);
         assert_eq!(status("/metrics", "x", None), 404);
+    }
+
+    #[test]
+    fn the_family_that_lags_is_named_and_fails_the_node() {
+        let mut progress = Progress::new(Family::ALL, Timestamp::UNIX_EPOCH);
+        for secs in [0, 60] {
+            progress.begin(Timestamp::from_secs(secs));
+            progress.finish(Family::V4, Timestamp::from_secs(secs));
+        }
+
+        let now = Timestamp::from_secs(60);
+        let status = by_family(&progress, now);
+        assert_eq!(["IPv4", "IPv6"].map(|name| status[name]["healthy"].as_bool()), [Some(true), Some(false)]);
+        assert!(!progress.overall().is_current(now));
     }
 
     #[test]

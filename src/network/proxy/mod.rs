@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::build::Builder;
-use self::healthz::SyncStatus;
+use self::healthz::Progress;
 use self::model::{Model, Node};
 use self::ruleset::Ruleset;
 use crate::nft::{Table, monitor};
@@ -73,7 +73,7 @@ async fn run(
     cache.synced().await;
     let Some(main) = nodes.first() else { return };
     let mut next_check = Instant::now() + CHECK_EVERY;
-    let progress = watch::Sender::new(SyncStatus { pending_since: None, updated: cache.snapshot().now() });
+    let progress = watch::Sender::new(Progress::new(nodes.iter().map(Node::family), cache.snapshot().now()));
     let mut health = health::Servers::new(scope, cache.clone(), recorder, progress.subscribe());
     if main.proxies_services {
         healthz::start(scope, cache.clone(), main.name.clone(), progress.subscribe());
@@ -85,7 +85,7 @@ async fn run(
     loop {
         let started = Instant::now();
         let snap = cache.snapshot();
-        progress.send_modify(|progress| _ = progress.pending_since.get_or_insert(snap.now()));
+        progress.send_modify(|progress| progress.begin(snap.now()));
         for rules in &mut tables {
             rules.builder.api_relay = *relay.borrow();
             rules.update(&snap, &pending);
@@ -94,7 +94,11 @@ async fn run(
         drop(snap);
         let mut is_applied = true;
         for rules in &mut tables {
-            is_applied &= rules.apply().await;
+            if rules.apply().await {
+                progress.send_modify(|progress| progress.finish(rules.node.family(), cache.snapshot().now()));
+            } else {
+                is_applied = false;
+            }
         }
         SYNC_SECONDS.with(&[]).observe(started.elapsed());
         SYNC_FAILURES.with(&[]).add(u64::from(!is_applied));
@@ -104,7 +108,6 @@ async fn run(
             if let Some(changed_at) = changed_at.take() {
                 PROGRAMMING_SECONDS.with(&[]).observe(changed_at.elapsed());
             }
-            progress.send_replace(SyncStatus { pending_since: None, updated: cache.snapshot().now() });
         }
         let earliest = Instant::now() + GATHER;
         let patience = if is_applied { next_check.saturating_duration_since(Instant::now()) } else { RETRY };
