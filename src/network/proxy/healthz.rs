@@ -98,14 +98,18 @@ fn answer(path: &str, snap: &Snapshot, node: &str, families: &Progress) -> Respo
     health::response(status, body.to_string())
 }
 
+/// As kube-proxy writes it.
+pub fn name_of(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "IPv4",
+        Family::V6 => "IPv6",
+    }
+}
+
 fn by_family(progress: &Progress, now: Timestamp) -> Value {
     let mut all = json!({});
     for (family, status) in &progress.0 {
-        let name = match family {
-            Family::V4 => "IPv4",
-            Family::V6 => "IPv6",
-        };
-        all[name] = json!({ "lastUpdated": status.updated.micros(), "healthy": status.is_current(now) });
+        all[name_of(*family)] = json!({ "lastUpdated": status.updated.micros(), "healthy": status.is_current(now) });
     }
     all
 }

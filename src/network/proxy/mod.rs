@@ -40,6 +40,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 metrics! { Kubelet:
     SYNC_SECONDS: Histogram = "kubeproxy_sync_proxy_rules_duration_seconds" [] "Duration of rule updates, in seconds.";
     SYNC_FAILURES: Counter = "kubeproxy_sync_proxy_rules_nftables_sync_failures_total" [] "Number of failed updates.";
+    NO_LOCAL_ENDPOINTS: Gauge = "kubeproxy_sync_proxy_rules_no_local_endpoints_total" ["traffic_policy", "ip_family"]
+        "Number of Service ports whose Local policy drops traffic here, because all endpoints are elsewhere.";
     PROGRAMMING_SECONDS: Histogram = "kubeproxy_network_programming_duration_seconds" []
         "Time from a change reaching this node until its rules are in effect, in seconds.";
 }
@@ -144,6 +146,16 @@ fn is_relevant(node: &str, key: &Key, change: &Change) -> bool {
     !kind::NODE.is(key.resource()) || key.name() == node
 }
 
+/// How many ports drop traffic for each of their policies.
+fn without_local_endpoints(model: &Model) -> [(&'static str, usize); 2] {
+    let all = model.services.iter();
+    let remote = all.filter(|port| port.endpoints.local.is_empty() && !port.endpoints.cluster.is_empty());
+    [
+        ("internal", remote.clone().filter(|port| port.internal_local).count()),
+        ("external", remote.filter(|port| port.external_local).count()),
+    ]
+}
+
 /// The rules for one IP family.
 struct FamilyRules {
     node: Arc<Node>,
@@ -169,6 +181,11 @@ impl FamilyRules {
     fn update(&mut self, snap: &Snapshot, changed: &[Key]) {
         let services = self.builder.update(snap, &self.node, changed);
         self.desired.update(&self.builder.model, &services);
+
+        let family = healthz::name_of(self.node.family());
+        for (policy, count) in without_local_endpoints(&self.builder.model) {
+            NO_LOCAL_ENDPOINTS.with(&[policy, family]).set(count as i64);
+        }
     }
 
     /// Applies the desired rules to the kernel. Returns whether that succeeded.
@@ -191,5 +208,35 @@ impl FamilyRules {
         }
         self.cleaner.clean(served, self.node.family(), conntrack::delete_stale).await;
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::model::{Endpoint, Endpoints, LoadBalancer, Protocol, ServicePort};
+    use super::*;
+
+    /// A port with `externalTrafficPolicy: Local` and these numbers of endpoints.
+    fn port(in_cluster: usize, here: usize) -> ServicePort {
+        let endpoint = Endpoint { ip: [10, 42, 0, 5].into(), port: 80 };
+        ServicePort {
+            service: "shop/web".into(),
+            protocol: Protocol::Tcp,
+            port: 80,
+            cluster_ips: Vec::new(),
+            external_ips: Vec::new(),
+            load_balancer: LoadBalancer::default(),
+            node_port: Some(30080),
+            endpoints: Endpoints { cluster: vec![endpoint; in_cluster], local: vec![endpoint; here], ..Endpoints::default() },
+            internal_local: false,
+            external_local: true,
+            affinity_secs: None,
+        }
+    }
+
+    #[test]
+    fn only_ports_whose_endpoints_are_all_elsewhere_count_as_dropping() {
+        let model = Model { services: vec![port(0, 0), port(1, 0), port(1, 1)], ..Model::default() };
+        assert_eq!(without_local_endpoints(&model), [("internal", 0), ("external", 1)]);
     }
 }
