@@ -244,6 +244,7 @@ impl ImagePolicyFlags {
             if providers[..index].iter().any(|earlier| earlier.name == provider.name) {
                 warnings.push(format!("several credential providers are named {}: they share a cache", provider.name));
             }
+            warnings.extend(provider.flaw().map(|flaw| format!("credential provider {}: {flaw}", provider.name)));
         }
         providers.retain(|provider| {
             let why = match provider.needs_tokens() {

@@ -156,3 +156,22 @@ fn contradictions_that_upstream_refuses_are_warnings() {
         assert!(warnings.contains(warning), "{file}: {warnings}");
     }
 }
+
+#[test]
+fn credential_providers_that_cannot_work_as_meant_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("providers.yaml");
+    fs::write(dir.path().join("p"), "").unwrap();
+    let warnings = |version: &str, images: &str, copies: usize| {
+        let version = format!("credentialprovider.kubelet.k8s.io/{version}");
+        let entry = format!("- {{name: p, apiVersion: {version}, matchImages: {images}, defaultCacheDuration: 1m}}\n");
+        fs::write(&file, format!("providers:\n{}", entry.repeat(copies))).unwrap();
+        let flag = "--image-credential-provider";
+        let args = format!("{flag}-config {} {flag}-bin-dir {}", file.display(), dir.path().display());
+        configured(&args, &[]).unwrap().log.warnings.concat()
+    };
+    assert_eq!(warnings("v1", "[a.example]", 1), "");
+    assert!(warnings("v1", "[]", 1).contains("matchImages is empty"));
+    assert!(warnings("v2", "[a.example]", 1).contains("apiVersion is unknown"));
+    assert!(warnings("v1", "[a.example]", 2).contains("several credential providers are named p"));
+}

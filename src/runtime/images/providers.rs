@@ -109,6 +109,18 @@ impl Provider {
         self.token_attributes.is_some()
     }
 
+    /// What the kubelet of Kubernetes would refuse, because the provider cannot work as meant.
+    pub fn flaw(&self) -> Option<&'static str> {
+        let version = self.api_version.strip_prefix("credentialprovider.kubelet.k8s.io/");
+        if self.match_images.is_empty() {
+            Some("matchImages is empty, so it is never asked")
+        } else if !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
+            Some("its apiVersion is unknown: write credentialprovider.kubelet.k8s.io/v1")
+        } else {
+            None
+        }
+    }
+
     pub fn matches(&self, image: &str) -> bool {
         self.match_images.iter().any(|pattern| auth::is_for(pattern, image))
     }

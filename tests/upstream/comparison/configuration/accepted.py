@@ -86,7 +86,7 @@ OF_KUBELET = [
     only_warns("kubelet", "pulls-serial shutdown-both threshold-zero"),
     also_warns("kubelet", "derived-signals drop-in-other-files restart-longest restart-shortest unknown-field"),
     accepts("kubelet", "log-size-fraction pods-large pods-quoted reclaim-zero-percent reserved-number"),
-    accepts("kubelet", "provider-images-none provider-version-invalid"),
+    only_warns("kubelet", "provider-images-none provider-version-invalid"),
     accepts("kubelet", "swap-limited" * (not Path("/sys/fs/cgroup/cgroup.controllers").exists())),
     accepts("kubelet", "shutdown-critical-alone", SHUTDOWN),
     refuses("kubelet", "log-files-large log-size-zero"),
