@@ -2,11 +2,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::authorization::hash;
+use super::reload::{CHECK_INTERVAL, Reloaded, hash};
 use skiff_apiserver::Api;
 use skiff_apiserver::authn::oidc::{Anonymous, Issuers};
 use skiff_base::service::Scope;
@@ -14,8 +13,6 @@ use skiff_base::text;
 use skiff_base::watch::Watch;
 use skiff_config::{AuthenticationConfig, AuthenticationReader};
 
-/// How often the file is read without an event: after a failure, and for network file systems.
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Authenticates the tokens of the configured issuers in `scope`. `id` identifies this server in metrics.
 pub fn start(api: &Arc<Api>, authentication: &mut AuthenticationConfig, id: &str, scope: &Scope) -> Result<()> {
@@ -71,15 +68,7 @@ impl AuthenticationReloader {
             Err(error) => Err(error.to_string()),
         };
 
-        let result = if changed.is_ok() { "success" } else { "failure" };
-        self.api.metrics.authentication_reloads.with(&[result, &self.id]).add(1);
-        self.api.metrics.authentication_reloaded.with(&[result, &self.id]).set(self.api.now().as_secs());
-        match changed {
-            Ok(()) => tracing::info!(path = %path.display(), "reloaded the authentication configuration"),
-            Err(why) => {
-                tracing::warn!(path = %path.display(), why, "authentication configuration not reloaded; the previous one stays in use");
-            }
-        }
+        Reloaded::Authentication.report(&self.api.metrics, &self.id, self.api.now(), path, changed);
     }
 
     async fn change(&mut self, text: String) -> Result<(), String> {

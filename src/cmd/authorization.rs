@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use sha2::{Digest, Sha256};
 
+use super::reload::{CHECK_INTERVAL, Reloaded, hash};
 use skiff_apiserver::Api;
 use skiff_apiserver::authz::abac::Abac;
 use skiff_apiserver::authz::config::{Config, Entry};
@@ -16,15 +16,12 @@ use skiff_apiserver::hooks::Hook;
 use skiff_apiserver::hooks::access::AccessWebhook;
 use skiff_apiserver::hooks::token::TokenWebhook;
 use skiff_base::clock::ClockRef;
-use skiff_base::hex::hex;
 use skiff_base::service::Scope;
 use skiff_base::text;
 use skiff_base::watch::Watch;
 use skiff_config::{AuthorizationConfig, TokenWebhookConfig, check_file};
 use skiff_security::kubeconfig::Kubeconfig;
 
-/// How often the file is read without an event: after a failure, and for network file systems.
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Timeout of a TokenReview request.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -105,15 +102,7 @@ impl AuthorizationReloader {
             }
             Err(error) => Err(error.to_string()),
         };
-        let result = if changed.is_ok() { "success" } else { "failure" };
-        self.api.metrics.authorization_reloads.with(&[result, &self.id]).add(1);
-        self.api.metrics.authorization_reloaded.with(&[result, &self.id]).set(self.api.now().as_secs());
-        match changed {
-            Ok(()) => tracing::info!(path = %path.display(), "reloaded the authorization configuration"),
-            Err(why) => {
-                tracing::warn!(path = %path.display(), why, "authorization configuration not reloaded; the previous one stays in use");
-            }
-        }
+        Reloaded::Authorization.report(&self.api.metrics, &self.id, self.api.now(), path, changed);
     }
 
     async fn change(&self, text: String, authorizer_tasks: &mut Scope) -> Result<(), String> {
@@ -175,8 +164,4 @@ impl AuthorizationReloader {
         }
         family.with(&[&self.id, &hash(text)]).set(1);
     }
-}
-
-pub(super) fn hash(text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!("sha256:{}", hex(&Sha256::digest(text))) }
 }

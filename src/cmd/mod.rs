@@ -22,6 +22,7 @@ mod no_proxy;
 mod node;
 mod notify;
 mod packaged;
+mod reload;
 mod runtime;
 mod server;
 mod server_addresses;
