@@ -23,6 +23,8 @@ const PODS: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 98, 1, 2), Ipv4Addr::new(10, 98, 
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 10);
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 7);
 const PATIENCE: Duration = Duration::from_secs(1);
+/// For what must happen, on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 struct Lan {
     name: String,
@@ -131,6 +133,21 @@ impl Lan {
             socket.send_to(b"who", (to, port)).unwrap();
             let mut answer = [0; 16];
             socket.recv(&mut answer).map_or(String::new(), |len| String::from_utf8_lossy(&answer[..len]).into_owned())
+        })
+    }
+
+    /// Waits until a pod answers one TCP connection from `place`, or until that is refused. Silence is a failure.
+    fn is_open(&self, place: &str, to: Ipv4Addr, port: u16) -> bool {
+        self.at(place, move || {
+            let mut stream = match TcpStream::connect_timeout(&SocketAddr::from((to, port)), DEADLINE) {
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => return false,
+                connected => connected.unwrap(),
+            };
+            let mut answer = String::new();
+            stream.set_read_timeout(Some(DEADLINE)).unwrap();
+            stream.read_to_string(&mut answer).unwrap();
+            assert!(answer.starts_with("pod"), "{answer:?}");
+            true
         })
     }
 
@@ -254,7 +271,7 @@ fn node_ports_are_open_only_on_the_selected_addresses() {
     let is_open = |networks: &[&str]| {
         let node_port_networks = networks.iter().map(|network| network.parse().unwrap()).collect();
         lan.apply(Model { services: vec![web()], node_port_networks, ..Model::default() });
-        [1, 3].map(|host| !lan.connect("outside", Ipv4Addr::new(192, 0, 2, host), 30080).is_empty())
+        [1, 3].map(|host| lan.is_open("outside", Ipv4Addr::new(192, 0, 2, host), 30080))
     };
     assert_eq!(is_open(&["192.0.2.0/31"]), [true, false]);
     assert_eq!(is_open(&["192.0.2.3/32"]), [false, true]);
