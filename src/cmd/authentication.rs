@@ -13,7 +13,6 @@ use skiff_base::text;
 use skiff_base::watch::Watch;
 use skiff_config::{AuthenticationConfig, AuthenticationReader};
 
-
 /// Authenticates the tokens of the configured issuers in `scope`. `id` identifies this server in metrics.
 pub fn start(api: &Arc<Api>, authentication: &mut AuthenticationConfig, id: &str, scope: &Scope) -> Result<()> {
     let issuer_tasks = scope.child("issuers");

@@ -119,7 +119,14 @@ impl Setup {
             network_failure,
         );
         let proxies = plan.proxies(&self.ips.borrow());
-        proxy::start_with_relay(scope, self.cache.clone(), proxies, plan.nftables.clone(), self.api_relay, proxy_events);
+        proxy::start_with_relay(
+            scope,
+            self.cache.clone(),
+            proxies,
+            plan.nftables.clone(),
+            self.api_relay,
+            proxy_events,
+        );
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {

@@ -22,7 +22,9 @@ impl Reloaded {
     /// Counts and logs the outcome of a reload of `path`. `id` identifies this server in metrics.
     pub fn report(self, metrics: &Metrics, id: &str, now: Timestamp, path: &Path, outcome: Result<(), String>) {
         let (what, reloads, last_reload) = match self {
-            Self::Authentication => ("authentication", &metrics.authentication_reloads, &metrics.authentication_reloaded),
+            Self::Authentication => {
+                ("authentication", &metrics.authentication_reloads, &metrics.authentication_reloaded)
+            }
             Self::Authorization => ("authorization", &metrics.authorization_reloads, &metrics.authorization_reloaded),
         };
         let result = if outcome.is_ok() { "success" } else { "failure" };

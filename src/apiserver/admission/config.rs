@@ -56,7 +56,12 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { disabled: OFF_BY_DEFAULT.to_vec(), pod_security: pod_security::Config::default(), reviews_images: false, image_policy: None }
+        Self {
+            disabled: OFF_BY_DEFAULT.to_vec(),
+            pod_security: pod_security::Config::default(),
+            reviews_images: false,
+            image_policy: None,
+        }
     }
 }
 
@@ -87,7 +92,9 @@ impl Config {
     pub fn check(&self) -> Result<(), String> {
         if self.reviews_images && self.image_policy.is_none() {
             let name = image_policy::NAME;
-            return Err(format!("{name} is enabled: name its webhook in --admission-control-config-file, or remove the plugin"));
+            return Err(format!(
+                "{name} is enabled: name its webhook in --admission-control-config-file, or remove the plugin"
+            ));
         }
         Ok(())
     }

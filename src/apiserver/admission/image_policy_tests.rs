@@ -31,10 +31,12 @@ impl Guarded {
         let (Loopback { url, authority }, working) = serving.await;
 
         let dir = tempfile::tempdir().unwrap();
-        let cluster = json!({"server": format!("{url}/review"), "certificate-authority-data": BASE64_STANDARD.encode(authority)});
+        let cluster =
+            json!({"server": format!("{url}/review"), "certificate-authority-data": BASE64_STANDARD.encode(authority)});
         let kubeconfig = dir.path().join("kubeconfig").display().to_string();
         std::fs::write(&kubeconfig, json!({"clusters": [{"name": "c", "cluster": cluster}]}).to_string()).unwrap();
-        let settings = json!({"imagePolicy": {"kubeconfigFile": kubeconfig, "allowTTL": 50, "defaultAllow": default_allow}});
+        let settings =
+            json!({"imagePolicy": {"kubeconfigFile": kubeconfig, "allowTTL": 50, "defaultAllow": default_allow}});
         let file = json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration",
             "plugins": [{"name": NAME, "configuration": settings}],
@@ -83,7 +85,9 @@ async fn the_image_policy_decides_on_new_pods_and_is_remembered() {
 async fn the_image_policy_sees_changed_images_and_ephemeral_containers() {
     let guarded = Guarded::start(false).await;
     let (_, pod) = guarded.create("a", "good").await;
-    for (list, name, path) in [("spec.containers", "c", "a"), ("spec.ephemeralContainers", "e", "a/ephemeralcontainers")] {
+    for (list, name, path) in
+        [("spec.containers", "c", "a"), ("spec.ephemeralContainers", "e", "a/ephemeralcontainers")]
+    {
         let mut changed = pod.clone();
         changed.set(list, json!([{"name": name, "image": "bad", "imagePullPolicy": "Always"}]));
         let (code, status) = guarded.world.send(&format!("PUT {PODS}/{path}"), changed).await;

@@ -377,7 +377,8 @@ pub struct Admission {
 impl Admission {
     pub fn new(config: &Config, metrics: Arc<Metrics>, scope: &Scope, clock: ClockRef) -> Self {
         let plugins: Vec<_> = PLUGINS.iter().filter(|row| !config.disabled.contains(&row.name)).collect();
-        let image_policy = config.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, scope, clock.clone()));
+        let image_policy =
+            config.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, scope, clock.clone()));
         Self { timing: Timing::new(metrics, clock, plugins.len()), plugins, image_policy }
     }
 

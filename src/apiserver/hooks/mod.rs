@@ -76,7 +76,15 @@ impl Hook {
     pub fn new(to: &Kubeconfig, scope: &Scope, timeout: Duration, clock: ClockRef) -> Result<Self, String> {
         let url: Uri = to.server.parse().map_err(|error| format!("invalid server URL: {error}"))?;
         let login = Arc::new(Login::new(to, scope, timeout).map_err(|error| ErrorChain(&error).to_string())?.into());
-        Ok(Self { kubeconfig: Arc::new(to.clone()), login, url, scope: scope.clone(), timeout, backoff_first: BACKOFF_FIRST, clock })
+        Ok(Self {
+            kubeconfig: Arc::new(to.clone()),
+            login,
+            url,
+            scope: scope.clone(),
+            timeout,
+            backoff_first: BACKOFF_FIRST,
+            clock,
+        })
     }
 
     /// Sets the wait before the first retry.

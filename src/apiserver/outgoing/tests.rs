@@ -167,7 +167,8 @@ async fn connections_that_nobody_uses_are_closed_and_the_scope_does_not_wait_for
 #[tokio::test]
 async fn an_admission_webhook_is_called_again_if_it_asks_for_that_in_time() {
     for (busy_calls, wait_secs, code, calls) in [(2, 0, 201, 3), (1, 3_600, 500, 1)] {
-        let act = move |call: usize, _: usize| if call < busy_calls { Behavior::Busy(wait_secs) } else { Behavior::Answer };
+        let act =
+            move |call: usize, _: usize| if call < busy_calls { Behavior::Busy(wait_secs) } else { Behavior::Answer };
         let webhook = Webhook::start(act).await;
         let world = world().await;
         webhook.configure(&world, &webhook.authority).await;

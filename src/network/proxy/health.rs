@@ -47,7 +47,12 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub fn new(scope: &Scope, cache: Arc<Cache>, recorder: Option<EventRecorder>, progress: watch::Receiver<Progress>) -> Self {
+    pub fn new(
+        scope: &Scope,
+        cache: Arc<Cache>,
+        recorder: Option<EventRecorder>,
+        progress: watch::Receiver<Progress>,
+    ) -> Self {
         Self { scope: scope.child("service health"), cache, recorder, progress, running: BTreeMap::new() }
     }
 
@@ -65,7 +70,8 @@ impl Servers {
                     let scope = self.scope.owned_child("health port");
                     let cache = self.cache.clone();
                     let progress = self.progress.clone();
-                    let answer = move |_: &str| answer(&seen.borrow(), progress.borrow().overall(), cache.snapshot().now());
+                    let answer =
+                        move |_: &str| answer(&seen.borrow(), progress.borrow().overall(), cache.snapshot().now());
                     start(&scope, *port, Arc::new(answer), self.report(&health.service, *port));
                     self.running.insert(*port, (scope, sender));
                 }

@@ -125,7 +125,8 @@ mod tests {
             json!({"metadata": {"name": "n1"}, "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}});
         let node = Object::new(Key::of("nodes", "", "n1"), Revision(1), body.to_string().into());
         let pending_since = pending_secs.map(|secs| Timestamp::from_secs(1_000 - secs));
-        let progress = Progress([(Family::V4, SyncStatus { pending_since, updated: Timestamp::from_secs(900) })].into());
+        let progress =
+            Progress([(Family::V4, SyncStatus { pending_since, updated: Timestamp::from_secs(900) })].into());
         answer(path, &Snapshot::of([node], now), "n1", &progress).status().as_u16()
     }
 

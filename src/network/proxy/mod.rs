@@ -55,7 +55,14 @@ pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor
 /// While it is set, the Service `kubernetes` leads to this port of the node.
 pub type ApiRelay = watch::Receiver<Option<u16>>;
 
-pub fn start_with_relay(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes, relay: ApiRelay, recorder: Option<EventRecorder>) {
+pub fn start_with_relay(
+    scope: &Scope,
+    cache: Arc<Cache>,
+    nodes: Vec<Node>,
+    kernel: monitor::Changes,
+    relay: ApiRelay,
+    recorder: Option<EventRecorder>,
+) {
     let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder);
     scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay, recorder)| {
         Box::pin(run(scope, cache, nodes.clone(), removals, relay, recorder.clone()))
@@ -227,7 +234,11 @@ mod tests {
             external_ips: Vec::new(),
             load_balancer: LoadBalancer::default(),
             node_port: Some(30080),
-            endpoints: Endpoints { cluster: vec![endpoint; in_cluster], local: vec![endpoint; here], ..Endpoints::default() },
+            endpoints: Endpoints {
+                cluster: vec![endpoint; in_cluster],
+                local: vec![endpoint; here],
+                ..Endpoints::default()
+            },
             internal_local: false,
             external_local: true,
             affinity_secs: None,
