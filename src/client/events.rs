@@ -35,11 +35,21 @@ pub struct ObjectEvent {
     /// The action, for components that use the fields of `events.k8s.io/v1` (the scheduler).
     pub action: Option<&'static str>,
     pub related: Option<Reference>,
+    /// Of the `Event` object. A repetition does not change them.
+    pub annotations: Vec<(&'static str, String)>,
 }
 
 impl ObjectEvent {
     pub fn new(regarding: Reference, kind: EventType, reason: &str, message: impl Into<String>) -> Self {
-        Self { regarding, kind, reason: reason.into(), message: message.into(), action: None, related: None }
+        Self {
+            regarding,
+            kind,
+            reason: reason.into(),
+            message: message.into(),
+            action: None,
+            related: None,
+            annotations: Vec::new(),
+        }
     }
 
     pub fn normal(regarding: Reference, reason: &str, message: impl Into<String>) -> Self {
@@ -169,6 +179,12 @@ fn first(source: &Source, note: &ObjectEvent, name: &str, message: &str, now: Ti
             }
         }
     }
+    if !note.annotations.is_empty() {
+        event.set("metadata.annotations", json!({}));
+    }
+    for (key, value) in &note.annotations {
+        event["metadata"]["annotations"][(*key).to_owned()] = value.into();
+    }
     if let Some(related) = &note.related {
         event.set("related", related.to_tree());
     }
@@ -179,5 +195,19 @@ fn again(note: &ObjectEvent, count: u64, message: &str, now: Timestamp) -> Tree 
     match note.action {
         Some(_) => json!({"series": {"count": count, "lastObservedTime": now.micros()}}),
         None => json!({"count": count, "lastTimestamp": now, "message": message}),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_created_with_its_annotations() {
+        let source = Source { component: "kubelet".into(), host: "n1".into() };
+        let annotations = vec![("starved_resource", "memory".to_owned())];
+        let note = ObjectEvent { annotations, ..ObjectEvent::warning(Reference::default(), "Evicted", "") };
+        let event = first(&source, &note, "e", "", Timestamp::UNIX_EPOCH);
+        assert_eq!(event.text("metadata.annotations.starved_resource"), "memory");
     }
 }

@@ -220,7 +220,7 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
     }
     let grace = Duration::from_secs(eviction.grace_seconds.unsigned_abs());
     ctx.counts.add(&EVICTIONS, &[signal]);
-    pods.evict(first.pod, eviction);
+    pods.evict_annotated(first.pod, eviction, rank::annotations(first, shared));
     Some((first.pod.clone(), grace))
 }
 

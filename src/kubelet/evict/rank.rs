@@ -102,21 +102,49 @@ pub fn blame(candidate: &Candidate, shared: Shared) -> String {
         );
     }
 
-    let containers = candidate.pod.spec.containers.iter().chain(&candidate.pod.spec.init_containers);
-    for container in containers {
-        let Some(uses) = uses_of(candidate, container, shared) else { continue };
-        let requested = whole(&container.resources.requests, resource).max(0) as u64;
-        if uses > requested {
-            let _ = write!(
-                text,
-                "Container {} was using {}, request is {}, has larger consumption of {resource}. ",
-                container.name,
-                bytes(uses),
-                bytes(requested)
-            );
-        }
+    for (name, uses, requested) in excess_of_containers(candidate, shared) {
+        let _ = write!(
+            text,
+            "Container {name} was using {}, request is {}, has larger consumption of {resource}. ",
+            bytes(uses),
+            bytes(requested)
+        );
     }
     text
+}
+
+/// The same for programs: the annotations of the Event `Evicted`.
+pub(super) fn annotations(candidate: &Candidate, shared: Shared) -> Vec<(&'static str, String)> {
+    let mut names = Vec::new();
+    let mut usages = Vec::new();
+    for (container, uses, _) in excess_of_containers(candidate, shared) {
+        names.push(container);
+        usages.push(bytes(uses));
+    }
+
+    let mut annotations = vec![
+        ("starved_resource", shared.resource().to_owned()),
+        ("offending_containers", names.join(",")),
+        ("offending_containers_usage", usages.join(",")),
+    ];
+    if let Some((uses, _)) = excess_of_pod(candidate, shared) {
+        annotations.extend([("offending_pod", candidate.pod.name().to_owned()), ("offending_pod_usage", bytes(uses))]);
+    }
+    annotations
+}
+
+/// Name, usage and request of the containers that exceed their requests.
+fn excess_of_containers<'a>(candidate: &Candidate<'a>, shared: Shared) -> Vec<(&'a str, u64, u64)> {
+    let pod: &'a Pod = candidate.pod;
+    let mut found = Vec::new();
+    for container in pod.spec.containers.iter().chain(&pod.spec.init_containers) {
+        let Some(uses) = uses_of(candidate, container, shared) else { continue };
+        let requested = whole(&container.resources.requests, shared.resource()).max(0) as u64;
+        if uses > requested {
+            found.push((container.name.as_str(), uses, requested));
+        }
+    }
+    found
 }
 
 /// Usage and request of a pod that exceeds its pod-level request of memory.
@@ -168,6 +196,8 @@ mod tests {
         let ranked = order(&candidates, Shared::Memory);
         let names: Vec<&str> = ranked.iter().map(|one| one.pod.name()).collect();
         assert_eq!(names, ["greediest", "greedy", "modest"]);
+        let values: Vec<String> = annotations(ranked[0], Shared::Memory).into_iter().map(|(_, value)| value).collect();
+        assert_eq!(values, ["memory", "c", "90Mi"]);
         assert_eq!(
             blame(ranked[0], Shared::Memory),
             "Container c was using 90Mi, request is 10Mi, has larger consumption of memory. "

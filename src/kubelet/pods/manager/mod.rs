@@ -35,7 +35,7 @@ use crate::spec::Pod;
 use crate::static_pods::{self, Manifest, mirror};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_client::{Change, ObjectWatches, quarantine};
+use skiff_client::{Change, ObjectEvent, ObjectWatches, quarantine};
 use skiff_object::kind::{CONFIG_MAP, POD, SECRET};
 use skiff_object::{Key, ObjectRef, Timestamp};
 
@@ -130,10 +130,16 @@ impl Pods {
 
     /// Evicts a pod. Its object is kept with phase Failed. A static pod stays, since nothing would replace it.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
+        self.evict_annotated(pod, eviction, Vec::new());
+    }
+
+    /// As [`Self::evict`], with `annotations` on the Event.
+    pub(crate) fn evict_annotated(&self, pod: &Pod, eviction: Eviction, annotations: Vec<(&'static str, String)>) {
         if pod.is_static {
             return;
         }
-        self.ctx.record_event(pod, None, true, eviction.reason, eviction.message.clone());
+        let event = ObjectEvent::warning(pod.reference(None), eviction.reason, eviction.message.clone());
+        self.ctx.recorder.record(ObjectEvent { annotations, ..event });
         if let Some(worker) = self.lock().get(pod.uid()) {
             worker.handle.updates.send_modify(|update| update.evict(eviction));
         }
