@@ -10,7 +10,6 @@ pub struct Mount<'t> {
     /// `MAJOR:MINOR`
     pub device: &'t str,
     pub point: PathBuf,
-    pub escaped_point: &'t str,
     /// Of this mount. A file system that the kernel has made read-only says so in `fs_options`.
     pub is_read_only: bool,
     pub is_shared: bool,
@@ -35,7 +34,6 @@ pub fn parse(table: &str) -> impl DoubleEndedIterator<Item = Mount<'_>> {
         Some(Mount {
             device,
             point: OsString::from_vec(crate::escape::unescape(escaped_point, b'\\', 3, 8)).into(),
-            escaped_point,
             is_read_only,
             is_shared: tags.filter(|tag| tag.starts_with("shared:")).count() > 0,
             fs_type: fields.next()?,
