@@ -206,6 +206,9 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     // One that waits for a dead server of NFS never ends.
     wait_until(Instant::now() + STOP_LIMIT, || pids.iter().all(|pid| processes::arguments(*pid).is_empty()));
 
+    if let Err(error) = skiff_volumes::unpin_devices(&paths.pods()) {
+        say(format!("warning: cannot release the loop devices of raw block volumes: {error}; the next boot does"));
+    }
     unmount_below(&[&paths.run, &data_dir.join("agent")])?;
     for file in namespaces {
         let _ = umount2(&file, MntFlags::MNT_DETACH);
