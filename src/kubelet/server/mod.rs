@@ -64,7 +64,7 @@ pub enum ServeError {
     Pem(#[from] rustls_pki_types::pem::Error),
     #[error("invalid client CA")]
     Authority(#[from] skiff_security::SecurityError),
-    #[error("cannot listen on {address}")]
+    #[error("cannot listen on {address}; if k3s or another kubelet runs here, stop it or set --kubelet-port")]
     Listen { address: std::net::SocketAddr, source: std::io::Error },
 }
 
