@@ -140,13 +140,22 @@ impl Writer {
                 }
             }
         };
-        let name = format!("{}.{:x}", note.regarding.name, now.as_nanos());
+        let name = event_name(&note.regarding.name, now);
         match self.client.create(&EVENT, first(source, &note, &name, &message, now)).await {
             Ok(_) => self.correlator.written(id, &name, now),
             // Fails while the namespace is being deleted.
             Err(status) => tracing::debug!(%status, "cannot create an event"),
         }
     }
+}
+
+/// A valid name also for an object whose own name has the greatest length.
+fn event_name(object: &str, now: Timestamp) -> String {
+    const NAME_LEN_MAX: usize = 253;
+
+    let suffix = format!(".{:x}", now.as_nanos());
+    let start = &object[..object.floor_char_boundary(NAME_LEN_MAX - suffix.len())];
+    format!("{}{suffix}", start.trim_end_matches(['.', '-']))
 }
 
 fn namespace_of(note: &ObjectEvent) -> &str {
@@ -201,6 +210,13 @@ fn again(note: &ObjectEvent, count: u64, message: &str, now: Timestamp) -> Tree 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_of_an_event_is_valid_for_the_longest_name_of_an_object() {
+        assert_eq!(event_name("web", Timestamp::UNIX_EPOCH), "web.0");
+        let long = format!("{}-bc", "a".repeat(250));
+        assert_eq!(event_name(&long, Timestamp::UNIX_EPOCH), format!("{}.0", "a".repeat(250)));
+    }
 
     #[test]
     fn an_event_is_created_with_its_annotations() {
