@@ -76,3 +76,29 @@ impl Certificates {
         self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn the_uid_of_a_certificate_is_that_of_its_user() {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let certificates = Certificates::of(&[params.self_signed(&key).unwrap().der().clone()]).unwrap();
+        let issuer = Issuer::new(params, key);
+
+        let uid_of = |uid: &str| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, "ann");
+            params.distinguished_name.push(DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57683, 2]), uid);
+            let leaf = params.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+            certificates.user(&[leaf.der().clone()], 1_800_000_000).ok().map(|user| user.uid.clone())
+        };
+        assert_eq!(uid_of("17").as_deref(), Some("17"));
+        assert_eq!(uid_of(""), None);
+    }
+}

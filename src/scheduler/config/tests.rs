@@ -124,6 +124,20 @@ fn added_affinity_restricts_every_pod() {
 }
 
 #[test]
+fn names_that_can_match_nothing_are_warnings() {
+    let term = "{matchExpressions: [{key: zone, operator: In, values: ['a b']}]}";
+    let affinity = format!("{{requiredDuringSchedulingIgnoredDuringExecution: {{nodeSelectorTerms: [{term}]}}}}");
+    let found = problems(&format!(
+        "{HEAD}profiles: [pluginConfig: [{{name: NodeAffinity, args: {{addedAffinity: {affinity}}}}}]]"
+    ));
+    assert!(found.starts_with("warning") && found.contains("no label can have one of these values"), "{found}");
+
+    let extender = "{urlPrefix: 'http://a.example', filterVerb: f, managedResources: [name: a.b/c, name: a.b/c]}";
+    let found = problems(&format!("{HEAD}extenders: [{extender}]"));
+    assert!(found.starts_with("warning") && found.contains("the name is invalid or repeated"), "{found}");
+}
+
+#[test]
 fn default_constraints_spread_the_pods_of_a_service() {
     let args = "{defaultingType: List, defaultConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule}]}";
     let pods = "svc web spec.selector={\"app\":\"web\"}\n pod a labels=app:web\n pod b labels=app:web\n pod c";

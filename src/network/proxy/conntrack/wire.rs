@@ -95,24 +95,30 @@ impl Table {
     fn receive(&self, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         loop {
             let (datagram, _) = self.socket.recv_from_full()?;
-            let mut rest = datagram.as_slice();
-            while let Some(header) = rest.get(..HEADER_LEN) {
-                let len = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
-                let kind = u16::from_ne_bytes([header[4], header[5]]);
-                let Some(body) = rest.get(HEADER_LEN..len) else { break };
-                match kind {
-                    // A dump that fails halfway ends with the error, too.
-                    NLMSG_DONE | NLMSG_ERROR => {
-                        return match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
-                            0.. => Ok(()),
-                            code => Err(io::Error::from_raw_os_error(-code)),
-                        };
-                    }
-                    _ => each(body),
-                }
-                rest = rest.get(len.next_multiple_of(4)..).unwrap_or_default();
+            if let Some(end) = read_messages(&datagram, &mut each) {
+                return end;
             }
         }
+    }
+}
+
+/// Passes the payloads in one datagram to `each`. Returns the reply's outcome, if it ends there.
+fn read_messages(mut rest: &[u8], mut each: impl FnMut(&[u8])) -> Option<io::Result<()>> {
+    loop {
+        let header = rest.get(..HEADER_LEN)?;
+        let len = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
+        let kind = u16::from_ne_bytes([header[4], header[5]]);
+        let body = rest.get(HEADER_LEN..len)?;
+
+        // A dump that fails halfway ends with the error, too.
+        if matches!(kind, NLMSG_DONE | NLMSG_ERROR) {
+            return Some(match body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
+                0.. => Ok(()),
+                code => Err(io::Error::from_raw_os_error(-code)),
+            });
+        }
+        each(body);
+        rest = rest.get(len.next_multiple_of(4)..)?;
     }
 }
 
@@ -211,6 +217,18 @@ mod tests {
         let involves = |ip: &str| tuple_involving(&message(6), &[ip.parse().unwrap()]).is_some();
         assert!(involves("10.42.0.9") && involves("10.42.0.5"));
         assert!(!involves("10.42.0.6") && !involves("10.43.0.10"));
+    }
+
+    #[test]
+    fn a_dump_that_ends_with_an_error_has_failed() {
+        let outcome = |code: i32| {
+            let mut datagram = vec![0_u8; HEADER_LEN];
+            datagram[..4].copy_from_slice(&(HEADER_LEN as u32 + 4).to_ne_bytes());
+            datagram[4..6].copy_from_slice(&NLMSG_DONE.to_ne_bytes());
+            datagram.extend(code.to_ne_bytes());
+            read_messages(&datagram, |_| ()).unwrap().map_err(|error| error.raw_os_error())
+        };
+        assert_eq!([0, -12].map(outcome), [Ok(()), Err(Some(12))]);
     }
 
     #[test]
