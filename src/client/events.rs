@@ -2,8 +2,9 @@
 //!
 //! Recording never blocks and never fails. Events are dropped when the queue is full.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
 use super::Client;
@@ -16,6 +17,7 @@ use skiff_object::view::Reference;
 use skiff_object::{PatchKind, Reason, Timestamp, Tree, TreePath};
 
 const QUEUE_NOTES_MAX: usize = 1024;
+const BATCH_NOTES_MAX: usize = 32;
 /// Time for queued events after the scope stops. Each takes an fsync, so a full queue would delay the shutdown.
 const FLUSH_LIMIT: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -64,9 +66,11 @@ impl ObjectEvent {
 /// Records events as one component. Cheap to clone.
 #[derive(Clone)]
 pub struct EventRecorder {
-    queue: mpsc::Sender<(Arc<Source>, ObjectEvent)>,
+    queue: mpsc::Sender<Queued>,
     source: Arc<Source>,
 }
+
+type Queued = (Arc<Source>, ObjectEvent);
 
 /// The reporting component.
 struct Source {
@@ -78,7 +82,7 @@ impl EventRecorder {
     /// Starts the task that writes the events of this recorder and of its copies.
     pub fn start(scope: &Scope, client: Client, clock: ClockRef, component: &str, host: &str) -> Self {
         let (queue, notes) = mpsc::channel(QUEUE_NOTES_MAX);
-        let writer = Writer { client, clock, correlator: Correlator::default() };
+        let writer = Writer { client, clock, correlator: Mutex::default() };
         scope.supervise_to_end("events", (writer, notes, scope.clone()), |(writer, notes, scope)| {
             Box::pin(writer.run(notes, scope))
         });
@@ -101,14 +105,19 @@ impl EventRecorder {
 struct Writer {
     client: Client,
     clock: ClockRef,
-    correlator: Correlator,
+    correlator: Mutex<Correlator>,
 }
 
 impl Writer {
-    async fn run(&mut self, notes: &mut mpsc::Receiver<(Arc<Source>, ObjectEvent)>, scope: &Scope) {
+    async fn run(&self, notes: &mut mpsc::Receiver<Queued>, scope: &Scope) {
         let writing = async {
-            while let Some((source, note)) = notes.recv().await {
-                self.write(&source, note).await;
+            loop {
+                let mut batch = Vec::new();
+                if notes.recv_many(&mut batch, BATCH_NOTES_MAX).await == 0 {
+                    return;
+                }
+                // Concurrent writes share an fsync. One at a time, a slow disk lets the queue overflow.
+                join_all(by_object(batch).into_iter().map(|notes| self.write_in_order(notes))).await;
             }
         };
         let flush_limit = async {
@@ -121,9 +130,15 @@ impl Writer {
         }
     }
 
-    async fn write(&mut self, source: &Source, note: ObjectEvent) {
+    async fn write_in_order(&self, notes: Vec<Queued>) {
+        for (source, note) in notes {
+            self.write(&source, note).await;
+        }
+    }
+
+    async fn write(&self, source: &Source, note: ObjectEvent) {
         let now = Timestamp::from_nanos(self.clock.wall_nanos());
-        let verdict = self.correlator.correlate(&source.component, &note, now);
+        let verdict = self.correlator().correlate(&source.component, &note, now);
         let (id, message) = match verdict {
             Correlation::Drop => return,
             Correlation::New { id, message } => (id, message),
@@ -133,7 +148,7 @@ impl Writer {
                 match self.client.patch(&EVENT, &key, "", PatchKind::Merge, &body).await {
                     Ok(_) => return,
                     Err(status) if status.is(Reason::NotFound) => {
-                        self.correlator.forget(&id);
+                        self.correlator().forget(&id);
                         (id, message)
                     }
                     Err(status) => return tracing::debug!(%status, "cannot update an event"),
@@ -142,11 +157,30 @@ impl Writer {
         };
         let name = event_name(&note.regarding.name, now);
         match self.client.create(&EVENT, first(source, &note, &name, &message, now)).await {
-            Ok(_) => self.correlator.written(id, &name, now),
+            Ok(_) => self.correlator().written(id, &name, now),
             // Fails while the namespace is being deleted.
             Err(status) => tracing::debug!(%status, "cannot create an event"),
         }
     }
+
+    fn correlator(&self) -> MutexGuard<'_, Correlator> {
+        self.correlator.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Groups the events whose order matters: a repetition updates the first, and events are named after their object.
+fn by_object(batch: Vec<Queued>) -> Vec<Vec<Queued>> {
+    let mut groups: Vec<Vec<Queued>> = Vec::new();
+    for (source, note) in batch {
+        let is_about_same = |(_, other): &Queued| {
+            other.regarding.name == note.regarding.name && namespace_of(other) == namespace_of(&note)
+        };
+        match groups.iter_mut().find(|group| group.first().is_some_and(is_about_same)) {
+            Some(group) => group.push((source, note)),
+            None => groups.push(vec![(source, note)]),
+        }
+    }
+    groups
 }
 
 /// A valid name also for an object whose own name has the greatest length.
@@ -210,6 +244,20 @@ fn again(note: &ObjectEvent, count: u64, message: &str, now: Timestamp) -> Tree 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_events_of_one_object_wait_for_each_other() {
+        let source = Arc::new(Source { component: "kubelet".into(), host: "n1".into() });
+        let batch = [("a", "Pulled"), ("b", "Killing"), ("a", "Created")].map(|(name, reason)| {
+            let regarding = Reference { name: name.into(), ..Reference::default() };
+            (source.clone(), ObjectEvent::warning(regarding, reason, ""))
+        });
+
+        let groups = by_object(batch.into());
+        let reasons: Vec<Vec<_>> =
+            groups.iter().map(|group| group.iter().map(|(_, note)| note.reason).collect()).collect();
+        assert_eq!(reasons, [vec!["Pulled", "Created"], vec!["Killing"]]);
+    }
 
     #[test]
     fn the_name_of_an_event_is_valid_for_the_longest_name_of_an_object() {
