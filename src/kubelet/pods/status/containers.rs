@@ -105,6 +105,11 @@ pub fn keep_final_ends(report: &mut [ReportedContainer], pod: &Pod) {
     }
 }
 
+/// An ephemeral container that was added after the pod had ended never starts, so it must not be shown as waiting.
+pub fn omit_late_ephemeral(report: &mut Vec<ReportedContainer>, pod: &Pod) {
+    report.retain(|one| one.role != Role::Ephemeral || !one.container_id.is_empty() || reported(one, pod).is_some());
+}
+
 /// For terminated pods: containers without a known exit become `ContainerStatusUnknown`. Containers that were never due
 /// stay waiting: main containers of a pod that was not initialized, and init containers after the last started one.
 pub fn close(report: &mut [ReportedContainer]) {

@@ -47,7 +47,9 @@ pub fn status_of(facts: &Facts) -> Tree {
     let old = &pod.status;
     let old_phase = old.get("phase").and_then(Tree::as_str).and_then(Phase::parse);
     let is_over = facts.steps.is_over && facts.ending.is_some();
-    if is_over && !old_phase.is_some_and(Phase::is_terminal) {
+    if old_phase.is_some_and(Phase::is_terminal) {
+        containers::omit_late_ephemeral(&mut statuses, pod);
+    } else if is_over {
         containers::close(&mut statuses);
     }
     let owes_restart = pod.spec.containers.iter().any(|one| facts.memory.owes_restart(pod, one, facts.seen));

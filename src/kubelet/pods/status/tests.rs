@@ -138,6 +138,19 @@ fn an_init_container_that_runs_again_has_a_state_that_the_api_accepts() {
 }
 
 #[test]
+fn an_ephemeral_container_of_a_pod_that_has_ended_has_no_status() {
+    let has_status = |phase: &str| {
+        let mut pod = pod("Never");
+        pod["spec"]["ephemeralContainers"] = json!([{"name": "debug", "image": "app"}]);
+        pod["status"] = json!({"phase": phase});
+        let status = status(pod, None, true, vec![instance("i", exited(0)), instance("c", exited(0))]);
+        status["ephemeralContainerStatuses"][0].is_object()
+    };
+    assert!(has_status("Running"));
+    assert!(!has_status("Succeeded"));
+}
+
+#[test]
 fn a_running_pod_is_ready() {
     let both = vec![instance("i", exited(0)), instance("c", State::Running { started_at: at(2) })];
     check(
