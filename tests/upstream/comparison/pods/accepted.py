@@ -30,6 +30,20 @@ def loses_sandbox_of_container_that_runs_once(scenario: Scenario) -> bool:
     return has_step(scenario, "kill-sandbox") and any(one.get("restartPolicy") == "Never" for one in scenario.setup["spec"]["containers"])
 
 
+def stops_container_with_success_in_dead_sandbox(scenario: Scenario) -> bool:
+    """Without init containers, upstream starts it again in the same pass."""
+    spec = scenario.setup["spec"]
+    policies = [one.get("restartPolicy", spec["restartPolicy"]) for one in spec["containers"] if one["args"][2] in ["0", "slow"]]
+    return has_step(scenario, "kill-sandbox") and "OnFailure" in policies and bool(spec["initContainers"])
+
+
+def mounts_key_that_may_be_missing(scenario: Scenario) -> bool:
+    spec = scenario.setup["spec"]
+    mounts = [mount for one in spec.get("initContainers", []) + spec["containers"] for mount in one["volumeMounts"]]
+    names = {mount["name"] for mount in mounts if mount.get("subPath") == "a"}
+    return has_step(scenario, "source") and any(one["name"] in names and "'optional'" in str(one) for one in spec["volumes"])
+
+
 ACCEPTED = [
     Accepted(
         rf"{STATUS}/(resources|allocatedResources)",
@@ -92,6 +106,23 @@ ACCEPTED = [
         r"\d resize/containers/(init|side)\d/limits",
         "A resize changes the pod's cgroup also while it initializes",
         lambda scenario, ours, theirs: theirs is None and may_stay_initializing(scenario),
+    ),
+    Accepted(
+        rf"{STATUS}/conditions/Initialized/(status|reason|message)",
+        "A pod stays `Initialized` when its sidecars stop",
+        lambda scenario, ours, theirs: ours in ["True", None]
+        and "'side" in str(scenario.setup)
+        and theirs not in ["True", None, "PodCompleted"],
+    ),
+    Accepted(
+        "(?!0 create/)[^/]+/containers/[^/]+/files(//mnt/.*)?",
+        "A key that appears in an optional source replaces the directory that a `subPath` made",
+        lambda scenario, ours, theirs: mounts_key_that_may_be_missing(scenario),
+    ),
+    Accepted(
+        AFTER_CREATION,
+        "A container that is stopped because its sandbox has died runs again",
+        lambda scenario, ours, theirs: stops_container_with_success_in_dead_sandbox(scenario),
     ),
     Accepted(
         AFTER_CREATION,

@@ -108,6 +108,10 @@ def pending_work(pod: Json, log: list[str], failing: set[str], lacks_volume: boo
         return "the deadline"
     if "PodResizeInProgress" in conditions(pod):
         return "the resize"
+    holding = {name for name, one in conditions(pod).items() if one["status"] == "True"}
+    gates = {gate["conditionType"] for gate in pod["spec"].get("readinessGates", [])}
+    if {"ContainersReady", *gates} <= holding and "Ready" not in holding:
+        return "its readiness"
 
     known = statuses(pod)
     if specs(pod).keys() - known.keys():
