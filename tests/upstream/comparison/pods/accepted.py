@@ -115,8 +115,8 @@ ACCEPTED = [
         and theirs not in ["True", None, "PodCompleted"],
     ),
     Accepted(
-        "(?!0 create/)[^/]+/containers/[^/]+/files(//mnt/.*)?",
-        "A key that appears in an optional source replaces the directory that a `subPath` made",
+        AFTER_CREATION,
+        "A `subPath` into an optional source follows its key",
         lambda scenario, ours, theirs: mounts_key_that_may_be_missing(scenario),
     ),
     Accepted(
