@@ -102,17 +102,10 @@ impl Issuers {
         let mut claims = issuer.provider.keys().verify(token, &issuer.config.algorithms)?;
         let ends = keys::check(&claims, &issuer.config.url, &issuer.config.audiences, now_secs)?;
 
-        // Without groups, a user keeps what is bound to the name. But a rule might have refused one of the groups.
-        let mapping = &issuer.config.mapping;
-        let has_rules = !mapping.user_checks.is_empty() || !mapping.claim_checks.is_empty();
-        let is_complete = match issuer.groups.add_to(&mut claims, &issuer.config, token, now_secs) {
-            Err(why) if has_rules => return Err(format!("could not expand distributed claims: {why}")),
-            added => added.is_ok(),
-        };
-        let user = authenticated(Arc::new(mapping.user(&claims)?));
-        if !is_complete {
-            return Ok(user);
-        }
+        // Losing groups is not harmless: validation rules, authorization webhooks and admission policies can deny by group.
+        let added = issuer.groups.add_to(&mut claims, &issuer.config, token, now_secs);
+        added.map_err(|why| format!("could not expand distributed claims: {why}"))?;
+        let user = authenticated(Arc::new(issuer.config.mapping.user(&claims)?));
 
         let mut remembered = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         if remembered.len() >= REMEMBERED_MAX {

@@ -350,19 +350,17 @@ async fn distributed_groups_are_fetched_once_and_only_for_a_valid_token() {
 }
 
 #[tokio::test]
-async fn distributed_groups_that_cannot_be_verified_grant_nothing_and_pass_no_rule() {
+async fn a_token_is_rejected_without_its_distributed_groups_unless_an_expression_maps_them() {
     let signer = Signer::new("a");
     let issuing = TestIssuer::start(&signer).await;
     let token = signer.sign(&with_distributed_groups(&issuing, &Signer::new("a")));
+    let by_expression = PLAIN.replace("{claim: groups, prefix: ''}", "{expression: 'claims.?groups.orValue([])'}");
 
-    for (rules, expected) in [
-        ("", "oidc:17 [system:authenticated] {}"),
-        (
-            "\n  userValidationRules: [{expression: \"!('far' in user.groups)\", message: too far}]",
-            "oidc: could not expand distributed claims: failed to verify signature",
-        ),
+    for (mapping, expected) in [
+        (PLAIN, "oidc: could not expand distributed claims: failed to verify signature"),
+        (by_expression.as_str(), "oidc:17 [system:authenticated] {}"),
     ] {
-        let issuers = issuing.trusted_issuers(&format!("{PLAIN}{rules}")).await;
+        let issuers = issuing.trusted_issuers(mapping).await;
         issuers.prepare_for(&token, NOW).await;
         assert_eq!(outcome(&issuers, &token, NOW), expected);
     }
