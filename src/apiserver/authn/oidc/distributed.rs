@@ -15,6 +15,8 @@ use skiff_object::tree::{Tree, TreePath};
 /// For all requests of one token together.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const REFRESH_SECS: i64 = 30;
+/// After a failure, which locks the user out.
+const RETRY_SECS: i64 = 2;
 /// Longer than the refresh interval, so that an entry cannot expire between [`Groups::resolve`] and its use.
 const KEPT: Duration = Duration::from_secs(60);
 const TOKENS_MAX: usize = 1024;
@@ -43,7 +45,7 @@ impl Groups {
     pub async fn resolve(&self, config: &IssuerConfig, provider: &Provider, token: &str, now_secs: i64) {
         let Some(claims) = keys::untrusted_claims(token) else { return };
         let Some(endpoint) = Endpoint::of(config, &claims) else { return };
-        if self.known(token, now_secs).is_some_and(|known| now_secs < known.at_secs + REFRESH_SECS) {
+        if self.known(token, now_secs).is_some_and(|known| known.is_fresh(now_secs)) {
             return;
         }
 
@@ -77,6 +79,13 @@ impl Groups {
 
     fn lock(&self) -> MutexGuard<'_, Expiring<[u8; 32], Arc<Fetched>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Fetched {
+    fn is_fresh(&self, now_secs: i64) -> bool {
+        let fresh_secs = if self.groups.is_ok() { REFRESH_SECS } else { RETRY_SECS };
+        now_secs < self.at_secs + fresh_secs
     }
 }
 

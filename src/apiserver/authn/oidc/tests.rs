@@ -365,3 +365,17 @@ async fn a_token_is_rejected_without_its_distributed_groups_unless_an_expression
         assert_eq!(outcome(&issuers, &token, NOW), expected);
     }
 }
+
+#[tokio::test]
+async fn a_failed_fetch_of_distributed_groups_is_repeated_soon() {
+    let signer = Signer::new("a");
+    let issuing = TestIssuer::start(&signer).await;
+    let issuers = issuing.trusted_issuers(PLAIN).await;
+    let token = signer.sign(&with_distributed_groups(&issuing, &Signer::new("a")));
+    let before = issuing.asked.load(Ordering::SeqCst);
+
+    for (now, fetches) in [(NOW, 1), (NOW + 1, 1), (NOW + 2, 2)] {
+        issuers.prepare_for(&token, now).await;
+        assert_eq!(issuing.asked.load(Ordering::SeqCst), before + fetches);
+    }
+}
