@@ -280,6 +280,7 @@ fn admission_plugins_without_effect_are_named() {
         matches!(&warnings[..], [a, b] if a.contains("EventRateLimit") && b.contains("ResourceQuota")),
         "{warnings:?}"
     );
+    assert!(warnings[0].contains("its rules are not enforced"), "{warnings:?}");
     let message = |args: &str| server_of(args).unwrap_err().to_string();
     assert!(message("--enable-admission-plugins Typo").contains("invalid value 'Typo'"));
     assert!(message(&format!("{args} --disable-admission-plugins NodeRestriction")).contains("in both"));

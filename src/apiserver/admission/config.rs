@@ -76,7 +76,7 @@ impl Config {
             return Ok(None);
         }
         if NOT_IMPLEMENTED.contains(&name) {
-            let advice = "skiff does not have it; use an admission policy, a webhook or a FlowSchema";
+            let advice = "skiff does not have it, so its rules are not enforced; use an admission policy, a webhook or a FlowSchema";
             return Ok(is_enabled.then(|| format!("ignoring admission plugin {name}: {advice}")));
         }
         let names = || PLUGINS.iter().map(|row| row.name).filter(|name| !name.is_empty());
