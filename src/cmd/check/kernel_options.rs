@@ -50,6 +50,8 @@ const FEATURES: &[Feature] = &[
     optional("pods with hostUsers: false", "USER_NS"),
     optional("huge pages", "HUGETLBFS CGROUP_HUGETLB"),
     optional("the sandbox's limits on files", "SECURITY_LANDLOCK"),
+    optional("enforcing the size of local volumes on ext4", "QUOTA QFMT_V2"),
+    optional("enforcing the size of local volumes on XFS", "XFS_FS XFS_QUOTA"),
     optional("block volumes", "BLK_DEV_LOOP"),
     optional("NFS volumes", "NFS_FS NFS_V4"),
     optional("iSCSI volumes", "ISCSI_TCP"),
