@@ -131,7 +131,10 @@ impl Service {
 
 /// The last `ExecStart`, on one line.
 pub fn exec_start(unit: &str) -> String {
-    let joined = unit.replace("\r\n", "\n").replace("\\\n", " ");
+    // systemd skips a comment also between continued lines, whether or not it ends with a backslash.
+    let lines: Vec<&str> = unit.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])).collect();
+    let joined = (lines.join("\n") + "\n").replace("\\\n", " ");
+
     let last = joined.lines().rev().filter_map(|line| line.split_once('=')).find(|(key, _)| key.trim() == "ExecStart");
     last.map_or("", |(_, command)| command.trim_start()).to_owned()
 }
@@ -162,6 +165,12 @@ fn openrc_command(script: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn comments_between_continued_lines_are_no_part_of_the_command() {
+        let unit = "# a \\\nExecStart=/skiff server\\\n# --debug\n-d /new\\\n  ; -d /old \\\n--witness\n";
+        assert_eq!(exec_start(unit), "/skiff server -d /new --witness");
+    }
 
     #[test]
     fn the_command_is_found_in_the_files_of_each_release() {
