@@ -134,7 +134,7 @@ pub fn belongs_to_k3s(data_dir: &Path) -> bool {
 }
 
 /// The last value of `--LONG` or `-SHORT`, in any of the forms that clap takes.
-pub(crate) fn flag_value<'a>(flags: &'a [String], long: &str, short: char) -> Option<&'a str> {
+pub fn flag_value<'a>(flags: &'a [String], long: &str, short: char) -> Option<&'a str> {
     flags.iter().enumerate().rev().find_map(|(at, flag)| {
         let next = || flags.get(at + 1).map(String::as_str);
         match flag.strip_prefix("--") {

@@ -11,6 +11,10 @@ use super::init::{InitSystem, property};
 use super::options::Variables;
 use super::quoting::split_words;
 use super::service::{Role, Service, exec_start};
+use skiff_config::host::flag_value;
+
+/// Stands for what only systemd knows: a specifier such as `%H`, or a variable such as `$STATE_DIRECTORY`.
+const UNKNOWN: &str = "\u{fffd}";
 
 /// Fails if the settings cannot be told.
 pub fn apply(init: InitSystem, service: Service) -> Result<Service> {
@@ -53,29 +57,39 @@ fn variables_of(name: &str) -> Result<Variables> {
 
 /// The arguments after the role in the last `ExecStart`, with variables expanded as systemd does.
 fn flags_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
-    let value_of = |name: &str| variables.get(name).map_or("", String::as_str);
+    let command = exec_start(unit).split("%%").map(|part| part.replace('%', UNKNOWN)).collect::<Vec<_>>().join("%");
 
     let mut words = Vec::new();
-    for word in split_words(&exec_start(unit).replace("%%", "%"))? {
+    for word in split_words(&command)? {
         match word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
-            Some(name) => words.extend(split_words(value_of(name))?),
+            Some(name) => words.extend(split_words(value_of(name, variables))?),
             None => words.push(word.split("$$").map(|part| substitute(part, variables)).collect::<Vec<_>>().join("$")),
         }
     }
 
     // A wrapper such as `nice` may come first. `env` or a script could set anything.
-    let is_start = |pair: &[String]| pair[0].ends_with("/skiff") && Role::parse(&pair[1]).is_some();
-    match words.windows(2).position(is_start) {
-        Some(at) if !words[..at].iter().any(|word| word.contains("SKIFF_")) => Ok(words.split_off(at + 2)),
+    let is_start = |pair: &[String]| Path::new(&pair[0]).ends_with("skiff") && Role::parse(&pair[1]).is_some();
+    let flags = match words.windows(2).position(is_start) {
+        Some(at) if !words[..at].iter().any(|word| word.contains("SKIFF_")) => words.split_off(at + 2),
         _ => bail!("ExecStart does not run skiff directly; change that, or stop the service and use --data-dir"),
+    };
+
+    for (long, short) in [("data-dir", 'd'), ("config", 'c')] {
+        let is_unknown = flag_value(&flags, long, short).is_some_and(|path| path.contains(UNKNOWN));
+        ensure!(!is_unknown, "--{long} has a specifier or a variable that the unit does not set; write the path out");
     }
+    Ok(flags)
+}
+
+fn value_of<'a>(name: &str, variables: &'a Variables) -> &'a str {
+    variables.get(name).map_or(UNKNOWN, String::as_str)
 }
 
 /// Replaces each `${NAME}`.
 fn substitute(text: &str, variables: &Variables) -> String {
     let Some((before, rest)) = text.split_once("${") else { return text.to_owned() };
     let Some((name, after)) = rest.split_once('}') else { return text.to_owned() };
-    format!("{before}{}{}", variables.get(name).map_or("", String::as_str), substitute(after, variables))
+    format!("{before}{}{}", value_of(name, variables), substitute(after, variables))
 }
 
 #[cfg(test)]
@@ -83,7 +97,7 @@ mod tests {
     use super::*;
 
     fn flags_with(drop_in: &str) -> Option<String> {
-        let variables = [("FLAGS", "-d '/a b'"), ("DISK", "/mnt")];
+        let variables = [("FLAGS", "-d '/a b'"), ("DISK", "/mnt"), ("NONE", "")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let unit = format!("ExecStart=/bin/skiff server -d /old\n[Service]\n{drop_in}\n");
         flags_in(&unit, &variables).ok().map(|flags| flags.join("|"))
@@ -94,6 +108,14 @@ mod tests {
         assert_eq!(flags_with("Nice=1").unwrap(), "-d|/old");
         assert_eq!(flags_with("ExecStart=\n  ExecStart = /bin/skiff agent $FLAGS $NONE").unwrap(), "-d|/a b");
         assert_eq!(flags_with("ExecStart=nice /bin/skiff server -d${DISK}/$${DISK}").unwrap(), "-d/mnt/${DISK}");
+    }
+
+    #[test]
+    fn a_path_that_only_systemd_can_expand_is_refused() {
+        for flags in ["-d /mnt/%H", "--data-dir=${STATE_DIRECTORY}/a", "-d $STATE_DIRECTORY", "--config %E/a.yaml"] {
+            assert_eq!(flags_with(&format!("ExecStart=/bin/skiff server {flags}")), None, "{flags}");
+        }
+        assert!(flags_with("ExecStart=skiff server -d /100%% --node-name %H $OTHER").unwrap().starts_with("-d|/100%|"));
     }
 
     #[test]
