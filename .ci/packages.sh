@@ -31,7 +31,7 @@ fi'
 # An installation by install.sh has units of the same names, and is not the package's to stop.
 before_removal='if [ ! -e /etc/systemd/system/skiff.service ] && [ ! -e /etc/systemd/system/skiff-agent.service ]; then
     /usr/bin/skiff killall || echo "skiff: containers may run until the next boot" >&2
-    [ ! -d /run/systemd/system ] || systemctl disable --quiet skiff.service skiff-agent.service || true
+    [ ! -d /run/systemd/system ] || systemctl disable --now --quiet skiff.service skiff-agent.service || true
 fi'
 after_removal='[ ! -d /run/systemd/system ] || systemctl daemon-reload || true'
 
