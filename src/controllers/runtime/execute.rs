@@ -10,6 +10,7 @@ use skiff_client::{Client, DeleteOptions, EventRecorder, ObjectEvent, Propagatio
 use skiff_object::{GroupResource, Key, Kind, ObjectRef, Options, Reason, Revision, Status};
 
 const PARALLEL_STEPS_MAX: usize = 64;
+const COLLECT_ATTEMPTS_MAX: usize = 16;
 
 /// A write that the cache must observe before the key is reconciled again.
 pub(super) enum Expectation {
@@ -170,17 +171,7 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
                 Err(status) => finish("delete", recorder, step_events, &kind, Err(status)),
             }
         }
-        Step::Collect { kind, seen, propagation } => {
-            let guarded = deletion(&kind, &seen, propagation, Some(seen.revision()));
-            let result = Box::pin(take(client, recorder, guarded)).await;
-            let has_changed = result.as_ref().is_err_and(|failure| failure.reason == Reason::Conflict);
-
-            // An object that is written all the time would never have the revision of the plan.
-            if has_changed && keeps_ownership(client, &kind, &seen).await? {
-                return Box::pin(take(client, recorder, deletion(&kind, &seen, propagation, None))).await;
-            }
-            result
-        }
+        Step::Collect { kind, seen, propagation } => collect(client, recorder, &kind, seen, propagation).await,
         Step::Purge(purge) => purge::run(client, &purge).await.map(|()| None),
         Step::Put { kind, subresource, object } => match client.put(&kind, subresource, object).await {
             Err(status) if status.is(Reason::NotFound) => Ok(None),
@@ -207,25 +198,47 @@ async fn take(client: &Client, recorder: &EventRecorder, step: Step) -> Result<O
     }
 }
 
-fn deletion(kind: &Kind, seen: &ObjectRef, propagation: Propagation, revision: Option<Revision>) -> Step {
-    let options = DeleteOptions {
-        propagation: Some(propagation),
-        resource_version: revision.map(|revision| revision.to_string()),
-        ..DeleteOptions::of_uid(seen.meta().uid())
-    };
-    Step::Delete { kind: kind.clone(), key: seen.key().clone(), options, step_events: None }
+/// Deletes a dependent at a revision whose owners and finalizers are those of `seen`.
+///
+/// An object that is written all the time never has the revision of the plan, so a conflict is retried with the latest.
+/// Without any revision, the deletion could hit an object that was just adopted.
+async fn collect(
+    client: &Client,
+    recorder: &EventRecorder,
+    kind: &Kind,
+    mut seen: ObjectRef,
+    propagation: Propagation,
+) -> Result<Option<Expectation>, Failure> {
+    let mut attempt = 1;
+    loop {
+        let options = DeleteOptions {
+            propagation: Some(propagation),
+            resource_version: Some(seen.revision().to_string()),
+            ..DeleteOptions::of_uid(seen.meta().uid())
+        };
+        let deletion = Step::Delete { kind: kind.clone(), key: seen.key().clone(), options, step_events: None };
+        let result = Box::pin(take(client, recorder, deletion)).await;
+        let has_changed = result.as_ref().is_err_and(|failure| failure.reason == Reason::Conflict);
+        if !has_changed || attempt == COLLECT_ATTEMPTS_MAX {
+            return result;
+        }
+
+        let found = client.find(kind, seen.key().namespace(), seen.key().name()).await;
+        match found.map_err(|status| failure("get", &status))? {
+            Some(current) if keeps_ownership(&seen, &current) => seen = current,
+            _ => return result,
+        }
+        attempt += 1;
+    }
 }
 
-/// Whether the API server has the object as `seen` in all that decides about its collection.
-async fn keeps_ownership(client: &Client, kind: &Kind, seen: &ObjectRef) -> Result<bool, Failure> {
-    let found = client.find(kind, seen.key().namespace(), seen.key().name()).await;
-    let Some(current) = found.map_err(|status| failure("get", &status))? else { return Ok(false) };
-
+/// Whether `current` is as `seen` in all that decides about its collection.
+fn keeps_ownership(seen: &ObjectRef, current: &ObjectRef) -> bool {
     let (before, after) = (seen.meta(), current.meta());
-    Ok(after.uid() == before.uid()
+    after.uid() == before.uid()
         && !after.is_deleting()
         && after.owner_references == before.owner_references
-        && after.finalizers == before.finalizers)
+        && after.finalizers == before.finalizers
 }
 
 /// As [`Client::find`], but fails if the answer says nothing about the object.
@@ -438,7 +451,11 @@ mod tests {
 
         let written = vec![Err(conflict.clone()), Ok(dependent("gone", 2)), Ok(dependent("gone", 3))];
         assert!(succeeds(collect(), written).await);
-        assert!(!succeeds(collect(), vec![Err(conflict), Ok(dependent("adopter", 2))]).await);
+        assert!(!succeeds(collect(), vec![Err(conflict.clone()), Ok(dependent("adopter", 2))]).await);
+
+        let adopted_late =
+            vec![Err(conflict.clone()), Ok(dependent("gone", 2)), Err(conflict), Ok(dependent("adopter", 3))];
+        assert!(!succeeds(collect(), adopted_late).await);
     }
 
     #[tokio::test]
