@@ -204,6 +204,15 @@ fn check_success_criteria(update: &Update, errors: &mut FieldErrors) {
     }
 }
 
+/// Scaling an indexed Job down drops its highest indexes, also those that have succeeded.
+fn may_lose_successes(job: &Tree) -> bool {
+    let completions = job.int("spec.completions");
+    let is_elastic = completions == job.int("spec.parallelism");
+    // The parallelism may have changed again before the controller has seen the Job shrink.
+    let has_shrunk = ranges(job.text("status.completedIndexes")).any(|(_, last)| Some(last) >= completions);
+    job.text("spec.completionMode") == "Indexed" && (is_elastic || has_shrunk)
+}
+
 fn check_transition(status: &Field, new: &Tree, old: &Tree, errors: &mut FieldErrors) {
     for kind in ["Failed", "Complete", "FailureTarget"] {
         if has_condition(old, kind) && !has_condition(new, kind) {
@@ -212,10 +221,7 @@ fn check_transition(status: &Field, new: &Tree, old: &Tree, errors: &mut FieldEr
         }
     }
 
-    // Scaling such a Job down drops its highest indexes, also those that have succeeded.
-    let is_elastic =
-        new.text("spec.completionMode") == "Indexed" && new.int("spec.completions") == new.int("spec.parallelism");
-    let monotonic: &[&str] = if is_elastic { &["failed"] } else { &["failed", "succeeded"] };
+    let monotonic: &[&str] = if may_lose_successes(old) { &["failed"] } else { &["failed", "succeeded"] };
     for counter in monotonic {
         let (before, now) = (old.int(&format!("status.{counter}")), status.child(counter).int().unwrap_or(0));
         if now < before.unwrap_or(0) {
@@ -301,6 +307,15 @@ mod tests {
             wrong.unset(field);
             assert!(!is_valid(&json!({}), json!({}), wrong), "{field}");
         }
+    }
+
+    #[test]
+    fn successes_beyond_the_completions_can_be_dropped_at_any_parallelism() {
+        let spec = json!({"completionMode": "Indexed", "completions": 2, "parallelism": 1});
+        let one_success = |index: &str| json!({"completedIndexes": index, "succeeded": 1});
+
+        assert!(is_valid(&spec, one_success("2"), json!({})));
+        assert!(!is_valid(&spec, one_success("1"), json!({})));
     }
 
     #[test]
