@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
+use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{
@@ -12,6 +13,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Error, ResourceExt};
 use serde_json::json;
 use skiff_harness::wait::Wait;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::server::Server;
 
@@ -98,6 +100,37 @@ async fn a_watch_delivers_changes_after_a_list() {
         }
     }
     assert_eq!(told, [("added", "w"), ("modified", "w"), ("deleted", "w")].map(|(what, name)| (what, name.to_owned())));
+}
+
+#[tokio::test]
+async fn a_watch_over_websocket_sends_an_event_as_a_message() {
+    // Frames of RFC 6455. A client must mask even an empty one.
+    const TEXT_WITH_16_BIT_LENGTH: [u8; 2] = [0x81, 126];
+    const CLOSE: [u8; 2] = [0x88, 0];
+    const MASKED_CLOSE: [u8; 6] = [0x88, 0x80, 1, 2, 3, 4];
+
+    let server = Server::start().await;
+    let client = server.admin().await;
+    let request = http::Request::get("/api/v1/namespaces/default/configmaps?watch=1&labelSelector=app%3Dw")
+        .header("connection", "Upgrade")
+        .header("upgrade", "websocket")
+        .header("sec-websocket-version", "13")
+        .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==");
+    let response = client.send(request.body(kube::client::Body::from(Vec::<u8>::new())).unwrap()).await.unwrap();
+    assert_eq!(response.status(), http::StatusCode::SWITCHING_PROTOCOLS);
+    let mut socket = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
+
+    let maps: Api<ConfigMap> = Api::namespaced(client, "default");
+    maps.create(&PostParams::default(), &config_map("w", "1")).await.unwrap();
+    assert_eq!(socket.read_u16().await.unwrap().to_be_bytes(), TEXT_WITH_16_BIT_LENGTH);
+    let mut message = vec![0_u8; usize::from(socket.read_u16().await.unwrap())];
+    socket.read_exact(&mut message).await.unwrap();
+    let event: WatchEvent<ConfigMap> = serde_json::from_slice(&message).unwrap();
+    assert!(matches!(event, WatchEvent::Added(map) if map.name_any() == "w"));
+
+    socket.write_all(&MASKED_CLOSE).await.unwrap();
+    socket.flush().await.unwrap();
+    assert_eq!(socket.read_u16().await.unwrap().to_be_bytes(), CLOSE);
 }
 
 /// Creates the Boat CRD. Returns the resource and a client for it.
