@@ -81,14 +81,15 @@ class Actor:
             spec["schedule"] = yearly_schedule(11)
         self.send("POST", self.path(self.resource), {"metadata": {"name": "w"}, "spec": spec})
 
-    def end(self) -> None:
-        """Every DaemonSet looks at every node."""
-        if self.resource == "daemonsets":
-            self.send("DELETE", self.path(self.resource, "w"))
-            for pod in self.view.items("pods"):
-                self.remove(pod)
-            for node in self.view.items("nodes"):
-                self.send("DELETE", f"/api/v1/nodes/{node['metadata']['name']}")
+    def remove_workload(self) -> None:
+        self.send("DELETE", self.path(self.resource, "w"))
+
+    def remove_nodes(self) -> None:
+        """With their pods."""
+        for pod in self.view.items("pods"):
+            self.remove(pod)
+        for node in self.view.items("nodes"):
+            self.send("DELETE", f"/api/v1/nodes/{node['metadata']['name']}")
 
     def take(self, step: Json) -> None:
         name = step["do"].replace("-", "_")

@@ -51,7 +51,7 @@ def play(side: Side, scenarios: list[Scenario], folder: Path) -> dict[str, Json]
     # Events are written one at a time, and can be far behind.
     time.sleep(1 + 3 * lag.secs())
     for name, observation in observations.items():
-        observation["events"] = observation.get("events", {}) | plays[name].late_events()
+        observation["events"] = observation.get("events", {}) | plays[name].view.event_reasons()
     cluster.check()
     return observations
 
@@ -150,12 +150,15 @@ class Play:
                 observation[f"{number} {step['do']}"] = self.observe(began)
 
         observation["events"] = self.view.event_reasons()
-        self.actor.end()
+        if self.scenario.setup["kind"] == "DaemonSet":
+            self.clean_up()
         return observation
 
-    def late_events(self) -> Json:
-        """Not those of a DaemonSet, whose clean-up causes more."""
-        return {} if self.scenario.setup["kind"] == "DaemonSet" else self.view.event_reasons()
+    def clean_up(self) -> None:
+        """Every DaemonSet looks at every node. The set goes first, or the loss of its pods and nodes would add Events."""
+        self.actor.remove_workload()
+        self.settle()
+        self.actor.remove_nodes()
 
     def observe(self, began: float) -> Json:
         is_quiet = self.settle()
