@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
             }
             operations::end(state, marked).map_err(failed)?;
         }
-        Action::Expand => check_space(&path, request.bytes)?,
+        Action::Expand => check_space(outside_of_quota(&path), request.bytes)?,
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
             // A full disk must not prevent an erasure. The volume's object stays until the end, and is a record too.
@@ -145,6 +145,12 @@ fn create_base(base: &Path) -> Result<(), ProvisionError> {
         }
         Err(source) => Err(ProvisionError::Io { what: "create", path: base.to_owned(), source }),
     }
+}
+
+/// Where to measure the file system of a volume. In a directory with a quota, the kernel reports that as its size.
+fn outside_of_quota(volume: &Path) -> &Path {
+    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
+    volume.parent().filter(|parent| device(parent) == device(volume)).unwrap_or(volume)
 }
 
 fn check_space(base: &Path, wanted: u64) -> Result<(), ProvisionError> {
@@ -286,5 +292,16 @@ mod tests {
         let create = |name| execute(&request(Action::Create, &base, name), &dir.path().join("state"));
         assert!(create("retained/link/data").unwrap_err().to_string().ends_with("link exists and is not a directory"));
         create("retained/new/data").unwrap();
+    }
+
+    #[test]
+    fn the_room_for_an_expansion_is_measured_above_the_volume_on_the_same_file_system() {
+        let dir = tempfile::tempdir().unwrap();
+        let [volume, absent] = ["volume", "absent"].map(|name| dir.path().join(name));
+        fs::create_dir(&volume).unwrap();
+
+        assert_eq!(outside_of_quota(&volume), dir.path());
+        assert_eq!(outside_of_quota(&absent), absent);
+        assert_eq!(outside_of_quota(Path::new("/proc")), Path::new("/proc"));
     }
 }
