@@ -66,10 +66,16 @@ pub fn device(path: &Path) -> Result<PathBuf, LocalError> {
 /// Sets up a volume for a pod. Idempotent. Blocks on file I/O and concurrent setups of the same volume.
 pub fn set_up(wanted: &Directory) -> Result<Ready, LocalError> {
     let path = wanted.path;
-    if !stat_path(path)?.is_dir() {
+    let failed = |source| LocalError::Io { path: path.to_owned(), source };
+    let meta = match stat_path(path) {
+        Err(LocalError::Missing { .. }) if has_kept_disk(wanted).map_err(failed)? => {
+            return Ok(Ready { path: wanted.entry.to_owned(), other_group: None });
+        }
+        meta => meta?,
+    };
+    if !meta.is_dir() {
         return Err(LocalError::NoDirectory { path: path.to_owned() });
     }
-    let failed = |source| LocalError::Io { path: path.to_owned(), source };
     let mut flags = mounts::flags(wanted.mount_options)?;
 
     // Containers get the path itself where they can, with what is mounted below it. They get the entry if it shows the same,
@@ -104,6 +110,14 @@ fn is_on_other_disk(wanted: &Directory) -> io::Result<bool> {
     let volume = if mounts::is_mounted(wanted.entry)? { wanted.entry } else { wanted.path };
     let device = fs::metadata(volume)?.dev();
     Ok(fs::metadata(wanted.pods).is_ok_and(|pods| pods.dev() != device))
+}
+
+/// Whether the pod's entry still has a volume whose path is gone: its disk was unmounted, and the directory not removed.
+fn has_kept_disk(wanted: &Directory) -> io::Result<bool> {
+    if wanted.has_propagation || !mounts::is_mounted(wanted.entry)? {
+        return Ok(false);
+    }
+    Ok(is_on_other_disk(wanted)? && fs::metadata(wanted.entry)?.nlink() > 0)
 }
 
 fn stat_path(path: &Path) -> Result<fs::Metadata, LocalError> {
@@ -196,5 +210,28 @@ mod tests {
         assert!(!is_on_other(dir.path(), &absent));
         assert!(is_on_other(mounted, &absent));
         assert!(is_on_other(dir.path(), mounted));
+    }
+
+    #[test]
+    fn only_a_pod_that_has_the_disk_goes_on_without_its_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let gone = dir.path().join("disk/volume");
+        let shown = |entry: &Path, has_propagation| {
+            let wanted = Directory {
+                path: &gone,
+                entry,
+                pods: dir.path(),
+                mount_options: &[],
+                read_only: false,
+                has_propagation,
+                owner: None,
+            };
+            set_up(&wanted).map(|ready| ready.path)
+        };
+        let mounted = Path::new("/proc");
+
+        assert_eq!(shown(mounted, false).unwrap(), mounted);
+        assert!(matches!(shown(mounted, true), Err(LocalError::Missing { .. })));
+        assert!(matches!(shown(&dir.path().join("entry"), false), Err(LocalError::Missing { .. })));
     }
 }
