@@ -85,13 +85,14 @@ fn cluster_dns(ctx: &Context) -> ClusterDns {
 pub(crate) fn check_host_resolver(ctx: &Context) {
     let path = &ctx.config.host_resolv_conf;
     let problem = match hosts::read_host_file(path) {
-        Ok(host) => make::resolv::excess_of_host(&cluster_dns(ctx), &host),
+        Ok(host) => {
+            make::resolv::excess_of_host(&cluster_dns(ctx), &host).map(|excess| format!("{}: {excess}", path.display()))
+        }
         Err(error) => Some(error.to_string()),
     };
     if let Some(problem) = problem {
         let node = crate::node::reference(&ctx.config.node_name);
-        let message = format!("{}: {problem}", path.display());
-        ctx.recorder.record(ObjectEvent::warning(node, "CheckLimitsForResolvConf", message));
+        ctx.recorder.record(ObjectEvent::warning(node, "CheckLimitsForResolvConf", problem));
     }
 }
 
