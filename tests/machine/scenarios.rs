@@ -61,6 +61,7 @@ pub const SCENARIOS: &[&[Step]] = &[
         step("storage", storage::install, &[]),
         step("storage_shared", storage::shared, &["storage"]),
         step("storage_refusals", storage::refusals, &["storage_shared"]),
+        step("storage_quota", storage::quota, &["storage"]),
         step("storage_power_cut", storage::power_cut, &["storage_shared"]),
         step("storage_dead_server", storage::dead_server, &["storage_power_cut"]),
         step("uninstall_storage", storage::uninstall, &["storage_power_cut"]),

@@ -53,6 +53,41 @@ pub fn refusals(m: &Machine) {
     assert_eq!(m.run("cksum /srv/lun"), before);
 }
 
+/// A claim of 8 MiB on a disk of 128 MiB, until it is expanded.
+pub fn quota(m: &Machine) {
+    const DIR: &str = "/srv/with quota";
+    m.run("truncate -s 128M /srv/quota.img && mkfs.ext4 -q -F -I 256 -O project,quota /srv/quota.img");
+    m.run(&format!("mkdir -p '{DIR}' && mount -o loop,prjquota /srv/quota.img '{DIR}'"));
+    let config = format!(r#"{{"nodePathMap": [{{"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["{DIR}"]}}]}}"#);
+    m.run(&format!("kubectl -n kube-system create configmap local-path-config --from-literal=config.json='{config}'"));
+
+    let request = |size: &str| {
+        let spec = format!("{{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}}}");
+        apply(m, &format!("apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: quota}}\nspec: {spec}"));
+    };
+    request("8Mi");
+    run_pods(m, &[("quota", &of_claim("quota"))]);
+
+    // In a new directory, which has to inherit the project.
+    let write = |mib: u32| {
+        format!(
+            "kubectl exec quota -- sh -c 'mkdir -p /v/a && busybox dd if=/dev/zero of=/v/a/file bs=1M count={mib}' 2>&1"
+        )
+    };
+    m.run(&write(4));
+    let refusal = m.run(&format!("! {}", write(16)));
+    assert!(refusal.to_lowercase().contains("quota exceeded"), "{refusal}");
+
+    request("32Mi");
+    m.wait(&write(16));
+    m.run(&format!("! {}", write(48)));
+
+    m.run("kubectl delete pod quota && kubectl delete pvc quota");
+    m.wait(&format!("test \"$(ls -A '{DIR}')\" = lost+found"));
+    m.run("kubectl -n kube-system delete configmap local-path-config");
+    m.wait(&format!("umount '{DIR}' && rm /srv/quota.img"));
+}
+
 pub fn power_cut(m: &Machine) {
     run_pods(m, &[("nfs", NFS), ("iscsi", &of_claim("iscsi"))]);
     m.run("kubectl exec iscsi -- sh -c 'echo later >>/v/file' && sync && sync");
