@@ -16,6 +16,15 @@ mod readers {
     use skiff::object::time::show_go_duration;
 }
 
+/// Methods, which `use` cannot name.
+#[test]
+fn the_api_server_keeps_its_methods() {
+    use skiff::api::admission::{Admission, Config};
+
+    let _: fn(&Config, _, _) -> Admission = Admission::new;
+    let _ = skiff::api::authn::oidc::Issuers::look_for_key_of;
+}
+
 mod client {
     use skiff::client::offline::{Setup, Storage, Uplink, is_kept, is_outage, log_failure};
     use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};

@@ -137,13 +137,15 @@ impl Api {
         health.add("etcd", Page::EVERY, Box::new(move || check_store(&stores.borrow())));
         let metrics = Arc::new(Metrics::new(Timestamp::from_nanos(clock.wall_nanos()).as_secs()));
         let seats = settings.limits.reads_max.saturating_add(settings.limits.writes_max);
+        let admission = Admission::new(&settings.admission, metrics.clone(), clock.clone());
+        let admission = admission.with_image_policy(&settings.admission, &scope, clock.clone());
         Arc::new(Self {
             authn,
             token_key,
             programs: ProgramCache::default(),
             caller: WebhookClient::new(store.clone(), dialer.clone(), scope.clone(), rand.clone()),
             aggregator: Aggregator::new(proxy_identity, dialer.clone(), scope.clone()),
-            admission: Admission::new(&settings.admission, metrics.clone(), &scope, clock.clone()),
+            admission,
             dialer,
             scope,
             authz: Arc::new(Authz::new(Arc::new(StoredPolicies::new(store.clone())), &metrics)),

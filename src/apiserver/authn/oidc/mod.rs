@@ -65,6 +65,11 @@ impl Issuers {
         Ok(())
     }
 
+    /// Fetches the issuer's keys if the token's key ID is unknown.
+    pub async fn look_for_key_of(&self, token: &str) {
+        self.with_key_of(token).await;
+    }
+
     /// The token's issuer, after its keys were fetched if the token's key ID is unknown.
     async fn with_key_of(&self, token: &str) -> Option<&Issuer> {
         if self.issuers.is_empty() {
