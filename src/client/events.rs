@@ -255,7 +255,7 @@ mod tests {
 
         let groups = by_object(batch.into());
         let reasons: Vec<Vec<_>> =
-            groups.iter().map(|group| group.iter().map(|(_, note)| note.reason).collect()).collect();
+            groups.iter().map(|group| group.iter().map(|(_, note)| &*note.reason).collect()).collect();
         assert_eq!(reasons, [vec!["Pulled", "Created"], vec!["Killing"]]);
     }
 
