@@ -206,13 +206,11 @@ async fn limit_container(ctx: &Context, pod: &Pod, resize: &Resize, applied: &mu
     let Some((_, container)) = pod.container(&resize.name) else { return Ok(()) };
     let failed = |error| ResizeError::Runtime(resize.name.clone(), error);
     let mut linux = amounts::of_container(pod, container, ctx.memory_bytes as i64, &ctx.cgroup_features);
-    // 0 would keep the old limit.
-    if linux.cpu_quota == 0 {
-        linux.cpu_quota = -1;
-    }
+    let before = applied.containers.get(&resize.id).map(|given| given.amounts);
+    linux.cpu_quota = quota_update(before.map_or(0, |before| before.cpu[1]), linux.cpu_quota);
 
     let limit = linux.memory_limit_in_bytes;
-    if is_lowered(applied.containers.get(&resize.id).map_or(0, |given| given.amounts.memory[1]), limit) {
+    if is_lowered(before.map_or(0, |before| before.memory[1]), limit) {
         let used = usage::of_containers(ctx).await.map_err(failed)?.into_iter().find(|used| used.id == resize.id);
         let used = used.ok_or_else(|| ResizeError::UnknownUsage(resize.name.clone()))?;
         check_fits(used.memory_bytes, limit, format!("container {}", resize.name))?;
@@ -234,6 +232,11 @@ async fn limit_pod(ctx: &Context, pod: &Pod, applied: &Applied) -> Result<(), Re
         check_fits(used.working_set_bytes, limit, "the pod".into())?;
     }
     Ok(cgroups.apply_pod(pod.uid(), class, &config).await?)
+}
+
+/// In an update, 0 keeps the old quota and -1 lifts it. crun 1.8 fails on -1 with cgroup v1, so that is sent only if needed.
+fn quota_update(limit_before: i64, quota: i64) -> i64 {
+    if quota == 0 && limit_before != 0 { -1 } else { quota }
 }
 
 /// 0 is no limit.
@@ -288,6 +291,11 @@ mod tests {
         assert!(!wanted(&pod("2", "NotRequired")).containers[0].needs_restart);
         assert!(wanted(&pod("2", "RestartContainer")).containers[0].needs_restart);
         assert!(wanted(&pod("1000m", "RestartContainer")).is_empty());
+    }
+
+    #[test]
+    fn only_a_quota_that_exists_is_lifted() {
+        assert_eq!([quota_update(0, 0), quota_update(500, 0), quota_update(500, 20_000)], [0, -1, 20_000]);
     }
 
     #[test]
