@@ -34,8 +34,8 @@ impl Rules for CustomResourceDefinition {
 
     fn default(&self, new: &mut Tree) {
         let kind = new.text("spec.names.kind").to_owned();
-        set_if_empty(new, "spec.names.singular", kind.to_lowercase());
         if !kind.is_empty() {
+            set_if_empty(new, "spec.names.singular", kind.to_lowercase());
             set_if_empty(new, "spec.names.listKind", format!("{kind}List"));
         }
         new.set_default("spec.conversion", json!({"strategy": "None"}));
@@ -220,6 +220,17 @@ fn check_approval(new: &Tree, errors: &mut FieldErrors) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_follow_from_the_kind_if_there_is_one() {
+        let names = |given: Tree| {
+            let mut definition = json!({"spec": {"names": given}});
+            Rules::default(&CustomResourceDefinition, &mut definition);
+            definition["spec"]["names"].clone()
+        };
+        assert_eq!(names(json!({"kind": "Widget"})).text("singular"), "widget");
+        assert_eq!(names(json!({})), json!({}));
+    }
 
     #[test]
     fn the_approval_condition_applies_only_to_protected_groups() {

@@ -48,6 +48,11 @@ def only_warn_of_deprecation(ours: Any, theirs: Any) -> bool:
     return bool(theirs) and ours == [warning for warning in theirs if " is deprecated in v" in warning]
 
 
+def patches_flow_status_with_other_uid(scenario: Scenario, ours: Any, theirs: Any) -> bool:
+    has_step = any((step.get("sub"), step.get("names")) == ("status", "other-uid") for step in scenario.steps)
+    return has_step and scenario.setup["resource"].startswith("flowcontrol.")
+
+
 VERSIONS = [
     Accepted(
         ".*",
@@ -105,6 +110,13 @@ DELIBERATE = [
     Accepted(r"\d+-update-status-absent/.*", "A write to the status of a missing Service fails"),
     Accepted(r"\d+-patch-apply-scale/.*", "Server-side apply works on the Scale of a custom resource", of("widgets")),
     Accepted(r"\d+-patch-merge-scale-other-uid/.*", "A patch of a custom resource's Scale fails if it names another UID", of("widgets")),
+    # A step's name does not always tell which UID it sends.
+    Accepted(
+        r"\d+-patch-[a-z]+-status[a-z-]*/.*",
+        "A patch of the status of a FlowSchema or a PriorityLevelConfiguration fails if it names another UID",
+        patches_flow_status_with_other_uid,
+    ),
+    Accepted(rf"{STEP}{HOOK}/options/gracePeriodSeconds", OPTIONS, any_resource(exactly(1, -1))),
     Accepted(
         r"\d+-create-mutate/(code|reason|audit/(code|responseKind)|validating/.*|warnings|authorizer|audit/annotations/validating.*)",
         "Access reviews may have metadata",
