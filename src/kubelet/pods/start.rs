@@ -231,7 +231,7 @@ pub async fn container(
     let target = match (role, make::security::pid_target(pod, container)) {
         (Role::Ephemeral, Some(target)) => {
             let running = seen.newest(target).filter(|instance| instance.is_running());
-            let missing = || config_failed(format!("unable to find target container {target:?}"));
+            let missing = || config_failed(format!("unable to find target container {target}"));
             Some(running.ok_or_else(missing)?.id.clone())
         }
         _ => None,

@@ -112,13 +112,18 @@ pub fn omit_late_ephemeral(report: &mut Vec<ReportedContainer>, pod: &Pod) {
 
 /// For terminated pods: containers without a known exit become `ContainerStatusUnknown`. Containers that were never due
 /// stay waiting: main containers of a pod that was not initialized, and init containers after the last started one.
-pub fn close(report: &mut [ReportedContainer]) {
+pub fn close(report: &mut [ReportedContainer], pod: &Pod) {
     let began = |one: &ReportedContainer| !matches!(one.now, Shown::Waiting(_)) || one.before.is_some();
     let inits = report.iter().filter(|one| one.role == Role::Init).count();
     let (init, others) = report.split_at_mut(inits);
     let reached = init.iter().rposition(began).unwrap_or(0);
     let main = |one: &ReportedContainer| one.role == Role::Main;
-    let is_done = |last: &ReportedContainer| last.last_exit().is_some_and(|exit| exit.code == 0);
+    // A sidecar's exit code does not tell whether it had started.
+    let was_initialized =
+        pod.status.items("conditions").iter().any(|one| one["type"] == "Initialized" && one["status"] == "True");
+    let is_done = |last: &ReportedContainer| {
+        if last.is_sidecar { was_initialized } else { last.last_exit().is_some_and(|exit| exit.code == 0) }
+    };
     let initialized = others.iter().any(|one| main(one) && began(one)) || init.last().is_none_or(is_done);
     let turns = init.iter_mut().take(reached + 1).chain(others.iter_mut().filter(|one| initialized && main(one)));
     for one in turns.filter(|one| !matches!(one.now, Shown::Ended(_))) {

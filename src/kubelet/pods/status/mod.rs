@@ -47,10 +47,12 @@ pub fn status_of(facts: &Facts) -> Tree {
     let old = &pod.status;
     let old_phase = old.get("phase").and_then(Tree::as_str).and_then(Phase::parse);
     let is_over = facts.steps.is_over && facts.ending.is_some();
+    // Such a pod is Failed before its sandbox has stopped.
+    let has_failed = failure(facts.ending).is_some() && !facts.seen.instances.iter().any(Instance::may_run);
     if old_phase.is_some_and(Phase::is_terminal) {
         containers::omit_late_ephemeral(&mut statuses, pod);
-    } else if is_over {
-        containers::close(&mut statuses);
+    } else if is_over || has_failed {
+        containers::close(&mut statuses, pod);
     }
     let owes_restart = pod.spec.containers.iter().any(|one| facts.memory.owes_restart(pod, one, facts.seen));
     let goes_on = owes_restart || restart::is_due(pod, facts.seen);

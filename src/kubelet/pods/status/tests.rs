@@ -298,6 +298,26 @@ fn a_pod_past_its_deadline_is_unready_at_once_and_keeps_its_phase() {
 }
 
 #[test]
+fn a_container_that_could_not_start_ends_with_its_pod() {
+    let status = status(pod("Never"), Some(Ending::DeadlineExceeded), true, vec![instance("i", exited(0))]);
+    assert_eq!(status["phase"], "Failed");
+    assert_eq!(status["containerStatuses"][0]["state"]["terminated"]["reason"], "ContainerStatusUnknown");
+}
+
+#[test]
+fn a_container_behind_a_sidecar_ends_with_its_pod_only_if_it_was_due() {
+    let has_ended = |initialized: &str, exit_code: i32| {
+        let mut pod = pod("Always");
+        pod["spec"]["initContainers"][0]["restartPolicy"] = "Always".into();
+        pod["status"] = json!({"phase": "Pending", "conditions": [{"type": "Initialized", "status": initialized}]});
+        let status = status(pod, Some(Ending::Deleted), false, vec![instance("i", exited(exit_code))]);
+        status["containerStatuses"][0]["state"]["terminated"].is_object()
+    };
+    assert!(has_ended("True", 143));
+    assert!(!has_ended("False", 0));
+}
+
+#[test]
 fn a_container_in_an_unknown_state_does_not_make_its_pod_pending() {
     let mut pod = pod("Always");
     pod["status"] = json!({"phase": "Running"});
