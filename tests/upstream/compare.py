@@ -102,8 +102,11 @@ def compare(arguments: argparse.Namespace, name: str) -> bool:
     player = Player(name, ours, upstream, folder, arguments.serial)
 
     print(f"{name}: {len(scenarios)} scenarios of seed {arguments.seed}; logs in {folder}", flush=True)
-    findings = find_differences(player, scenarios, arguments.replays)
-    player.save(scenarios)
+    try:
+        findings = find_differences(player, scenarios, arguments.replays)
+    finally:
+        # A faulty rule or a failed replay must not cost the plays before it.
+        player.save(scenarios)
     print_findings(name, len(scenarios), findings)
 
     stuck = [scenario.name for scenario in scenarios if is_stuck(player.their_observations[scenario.name])]

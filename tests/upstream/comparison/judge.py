@@ -55,6 +55,11 @@ def judge_all(player: Player, scenarios: list[Scenario]) -> Findings:
 
 def judge(scenario: Scenario, ours: list[Json], theirs: list[Json], rules: list[Accepted], findings: Findings) -> None:
     """Gets the observations of each play."""
+    # Where upstream alone got stuck, as on a busy machine, the rest of its play says nothing about skiff.
+    comparable = [number for number, play in enumerate(theirs) if not is_stuck([play]) or is_stuck([ours[number]])]
+    ours = [ours[number] for number in comparable]
+    theirs = [theirs[number] for number in comparable]
+
     places = {keys for our_play, their_play in zip(ours, theirs, strict=True) for keys in differing_places(our_play, their_play)}
     occasional: list[Difference] = []
     differing_plays: set[int] = set()

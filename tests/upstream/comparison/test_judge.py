@@ -41,6 +41,11 @@ class Judge(unittest.TestCase):
         self.assertTrue(is_stuck(plays({STUCK: "a pod"})))
         self.assertFalse(is_stuck(plays({STUCK: "a pod"}, {"phase": "Running"})))
 
+    def test_a_play_counts_if_skiff_got_stuck_and_not_if_upstream_alone_did(self) -> None:
+        self.assertEqual(verdict(plays({STUCK: "a pod"}), plays({})), {"steady"})
+        self.assertEqual(verdict(plays({}, {}), plays({STUCK: "a pod"}, {})), set())
+        self.assertEqual(verdict(plays({}, 1), plays({STUCK: "a pod"}, 2)), {"steady"})
+
     def test_a_job_may_lack_its_start_time_only_while_it_is_suspended(self) -> None:
         scenario = Scenario("s", {"spec": {}}, [{"do": "patch", "spec": {"suspend": suspend}} for suspend in (True, False)])
         paths = [f"{step}/jobs/w/status/startTime" for step in ("0 create", "1 patch", "2 patch")]

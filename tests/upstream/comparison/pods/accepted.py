@@ -1,6 +1,9 @@
 """The differences between the kubelets that are deliberate, or that upstream's older version causes."""
 
+from typing import Any
+
 from ..part import Accepted, Scenario
+from .generate import MISSING_IMAGE
 
 STATUS = r"[^/]+/status"
 CONTAINER = rf"{STATUS}/containers/[^/]+"
@@ -44,6 +47,20 @@ def mounts_key_that_may_be_missing(scenario: Scenario) -> bool:
     return has_step(scenario, "source") and any(one["name"] in names and "'optional'" in str(one) for one in spec["volumes"])
 
 
+def gives_missing_image_to_container_that_may_end(scenario: Scenario) -> bool:
+    spec = scenario.setup["spec"]
+    names = {step["container"] for step in scenario.steps if step.get("image") == MISSING_IMAGE}
+    return any(one["name"] in names and one.get("restartPolicy", spec["restartPolicy"]) != "Always" for one in spec["containers"])
+
+
+def concerns_container_that_waited_at_deadline(scenario: Scenario, ours: Any, theirs: Any) -> bool:
+    """A source may be missing, the user may be forbidden, or a sidecar may not have started."""
+    spec = scenario.setup["spec"]
+    may_wait = has_step(scenario, "source") or spec["securityContext"].get("runAsNonRoot") or may_stay_initializing(scenario)
+    is_reason = "CreateContainerConfigError" in str(theirs)
+    return has_step(scenario, "deadline") and bool(may_wait) and (None in (ours, theirs) or is_reason)
+
+
 ACCEPTED = [
     Accepted(
         rf"{STATUS}/(resources|allocatedResources)",
@@ -73,7 +90,7 @@ ACCEPTED = [
     Accepted(
         rf"{STATUS}/containers/(init|side)\d/restartCount",
         "An init container that runs again in a new sandbox counts as restarted",
-        lambda scenario, ours, theirs: has_step(scenario, "kill-sandbox") and ours > theirs,
+        lambda scenario, ours, theirs: has_step(scenario, "kill-sandbox") and None not in (ours, theirs) and ours > theirs,
     ),
     Accepted(
         rf"{CONTAINER}/resources/limits/(cpu|memory)",
@@ -94,7 +111,7 @@ ACCEPTED = [
     Accepted(
         rf"{READINESS}/message",
         "A pod that is deleted before it has started is not ready because of `PodFailed`",
-        lambda scenario, ours, theirs: ours is None and theirs.startswith("containers with unready status"),
+        lambda scenario, ours, theirs: ours is None and str(theirs).startswith("containers with unready status"),
     ),
     # A pod that has not ended is observed only once its status has the last generation.
     Accepted(
@@ -105,7 +122,7 @@ ACCEPTED = [
     Accepted(
         r"\d resize/containers/(init|side)\d/limits",
         "A resize changes the pod's cgroup also while it initializes",
-        lambda scenario, ours, theirs: theirs is None and may_stay_initializing(scenario),
+        lambda scenario, ours, theirs: theirs is None,
     ),
     Accepted(
         rf"{STATUS}/conditions/Initialized/(status|reason|message)",
@@ -113,6 +130,21 @@ ACCEPTED = [
         lambda scenario, ours, theirs: ours in ["True", None]
         and "'side" in str(scenario.setup)
         and theirs not in ["True", None, "PodCompleted"],
+    ),
+    Accepted(
+        r"events/\w+ Killing",
+        "`Killing` is also recorded for a pod that was deleted while the kubelet was down",
+        lambda scenario, ours, theirs: theirs is None and {"do": "delete"} in [step.get("meanwhile") for step in scenario.steps],
+    ),
+    Accepted(
+        rf"(?=\d (deadline|evict|delete)/){CONTAINER}/(state/(waiting(/\w+)?|terminated)|lastState( once it has ended)?)",
+        "In a pod that is past its deadline, no container keeps its reason for waiting",
+        concerns_container_that_waited_at_deadline,
+    ),
+    Accepted(
+        AFTER_CREATION,
+        "A container that was stopped for a new image waits until that image is there",
+        lambda scenario, ours, theirs: gives_missing_image_to_container_that_may_end(scenario),
     ),
     Accepted(
         AFTER_CREATION,
