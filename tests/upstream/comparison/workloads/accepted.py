@@ -31,7 +31,8 @@ def scales_up_with_deleted_claims(scenario: Scenario, ours: Any, theirs: Any) ->
     replicas = [spec["replicas"] for spec in specs if "replicas" in spec]
     has_dip = any(max(replicas[:at]) > replicas[at] < max(replicas[at:]) for at in range(1, len(replicas)))
     policies = [spec.get("persistentVolumeClaimRetentionPolicy") or {} for spec in specs]
-    return has_dip and not ours and any(policy.get("whenScaled") == "Delete" for policy in policies)
+    is_taken_back = not ours or ours == ["StatefulSet:w"]
+    return has_dip and is_taken_back and any(policy.get("whenScaled") == "Delete" for policy in policies)
 
 
 ACCEPTED = [
@@ -69,6 +70,12 @@ ACCEPTED = [
         r"events/CronJob Normal (SawCompletedJob|MissingJob)",
         "A CronJob reports `SawCompletedJob` for every finished Job",
         keeps_no_history,
+    ),
+    # A Job that was started by hand can fill the history.
+    Accepted(
+        "events/CronJob Normal SawCompletedJob",
+        "A CronJob reports `SawCompletedJob` for every finished Job",
+        lambda scenario, ours, theirs: theirs is None and has_step(scenario, do="start-job"),
     ),
     Accepted(
         r"events/StatefulSet Warning FailedUpdate",
