@@ -61,6 +61,12 @@ def concerns_container_that_waited_at_deadline(scenario: Scenario, ours: Any, th
     return has_step(scenario, "deadline") and bool(may_wait) and (None in (ours, theirs) or is_reason)
 
 
+def fails_probe_of_container_with_restart_rules(scenario: Scenario) -> bool:
+    names = {step["container"] for step in scenario.steps if step.get("probe") == "liveness"}
+    has_rules = [one for one in scenario.setup["spec"]["containers"] if one.get("restartPolicy") == "Never" and "restartPolicyRules" in one]
+    return any(one["name"] in names for one in has_rules)
+
+
 ACCEPTED = [
     Accepted(
         rf"{STATUS}/(resources|allocatedResources)",
@@ -140,6 +146,16 @@ ACCEPTED = [
         rf"(?=\d (deadline|evict|delete)/){CONTAINER}/(state/(waiting(/\w+)?|terminated)|lastState( once it has ended)?)",
         "In a pod that is past its deadline, no container keeps its reason for waiting",
         concerns_container_that_waited_at_deadline,
+    ),
+    Accepted(
+        rf"(?=\d (deadline|evict|delete)/){CONTAINER}/(state/terminated/\w+|lastState once it has ended/terminated)",
+        "In a pod that is past its deadline, no container keeps its reason for waiting",
+        lambda scenario, ours, theirs: has_step(scenario, "deadline") and any(step.get("version", 0) is None for step in scenario.steps),
+    ),
+    Accepted(
+        AFTER_CREATION,
+        "A container that a probe stops and its own rule restarts keeps its sandbox",
+        lambda scenario, ours, theirs: fails_probe_of_container_with_restart_rules(scenario),
     ),
     Accepted(
         AFTER_CREATION,

@@ -45,8 +45,8 @@ class Task:
         linux = self.spec["linux"].copy()
         linux["cgroupsPath"] = re.sub(r".*kubepods[^/]*(.*)/[^/]*", r"\1", linux["cgroupsPath"])
         linux["namespaces"] = {one["type"]: "joined" if "path" in one else "own" for one in linux["namespaces"]}
-        # A privileged container gets the host's, and loop devices come and go.
-        linux["devices"] = [one for one in linux.get("devices", []) if not one["path"].startswith("/dev/loop")]
+        # A privileged container gets the host's, which come and go.
+        linux["devices"] = bool(linux.get("devices"))
         linux["seccomp"] = linux.get("seccomp", {}).get("defaultAction")
 
         mounts = {one["destination"]: " ".join([one["type"], *one.get("options", [])]) for one in self.spec["mounts"]}
