@@ -153,6 +153,11 @@ ACCEPTED = [
         lambda scenario, ours, theirs: has_step(scenario, "deadline") and any(step.get("version", 0) is None for step in scenario.steps),
     ),
     Accepted(
+        r"\d debug/containers/\w+/files",
+        "A token that only the pod's one user may read becomes readable at once",
+        lambda scenario, ours, theirs: theirs is None and any(path.endswith("/token") for path in ours),
+    ),
+    Accepted(
         AFTER_CREATION,
         "A container that a probe stops and its own rule restarts keeps its sandbox",
         lambda scenario, ours, theirs: fails_probe_of_container_with_restart_rules(scenario),
