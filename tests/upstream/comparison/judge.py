@@ -40,6 +40,7 @@ def find_differences(player: Player, scenarios: list[Scenario], replays: int) ->
     for _ in range(replays):
         findings = judge_all(player, scenarios)
         suspects = {difference.scenario for difference in findings.steady + findings.intermittent}
+        suspects |= {scenario.name for scenario in scenarios if is_stuck(player.their_observations[scenario.name])}
         if not suspects:
             break
         player.play([scenario for scenario in scenarios if scenario.name in suspects])
@@ -55,11 +56,7 @@ def judge_all(player: Player, scenarios: list[Scenario]) -> Findings:
 
 def judge(scenario: Scenario, ours: list[Json], theirs: list[Json], rules: list[Accepted], findings: Findings) -> None:
     """Gets the observations of each play."""
-    # Where upstream alone got stuck, as on a busy machine, the rest of its play says nothing about skiff.
-    comparable = [number for number, play in enumerate(theirs) if not is_stuck([play]) or is_stuck([ours[number]])]
-    ours = [ours[number] for number in comparable]
-    theirs = [theirs[number] for number in comparable]
-
+    ours, theirs = comparable(ours, theirs)
     places = {keys for our_play, their_play in zip(ours, theirs, strict=True) for keys in differing_places(our_play, their_play)}
     occasional: list[Difference] = []
     differing_plays: set[int] = set()
@@ -93,6 +90,17 @@ def judge(scenario: Scenario, ours: list[Json], theirs: list[Json], rules: list[
     # A race that shows in every play is a fault, although it shows in another step each time.
     has_steady = any(difference.scenario == scenario.name for difference in findings.steady)
     (findings.steady if len(differing_plays) == len(ours) and not has_steady else findings.intermittent).extend(occasional)
+
+
+def comparable(ours: list[Json], theirs: list[Json]) -> tuple[list[Json], list[Json]]:
+    """Leaves out the plays in which upstream alone got stuck, as on a busy machine. If that is all, the steps before remain."""
+    whole = [number for number, play in enumerate(theirs) if not is_stuck([play]) or is_stuck([ours[number]])]
+    if whole:
+        return [ours[number] for number in whole], [theirs[number] for number in whole]
+
+    steps = list(theirs[0])
+    before = steps[: min(at for play in theirs for at, step in enumerate(play.values()) if is_stuck([{"": step}]))]
+    return [{step: play.get(step) for step in before} for play in ours], [{step: play.get(step) for step in before} for play in theirs]
 
 
 def is_stuck(plays: list[Json]) -> bool:

@@ -46,6 +46,10 @@ class Judge(unittest.TestCase):
         self.assertEqual(verdict(plays({}, {}), plays({STUCK: "a pod"}, {})), set())
         self.assertEqual(verdict(plays({}, 1), plays({STUCK: "a pod"}, 2)), {"steady"})
 
+    def test_the_steps_before_upstream_got_stuck_count(self) -> None:
+        self.assertEqual(verdict([{"a": 1, "b": {}}], [{"a": 2, "b": {STUCK: "a pod"}}]), {"steady"})
+        self.assertEqual(verdict([{"a": 1, "b": {}, "c": 3}], [{"a": 1, "b": {STUCK: "a pod"}}]), set())
+
     def test_a_job_may_lack_its_start_time_only_while_it_is_suspended(self) -> None:
         scenario = Scenario("s", {"spec": {}}, [{"do": "patch", "spec": {"suspend": suspend}} for suspend in (True, False)])
         paths = [f"{step}/jobs/w/status/startTime" for step in ("0 create", "1 patch", "2 patch")]

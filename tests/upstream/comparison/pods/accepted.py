@@ -4,6 +4,7 @@ from typing import Any
 
 from ..part import Accepted, Scenario
 from .generate import MISSING_IMAGE
+from .surroundings import SOURCES
 
 STATUS = r"[^/]+/status"
 CONTAINER = rf"{STATUS}/containers/[^/]+"
@@ -20,6 +21,10 @@ def may_stay_initializing(scenario: Scenario) -> bool:
     inits = scenario.setup["spec"].get("initContainers", [])
     is_slow = any(one["name"].startswith("init") and "stay" in one["args"] for one in inits)
     return is_slow or any(f"{one['name']}.startup" in scenario.setup["failing"] for one in inits)
+
+
+def may_lack_configuration(scenario: Scenario) -> bool:
+    return len(scenario.setup["sources"]) < len(SOURCES) or bool(scenario.setup["spec"]["securityContext"].get("runAsNonRoot"))
 
 
 def loses_sandbox_of_pod_that_runs_once(scenario: Scenario) -> bool:
@@ -57,14 +62,16 @@ def concerns_container_that_waited_at_deadline(scenario: Scenario, ours: Any, th
     """A source may be missing, the user may be forbidden, or a sidecar may not have started."""
     spec = scenario.setup["spec"]
     may_wait = has_step(scenario, "source") or spec["securityContext"].get("runAsNonRoot") or may_stay_initializing(scenario)
-    is_reason = "CreateContainerConfigError" in str(theirs)
-    return has_step(scenario, "deadline") and bool(may_wait) and (None in (ours, theirs) or is_reason)
+    # Only behind a sidecar or an init container that stays does skiff leave a container waiting that upstream ends.
+    is_ended_here = theirs is None and "ContainerCreating" not in str(ours) and "PodInitializing" not in str(ours)
+    is_expected = is_ended_here or ours is None and theirs == {} or "CreateContainerConfigError" in str(theirs)
+    return has_step(scenario, "deadline") and bool(may_wait) and (is_expected or may_stay_initializing(scenario))
 
 
 def fails_probe_of_container_with_restart_rules(scenario: Scenario) -> bool:
     names = {step["container"] for step in scenario.steps if step.get("probe") == "liveness"}
     has_rules = [one for one in scenario.setup["spec"]["containers"] if one.get("restartPolicy") == "Never" and "restartPolicyRules" in one]
-    return any(one["name"] in names for one in has_rules)
+    return len(scenario.setup["spec"]["containers"]) == 1 and any(one["name"] in names for one in has_rules)
 
 
 ACCEPTED = [
@@ -128,7 +135,7 @@ ACCEPTED = [
     Accepted(
         r"\d resize/containers/(init|side)\d/limits",
         "A resize changes the pod's cgroup also while it initializes",
-        lambda scenario, ours, theirs: theirs is None,
+        lambda scenario, ours, theirs: theirs is None and (may_stay_initializing(scenario) or may_lack_configuration(scenario)),
     ),
     Accepted(
         rf"{STATUS}/conditions/Initialized/(status|reason|message)",
@@ -150,7 +157,11 @@ ACCEPTED = [
     Accepted(
         rf"(?=\d (deadline|evict|delete)/){CONTAINER}/(state/terminated/\w+|lastState once it has ended/terminated)",
         "In a pod that is past its deadline, no container keeps its reason for waiting",
-        lambda scenario, ours, theirs: has_step(scenario, "deadline") and any(step.get("version", 0) is None for step in scenario.steps),
+        lambda scenario, ours, theirs: (
+            has_step(scenario, "deadline")
+            and any(step.get("version", 0) is None for step in scenario.steps)
+            and (ours is None or theirs in [None, 137, "ContainerStatusUnknown"])
+        ),
     ),
     Accepted(
         r"\d debug/containers/\w+/files",
