@@ -23,6 +23,7 @@ use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
 use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
+use skiff_kubelet::defaults::Defaults;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
@@ -197,6 +198,7 @@ impl Setup {
             taints: node.taints.iter().map(taint).collect(),
             control_plane: self.control_plane,
             data_dir: self.data_dir.clone(),
+            defaults: Defaults::of(&self.data_dir),
             root_dir: node.kubelet_root_dir.clone(),
             cluster_dns: self.network.cluster_dns.clone(),
             cluster_domain: self.network.cluster_domain.clone(),

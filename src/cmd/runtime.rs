@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use skiff_base::service::Scope;
 use skiff_config::NodeConfig;
+use skiff_kubelet::defaults::Defaults;
 use skiff_kubelet::embedded::{Programs, Request, Usage};
 
 pub fn request(data_dir: &Path, node: &NodeConfig) -> Request {
@@ -21,7 +22,8 @@ pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
     let request = request(data_dir, node);
     let prepared = Scope::blocking(move || {
         skiff_host::machine::prepare();
-        request.prepare()
+        Defaults::record(&request.data_dir)?;
+        anyhow::Ok(request.prepare()?)
     });
 
     if let Some(Programs { dir, usage }) = prepared.await? {

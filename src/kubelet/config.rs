@@ -25,6 +25,7 @@ pub struct Config {
     /// Whether this node also runs the control plane.
     pub control_plane: bool,
     pub data_dir: PathBuf,
+    pub defaults: skiff_runtime::defaults::Defaults,
     /// Replaces [`Paths::kubelet`].
     pub root_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,

@@ -31,7 +31,7 @@ pub use skiff_base::locks;
 pub use skiff_cri::client as cri;
 pub use skiff_object::codec::yaml::located;
 pub use skiff_pod::spec;
-pub use skiff_runtime::{containerd, embedded, registries};
+pub use skiff_runtime::{containerd, defaults, embedded, registries};
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -2,6 +2,7 @@
 
 pub mod cgroup_driver;
 pub mod containerd;
+pub mod defaults;
 pub mod embedded;
 pub mod images;
 pub mod registries;
