@@ -273,8 +273,13 @@ fn a_failing_driver_delays_only_its_own_pods_and_loses_no_data() {
 
     site.wait("the call that hangs", |_| !storage.driver.state().hanging.is_empty());
 
+    // A deletion that interrupts a retry leaves its outcome uncertain, so the retries must fail before they stage.
+    storage.set_fault("NodeGetCapabilities ", Some(Fault::Code(14)));
+    wait_for_event(site, "refused", "NodeGetCapabilities: rpc error");
+
     // Only an operation that may have had an effect is undone.
     site.kubectl("delete pod hangs refused typo ceph --timeout=60s");
+    storage.set_fault("NodeGetCapabilities ", None);
     assert_eq!([storage.history("hangs"), storage.history("refused")], ["", ""]);
     a_call_is_not_overtaken_even_after_a_restart(&mut storage);
 
