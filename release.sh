@@ -6,7 +6,7 @@
 #   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: all three)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
 #   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
-#   --runtime ARCH=DIR    append containerd, runc and nft from the root file system in DIR, which tools/runtime-root.sh
+#   --runtime ARCH=DIR    append containerd, crun, runc and nft from the root file system in DIR, which tools/runtime-root.sh
 #                         makes, to the binary; also make a bundle, packages, and a container image if DIR has BusyBox
 #   --images ARCH=DIR     add the image archives in DIR to the bundle
 #   --url URL             address at which the directory will be published; written into install.sh

@@ -20,7 +20,9 @@ from pathlib import Path, PurePosixPath
 from image import PLATFORMS, Archive, Root
 from provenance import Provenance, trace
 
-PROGRAMS = ["containerd", "ctr", "containerd-shim-runc-v2", "runc", "nft"]
+PROGRAMS = ["containerd", "ctr", "containerd-shim-runc-v2", "crun", "runc", "nft"]
+# Nothing but `skiff ctr` needs ctr, and runc stands in for crun.
+OPTIONAL_PROGRAMS = {"ctr", "crun"}
 # src/runtime/embedded/unpack.rs has the same length.
 PLACEHOLDER = "/@skiff-runtime@".ljust(512, "_")
 # The CNI library keeps its results in a fixed directory, and starts no pod if that is read-only. Go strings have a fixed length.
@@ -74,7 +76,7 @@ def dependencies_of(file: Path) -> tuple[str | None, list[str]]:
 
 
 def with_placeholders(file: Path, loader: str, page_bytes: int) -> bytes:
-    """The paths must be absolute, since runc executes a copy of itself. RPATH, unlike RUNPATH, also holds for libraries."""
+    """The paths must be absolute, since crun and runc execute copies of themselves. RPATH, unlike RUNPATH, also holds for libraries."""
     with tempfile.TemporaryDirectory() as folder:
         copy = shutil.copy(file, folder)
         patchelf = ["patchelf", "--page-size", str(page_bytes)]
@@ -95,8 +97,7 @@ def adapt_containerd(content: bytes) -> bytes:
 def collect(root: Root) -> Runtime:
     runtime = Runtime(root)
     for name in PROGRAMS:
-        # Nothing but `skiff ctr` needs it.
-        if name != "ctr" or root.find(name):
+        if name not in OPTIONAL_PROGRAMS or root.find(name):
             runtime.add_program(name)
     runtime.archive.add("relocations", "".join(runtime.relocations).encode())
 
@@ -152,7 +153,7 @@ def append(binary: Path, runtime: Runtime, level: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--arch", choices=PLATFORMS, required=True)
-    parser.add_argument("--root", type=Path, required=True, help="root file system with containerd, runc and nft")
+    parser.add_argument("--root", type=Path, required=True, help="root file system with containerd, runc, nft and optionally crun")
     parser.add_argument("--level", type=int, choices=range(1, 20), default=19, metavar="1..19", help="of the compression")
     parser.add_argument("binary", type=Path, help="is changed in place")
     options = parser.parse_args()

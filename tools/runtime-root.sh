@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# runtime-root.sh ARCH DIR [OPTION]... - unpacks Debian's containerd, runc and nft into DIR, for `release.sh --runtime ARCH=DIR`.
+# runtime-root.sh ARCH DIR [OPTION]... - unpacks Debian's containerd, crun, runc and nft into DIR, for `release.sh --runtime ARCH=DIR`.
 #
 # ARCH is x86_64, aarch64 or armv7. Needs root and mmdebstrap, which gets the options. Nothing of the packages is run.
 # SKIFF_RUNTIME_SUITE (forky) is the Debian release; earlier ones have containerd 1.
@@ -14,4 +14,4 @@ record='for deb in "$1"/var/cache/apt/archives/*.deb; do
   dpkg-deb --fsys-tarfile "$deb" | tar -t | cut -c2- >"$1/var/lib/dpkg/info/$(dpkg-deb --field "$deb" Package).list"
 done'
 mmdebstrap --quiet --variant=extract --arch="${debian[$1]}" --skip=check/qemu --extract-hook="$record" "${@:3}" \
-  --include=base-files,containerd,runc,nftables,busybox-static,ca-certificates "${SKIFF_RUNTIME_SUITE:-forky}" "$2"
+  --include=base-files,containerd,crun,runc,nftables,busybox-static,ca-certificates "${SKIFF_RUNTIME_SUITE:-forky}" "$2"

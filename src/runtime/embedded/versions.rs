@@ -143,7 +143,7 @@ impl Versions {
     }
 }
 
-/// A shim runs as long as its pod, and calls the runc of its own version. In doubt, the version is in use.
+/// A shim runs as long as its pod, and calls the crun or runc of its own version. In doubt, the version is in use.
 fn is_running_from(version: &Path) -> bool {
     let (Ok(version), Ok(processes)) = (version.canonicalize(), fs::read_dir("/proc")) else { return true };
     let mut programs = processes.flatten().filter_map(|process| fs::read_link(process.path().join("exe")).ok());

@@ -114,7 +114,7 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
     let m = Machine::start();
     m.run(
         r#"mkdir -p root/bin root/lib images; echo layers >images/app.tar; echo 1 >counts
-        for name in containerd containerd-shim-runc-v2 runc; do echo '#!/bin/sh' >root/bin/$name; done
+        for name in containerd containerd-shim-runc-v2 crun runc; do echo '#!/bin/sh' >root/bin/$name; done
         cp $(command -v nft) root/bin; cp $(ldd root/bin/nft | grep -o '/[^ ]*') root/lib
         for out in site again; do release v1 --runtime $arch=root --images $arch=images --profile $arch=counts --out $out; done
         grep -q skiff-$arch.profdata site/v1/sha256sum.txt
@@ -127,7 +127,7 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
     );
     let sbom: serde_json::Value = serde_json::from_str(&m.run("cat site/v1/*.cdx.json")).unwrap();
     let has = |name: &str| sbom["components"].as_array().unwrap().iter().any(|one| one["name"] == name);
-    assert!(has("tokio") && has("glibc") && has("containerd") && !has("proptest"));
+    assert!(has("tokio") && has("glibc") && has("containerd") && has("crun") && !has("proptest"));
     m.run("grep -q 'Tokio Contributors' site/v1/*.licenses.txt; bin/skiff-uninstall.sh");
     m.run("dpkg-deb -x site/v1/*.deb deb; cmp deb/usr/bin/skiff site/v1/skiff-$arch; grep =/usr/bin/skiff deb/usr/lib/systemd/*/*");
     m.run("rpm -qp --dbpath $ROOT/db --dump site/v1/*.rpm | grep $(sha256sum <site/v1/skiff-$arch | cut -c1-64)");
