@@ -93,8 +93,9 @@ begin_staging() {
 }
 
 # Required programs and the packages that contain them: program, Debian, Alpine, Fedora, openSUSE.
+# crun is optional: it comes only with containerd, and only where every system with that package manager has it.
 runtime_packages='
-containerd containerd containerd containerd containerd
+containerd containerd,crun containerd,crun containerd containerd
 runc       runc       runc       runc       runc
 nft        nftables   nftables   nftables   nftables
 '

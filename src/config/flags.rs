@@ -677,9 +677,10 @@ pub struct NodeFlags {
     /// Where containerd, runc and nft come from: embedded or host [default: as before; embedded on a new node]
     #[arg(long, value_name = "SOURCE", env = "SKIFF_RUNTIME_SOURCE")]
     pub runtime_source: Option<RuntimeSource>,
-    /// Runtime of pods without a RuntimeClass, such as crun or nvidia. Ignored with --container-runtime-endpoint
-    #[arg(long, value_name = "HANDLER", env = "SKIFF_DEFAULT_RUNTIME", default_value = "runc")]
-    pub default_runtime: RuntimeHandler,
+    /// Runtime of pods without a RuntimeClass, such as runc or nvidia. Ignored with --container-runtime-endpoint
+    /// [default: crun on a new node where it works, else runc]
+    #[arg(long, value_name = "HANDLER", env = "SKIFF_DEFAULT_RUNTIME")]
+    pub default_runtime: Option<RuntimeHandler>,
     /// Directory for the volumes of pods. That of a previous kubelet keeps them for its containers
     /// [default: agent/kubelet in the data directory]
     #[arg(long, value_name = "DIR", env = "SKIFF_KUBELET_ROOT_DIR")]

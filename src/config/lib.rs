@@ -233,7 +233,8 @@ pub struct NodeConfig {
     pub runtime_endpoint: Option<String>,
     /// `None` keeps the runtime that the data directory has used.
     pub runtime_source: Option<skiff_kubelet::embedded::Source>,
-    pub default_runtime: &'static str,
+    /// `None` is crun or runc.
+    pub default_runtime: Option<&'static str>,
     pub pause_image: Option<String>,
     pub images: skiff_kubelet::config::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
@@ -516,7 +517,7 @@ fn node(flags: NodeFlags, own_dir: &Path, warnings: &mut Vec<String>) -> Result<
         images: flags.images.read(flags.container_runtime_endpoint.is_none(), warnings)?,
         runtime_endpoint: flags.container_runtime_endpoint,
         runtime_source: flags.runtime_source.map(|source| source.0),
-        default_runtime: flags.default_runtime.0,
+        default_runtime: flags.default_runtime.map(|handler| handler.0),
         pause_image: flags.pause_image.map(|image| flags.images.system_image(image)),
     })
 }

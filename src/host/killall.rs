@@ -371,7 +371,7 @@ fn remove_cgroups(dir: &Path, name: &str, depth: u8) {
     }
 }
 
-/// runc's state and the sockets of shims are in directories that all containerds share.
+/// The state of runc or crun and the sockets of shims are in directories that all containerds share.
 fn remove_shared_state(paths: &Paths) {
     for task in entries(&paths.run.join("containerd/io.containerd.runtime.v2.task/k8s.io")) {
         let id = file_name(&task);

@@ -32,8 +32,8 @@ pub struct Config {
     pub cluster_domain: String,
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<PathBuf>,
-    /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts.
-    pub default_runtime: &'static str,
+    /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts. `None` is crun or runc.
+    pub default_runtime: Option<&'static str>,
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,
     pub images: ImageSources,

@@ -4,6 +4,10 @@ use std::path::Path;
 
 use super::{Finding, kernel_options};
 use skiff_base::error::ErrorChain;
+use skiff_config::NodeConfig;
+use skiff_kubelet::cgroups::driver::CgroupDriver;
+use skiff_kubelet::containerd::default_runtime::DefaultRuntime;
+use skiff_kubelet::containerd::runtimes::{CRUN, RUNC};
 use skiff_kubelet::containerd::{find_program, runtimes};
 use skiff_kubelet::embedded::{Request, Usage};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
@@ -54,10 +58,19 @@ pub fn embedded_runtime(request: &Request, usage: Usage) -> Finding {
     }
 }
 
-pub fn default_runtime(handler: &'static str) -> Finding {
-    match runtimes::require(handler) {
-        Ok(path) => Finding::Ok(format!("the default runtime is {}", path.display())),
-        Err(error) => Finding::Error(error.to_string()),
+pub fn default_runtime(data_dir: &Path, config: &NodeConfig, usage: Usage) -> Option<Finding> {
+    // The embedded crun and runc are not on the search path, and may not be unpacked yet.
+    if usage == Usage::All && matches!(config.default_runtime, None | Some(CRUN | RUNC)) {
+        return None;
+    }
+
+    let driver = config.resources.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
+    let chosen = DefaultRuntime::choose(config.default_runtime, data_dir, driver, &config.kubelet.containerd);
+    match runtimes::require(chosen.handler()) {
+        Ok(_) => Some(Finding::Ok(chosen.to_string())),
+        // A missing runc has its own finding.
+        Err(_) if chosen.handler() == RUNC => None,
+        Err(error) => Some(Finding::Error(error.to_string())),
     }
 }
 

@@ -23,7 +23,7 @@ use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
 use skiff_config::{self as config, NodeConfig, Task};
 use skiff_kubelet::config::Paths;
-use skiff_kubelet::containerd::{runtimes::RUNC, selinux};
+use skiff_kubelet::containerd::selinux;
 use skiff_kubelet::embedded::Usage;
 use skiff_kubelet::node::{host, kernel};
 use skiff_kubelet::usage::disk::Disk;
@@ -118,8 +118,8 @@ fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
         findings.extend(["containerd", "runc"].map(|name| machine::program(name, name)));
         findings.extend(selinux::problem().map(Finding::Warning));
     }
-    if runtime.runs_containerd && config.default_runtime != RUNC {
-        findings.push(machine::default_runtime(config.default_runtime));
+    if runtime.runs_containerd {
+        findings.extend(machine::default_runtime(data_dir, config, usage));
     }
     findings
 }

@@ -70,6 +70,15 @@ impl DropIns {
         self.0.get("proxy_plugins").is_some_and(|plugins| plugins.get(name).is_some())
     }
 
+    /// Whether a file has settings for this runtime handler.
+    pub fn has_handler(&self, handler: &str) -> bool {
+        let keys = ["io.containerd.grpc.v1.cri", "containerd", "runtimes", handler];
+        self.0
+            .get("plugins")
+            .and_then(|plugins| keys.into_iter().try_fold(plugins, |value, key| value.get(key)))
+            .is_some()
+    }
+
     /// Adds settings that the files override.
     pub fn with_defaults(self, defaults: &str) -> Result<Self, DropInError> {
         let mut table: Table = defaults.parse()?;

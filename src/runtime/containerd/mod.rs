@@ -6,6 +6,7 @@
 mod bare_machine;
 mod cni_cache;
 pub mod config;
+pub mod default_runtime;
 mod drop_ins;
 mod environment;
 pub mod events;
@@ -34,6 +35,7 @@ use nix::unistd::Pid;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::config::Machine;
+use self::default_runtime::DefaultRuntime;
 use self::environment::Environment;
 use crate::cgroup_driver::CgroupDriver;
 use crate::registries::Registries;
@@ -63,8 +65,8 @@ pub struct Config {
     pub registries: Registries,
     /// `None` detects the driver.
     pub cgroup_driver: Option<CgroupDriver>,
-    /// Runtime handler of pods without a RuntimeClass.
-    pub default_runtime: &'static str,
+    /// Runtime handler of pods without a RuntimeClass. `None` is crun or runc.
+    pub default_runtime: Option<&'static str>,
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,
     pub options: Options,
@@ -81,6 +83,12 @@ pub struct Options {
     pub has_nonroot_devices: bool,
     /// `None` is [`DROP_IN_DIR`].
     pub drop_in_dir: Option<PathBuf>,
+}
+
+impl Options {
+    fn drop_in_dir_in(&self, data_dir: &Path) -> PathBuf {
+        self.drop_in_dir.clone().unwrap_or_else(|| data_dir.join(DROP_IN_DIR))
+    }
 }
 
 /// In the data directory, as with k3s.
@@ -129,7 +137,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let Config { paths, registries, .. } = config;
     let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
-    runtimes::require(config.default_runtime)?;
+    let default_runtime = choose_default_runtime(config, driver).await?;
     let config_path = paths.run.join("containerd/config.toml");
     let log = log::path(paths);
 
@@ -137,7 +145,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
     let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
     let mut options = config.options.clone();
-    let drop_ins = drop_ins::read(&options.drop_in_dir.clone().unwrap_or_else(|| config.data_dir.join(DROP_IN_DIR)))?;
+    let drop_ins = drop_ins::read(&options.drop_in_dir_in(&config.data_dir))?;
     // k3s has some of these built in, so its configurations name them.
     let is_missing = |name: &mut String| !config::SNAPSHOTTERS.contains(&name.as_str()) && !drop_ins.has_plugin(name);
     if let Some(name) = options.snapshotter.take_if(is_missing) {
@@ -145,7 +153,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
             "ignoring --snapshotter {name}: run it yourself, and add [proxy_plugins.{name}] in a drop-in file"
         );
     }
-    let rendered = config::render(paths, pause_image, config.default_runtime, &machine, &options);
+    let rendered = config::render(paths, pause_image, default_runtime, &machine, &options);
     let drop_ins = drop_ins.with_defaults(&bare_machine::settings(paths).unwrap_or_default())?;
     let rendered = drop_ins.apply(rendered + &registries.credentials())?;
 
@@ -206,6 +214,16 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
         Err(error) => error.to_string(),
     };
     Err(StartError::Ended { status, log })
+}
+
+async fn choose_default_runtime(config: &Config, driver: CgroupDriver) -> Result<&'static str, StartError> {
+    let config = config.clone();
+    let choose = move || DefaultRuntime::choose(config.default_runtime, &config.data_dir, driver, &config.options);
+    let chosen = Scope::blocking(choose).await;
+
+    runtimes::require(chosen.handler())?;
+    tracing::info!("{chosen}");
+    Ok(chosen.handler())
 }
 
 fn write_error<T>(path: &Path, result: io::Result<T>) -> Result<T, StartError> {

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-/// The handler of pods without a RuntimeClass, unless `--default-runtime` is set.
+/// The handlers that can be the default without `--default-runtime`.
 pub const RUNC: &str = "runc";
+pub const CRUN: &str = "crun";
 
 /// Where NVIDIA's GPU operator installs its runtimes. It takes precedence over `PATH`.
 const NVIDIA_TOOLKIT_DIR: &str = "/usr/local/nvidia/toolkit";
@@ -12,7 +13,7 @@ const SHIM_PREFIX: &str = "containerd-shim-";
 /// Handlers and their programs. A program is a shim, or a replacement for runc.
 pub const RUNTIMES: &[(&str, &str)] = &[
     (RUNC, "runc"),
-    ("crun", "crun"),
+    (CRUN, "crun"),
     ("kata", "containerd-shim-kata-v2"),
     ("lunatic", "containerd-shim-lunatic-v1"),
     ("nvidia", "nvidia-container-runtime"),

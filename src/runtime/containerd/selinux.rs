@@ -10,7 +10,7 @@ pub const CONFINES_CONTAINERD: &str = "SelinuxConfinesContainerd";
 /// Of the reference policy, which Debian uses. `container-selinux` has another type, whose domain is unconfined.
 const CONFINED_TYPE: &str = "dockerd_exec_t";
 /// Each of them would enter the confined domain by itself.
-const PROGRAMS: [&str; 3] = ["containerd", "containerd-shim-runc-v2", "runc"];
+const PROGRAMS: [&str; 4] = ["containerd", "containerd-shim-runc-v2", "runc", "crun"];
 
 /// The cause and the remedy, if this machine enforces such a policy.
 pub fn problem() -> Option<String> {
