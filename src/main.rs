@@ -8,6 +8,22 @@ use skiff::{cli, cmd, ingress, network};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// A transparent huge page keeps 2 MiB resident for one live allocation. Containers would inherit `PR_SET_THP_DISABLE`.
+#[cfg(not(target_arch = "arm"))]
+macro_rules! no_huge_pages {
+    () => {
+        "thp:never,"
+    };
+}
+
+/// On 32-bit ARM, jemalloc lacks the option and would complain at each start.
+#[cfg(target_arch = "arm")]
+macro_rules! no_huge_pages {
+    () => {
+        ""
+    };
+}
+
 /// jemalloc reads this C string before `main`; `_RJEM_MALLOC_CONF` overrides it. `docs/design/memory.md` has the reasons.
 #[expect(unsafe_code, reason = "jemalloc finds its settings by the name of the symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
@@ -16,6 +32,7 @@ static ALLOCATOR_SETTINGS: &u8 = &concat!(
     "narenas:1,tcache_max:4096,tcache_nslots_small_min:8,tcache_nslots_small_max:32,",
     // Slabs of the sizes of stored objects are larger, which saves metadata.
     "slab_sizes:4097-6144:15|6145-7168:14|7169-8192:16|97-512:2|896-1024:2,",
+    no_huge_pages!(),
     // Unused memory returns to the kernel within a second.
     "dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true\0",
 )

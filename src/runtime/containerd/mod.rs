@@ -172,7 +172,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
             drop(unsettled);
             return watch_adopted(paths, &config_path).await;
         }
-        tracing::info!(pid, "replacing containerd: its version, configuration or proxy settings changed");
+        tracing::info!(pid, "replacing containerd: its version, configuration or environment changed");
         stop(pid).await?;
     }
     drop(unsettled);
