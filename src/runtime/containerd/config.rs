@@ -25,6 +25,10 @@ pub struct Machine {
 ///
 /// Snapshot annotations make containerd 2.1 and later pull images with the CRI plugin. The default, the transfer
 /// service, unpacks images for overlayfs only.
+///
+/// Two timers would cost an idle node CPU for each container. The restart monitor, which has another name in 2.x, reads
+/// them all to find those of nerdctl. The CPU sampler of the newest versions asks every shim each second, for a rate that
+/// the kubelet does not read. Its key exists only in the plugin's own table, which older versions ignore.
 pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: &Machine, options: &Options) -> String {
     let root = quoted(&paths.containerd);
     let state = quoted(paths.run.join("containerd"));
@@ -50,10 +54,14 @@ state = {state}
 oom_score = 0
 disabled_plugins = [
 {disabled}  "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
+  "io.containerd.internal.v1.restart", "io.containerd.monitor.container.v1.restart",
 ]
 
 [grpc]
   address = {socket}
+
+[plugins."io.containerd.cri.v1.runtime"]
+  stats_collect_period = "1m"
 
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{pause_image}"
@@ -73,6 +81,7 @@ disabled_plugins = [
   bin_dir = {cni_bin}
   conf_dir = {cni_conf}
   max_conf_num = 1
+  use_internal_loopback = true
 
 [plugins."io.containerd.grpc.v1.cri".registry]
   config_path = {registries}
@@ -159,6 +168,16 @@ mod tests {
         );
         let disabled = file["disabled_plugins"].to_string();
         assert!(disabled.contains("btrfs") && !disabled.contains("zfs"));
+    }
+
+    #[test]
+    fn containerd_does_no_work_that_the_kubelet_has_no_use_for() {
+        let file: toml::Table = rendered(RUNC, &[]).parse().unwrap();
+        let plugins = &file["plugins"];
+
+        assert_eq!(file["disabled_plugins"].to_string().matches(".v1.restart").count(), 2);
+        assert_eq!(plugins["io.containerd.cri.v1.runtime"]["stats_collect_period"].as_str(), Some("1m"));
+        assert_eq!(plugins["io.containerd.grpc.v1.cri"]["cni"]["use_internal_loopback"].as_bool(), Some(true));
     }
 
     #[test]
