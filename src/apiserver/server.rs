@@ -30,6 +30,7 @@ use super::authz::is_node;
 use super::body;
 use super::coalescing_writer::CoalescingWriter;
 use super::context::Peer;
+use super::flow::give_way;
 use super::pipeline::Api;
 use super::router;
 use super::streams::{self, Streams};
@@ -39,6 +40,8 @@ use skiff_security::pki::SERVER_USER;
 use skiff_transport::listener::{Budget, Limits, Metered, Place, rarely};
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Connections that are accepted before other work gets its turn.
+const ACCEPT_BATCH: usize = 8;
 const HEADERS_MAX: Duration = Duration::from_secs(32);
 /// How long an idle connection gets to close in order.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
@@ -174,12 +177,17 @@ struct Listener {
 impl Listener {
     async fn accept_until_stopped(self: &Arc<Self>, socket: &TcpListener, scope: &Scope) {
         loop {
-            let (stream, address, place) = tokio::select! {
-                accepted = self.budget.accept(socket) => accepted,
-                () = scope.stopping() => return,
-            };
-            #[expect(clippy::disallowed_methods, reason = "one connection")]
-            self.clients.spawn("handshake", self.clone().handshake(stream, address, place));
+            for _ in 0..ACCEPT_BATCH {
+                let (stream, address, place) = tokio::select! {
+                    accepted = self.budget.accept(socket) => accepted,
+                    () = scope.stopping() => return,
+                };
+                #[expect(clippy::disallowed_methods, reason = "one connection")]
+                self.clients.spawn("handshake", self.clone().handshake(stream, address, place));
+            }
+            // Accepting is far cheaper than a handshake. After a restart, thousands of those would be ahead of every
+            // request. In the kernel's backlog they delay only other new connections.
+            give_way().await;
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The first matching FlowSchema selects a request's priority level (`matching`). A level has seats (`shares`) and
 //! queues (`queues`). A request takes seats according to its estimated work (`width`). Without free seats it is queued
-//! or rejected.
+//! or rejected. The lists and watches of nodes first wait for a turn (`pace`).
 //!
 //! This applies to all HTTP requests except long-running ones (exec, logs, proxy), and to the initialization of
 //! watches. In-process components bypass it: each loop waits for its response, which bounds their concurrency.
@@ -19,6 +19,7 @@ mod dropped;
 mod estimate;
 mod level;
 mod matching;
+mod pace;
 mod queues;
 mod report;
 mod shares;
@@ -43,12 +44,14 @@ use super::metrics::{Gauge, GaugeGuard, Metrics};
 use config::{Config, Method};
 use estimate::WorkEstimator;
 use level::{Level, Running};
+use pace::Pace;
 use queues::Arrival;
 
 pub use controller::start;
 pub use estimate::WatchGuard;
 pub use level::Refused;
 pub use matching::Digest;
+pub(crate) use pace::give_way;
 pub use width::Width;
 
 /// Maximum number of watches and other long-running requests.
@@ -93,6 +96,7 @@ pub struct Flow {
     fair: AtomicU64,
     timer: Arc<Notify>,
     estimates: WorkEstimator,
+    pub(crate) pace: Pace,
     inflight: [Arc<Gauge>; 3],
     inqueue: [Arc<Gauge>; 2],
     long_running: Arc<AtomicUsize>,
@@ -174,6 +178,7 @@ impl Flow {
             fair: AtomicU64::new(0),
             timer: Arc::default(),
             estimates: WorkEstimator::new(store, clock.clone()),
+            pace: Pace::default(),
             inflight: [gauge("readOnly"), gauge("mutating"), gauge("longRunning")],
             inqueue: ["readOnly", "mutating"].map(|kind| metrics.inqueue.with(&[kind])),
             long_running: Arc::default(),

@@ -52,9 +52,20 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
     let target = peers.as_ref().or(line.target.as_ref());
     let digest = Digest { user: &user, verb: line.verb, target, path: &line.path };
     let class = api.flow.class(&digest);
+
+    // Heartbeats and other writes never wait for a turn, so a node stays ready while its watches do.
+    let mut arrived = progress.received;
+    if matches!(line.verb, "list" | "watch") && requester() == Requester::Node {
+        // Boxed, so that other requests do not pay for the size of this future.
+        if let Err(refused) = Box::pin(api.flow.pace.admit(&user, progress.peer.address.ip())).await {
+            return (Some(class), Err(refused));
+        }
+        arrived = api.clock.elapsed();
+    }
+
     let width = api.flow.estimates().width(line, class.width_max());
     let limit = timeout::limit_of(api, line).unwrap_or(api.settings.limits.request);
-    let entered = api.flow.enter(&class, &digest, load, width, progress.received, limit).await;
+    let entered = api.flow.enter(&class, &digest, load, width, arrived, limit).await;
     let seat = match load {
         Load::LongRunning => entered.and_then(|seat| api.flow.last(Some(seat), requester())),
         _ => entered,
