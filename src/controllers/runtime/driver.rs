@@ -33,6 +33,8 @@ const SLOW_RECONCILE: Duration = Duration::from_millis(2);
 /// Such a key runs once in this many times its duration, and so takes a tenth of a core.
 const SLOW_PERIOD_FACTOR: u32 = 10;
 const SLOW_PERIOD_MAX: Duration = Duration::from_secs(1);
+/// With a backlog, as after a start, a controller lets other tasks run this often.
+const TIME_SLICE: Duration = Duration::from_millis(4);
 /// Timers of at least this length are rounded up to [`TIMER_STEP`], so that those of all nodes share few wake-ups.
 const LONG_TIMER: Duration = Duration::from_secs(10);
 const TIMER_STEP: Duration = Duration::from_millis(250);
@@ -110,6 +112,11 @@ fn period_min(took: Duration) -> Duration {
     if took < SLOW_RECONCILE { Duration::ZERO } else { (took * SLOW_PERIOD_FACTOR).min(SLOW_PERIOD_MAX) }
 }
 
+/// A controller that keeps up waits often enough by itself.
+fn must_yield(queue_len: usize, since_last: Duration) -> bool {
+    queue_len > PARALLEL_KEYS_MAX && since_last >= TIME_SLICE
+}
+
 fn due_at(now: Duration, delay: Duration) -> Duration {
     let exact = now + delay;
     if delay < LONG_TIMER {
@@ -129,10 +136,18 @@ impl Driver {
         let mut running = FuturesUnordered::new();
         let mut sweep = Sweep::default();
         let mut sweep_timer = pin!(tokio::time::sleep(sweep.pause()));
+        let mut yielded_at = self.cache.elapsed();
         loop {
             // With many objects this loop is always ready, so yield to other tasks.
             tokio::task::consume_budget().await;
-            let now = self.cache.elapsed();
+            let mut now = self.cache.elapsed();
+            // That budget lasts for 128 reconciles, and each step of a request would wait for those of all controllers.
+            if must_yield(queue.len(), now.saturating_sub(yielded_at)) {
+                tokio::task::yield_now().await;
+                now = self.cache.elapsed();
+                yielded_at = now;
+            }
+
             while running.len() < PARALLEL_KEYS_MAX {
                 let Some(key) = queue.pop(now) else { break };
                 metrics.popped(queue.len(), now);
@@ -280,6 +295,13 @@ mod tests {
     fn only_slow_keys_are_paced_and_by_at_most_a_second() {
         let periods = [1, 5, 400].map(|took| period_min(Duration::from_millis(took)).as_millis());
         assert_eq!(periods, [0, 50, 1_000]);
+    }
+
+    #[test]
+    fn only_a_controller_with_a_backlog_yields_after_its_time_slice() {
+        assert!(must_yield(5_000, TIME_SLICE));
+        assert!(!must_yield(5_000, TIME_SLICE / 2));
+        assert!(!must_yield(1, TIME_SLICE));
     }
 
     #[test]
