@@ -1,7 +1,7 @@
 //! Detects firewalls and MTU black holes between nodes.
 //!
 //! Each node probes the service proxy's `healthz` of a few peers through the pod network, once per address. Only failed
-//! probes are repeated.
+//! probes are repeated, ever more rarely. A peer starts afresh when its addresses change or it becomes ready again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -10,19 +10,21 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::backend::Backend;
 use super::peer::Peer;
 use super::plan::Problem;
 use crate::cni::config::gateway;
+use skiff_base::backoff::Backoff;
 
 const HEALTH_PORT: u16 = 10256;
 /// Peers that each node probes. This covers all pairs of a small cluster.
 const TARGETS_MAX: usize = 3;
 /// How long a node gets to set up its side.
 const SETTLE: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_secs(20);
+/// Its maximum is also how long a problem may be reported after the firewall was opened.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(300));
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Failure threshold, which tolerates a restart of the peer.
 const FAILURES_MAX: u32 = 2;
@@ -46,6 +48,28 @@ enum Outcome {
     Truncated,
 }
 
+/// The last of a target's consecutive failed probes.
+#[derive(Clone, Copy)]
+struct Failure {
+    count: u32,
+    outcome: Outcome,
+    at: Instant,
+    /// The pod MTU at that time.
+    mtu: u32,
+}
+
+impl Failure {
+    /// The delay grows only once the problem is reported, so that the report is not late.
+    fn retry_at(&self) -> Instant {
+        self.at + RETRY.delay(self.count.saturating_sub(FAILURES_MAX).max(1))
+    }
+
+    /// Another MTU may be the remedy, so it is tried at once.
+    fn is_due(&self, now: Instant, mtu: u32) -> bool {
+        now >= self.retry_at() || mtu != self.mtu
+    }
+}
+
 /// The ready nodes that follow `own` by name, wrapping around.
 pub fn targets<'a>(own: &str, peers: impl Iterator<Item = &'a Peer> + Clone) -> Vec<Target> {
     let is_after = |peer: &&Peer| peer.name.as_str() > own;
@@ -60,35 +84,44 @@ pub fn targets<'a>(own: &str, peers: impl Iterator<Item = &'a Peer> + Clone) -> 
 /// Probes the targets, and publishes the current problems when they change.
 pub async fn run(
     backend: Backend,
-    mtu: watch::Receiver<u32>,
+    mut mtu: watch::Receiver<u32>,
     mut targets: watch::Receiver<Vec<Target>>,
     sender: watch::Sender<Vec<Problem>>,
 ) {
     let mut answered: BTreeSet<Target> = BTreeSet::new();
-    let mut failed: BTreeMap<Target, (u32, Outcome)> = BTreeMap::new();
+    let mut failed: BTreeMap<Target, Failure> = BTreeMap::new();
     loop {
         let wanted = targets.borrow_and_update().clone();
+        let pod_mtu = *mtu.borrow_and_update();
         answered.retain(|target| wanted.contains(target));
         failed.retain(|target, _| wanted.contains(target));
-        for target in wanted.iter().filter(|target| !answered.contains(*target)).collect::<Vec<_>>() {
+
+        for target in &wanted {
+            let last = failed.get(target).copied();
+            if answered.contains(target) || last.is_some_and(|last| !last.is_due(Instant::now(), pod_mtu)) {
+                continue;
+            }
             match probe_peer(target.gateway).await {
                 Outcome::Answers => {
                     failed.remove(target);
                     answered.insert(target.clone());
                 }
                 outcome => {
-                    let count = failed.get(target).map_or(0, |(count, _)| *count);
-                    failed.insert(target.clone(), (count + 1, outcome));
+                    let count = last.map_or(1, |last| last.count.saturating_add(1));
+                    failed.insert(target.clone(), Failure { count, outcome, at: Instant::now(), mtu: pod_mtu });
                 }
             }
         }
-        let lasting = failed.iter().filter(|(_, (count, _))| *count > FAILURES_MAX);
-        let problems =
-            lasting.map(|(target, (_, outcome))| explain(backend, *mtu.borrow(), target, *outcome)).collect();
+
+        let lasting = failed.iter().filter(|(_, failure)| failure.count > FAILURES_MAX);
+        let problems = lasting.map(|(target, failure)| explain(backend, pod_mtu, target, failure.outcome)).collect();
         sender.send_if_modified(|known| std::mem::replace(known, problems) != *known);
-        let changed = match failed.is_empty() {
-            true => targets.changed().await,
-            false => timeout(RETRY, targets.changed()).await.unwrap_or(Ok(())),
+
+        let retry_at = failed.values().map(Failure::retry_at).min();
+        let changed = tokio::select! {
+            changed = targets.changed() => changed,
+            changed = mtu.changed(), if retry_at.is_some() => changed,
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => Ok(()),
         };
         if changed.is_err() {
             return;
@@ -154,6 +187,18 @@ mod tests {
         assert_eq!(names("b"), ["d", "e", "f"]);
         assert_eq!(names("e"), ["f", "a", "b"]);
         assert_eq!(targets("b", peers.iter())[0].gateway, "10.42.1.1".parse::<IpAddr>().unwrap());
+    }
+
+    #[test]
+    fn a_peer_that_never_answers_is_probed_ever_more_rarely() {
+        let at = Instant::now();
+        let failure = |count| Failure { count, outcome: Outcome::Silent, at, mtu: 1450 };
+        let delays_secs = [1, 2, 3, 4, 5, 6, 7, u32::MAX].map(|count| (failure(count).retry_at() - at).as_secs());
+        assert_eq!(delays_secs, [20, 20, 20, 40, 80, 160, 300, 300]);
+
+        assert!(!failure(7).is_due(at + RETRY.min, 1450));
+        assert!(failure(7).is_due(at + RETRY.max, 1450));
+        assert!(failure(7).is_due(at, 1400));
     }
 
     #[test]
