@@ -64,17 +64,25 @@ fn handshake(asked: &HeaderMap) -> Result<Answer, Status> {
 
 /// Sends events until the watch ends or the client disconnects.
 async fn send(connection: impl AsyncRead + AsyncWrite + Unpin, messages: Messages) {
-    let Messages { mut events, encoding } = messages;
+    let Messages { events, encoding } = messages;
     let config = WebSocketConfig::default()
         .read_buffer_size(RECEIVED_BYTES_MAX)
         .max_message_size(Some(RECEIVED_BYTES_MAX))
         .max_frame_size(Some(RECEIVED_BYTES_MAX));
     let client = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await;
-    let (mut to_client, mut from_client) = client.split();
+    let messages = events.map(move |event| message(event, encoding)).boxed();
+    send_all(client, messages).await;
+}
 
+/// Sends `messages` until they end or the client disconnects.
+pub async fn send_all(
+    client: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
+    mut messages: BoxStream<'static, Message>,
+) {
+    let (mut to_client, mut from_client) = client.split();
     let sending = async {
-        while let Some(event) = events.next().await {
-            to_client.send(message(event, encoding)).await?;
+        while let Some(message) = messages.next().await {
+            to_client.send(message).await?;
         }
         to_client.close().await
     };
@@ -82,7 +90,7 @@ async fn send(connection: impl AsyncRead + AsyncWrite + Unpin, messages: Message
     let listening = async { while let Some(Ok(_)) = from_client.next().await {} };
     tokio::select! {
         done = sending => if let Err(error) = done {
-            tracing::debug!(%error, "watch client disconnected");
+            tracing::debug!(%error, "WebSocket client disconnected");
         },
         () = listening => (),
     }

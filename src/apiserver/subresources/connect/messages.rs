@@ -1,15 +1,17 @@
 //! Logs over WebSocket: frames the kubelet's stream as messages.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -19,6 +21,7 @@ use crate::answer::Answer;
 use crate::body;
 use crate::flow::Seat;
 use crate::pipeline::Api;
+use crate::watch_socket::send_all;
 use skiff_object::Status;
 use skiff_transport::websocket;
 
@@ -46,7 +49,7 @@ pub fn send(
         let work = async {
             let Ok(client) = client.await else { return };
             let client = WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, None).await;
-            copy(response.into_body(), client, protocol == Some(BASE64_TEXT)).await;
+            send_all(client, messages_of(response.into_body(), protocol)).await;
         };
         tokio::select! {
             () = work => (),
@@ -59,29 +62,15 @@ pub fn send(
     Ok(answer)
 }
 
-/// Sends `source` until it ends or the client disconnects.
-async fn copy(mut source: Incoming, client: WebSocketStream<TokioIo<Upgraded>>, as_text: bool) {
-    let (mut to_client, mut from_client) = client.split();
-    let message = |bytes: Bytes| match as_text {
+/// A message for each chunk of `source`, until it ends or fails.
+fn messages_of(source: Incoming, protocol: Option<&str>) -> BoxStream<'static, Message> {
+    let is_text = protocol == Some(BASE64_TEXT);
+    let message = move |bytes: Bytes| match is_text {
         true => Message::text(BASE64.encode(bytes)),
         false => Message::binary(bytes),
     };
-    let sending = async {
-        // Tells the client that the stream has begun, however long its first line takes.
-        to_client.send(message(Bytes::new())).await?;
-        while let Some(Ok(frame)) = source.frame().await {
-            if let Ok(bytes) = frame.into_data() {
-                to_client.send(message(bytes)).await?;
-            }
-        }
-        to_client.close().await
-    };
-    // Read only to detect that the client closed the connection.
-    let listening = async { while let Some(Ok(_)) = from_client.next().await {} };
-    tokio::select! {
-        done = sending => if let Err(error) = done {
-            tracing::debug!(%error, "log client disconnected");
-        },
-        () = listening => (),
-    }
+    let chunks = source.into_data_stream().scan((), |_, chunk| ready(chunk.ok()));
+
+    // An empty message tells the client that the stream has begun, however long its first line takes.
+    stream::iter([Bytes::new()]).chain(chunks).map(message).boxed()
 }
