@@ -268,6 +268,8 @@ class Cluster:
             self.report(f"{phase}: CPU seconds of the server; of the hollow nodes", f"{cpu:.1f}; {own_cpu:.1f}")
             slowest = [f"{1000 * p99(samples or [math.nan]):.0f}" for samples in latencies.values()]
             self.report(f"{phase}: p99 of writes; of reads, ms", "; ".join(slowest))
+            writes = [f"{1000 * secs:.0f}" for secs in latencies["PATCH"][:1] + sorted(latencies["PATCH"][1:])[-1:]]
+            self.report(f"{phase}: first write, which connects; slowest other, ms", "; ".join(writes))
             if self.real:
                 self.report(f"{phase}: agent's traffic, kB", (self.real.traffic_bytes() - traffic) / 1000)
 
@@ -436,7 +438,7 @@ class Cluster:
     def totals(self) -> None:
         # Nodes that came back too late are marked only when the grace period after the restart is over.
         self.unreachable()
-        grace_secs = max(GRACE_SECS, GRACE_SECS_PER_NODE * self.nodes)
+        grace_secs = GRACE_SECS + GRACE_SECS_PER_NODE * self.nodes
         while self.restarted_at and time.monotonic() < self.restarted_at + grace_secs:
             time.sleep(2)
             self.unreachable()
