@@ -210,6 +210,13 @@ impl Cri {
         Ok(call!(self.runtime, list_container_stats(request))?.into_inner().stats)
     }
 
+    /// As [`Self::stats`], for the containers with these labels. The runtime asks only their shims.
+    pub async fn stats_with(&self, labels: &StringMap) -> CriResult<Vec<ContainerStats>> {
+        let filter = ContainerStatsFilter { label_selector: as_hash(labels), ..Default::default() };
+        let request = ListContainerStatsRequest { filter: Some(filter) };
+        Ok(call!(self.runtime, list_container_stats(request))?.into_inner().stats)
+    }
+
     pub async fn images(&self) -> CriResult<Vec<Image>> {
         let request = ListImagesRequest { filter: None };
         Ok(call!(self.images, list_images(request))?.into_inner().images)

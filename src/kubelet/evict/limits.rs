@@ -35,9 +35,13 @@ impl LocalUse {
 
 /// Whether the pod can be evicted for such limits, so that its usage must be measured.
 pub fn has_any(pod: &Pod) -> bool {
-    let of_containers = pod.all_containers().any(|(_, container)| container.resources.limits.contains_key(NAME));
     let of_volumes = pod.spec.volumes.iter().any(|volume| size_limit(volume).is_some());
-    (of_containers || of_volumes) && !is_critical(pod)
+    (counts_layers(pod) || of_volumes) && !is_critical(pod)
+}
+
+/// Whether a limit of the pod includes writable layers. That of an emptyDir volume does not.
+pub(super) fn counts_layers(pod: &Pod) -> bool {
+    pod.all_containers().any(|(_, container)| container.resources.limits.contains_key(NAME))
 }
 
 /// The first exceeded limit, as the label for metrics and the eviction message.
@@ -105,6 +109,13 @@ mod tests {
         assert_eq!(check(5, 1), None);
         assert_eq!(check(6, 1).unwrap(), "Container a exceeded its local ephemeral storage limit \"5Mi\". ");
         assert_eq!(check(6, 2).unwrap(), "Usage of EmptyDir volume \"v\" exceeds the limit \"1Mi\". ");
+    }
+
+    #[test]
+    fn the_limit_of_a_volume_needs_no_writable_layers() {
+        let spec = json!({"volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1Mi"}}], "containers": [{"name": "a"}]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        assert!(has_any(&pod) && !counts_layers(&pod));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::pods::plan::Eviction;
 use super::pods::seen::Seen;
 use super::spec::Pod;
 use super::usage::disk::{Disk, size_of};
-use super::usage::{self, Used};
+use super::usage::{self, Layers, Used};
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
 
@@ -195,7 +195,8 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
     }
 
     // A runtime that is short of memory or disk may be unable to answer. Priorities still tell which pod goes first.
-    let used = usage::of_containers(ctx).await.unwrap_or_else(|error| {
+    let layers = if shared.is_on_disk() { Layers::Measured } else { Layers::Skipped };
+    let used = usage::of_pods(ctx, &pods.all(), layers).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the usage of containers; choosing a pod to evict without it");
         Vec::new()
     });
@@ -232,7 +233,8 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) -> bool {
         return false;
     }
 
-    let used = match usage::of_containers(ctx).await {
+    let uids: Vec<&str> = limited.iter().filter(|pod| limits::counts_layers(pod)).map(|pod| pod.uid()).collect();
+    let used = match usage::from_runtime(ctx, &uids).await {
         Ok(used) => used,
         Err(error) => {
             tracing::warn!(%error, "cannot read the usage of containers to enforce storage limits");

@@ -122,7 +122,8 @@ fn read(ctx: &Context, pod: &PodStats, container: Option<&Used>) -> Group {
             path = cgroups.container_path(&ctx.runtime_name, &path, &container.id);
         }
         let hierarchy = cgroups.hierarchy();
-        let file = |name: &str| fs::read_to_string(hierarchy.dir(name.split('.').next()?, &path)?.join(name)).ok();
+        let inner = group::innermost(hierarchy, &path);
+        let file = |name: &str| fs::read_to_string(hierarchy.dir(name.split('.').next()?, &inner)?.join(name)).ok();
         found.used = group::read(cgroups, &path);
         found.detail = detail::read(hierarchy.is_unified(), &|name| file(name).unwrap_or_default());
     }

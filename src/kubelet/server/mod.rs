@@ -45,7 +45,7 @@ use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::spec::Pod;
 use super::static_pods::mirror;
-use super::usage::stats;
+use super::usage::stats::{self, Storage};
 use skiff_base::service::{Scope, status};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
@@ -148,7 +148,8 @@ impl Server {
             Route::Configuration => Ok(answer::json(&configuration::of(&self.ctx))),
             Route::Summary => {
                 let has_disks = !query.flag("only_cpu_and_memory");
-                let measured = stats::take(&self.ctx, &self.pods, has_disks).await.map_err(internal)?;
+                let storage = if has_disks { Storage::All } else { Storage::Nothing };
+                let measured = stats::take(&self.ctx, &self.pods, storage).await.map_err(internal)?;
                 let claims =
                     if has_disks { self.ctx.volumes.mounts.measure(&self.ctx.volumes).await } else { Vec::new() };
                 Ok(answer::json(&summary::summary(&self.ctx, &measured, &claims)))
@@ -161,11 +162,11 @@ impl Server {
             }
             Route::HealthMetrics => Ok(answer::numbers(numbers::slis(&self.ctx).await)),
             Route::ResourceMetrics => {
-                let measured = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, Storage::Nothing).await.map_err(internal)?;
                 Ok(answer::numbers(numbers::resource(&measured)))
             }
             Route::GroupMetrics => {
-                let measured = stats::take(&self.ctx, &self.pods, false).await.map_err(internal)?;
+                let measured = stats::take(&self.ctx, &self.pods, Storage::WritableLayers).await.map_err(internal)?;
                 let ctx = self.ctx.clone();
                 Ok(answer::numbers(Scope::blocking(move || cadvisor::page(&ctx, &measured)).await))
             }

@@ -41,14 +41,17 @@ fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>, cla
         .iter()
         .map(|one| {
             let whole = local.containers.get(&one.container).copied().unwrap_or(one.disk_bytes);
-            json!({
+            let mut tree = json!({
                 "name": one.container,
                 "startTime": shot.started_at(one).unwrap_or(at),
                 "cpu": cpu(ctx, &one.id, one.cpu_nanos, one.at()),
                 "memory": { "time": one.at(), "workingSetBytes": one.memory_bytes },
-                "rootfs": used_fs(one.disk_bytes),
-                "logs": used_fs(whole.saturating_sub(one.disk_bytes)),
-            })
+            });
+            if shot.local.is_some() {
+                tree["rootfs"] = used_fs(one.disk_bytes);
+                tree["logs"] = used_fs(whole.saturating_sub(one.disk_bytes));
+            }
+            tree
         })
         .collect();
     let claims = claims.iter().filter(|used| used.pod_uid == pod.uid()).map(|used| {

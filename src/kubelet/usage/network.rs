@@ -29,8 +29,8 @@ pub fn of_node() -> Vec<Interface> {
 pub fn of_pod(ctx: &Context, stats: &PodStats) -> Vec<Interface> {
     let Some(cgroups) = ctx.cgroups.as_ref().filter(|_| !stats.pod.spec.host_network) else { return Vec::new() };
     let of_container = |id: &String| {
-        let dir =
-            cgroups.hierarchy().dir("cpu", &cgroups.container_path(&ctx.runtime_name, &stats.group_path(ctx), id))?;
+        let path = cgroups.container_path(&ctx.runtime_name, &stats.group_path(ctx), id);
+        let dir = cgroups.hierarchy().dir("cpu", &super::group::innermost(cgroups.hierarchy(), &path))?;
         of_process(fs::read_to_string(dir.join("cgroup.procs")).ok()?.lines().next()?)
     };
     let mut interfaces = stats.seen.live_ids().find_map(of_container).unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::group::{self, GroupUse};
-use super::{Used, of_containers};
+use super::{Layers, Used, of_pods};
 use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::cri::CriResult;
@@ -52,26 +52,36 @@ impl PodStats {
     }
 }
 
-/// Collects the usage of the node and of running pods, including local storage with `disks`.
-pub async fn take(ctx: &Context, pods: &Pods, disks: bool) -> CriResult<StatsSnapshot> {
-    let used = of_containers(ctx).await?;
+/// How much is measured besides CPU and memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    Nothing,
+    WritableLayers,
+    /// Also logs and emptyDir volumes.
+    All,
+}
+
+/// Collects the usage of the node and of running pods.
+pub async fn take(ctx: &Context, pods: &Pods, storage: Storage) -> CriResult<StatsSnapshot> {
+    let mut running = pods.all();
+    running.retain(|(_, seen)| seen.running().next().is_some());
+    let layers = if storage == Storage::Nothing { Layers::Skipped } else { Layers::Measured };
+    let used = of_pods(ctx, &running, layers).await?;
+
     let read = |path: &str| ctx.cgroups.as_ref().map(|cgroups| group::read(cgroups, path)).unwrap_or_default();
     let available_bytes = meminfo("MemAvailable").unwrap_or_default() * 1024;
     let node = GroupUse { working_set_bytes: ctx.memory_bytes.saturating_sub(available_bytes), ..read("/") };
     let mut shots = Vec::new();
-    for (pod, seen) in pods.all() {
-        if seen.running().next().is_none() {
-            continue;
-        }
+    for (pod, seen) in running {
         let runs = |one: &&Used| seen.instance(&one.id).is_some_and(Instance::is_running);
         let containers: Vec<Used> = used.iter().filter(runs).cloned().collect();
-        let local = if disks { Some(measure(ctx, &pod, &used).await) } else { None };
+        let local = if storage == Storage::All { Some(measure(ctx, &pod, &used).await) } else { None };
         let mut shot = PodStats { pod, seen, group: GroupUse::default(), containers, local };
         shot.group = read(&shot.group_path(ctx));
         shots.push(shot);
     }
-    let of_pods = shots.iter().map(|shot| (shot.pod.uid(), shot.group.cpu_nanos));
-    let readings = used.iter().map(|one| (one.id.as_str(), one.cpu_nanos)).chain(of_pods);
+    let of_groups = shots.iter().map(|shot| (shot.pod.uid(), shot.group.cpu_nanos));
+    let readings = used.iter().map(|one| (one.id.as_str(), one.cpu_nanos)).chain(of_groups);
     ctx.cpu_rates.update(readings.chain([(super::rates::NODE, node.cpu_nanos)]), ctx.clock.elapsed());
     Ok(StatsSnapshot { at: ctx.now(), node, available_bytes, pods: shots })
 }
