@@ -16,13 +16,18 @@ use skiff_object::{StringMap, Timestamp};
 const FALLBACK_LINES_MAX: usize = 80;
 const FALLBACK_BYTES_MAX: usize = 2048;
 
-/// Reads all sandboxes and containers of a pod. Exited containers are copied from `before`, since they do not change.
+/// Reads all sandboxes and containers of a pod. Those that are listed in the state that they have in `before` are copied.
 pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
     let labels = StringMap::from([(names::POD_UID.to_owned(), uid.to_owned())]);
     let mut seen = Seen::default();
     for listed in cri.sandboxes(&labels).await? {
         let attempt = listed.metadata.as_ref().map_or(0, |meta| meta.attempt);
         let is_ready = listed.state == PodSandboxState::SandboxReady as i32;
+        if is_ready && let Some(known) = complete_sandbox(before, &listed.id) {
+            seen.sandboxes.push(known.clone());
+            continue;
+        }
+
         let status = if is_ready { cri.sandbox(&listed.id).await? } else { None };
         let mut sandbox = Sandbox { id: listed.id, attempt, is_ready, ..Sandbox::default() };
         if let Some(status) = status {
@@ -37,7 +42,7 @@ pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
         seen.sandboxes.push(sandbox);
     }
     for listed in cri.containers(&labels).await? {
-        let known = before.instance(&listed.id).filter(|known| known.exit().is_some());
+        let known = before.instance(&listed.id).filter(|known| is_current(&known.state, listed.state()));
         if let Some(known) = known {
             seen.instances.push(known.clone());
         } else if let Some(status) = cri.container(&listed.id).await? {
@@ -47,6 +52,26 @@ pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
     seen.end_stranded();
     seen.sort();
     Ok(seen)
+}
+
+/// What of `seen` cannot change any more. With that as `before`, [`look`] reads the status of everything else.
+pub(super) fn only_exited(seen: &Seen) -> Seen {
+    let instances = seen.instances.iter().filter(|instance| instance.exit().is_some()).cloned().collect();
+    Seen { sandboxes: Vec::new(), instances }
+}
+
+/// The sandbox, if it was ready and had its network.
+fn complete_sandbox<'a>(before: &'a Seen, id: &str) -> Option<&'a Sandbox> {
+    let known = before.sandboxes.iter().find(|sandbox| sandbox.id == id)?;
+    (known.is_ready && (known.on_host_network || !known.ips.is_empty())).then_some(known)
+}
+
+fn is_current(known: &State, listed: ContainerState) -> bool {
+    match known {
+        State::Exited(_) => true,
+        State::Running { .. } => listed == ContainerState::ContainerRunning,
+        State::Created | State::Unknown => false,
+    }
 }
 
 fn instance(status: ContainerStatus, sandbox_id: String) -> Instance {
@@ -131,6 +156,27 @@ fn read_end(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_is_read_again_unless_it_still_runs() {
+        let running = State::Running { started_at: Timestamp::UNIX_EPOCH };
+        assert!(is_current(&running, ContainerState::ContainerRunning));
+        assert!(!is_current(&running, ContainerState::ContainerExited));
+        assert!(!is_current(&running, ContainerState::ContainerUnknown));
+        assert!(!is_current(&State::Created, ContainerState::ContainerCreated));
+    }
+
+    #[test]
+    fn a_sandbox_is_read_again_until_it_has_its_network_and_by_a_full_look() {
+        let ready = Sandbox { id: "a".into(), is_ready: true, ..Sandbox::default() };
+        let addressed = Sandbox { ips: vec!["10.0.0.2".into()], ..ready.clone() };
+        let on_host = Sandbox { on_host_network: true, ..ready.clone() };
+        let lost = Sandbox { is_ready: false, ..addressed.clone() };
+        let all = [addressed, on_host, ready, lost].map(|one| Seen { sandboxes: vec![one], instances: Vec::new() });
+
+        assert_eq!(all.each_ref().map(|seen| complete_sandbox(seen, "a").is_some()), [true, true, false, false]);
+        assert_eq!(complete_sandbox(&only_exited(&all[0]), "a"), None);
+    }
 
     #[test]
     fn the_end_of_a_message_counts_and_links_are_not_read() {

@@ -33,6 +33,8 @@ const LAG_STEP: Duration = Duration::from_millis(15);
 const LAG_STEP_MAX: Duration = Duration::from_millis(240);
 /// Poll interval while CRI does not report the state of an event.
 const LAG_PERIOD: Duration = Duration::from_secs(1);
+/// For so long, lists alone tell whether something has changed. Only a status shows that a sandbox has lost its address.
+const STATUS_TTL: Duration = Duration::from_secs(30);
 
 pub(super) struct Observer {
     ctx: ContextRef,
@@ -42,6 +44,8 @@ pub(super) struct Observer {
     log_record: PodRecord,
     /// Until a new pod has its first container.
     starting_since: Option<Duration>,
+    /// When the status of everything that runs was last read.
+    statuses_read_at: Duration,
     has_seen_mirror: bool,
     has_seen_logs: bool,
 }
@@ -57,6 +61,7 @@ impl Observer {
             probes,
             log_record: PodRecord::default(),
             starting_since,
+            statuses_read_at: Duration::ZERO,
             has_seen_mirror: false,
             has_seen_logs: false,
         }
@@ -196,15 +201,21 @@ impl Observer {
     }
 
     /// Reads the pod's state, and repeats it until the state reflects all events or a timeout expires.
-    async fn look(&self, uid: &str) -> CriResult<Arc<Seen>> {
+    async fn look(&mut self, uid: &str) -> CriResult<Arc<Seen>> {
         let before = &*self.signals.seen();
         let began = self.ctx.clock.elapsed();
         let mut pause = LAG_STEP;
         loop {
             let hints: HashSet<String> = lock(&self.signals.ended).clone();
+            let is_full = !hints.is_empty() || began >= self.statuses_read_at + STATUS_TTL;
+            let exited = is_full.then(|| runtime::only_exited(before));
             let timer = RELIST_SECONDS.timer(&[]);
-            let mut seen = runtime::look(&self.ctx.cri, uid, before).await?;
+            let mut seen = runtime::look(&self.ctx.cri, uid, exited.as_ref().unwrap_or(before)).await?;
             drop(timer);
+            if is_full || before.is_quiet() {
+                self.statuses_read_at = began;
+            }
+
             seen.order_ips(&self.updates.borrow().pod, &self.ctx.config.node_ips());
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
             for sandbox in &mut seen.sandboxes {
