@@ -472,8 +472,11 @@ impl Pods {
         let workers = self.lock();
         match workers.values().find(|worker| worker.handle.signals.knows(container_id)) {
             Some(worker) => worker.handle.signals.container_ended(container_id),
-            // The container may be so new that its worker does not know the ID yet.
-            None => workers.values().for_each(|worker| worker.handle.signals.container_ended(container_id)),
+            None => {
+                for worker in workers.values().filter(|worker| worker.handle.signals.may_own(container_id)) {
+                    worker.handle.signals.container_ended(container_id);
+                }
+            }
         }
     }
 

@@ -102,6 +102,8 @@ pub struct Signals {
     pub(super) lost_sandbox: Mutex<Option<String>>,
     pub(super) sources_version: AtomicU64,
     pub(super) seen: Mutex<Arc<Seen>>,
+    /// The worker has looked after its last action, so `seen` has all that it has started.
+    pub(super) is_waiting: AtomicBool,
     /// Locked during calls to the runtime that must not be cancelled.
     pub calls: tokio::sync::Mutex<()>,
     /// The pod's volumes were unmounted without the worker.
@@ -124,6 +126,12 @@ impl Signals {
         seen.instance(id).is_some() || seen.sandboxes.iter().any(|sandbox| sandbox.id == id)
     }
 
+    /// Whether the container is the pod's, or may be so new that the worker does not know its ID yet.
+    pub(crate) fn may_own(&self, id: &str) -> bool {
+        // In this order: a worker learns the ID before it begins to wait.
+        !self.is_waiting.load(Ordering::SeqCst) || self.knows(id)
+    }
+
     /// A referenced ConfigMap or Secret has changed.
     pub fn source_changed(&self) {
         self.sources_version.fetch_add(1, Ordering::Relaxed);
@@ -133,5 +141,22 @@ impl Signals {
     /// The last known state in the runtime.
     pub fn seen(&self) -> Arc<Seen> {
         lock(&self.seen).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pods::seen::Sandbox;
+
+    #[test]
+    fn the_exit_of_an_unknown_container_concerns_no_waiting_worker() {
+        let signals = Signals::default();
+        let sandbox = Sandbox { id: "own".into(), ..Sandbox::default() };
+        *lock(&signals.seen) = Arc::new(Seen { sandboxes: vec![sandbox], instances: Vec::new() });
+        assert!(signals.may_own("new"));
+
+        signals.is_waiting.store(true, Ordering::SeqCst);
+        assert!(signals.may_own("own") && !signals.may_own("new"));
     }
 }

@@ -132,11 +132,14 @@ impl Observer {
         if !lock(&self.signals.ended).is_empty() {
             limit = limit.min(LAG_PERIOD);
         }
+
+        self.signals.is_waiting.store(true, Ordering::SeqCst);
         tokio::select! {
             _ = self.updates.changed() => (),
             () = self.signals.wake.notified() => (),
             () = tokio::time::sleep(limit) => (),
         }
+        self.signals.is_waiting.store(false, Ordering::SeqCst);
     }
 
     fn feed(&mut self, state: &mut PodState, update: PodUpdate, seen: Arc<Seen>) {
