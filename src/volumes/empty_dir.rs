@@ -79,7 +79,8 @@ pub fn make(dir: &Path, medium: Medium, group: Option<u32>) -> io::Result<()> {
     match medium {
         Medium::Disk if dir.exists() => return Ok(()),
         Medium::Disk => (),
-        _ if mounts::is_mounted(dir)? => return Ok(()),
+        // The mount table grows with the pods, and a new pod's directory cannot be in it.
+        _ if dir.try_exists()? && mounts::is_mounted(dir)? => return Ok(()),
         _ => fs::create_dir_all(dir)?,
     }
     match medium {
