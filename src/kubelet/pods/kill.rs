@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::hooks;
 use super::plan::KillReason;
 use super::seen::{Instance, Seen};
+use super::shim_groups;
 use crate::context::Context;
 use crate::cri::CriError;
 use crate::spec::{Container, Handler, Pod, Role};
@@ -32,7 +33,7 @@ pub async fn pod(ctx: &Context, pod: &Pod, seen: &Seen, grace_seconds: i64) -> R
     }))
     .await;
     for sandbox in seen.sandboxes.iter().filter(|sandbox| sandbox.is_ready) {
-        ctx.cri.stop_sandbox(&sandbox.id).await.or_else(unless_gone)?;
+        shim_groups::stop_sandbox(ctx, sandbox).await.or_else(unless_gone)?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use super::make::sandbox::{FqdnTooLong, Hostname};
 use super::make::{self, hosts};
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
+use super::shim_groups;
 use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
@@ -108,7 +109,13 @@ fn check_names(ctx: &Context, pod: &Pod) -> Result<(), SandboxError> {
 }
 
 /// Creates the pod's cgroup and log directory, then its sandbox.
-pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
+pub async fn sandbox(
+    ctx: &Context,
+    calls: &Mutex<()>,
+    pod: &Pod,
+    attempt: u32,
+    volumes: &Mounted,
+) -> Result<String, SandboxError> {
     check_names(ctx, pod)?;
     if !pod.spec.host_network {
         check_network(&ctx.cri.status(false).await?)?;
@@ -128,10 +135,16 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
             ctx.recorder.record(unlimited_event(pod, &error));
         }
     }
-    let config = sandbox_config(ctx, pod, attempt, users);
+    let mut config = sandbox_config(ctx, pod, attempt, users);
     let logs = &config.log_directory;
     if let Err(error) = fs::create_dir_all(logs) {
         tracing::warn!(logs, %error, "cannot create the log directory");
+    }
+
+    // Before `calls`, so that the wait can be interrupted.
+    let admission = Box::pin(shim_groups::join(ctx, pod, &handler, volumes)).await?;
+    if let Some(admission) = &admission {
+        shim_groups::assign(&mut config, admission.group());
     }
     let _whole = calls.lock().await;
     Ok(ctx.cri.run_sandbox(config, &handler).await?)
@@ -210,7 +223,11 @@ pub async fn container(
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
     let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
-    let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
+    let mut sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
+    // containerd 1.x chooses a container's shim by this copy of the configuration, not by its sandbox.
+    if let Some(group) = &sandbox.shim_group {
+        shim_groups::assign(&mut sandbox_config, group);
+    }
     let no_image = |missing: NoImage| {
         ctx.record_event(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
         Failure { waiting: missing.waiting, retry_at: missing.retry_at }
@@ -274,7 +291,9 @@ pub async fn container(
     let grant = Box::pin(Grant::prepare(ctx, pod, &container.name)).await;
     grant.map_err(|error| failed(assign::REASON, error.to_string()))?.apply(&mut config);
     users.inspect(|users| users.apply_to_container(&mut config));
+    shim_groups::drop_choice(&mut config.annotations);
 
+    let turn = shim_groups::turn(ctx, sandbox).await;
     let whole = calls.lock().await;
     let id = match ctx.cri.create_container(&sandbox.id, config, sandbox_config).await {
         Ok(id) => id,
@@ -285,6 +304,7 @@ pub async fn container(
         return Err(failed("RunContainerError", without_id(&error, &id, &container.name)));
     }
     drop(whole);
+    drop(turn);
     ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);

@@ -1,7 +1,7 @@
 //! Generates containerd's configuration file.
 
 use super::Options;
-use super::runtimes::{RUNC, Runtime};
+use super::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS, RUNC, Runtime};
 use crate::cgroup_driver::CgroupDriver;
 use skiff_cri::paths::Paths;
 
@@ -98,6 +98,10 @@ disabled_plugins = [
 fn handler(runtime: &Runtime, cgroup_driver: CgroupDriver) -> String {
     let table = format!(r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes.{}"#, runtime.handler);
     let mut text = format!("\n[{table}]\n  runtime_type = \"{}\"\n", runtime.runtime_type);
+    // Also with `--pods-per-shim 1`: sandboxes from before may still be in groups.
+    if GROUPED_HANDLERS.contains(&runtime.handler) {
+        text += &format!("  pod_annotations = [\"{GROUP_ANNOTATION}\"]\n");
+    }
     if let Some(binary) = &runtime.binary {
         text += &format!("\n[{table}.options]\n  SystemdCgroup = {}\n", cgroup_driver == CgroupDriver::Systemd);
         // runc is the shim's default. Without its path, the file stays the same when runc moves.
@@ -191,12 +195,14 @@ mod tests {
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
               runtime_type = "io.containerd.runc.v2"
+              pod_annotations = ["io.containerd.runc.v2.group"]
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
               SystemdCgroup = true
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun]
               runtime_type = "io.containerd.runc.v2"
+              pod_annotations = ["io.containerd.runc.v2.group"]
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun.options]
               SystemdCgroup = true

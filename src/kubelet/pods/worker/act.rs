@@ -159,7 +159,8 @@ impl Executor {
 
         self.ctx.counts.add(&STARTED_PODS, &[]);
         self.count_user_namespace(pod, &STARTED_USER_NAMESPACES);
-        let Err(error) = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt).await else {
+        let Err(error) = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt, &self.volumes.mounted).await
+        else {
             return Outcome::Done;
         };
 

@@ -1,0 +1,271 @@
+//! Lets several pods share one of runc's shims.
+//!
+//! A group is the sandboxes with the same [`LABEL`]. Only the calls in flight are kept in memory.
+//!
+//! Starts take turns in a group. Before containerd 2.3, a shim holds one lock through each creation, and all its other
+//! calls wait for that lock, some with a timeout of 2 s. Two first starts would also compete for the shim's socket.
+//!
+//! A shim exits with its last container. So a sandbox joins only beside a ready one that is not being stopped, and a
+//! stop begins only between two turns.
+
+mod choice;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::os::unix::fs::MetadataExt;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use k8s_cri::v1::{PodSandbox, PodSandboxConfig, PodSandboxState};
+use sha2::{Digest, Sha256};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, timeout_at};
+
+use self::choice::Occupancy;
+use super::seen::Sandbox;
+use crate::containerd::find_program;
+use crate::containerd::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS};
+use crate::context::Context;
+use crate::cri::CriResult;
+use crate::defaults::Defaults;
+use crate::lock;
+use crate::spec::Pod;
+use crate::volumes::Mounted;
+use skiff_base::hex::hex;
+use skiff_object::StringMap;
+
+/// Names the group of a sandbox. Sandboxes also carry the labels of their pods, but no pod can have this key.
+pub const LABEL: &str = "skiff:shim-group";
+
+/// Without `--pods-per-shim`, on a node with [`Defaults::Light`].
+const PODS_PER_SHIM: u16 = 10;
+/// A turn that lasts longer closes its group for new pods, and the members stop waiting for it.
+const TURN_LIMIT: Duration = Duration::from_secs(20);
+
+/// The groups in which a call runs or waits.
+#[derive(Default)]
+pub struct ShimGroups(Mutex<Registry>);
+
+#[derive(Default)]
+struct Registry {
+    groups: BTreeMap<String, Weak<Group>>,
+    next_number: usize,
+}
+
+struct Group {
+    name: String,
+    turns: Arc<tokio::sync::Mutex<()>>,
+    state: Mutex<GroupState>,
+}
+
+#[derive(Default)]
+struct GroupState {
+    /// No sandbox has tried to start its shim.
+    is_new: bool,
+    /// A pod had to go elsewhere. Others need not try until the calls in flight have ended.
+    is_closed: bool,
+    /// When the current turn becomes overdue.
+    deadline: Option<Instant>,
+    /// Pods whose sandbox is yet to be created.
+    joining: usize,
+    /// IDs of the sandboxes that are being stopped.
+    leaving: Vec<String>,
+}
+
+/// The right to start something in a group, until it is dropped.
+pub struct Turn {
+    group: Arc<Group>,
+    _guard: OwnedMutexGuard<()>,
+}
+
+/// A place in a group, and the turn to create the sandbox that takes it.
+pub struct Admission {
+    seat: Seat,
+    _turn: Turn,
+}
+
+struct Seat(Arc<Group>);
+
+struct Departure {
+    group: Arc<Group>,
+    sandbox_id: String,
+}
+
+/// Waits until the pod can create its sandbox in a group. `None` if it gets a shim of its own.
+pub async fn join(ctx: &Context, pod: &Pod, handler: &str, mounted: &Mounted) -> CriResult<Option<Admission>> {
+    let config = &ctx.config;
+    let default = if config.defaults == Defaults::Light { PODS_PER_SHIM } else { 1 };
+    let pods_max = usize::from(config.settings.pods_per_shim.unwrap_or(default));
+    let is_grouped = if handler.is_empty() { passes_group(config.default_runtime) } else { passes_group(handler) };
+    let has_groups = pods_max > 1 && config.runtime_endpoint.is_none() && is_grouped;
+    if !has_groups || !choice::may_share(pod, mounted) {
+        return Ok(None);
+    }
+
+    let runtime = runtime_name(&ctx.cri.version("v1").await?.runtime_version);
+    loop {
+        let sandboxes = ctx.cri.sandboxes(&StringMap::new()).await?;
+        let seat = ctx.shim_groups.reserve(&sandboxes, &runtime, pods_max);
+        let Some(turn) = seat.0.turn().await else { continue };
+
+        // Before the list: a stop that ends in between shows in one of the two.
+        let leaving = lock(&seat.0.state).leaving.clone();
+        let members = ctx.cri.sandboxes(&StringMap::from([(LABEL, seat.0.name.as_str())])).await?;
+        if seat.0.admit(&members, &leaving, pods_max) {
+            return Ok(Some(Admission { seat, _turn: turn }));
+        }
+    }
+}
+
+/// Waits until a container can start in `sandbox`. `None` if there is no group, or no use in waiting.
+pub async fn turn(ctx: &Context, sandbox: &Sandbox) -> Option<Turn> {
+    let group = ctx.shim_groups.group(sandbox.shim_group.as_deref()?);
+    group.turn().await
+}
+
+/// Stops a sandbox without ending the shim under one that joins. The call itself holds no turn: CNI plugins can hang.
+pub async fn stop_sandbox(ctx: &Context, sandbox: &Sandbox) -> CriResult<()> {
+    let _departure = match &sandbox.shim_group {
+        Some(name) => Some(ctx.shim_groups.group(name).leave(&sandbox.id).await),
+        None => None,
+    };
+    ctx.cri.stop_sandbox(&sandbox.id).await
+}
+
+/// Sends a sandbox, or a container in it, to the shim of the group `name`.
+pub fn assign(config: &mut PodSandboxConfig, name: &str) {
+    config.labels.insert(LABEL.into(), name.into());
+    config.annotations.insert(GROUP_ANNOTATION.into(), name.into());
+}
+
+/// Drops what would let a pod or a device plugin choose a group.
+pub fn drop_choice(pairs: &mut HashMap<String, String>) {
+    pairs.remove(LABEL);
+    pairs.remove(GROUP_ANNOTATION);
+}
+
+/// `None` is skiff's own choice, runc or crun.
+fn passes_group<'a>(handler: impl Into<Option<&'a str>>) -> bool {
+    handler.into().is_none_or(|handler| GROUPED_HANDLERS.contains(&handler))
+}
+
+/// containerd's version, and a digest of where and since when its shim is installed. A package can replace the shim
+/// under a running containerd, and a shim calls the runc of its own embedded runtime.
+fn runtime_name(version: &str) -> String {
+    let shim = find_program("containerd-shim-runc-v2").and_then(|path| path.canonicalize().ok());
+    let changed = shim.as_ref().and_then(|path| path.metadata().ok()).map(|file| (file.len(), file.mtime()));
+    let digest = Sha256::digest(format!("{shim:?} {changed:?}"));
+    format!("{version}-{}", hex(&digest[..4]))
+}
+
+fn is_ready(sandbox: &PodSandbox) -> bool {
+    sandbox.state == PodSandboxState::SandboxReady as i32
+}
+
+impl ShimGroups {
+    fn group(&self, name: &str) -> Arc<Group> {
+        lock(&self.0).group(name)
+    }
+
+    fn reserve(&self, sandboxes: &[PodSandbox], runtime: &str, pods_max: usize) -> Seat {
+        let mut known = BTreeMap::<String, Occupancy>::new();
+        for sandbox in sandboxes {
+            let Some(name) = sandbox.labels.get(LABEL) else { continue };
+            known.entry(name.clone()).or_default().pods += usize::from(is_ready(sandbox));
+        }
+        let mut registry = lock(&self.0);
+        for group in registry.groups.values().filter_map(Weak::upgrade) {
+            let state = lock(&group.state);
+            let occupancy = known.entry(group.name.clone()).or_default();
+            occupancy.pods += state.joining;
+            occupancy.is_closed = state.is_closed || state.is_overdue();
+        }
+
+        let existing = choice::fullest(&known, runtime, pods_max);
+        let is_new = existing.is_none();
+        let name = existing.unwrap_or_else(|| choice::unused_name(&known, runtime, &mut registry.next_number));
+        let group = registry.group(&name);
+        {
+            let mut state = lock(&group.state);
+            state.is_new |= is_new;
+            state.joining += 1;
+        }
+        Seat(group)
+    }
+}
+
+impl Registry {
+    fn group(&mut self, name: &str) -> Arc<Group> {
+        if let Some(group) = self.groups.get(name).and_then(Weak::upgrade) {
+            return group;
+        }
+        self.groups.retain(|_, group| group.strong_count() > 0);
+        let group = Arc::new(Group { name: name.to_owned(), turns: Arc::default(), state: Mutex::default() });
+        self.groups.insert(name.to_owned(), Arc::downgrade(&group));
+        group
+    }
+}
+
+impl Group {
+    /// Turns come in the order of the calls. `None` as soon as an earlier one is overdue.
+    async fn turn(self: &Arc<Self>) -> Option<Turn> {
+        let mut queued = pin!(self.turns.clone().lock_owned());
+        loop {
+            let deadline = lock(&self.state).deadline.unwrap_or_else(|| Instant::now() + TURN_LIMIT);
+            if let Ok(guard) = timeout_at(deadline, &mut queued).await {
+                lock(&self.state).deadline = Some(Instant::now() + TURN_LIMIT);
+                return Some(Turn { group: self.clone(), _guard: guard });
+            }
+            if lock(&self.state).is_overdue() {
+                return None;
+            }
+        }
+    }
+
+    /// Whether the holder of the turn may add a sandbox. The group may have changed while it waited.
+    fn admit(&self, members: &[PodSandbox], leaving: &[String], pods_max: usize) -> bool {
+        let staying = members.iter().filter(|one| is_ready(one) && !leaving.contains(&one.id)).count();
+        let mut state = lock(&self.state);
+        let is_admitted = std::mem::take(&mut state.is_new) || (1..pods_max).contains(&staying);
+        state.is_closed |= !is_admitted;
+        is_admitted
+    }
+
+    async fn leave(self: Arc<Self>, sandbox_id: &str) -> Departure {
+        let _turn = self.turn().await;
+        lock(&self.state).leaving.push(sandbox_id.to_owned());
+        Departure { group: self.clone(), sandbox_id: sandbox_id.to_owned() }
+    }
+}
+
+impl GroupState {
+    fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+}
+
+impl Admission {
+    pub fn group(&self) -> &str {
+        &self.seat.0.name
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        lock(&self.group.state).deadline = None;
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        lock(&self.0.state).joining -= 1;
+    }
+}
+
+impl Drop for Departure {
+    fn drop(&mut self) {
+        lock(&self.group.state).leaving.retain(|id| *id != self.sandbox_id);
+    }
+}

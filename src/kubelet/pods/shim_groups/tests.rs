@@ -1,0 +1,113 @@
+//! Tests of the choice of a group and of its turns.
+
+use futures_util::FutureExt;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::volumes::MountedVolume;
+
+fn ready(id: &str, group: &str) -> PodSandbox {
+    let labels = [(LABEL.to_owned(), group.to_owned())].into();
+    PodSandbox { id: id.into(), labels, state: PodSandboxState::SandboxReady as i32, ..PodSandbox::default() }
+}
+
+fn stopped(id: &str, group: &str) -> PodSandbox {
+    PodSandbox { state: PodSandboxState::SandboxNotready as i32, ..ready(id, group) }
+}
+
+/// The groups of `count` pods that arrive together, with three pods for each shim.
+fn chosen(sandboxes: &[PodSandbox], count: usize) -> Vec<String> {
+    let groups = ShimGroups::default();
+    let seats: Vec<Seat> = (0..count).map(|_| groups.reserve(sandboxes, "v2", 3)).collect();
+    seats.iter().map(|seat| seat.0.name.clone()).collect()
+}
+
+fn may_share(spec: &Value) -> bool {
+    let local = MountedVolume { is_local: true, ..MountedVolume::at("/x".into()) };
+    let mounted = Mounted::from([("local".to_owned(), local), ("remote".to_owned(), MountedVolume::at("/y".into()))]);
+    choice::may_share(&serde_json::from_value(json!({"spec": spec})).unwrap(), &mounted)
+}
+
+#[test]
+fn an_ordinary_pod_shares_a_shim() {
+    assert!(may_share(&json!({
+        "containers": [{"resources": {"limits": {"cpu": "100m", "memory": "16Mi", "ephemeral-storage": "1Gi"}}}, {}],
+        "volumes": [{"configMap": {}}, {"secret": {}}, {"emptyDir": {}}, {"name": "local", "persistentVolumeClaim": {}}],
+    })));
+}
+
+#[test]
+fn a_pod_that_may_stall_a_shim_gets_its_own() {
+    let limited = |limits: Value| json!({"initContainers": [{"resources": {"limits": limits}}]});
+    for spec in [
+        json!({"volumes": [{"name": "remote", "persistentVolumeClaim": {}}]}),
+        json!({"volumes": [{"hostPath": {"path": "/mnt"}}]}),
+        json!({"hostPID": true}),
+        json!({"hostUsers": false}),
+        json!({"priority": 2_000_000_000}),
+        json!({"containers": [{"securityContext": {"privileged": true}}]}),
+        json!({"containers": [{"tty": true}]}),
+        json!({"resources": {"limits": {"cpu": "10m"}}}),
+        limited(json!({"cpu": "10m"})),
+        limited(json!({"memory": "4Mi"})),
+        limited(json!({"example.com/gpu": "1"})),
+    ] {
+        assert!(!may_share(&spec), "{spec}");
+    }
+}
+
+#[test]
+fn a_burst_spreads_over_the_groups_that_it_fills() {
+    assert_eq!(chosen(&[], 7), ["v2/0", "v2/0", "v2/0", "v2/1", "v2/1", "v2/1", "v2/2"]);
+}
+
+#[test]
+fn the_fullest_group_fills_first() {
+    let sandboxes = [ready("a", "v2/4"), ready("b", "v2/4"), ready("c", "v2/7")];
+    assert_eq!(chosen(&sandboxes, 4), ["v2/4", "v2/7", "v2/7", "v2/0"]);
+}
+
+#[test]
+fn no_pod_joins_an_old_runtime_or_a_shim_that_is_exiting() {
+    assert_eq!(chosen(&[ready("a", "v1/0"), stopped("b", "v2/0")], 1), ["v2/1"]);
+}
+
+#[test]
+fn pods_go_elsewhere_if_the_first_sandbox_fails() {
+    let groups = ShimGroups::default();
+    let seat = groups.reserve(&[], "v2", 3);
+    assert!(seat.0.admit(&[], &[], 3));
+    assert!(!seat.0.admit(&[], &[], 3));
+    assert_eq!(groups.reserve(&[], "v2", 3).0.name, "v2/1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_sandbox_does_not_leave_under_one_that_joins() {
+    let group = ShimGroups::default().group("v2/0");
+    let members = [ready("a", "v2/0")];
+    let turn = group.turn().await.unwrap();
+    assert!(group.admit(&members, &[], 3));
+    assert!(group.clone().leave("a").now_or_never().is_none());
+    drop(turn);
+
+    let _departure = group.clone().leave("a").await;
+    let _turn = group.turn().await.unwrap();
+    let leaving = lock(&group.state).leaving.clone();
+    assert!(!group.admit(&members, &leaving, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_that_hangs_closes_its_group_and_holds_up_nobody_for_good() {
+    let groups = ShimGroups::default();
+    let group = groups.group("v2/5");
+    let members = [ready("a", "v2/5")];
+    let hanging = group.turn().await.unwrap();
+    assert!(group.turn().now_or_never().is_none());
+
+    assert!(group.turn().await.is_none());
+    assert_eq!(groups.reserve(&members, "v2", 3).0.name, "v2/0");
+
+    drop(hanging);
+    assert_eq!(groups.reserve(&members, "v2", 3).0.name, "v2/5");
+    assert!(group.turn().await.is_some());
+}
