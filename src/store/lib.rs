@@ -22,6 +22,7 @@ mod event;
 mod exposition;
 mod fan_out;
 pub mod files;
+mod leases;
 mod log_compactor;
 mod metrics;
 pub mod mvcc;
@@ -61,6 +62,7 @@ pub use damage::{Damage, Part, Remedy};
 pub use datadir::DataDirError;
 pub use etcd::{Endpoint, Etcd, EtcdEntry, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError};
 pub use event::{Event, EventKind, EventRef};
+pub use leases::is_election;
 pub use log_compactor::LogLimits;
 pub use metrics::{Count, ExponentialHistogram, Metrics};
 pub use network::{Network, NetworkError, NetworkRef, PeerRequest};
@@ -76,6 +78,7 @@ use self::raft::{Driver, Input, Link, Peers, SnapshotSender};
 use backend::Backend;
 use datadir::DataDir;
 use files::{DiskRef, SystemDisk};
+use leases::LeaseGuard;
 use skiff_base::clock::{ClockRef, SystemClock};
 use skiff_base::error::ErrorChain;
 use skiff_base::rand::{RandRef, SystemRand};
@@ -299,6 +302,7 @@ impl Store {
         let inbox = inbox.expect("the transport was connected");
         let watch_cache = WatchCache::new(recovered.base.state.clone(), history);
         let shared = self::raft::Shared {
+            leases: Arc::new(LeaseGuard::new(watch_cache.clone(), clock.clone())),
             watch_cache,
             metrics,
             damages,
@@ -323,7 +327,13 @@ impl Store {
             is_joining: dir.is_joining,
             members: shared.members.subscribe(),
             seal,
-            backend: Backend::Raft(self::raft::Handle { inputs, inbox, offers: shared.offers.clone() }),
+            backend: Backend::Raft(self::raft::Handle {
+                inputs,
+                inbox,
+                offers: shared.offers.clone(),
+                leases: shared.leases.clone(),
+                alone: shared.alone.clone(),
+            }),
         };
         let driver = Driver::new(dir, disk, clock, log, recovered, shared, (link, network, scope), opened)?;
         Ok((driver, store))
@@ -331,10 +341,18 @@ impl Store {
 
     /// Applies `command` durably and returns its outcome. [`Store::state`] and watchers have seen it by then.
     ///
-    /// Cancelling the future does not cancel the command.
+    /// Cancelling the future does not cancel the command. A single server may keep the renewal of a lease in memory.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         command.check()?;
         self.backend.propose(command).await
+    }
+
+    /// The outcome of `command` if it would end a lease whose renewals may have been lost before this server started.
+    pub fn lease_refusal(&self, command: &Command) -> Option<Outcome> {
+        match &self.backend {
+            Backend::Raft(raft) => raft.leases.refusal(command),
+            Backend::Etcd(_) => None,
+        }
     }
 
     /// The current state. On the leader it contains every write acknowledged before the call; on other servers call

@@ -20,6 +20,7 @@ mod ingress;
 mod joining;
 mod kms;
 mod kubectl;
+mod leases;
 mod manifests;
 mod migrate;
 mod node_identity;

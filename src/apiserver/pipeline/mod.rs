@@ -12,6 +12,7 @@ pub mod delete;
 #[cfg(test)]
 mod delete_tests;
 mod fields;
+mod leases;
 pub mod metadata;
 pub mod parts;
 pub mod patch;
@@ -302,6 +303,7 @@ impl Api {
 
     /// Proposes a command. Fails if it has no known outcome.
     pub(super) async fn propose(&self, command: Command) -> Result<Outcome, Status> {
+        self.check_held_leases(&command)?;
         let command = match CALLER_TERM.try_with(|term| *term) {
             Ok(term) => command.in_term(term),
             Err(_) => command,

@@ -17,7 +17,7 @@ use skiff_store::{Command, Outcome, Payload, State};
 
 use super::parts::{self, Part};
 use super::resolved_request::{AdmittedAs, ResolvedRequest};
-use super::{Api, deposed, metadata, stored};
+use super::{Api, deposed, leases, metadata, stored};
 
 /// Maximum attempts for a conflicting update.
 pub(crate) const ATTEMPTS_MAX: usize = 64;
@@ -111,6 +111,9 @@ impl Api {
             let old = CustomView::of(resolved).object(self, old).await?;
             let old_tree = old.tree();
             let new = make(self, resolved, &old_tree)?;
+            if leases::follows_lost_renewal(&state, &old, &new) && !resolved.is_dry_run() {
+                Box::pin(self.republish_lease(&old)).await?;
+            }
 
             let mut warnings = Vec::new();
             let current = Stored { state: &state, tree: old_tree, revision: old.revision() };

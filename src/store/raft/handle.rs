@@ -1,5 +1,8 @@
 //! The Raft backend of a [`crate::Store`] handle.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
@@ -13,6 +16,7 @@ use super::status::Status;
 use super::transport::{Inbox, Incoming};
 use crate::command::{Command, Outcome};
 use crate::entry;
+use crate::leases::LeaseGuard;
 use crate::network::PeerRequest;
 use crate::wire::WireError;
 use crate::{BARRIER_MAX, ProposeError};
@@ -23,15 +27,31 @@ pub(crate) struct Handle {
     pub inputs: mpsc::Sender<Input>,
     pub inbox: Inbox,
     pub offers: SnapshotSender,
+    pub leases: Arc<LeaseGuard>,
+    /// This server is the only member.
+    pub alone: Arc<AtomicBool>,
 }
 
 impl Handle {
-    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+    pub async fn propose(&self, mut command: Command) -> Result<Outcome, ProposeError> {
+        if let Some(refusal) = self.leases.refusal(&command) {
+            return Ok(refusal);
+        }
+        let renewal = self.leases.renewal(&command);
+        command.volatile |= renewal.is_some() && self.alone.load(Ordering::Acquire);
+
         let (reply, answer) = oneshot::channel();
         let proposal = Proposal { encoded: entry::encode_command(&command), volatile: command.volatile, reply };
         drop(command);
         self.inputs.send(Input::Propose(proposal)).await.map_err(|_| ProposeError::Closed)?;
-        answer.await.unwrap_or(Err(ProposeError::Unknown))
+        let outcome = answer.await.unwrap_or(Err(ProposeError::Unknown))?;
+
+        if let Some(key) = renewal
+            && matches!(outcome, Outcome::Committed { .. })
+        {
+            self.leases.renewed(&key);
+        }
+        Ok(outcome)
     }
 
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {

@@ -46,6 +46,8 @@ impl Driver {
         }
         match change {
             Change::Promote(id) if !members.contains(id) => return Err(ChangeError::NotLearner { id }),
+            // Only this process holds the leases, so no other server may lead yet.
+            Change::Promote(_) if self.shared.leases.holds_any() => return Err(ChangeError::Busy),
             Change::Remove(id) => self.check_majority_without(id, &members)?,
             Change::Promote(_) | Change::Add(_) => (),
         }
@@ -59,7 +61,7 @@ impl Driver {
     }
 
     /// Writes volatile writes to the log before another server has to replay it.
-    fn settle_volatile(&mut self) {
+    pub(super) fn settle_volatile(&mut self) {
         let entry = self.begin_entry();
         if entry.ops > 0 {
             self.node.propose(entry.finish());

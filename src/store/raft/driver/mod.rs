@@ -28,6 +28,7 @@ use crate::device;
 use crate::disk::StateDatabase;
 use crate::entry::{Entry, EntryBuilder, Op, encode_op};
 use crate::files::DiskRef;
+use crate::leases::LeaseGuard;
 use crate::log_compactor::{CheckpointError, LogCompactor, LogLimits};
 use crate::metrics::Metrics;
 use crate::network::NetworkRef;
@@ -69,6 +70,7 @@ pub(crate) struct Shared {
     pub watch_cache: Arc<WatchCache>,
     pub metrics: Arc<Metrics>,
     pub damages: Damages,
+    pub leases: Arc<LeaseGuard>,
     pub health: watch::Sender<Health>,
     pub role: watch::Sender<Role>,
     /// Snapshots for other servers.
@@ -203,6 +205,8 @@ impl Driver {
                 break;
             }
         }
+        // Whatever the members are: the previous process may have been alone under a change that is not replayed yet.
+        driver.shared.leases.hold_all(driver.applier.state());
         if driver.is_alone() {
             driver.node.campaign()?;
         }
@@ -243,6 +247,7 @@ impl Driver {
         self.stopping = true;
         self.queue.refuse_waiting(&ProposeError::Closed);
         self.finish_writing().await;
+        self.save_elections().await;
         if self.checkpointing.is_some() {
             let taken = settled(&mut self.checkpointing).await;
             self.on_checkpoint(taken);

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::Driver;
 use crate::entry::{Entry, EntryBuilder, Op};
+use crate::leases::is_election;
 use crate::network::PeerRequest;
 use crate::raft::queue::Proposal;
 use crate::raft::renewals::{RENEWALS_BYTES_MAX, Renewals};
@@ -23,6 +24,8 @@ impl Driver {
             let decoded = Entry::decode(&single(&proposal.encoded));
             let command = decoded.ok().and_then(|mut entry| entry.ops.pop());
             if let Some(Op::Command(command)) = command
+                // A member may have been added since the handle marked the renewal.
+                && (self.is_alone() || !command.writes.iter().any(|write| is_election(&write.key)))
                 && let Ok(outcome) = self.applier.volatile(command)
             {
                 self.answers.push((proposal.reply, outcome));
@@ -35,6 +38,16 @@ impl Driver {
                 self.reserving |= self.applier.state().reserved() <= self.applier.state().revision();
                 self.queue.push(proposal);
             }
+        }
+    }
+
+    /// Logs the renewals of leader elections before stopping: the next process may be of a version that holds no leases.
+    pub(super) async fn save_elections(&mut self) {
+        let is_unsaved = |op: &Op| matches!(op, Op::Restore(key, ..) if is_election(key));
+        if !self.failed && self.applier.restores().iter().any(is_unsaved) {
+            self.settle_volatile();
+            self.advance();
+            self.finish_writing().await;
         }
     }
 
