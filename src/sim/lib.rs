@@ -6,12 +6,16 @@
 
 #![expect(clippy::disallowed_methods, reason = "a panic ends the simulation")]
 
+#[cfg(test)]
+mod candidate;
 pub mod check;
 mod client;
 mod clock;
 mod disk;
 #[cfg(test)]
 mod disk_tests;
+#[cfg(test)]
+mod elections_tests;
 #[cfg(test)]
 mod etcd_tests;
 mod net;

@@ -49,6 +49,11 @@ fn known_to(store: &Store) -> (BTreeSet<u64>, BTreeSet<u64>) {
 impl World {
     /// Creates a cluster of random size in `root`.
     pub async fn found(root: &Path, rng: SimRng, record: Record) -> Self {
+        Self::found_among(&[1, 1, 1, 3, 3, 3, 3, 3, 5, 2], root, rng, record).await
+    }
+
+    /// Creates a cluster of one of these sizes.
+    pub async fn found_among(sizes: &[usize], root: &Path, rng: SimRng, record: Record) -> Self {
         let limits = (
             LogLimits { bytes: rng.below(16_384), entries: rng.within(20..200) as usize },
             RingLimits { events: rng.within(10..200) as usize, ..RingLimits::default() },
@@ -68,7 +73,7 @@ impl World {
             paused: BTreeSet::new(),
             rng,
         };
-        let size = [1, 1, 1, 3, 3, 3, 3, 3, 5, 2][world.rng.below(10) as usize];
+        let size = sizes[world.rng.below(sizes.len() as u64) as usize];
         world.renews = size == 1 || world.rng.percent(50);
         world.add(true).await;
         for _ in 1..size {
