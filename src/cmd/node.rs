@@ -219,6 +219,7 @@ impl Setup {
             settings: node.kubelet.clone(),
             ready_file: node.ready_file.clone(),
             reserved: node.resources.reserved.clone(),
+            given: node.resources.given,
             cgroup_driver: node.resources.cgroup_driver,
             version: skiff_base::version::VERSION.into(),
             host_resolv_conf: node.resolv_conf.clone().unwrap_or_else(resolv_conf),

@@ -658,10 +658,9 @@ pub struct NodeFlags {
     #[arg(long, value_name = "PORT", env = "SKIFF_KUBELET_PORT", default_value_t = 10250,
           value_parser = clap::value_parser!(u16).range(1..))]
     pub kubelet_port: u16,
-    /// Maximum number of pods on the node
-    #[arg(long, value_name = "COUNT", env = "SKIFF_MAX_PODS", default_value_t = 110,
-          value_parser = clap::value_parser!(u32).range(1..))]
-    pub max_pods: u32,
+    /// Maximum number of pods on the node [default: 110, or fewer on a small machine]
+    #[arg(long, value_name = "COUNT", env = "SKIFF_MAX_PODS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub max_pods: Option<u32>,
     /// Resolver configuration that pods inherit [default: that of the machine]
     #[arg(long, value_name = "FILE", env = "SKIFF_RESOLV_CONF")]
     pub resolv_conf: Option<PathBuf>,

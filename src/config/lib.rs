@@ -486,7 +486,7 @@ fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Re
 
 /// `own_dir` is the part of the data directory for this role.
 fn node(flags: NodeFlags, own_dir: &Path, warnings: &mut Vec<String>) -> Result<NodeConfig> {
-    let mut resources = resources::read(&flags.resources, warnings);
+    let mut resources = resources::read(&flags.resources, flags.max_pods, warnings);
     let kubelet = flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     Ok(NodeConfig {
         name: match flags.node_name {
@@ -508,7 +508,7 @@ fn node(flags: NodeFlags, own_dir: &Path, warnings: &mut Vec<String>) -> Result<
         kubelet,
         kubelet_port: flags.kubelet_port,
         kubelet_root_dir: flags.kubelet_root_dir.as_deref().map(absolute).transpose()?,
-        pods_max: flags.max_pods,
+        pods_max: flags.max_pods.unwrap_or(skiff_kubelet::node::sizing::PODS_MAX),
         resolv_conf: flags.resolv_conf.as_deref().map(absolute).transpose()?,
         ready_file: flags.ready_file,
         upgrade_command: skiff_upgrade::UpgradeCommand(flags.upgrade_command),

@@ -8,6 +8,7 @@ use skiff_kubelet::cgroups::driver::CgroupDriver;
 use skiff_kubelet::evict::signals::{Threshold, ThresholdValue};
 use skiff_kubelet::evict::thresholds::is_off;
 use skiff_kubelet::node::reserved::Reserved;
+use skiff_kubelet::node::sizing::Given;
 use skiff_object::quantity::Quantity;
 
 const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
@@ -21,8 +22,8 @@ pub struct ResourceFlags {
     /// Resources reserved for system services, as in --kube-reserved
     #[arg(long, value_name = "NAME=QUANTITY", env = "SKIFF_SYSTEM_RESERVED", value_delimiter = ',')]
     pub system_reserved: Vec<Reservation>,
-    /// Hard eviction thresholds; they replace all defaults [default: memory.available<100Mi, and 5% of
-    /// nodefs.available, nodefs.inodesFree, imagefs.available and imagefs.inodesFree]
+    /// Hard eviction thresholds; they replace all defaults [default: memory.available<100Mi or less on a small machine,
+    /// and 5% of nodefs.available, nodefs.inodesFree, imagefs.available and imagefs.inodesFree]
     #[arg(long, value_name = "SIGNAL<QUANTITY", env = "SKIFF_EVICTION_HARD", value_delimiter = ',')]
     pub eviction_hard: Vec<Threshold>,
     /// Cgroup driver: systemd or cgroupfs [default: the driver of the container runtime]
@@ -33,6 +34,7 @@ pub struct ResourceFlags {
 #[derive(Clone, Debug)]
 pub struct ResourceConfig {
     pub reserved: Reserved,
+    pub given: Given,
     /// `None` uses the driver of the container runtime.
     pub cgroup_driver: Option<CgroupDriver>,
 }
@@ -69,7 +71,7 @@ pub fn never_met(flag: &str, thresholds: &[Threshold]) -> Vec<String> {
     zero.map(|threshold| format!("{flag}: {}<0 is never met; 0% turns it off", threshold.signal.name)).collect()
 }
 
-pub fn read(flags: &ResourceFlags, warnings: &mut Vec<String>) -> ResourceConfig {
+pub fn read(flags: &ResourceFlags, pods_max: Option<u32>, warnings: &mut Vec<String>) -> ResourceConfig {
     warnings.extend(never_met("--eviction-hard", &flags.eviction_hard));
     let list = |all: &[Reservation]| all.iter().map(|one| (one.name.as_str(), one.quantity.as_str())).collect();
     let reserved = Reserved {
@@ -80,13 +82,25 @@ pub fn read(flags: &ResourceFlags, warnings: &mut Vec<String>) -> ResourceConfig
             // A threshold that is off must not count against Allocatable either.
             given => given.iter().copied().filter(|threshold| !is_off(threshold)).collect(),
         },
+        code_bytes: 0,
     };
-    ResourceConfig { reserved, cgroup_driver: flags.cgroup_driver }
+    let given = Given { eviction_hard: !flags.eviction_hard.is_empty(), pods_max: pods_max.is_some() };
+    ResourceConfig { reserved, given, cgroup_driver: flags.cgroup_driver }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::tests::server_of;
+
+    #[test]
+    fn a_setting_counts_as_given_even_if_it_has_the_usual_value() {
+        let given = |args: &str| {
+            let given = server_of(args).unwrap().node.resources.given;
+            [given.pods_max, given.eviction_hard]
+        };
+        assert_eq!(given("--max-pods 110"), [true, false]);
+        assert_eq!(given("--eviction-hard memory.available<100Mi"), [false, true]);
+    }
 
     #[test]
     fn reservations_are_parsed_as_by_the_kubelet() {

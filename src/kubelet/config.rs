@@ -49,6 +49,8 @@ pub struct Config {
     pub ready_file: Option<PathBuf>,
     /// Reserved resources and eviction thresholds.
     pub reserved: super::node::reserved::Reserved,
+    /// What the size of the machine must not change.
+    pub given: super::node::sizing::Given,
     /// `None` detects the driver.
     pub cgroup_driver: Option<super::cgroups::driver::CgroupDriver>,
     /// `kubeletVersion` in the node's status.

@@ -62,7 +62,7 @@ const RUNTIME_BYTES_MIN: u64 = 16 << 20;
 /// containers.
 pub fn start(
     scope: &Scope,
-    config: Config,
+    mut config: Config,
     client: Client,
     cache: Arc<Cache>,
     clock: ClockRef,
@@ -71,6 +71,9 @@ pub fn start(
     permissions::close_all(&config.data_dir, &config.paths());
     let scope = scope.child("kubelet");
     let recorder = EventRecorder::start(&scope, client.clone(), clock.clone(), "kubelet", &config.node_name);
+    if let Some(sizing) = node::sizing::Sizing::of_node(&config) {
+        sizing.apply(&mut config);
+    }
     let facts = Facts::read(existing(&config.data_dir), config.pods_max);
     for resource in config.reserved.exhausted(&facts) {
         tracing::error!(

@@ -12,6 +12,7 @@ mod listing;
 pub(crate) mod oom;
 mod readiness;
 pub mod reserved;
+pub mod sizing;
 pub mod status;
 
 use std::sync::atomic::{AtomicBool, Ordering};

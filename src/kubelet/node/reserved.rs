@@ -19,6 +19,9 @@ pub struct Reserved {
     pub kube: StringMap,
     pub system: StringMap,
     pub eviction_hard: Vec<Threshold>,
+    /// The part of the memory threshold that is also kept out of the limit of all pods, for the code of the node's programs.
+    /// A pod can take all memory between two checks of the threshold.
+    pub code_bytes: u64,
 }
 
 impl Reserved {
@@ -53,10 +56,11 @@ impl Reserved {
             capacity.saturating_sub(self.amount(name, read)) as i64
         };
         let huge_pages: BTreeMap<u64, u64> = facts.huge_pages.iter().map(|one| (one.page_bytes, one.bytes())).collect();
+        let memory_bytes = facts.memory_bytes.saturating_sub(self.code_bytes);
         ResourceConfig {
             cpu_shares: Some(cpu_shares(left(facts.cpus * 1000, "cpu", millis))),
             cpu_quota_us: None,
-            memory_bytes: Some(left(facts.memory_bytes, "memory", whole)).filter(|bytes| *bytes > 0),
+            memory_bytes: Some(left(memory_bytes, "memory", whole)).filter(|bytes| *bytes > 0),
             pids: Some(left(facts.pids, "pid", whole)).filter(|pids| *pids > 0),
             huge_pages: Some(huge_pages),
         }
