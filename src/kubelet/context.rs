@@ -31,6 +31,7 @@ pub struct Context {
     pub images: super::images::context::Context,
     pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
+    pub pace: super::pods::pace::Pace,
     pub volumes: super::volumes::context::Context,
     pub dra_drivers: super::dra::drivers::Drivers,
     pub devices: super::devices::Inventory,

@@ -24,6 +24,7 @@ use super::images::collect::Collector;
 use super::metrics::EVICTIONS;
 use super::node::facts::{self, meminfo};
 use super::pods::manager::Pods;
+use super::pods::pace;
 use super::pods::plan::Eviction;
 use super::pods::seen::Seen;
 use super::spec::Pod;
@@ -56,6 +57,7 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
         tokio::time::sleep(LOOK_PERIOD).await;
         let mut met = observe();
         note_pressure(&ctx, &met);
+        ctx.config.problems.set(pace::REASON, ctx.pace.has_refused_pods().then(|| pace::PROBLEM.to_owned()));
         let is_settled = ctx.clock.elapsed() >= settled_at;
         let Some(short) = worst(&met, is_settled).map(|one| one.observed.shared()) else {
             hold_to_limits(&ctx, &pods).await;
@@ -166,7 +168,7 @@ fn readings(ctx: &Context) -> Vec<Reading> {
     let mut found = Vec::new();
     let mut add = |signal, available, capacity| found.push(Reading { signal, available, capacity });
     if let Some(kib) = meminfo("MemAvailable") {
-        add(&MEMORY, kib * 1024, ctx.memory_bytes);
+        add(&MEMORY, kib * 1024 + ctx.pace.transient_bytes(), ctx.memory_bytes);
     }
     if let Some(threads) = facts::threads() {
         add(&PIDS, ctx.pids.saturating_sub(threads), ctx.pids);
@@ -201,7 +203,8 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
         Vec::new()
     });
     let storage = Storage::of(met.observed.threshold.signal, has_image_disk(ctx));
-    let all = pods.evictable();
+    let mut all = pods.evictable();
+    all.retain(|pod| shared != Shared::Memory || !ctx.pace.holds_back(pod));
     let mut candidates = Vec::with_capacity(all.len());
     for pod in &all {
         let local = if shared.is_on_disk() { measure(ctx, pod, &used).await } else { LocalUse::default() };

@@ -11,6 +11,7 @@ pub mod kill;
 pub mod make;
 pub mod manager;
 mod offline;
+pub mod pace;
 pub mod plan;
 mod preempt;
 mod relist;

@@ -14,6 +14,7 @@ use super::make::mounts::{MountError, MountInputs};
 use super::make::resolv::ClusterDns;
 use super::make::sandbox::{FqdnTooLong, Hostname};
 use super::make::{self, hosts};
+use super::pace;
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
 use super::shim_groups;
@@ -273,6 +274,9 @@ pub async fn container(
     if let Err(error) = fs::create_dir_all(log_dir.join(&container.name)) {
         return Err(failed("CreateContainerError", format!("cannot create the log directory: {error}")));
     }
+
+    // Only here, so that a slow pull holds up no other pod.
+    let turn = ctx.pace.container(pod, container).await.ok_or_else(|| pace::refusal(ctx.now()))?;
     let parts = make::container::Parts {
         attempt,
         image: &image,
@@ -308,6 +312,8 @@ pub async fn container(
     ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);
+    drop(turn);
+
     let Some(hook) = &container.lifecycle.post_start else { return Ok(()) };
     let pod_ip = seen.pod_ip(pod, &ctx.config.node_ips());
     let run = hooks::run(ctx, pod, container, &id, &pod_ip, hook, POST_START_LIMIT).await;

@@ -46,6 +46,9 @@ impl Pods {
         let active = self.active();
         let others: Vec<&Pod> = active.iter().map(Arc::as_ref).collect();
         let has_strict_groups = tree.at("status.features.supplementalGroupsPolicy").and_then(Tree::as_bool);
+        let mut pressure = self.ctx.pressures.at(self.ctx.clock.elapsed());
+        // Until the node has its taint, a controller would replace each rejected pod at once, and they all take memory.
+        pressure.memory &= !self.ctx.pace.replaces_rejection();
         let node = Node {
             name: &self.ctx.config.node_name,
             labels: &labels,
@@ -54,7 +57,7 @@ impl Pods {
             others: &others,
             pods_max: self.ctx.config.pods_max,
             unsafe_sysctls: &self.ctx.config.settings.unsafe_sysctls,
-            pressure: self.ctx.pressures.at(self.ctx.clock.elapsed()),
+            pressure,
             has_apparmor: crate::node::facts::has_apparmor(),
             has_user_namespaces: self.ctx.has_user_namespaces,
             has_strict_groups: has_strict_groups == Some(true),

@@ -156,6 +156,13 @@ pub struct Failure {
     pub retry_at: Timestamp,
 }
 
+impl Failure {
+    /// Whether the start waits for a device or for memory, and has not been tried.
+    pub fn is_for_want_of_resources(&self) -> bool {
+        [crate::devices::assign::REASON, super::pace::REASON].contains(&self.waiting.reason.as_str())
+    }
+}
+
 /// Probe results of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
@@ -303,7 +310,7 @@ impl<'a> Planner<'a> {
         }
         if let Some(failure) = &self.memory.sandbox_failure {
             // Other causes are only in events, as upstream.
-            if failure.waiting.reason == crate::devices::assign::REASON {
+            if failure.is_for_want_of_resources() {
                 let containers = self.pod.spec.init_containers.iter().chain(&self.pod.spec.containers);
                 self.out.waiting.extend(containers.map(|one| (one.name.clone(), failure.waiting.clone())));
             }

@@ -20,7 +20,7 @@ use crate::pods::plan::{Failure, KillReason, Step, Waiting};
 use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::start::{self, SandboxError};
-use crate::pods::{kill, offline};
+use crate::pods::{kill, offline, pace};
 use crate::spec::Pod;
 
 const CONFIRM_RETRY: Duration = Duration::from_secs(2);
@@ -120,12 +120,19 @@ impl Executor {
             }
             Step::Start { name, role, attempt } => {
                 let Some((_, container)) = pod.container(name) else { return Outcome::Done };
+                if ctx.pace.renew_refusal(pod) {
+                    return self.wait_for_memory(pod);
+                }
+
                 let calls = &self.signals.calls;
                 let mounted = &self.volumes.mounted;
                 ctx.counts.add(&STARTED_CONTAINERS, &[role.counted_as()]);
                 let started =
                     start::container(ctx, &self.images, calls, pod, container, *role, *attempt, seen, mounted);
                 let Err(failure) = started.await else { return Outcome::Done };
+                if failure.waiting.reason == pace::REASON {
+                    return self.wait_for_memory(pod);
+                }
 
                 ctx.counts.add(&FAILED_CONTAINERS, &[role.counted_as(), &failure.waiting.reason]);
                 self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);
@@ -147,7 +154,17 @@ impl Executor {
         Outcome::Done
     }
 
-    async fn make_sandbox(&self, pod: &Pod, attempt: u32) -> Outcome {
+    fn wait_for_memory(&mut self, pod: &Pod) -> Outcome {
+        if self.is_news(pace::MESSAGE) {
+            self.ctx.record_event(pod, None, true, pace::REASON, pace::MESSAGE.to_owned());
+        }
+        Outcome::NotStarted(pace::refusal(self.ctx.now()))
+    }
+
+    async fn make_sandbox(&mut self, pod: &Pod, attempt: u32) -> Outcome {
+        let ctx = self.ctx.clone();
+        let Some(_turn) = ctx.pace.sandbox(pod).await else { return self.wait_for_memory(pod) };
+
         if attempt > 0 {
             let message = "Pod sandbox changed, it will be killed and re-created.".to_owned();
             self.ctx.record_event(pod, None, false, "SandboxChanged", message);

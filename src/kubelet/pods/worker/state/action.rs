@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::agenda::{REMOVAL_ATTEMPTS_MAX, is_start};
 use super::{Garbage, Holding, Lifecycle, Now, PodState, PodUpdate, SetUp};
-use crate::devices::assign;
 use crate::pods::plan::{Ending, Failure, Step};
 use crate::pods::resize::{Applied, Resizes};
 use crate::pods::seen::{Instance, Seen};
@@ -151,9 +150,9 @@ impl PodState {
     }
 
     fn record_start(&mut self, name: &str, begun: &Begun, outcome: Outcome, now: Now) {
-        // The longer a device was away, the longer the container would otherwise wait after its return.
-        let lacks_device = matches!(&outcome, Outcome::NotStarted(failure) if failure.waiting.reason == assign::REASON);
-        if !lacks_device && let Some(exit) = begun.seen.newest(name).and_then(Instance::exit) {
+        // The longer a device or memory was lacking, the longer the container would otherwise wait after its return.
+        let has_waited = matches!(&outcome, Outcome::NotStarted(failure) if failure.is_for_want_of_resources());
+        if !has_waited && let Some(exit) = begun.seen.newest(name).and_then(Instance::exit) {
             self.memory.restarts.tried(name, exit.finished_at, now.wall);
         }
 
