@@ -1,4 +1,4 @@
-//! What a node needs and an init system usually provides: mounted cgroups, and `/etc/hosts`.
+//! What a node needs and an init system usually provides: mounted cgroups, `/etc/hosts`, and protection from the OOM killer.
 //!
 //! Nothing that exists is changed. A failure is logged, and the node's condition then names the remedy.
 
@@ -16,13 +16,25 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost\n";
 /// Shared by all instances, and used by the mount until the next boot.
 const ETC_ADDITIONS: &str = "/run/skiff-etc";
+/// As in the systemd unit, and below that of any container.
+const OOM_SCORE: &str = "-999";
 
 pub fn prepare() {
+    // Without CAP_SYS_RESOURCE the kernel refuses. Pods that are not Guaranteed have higher scores even then.
+    if let Err(error) = lower_oom_score(Path::new("/proc/self/oom_score_adj")) {
+        tracing::debug!(%error, "cannot protect skiff from the OOM killer");
+    }
     for result in [mount_cgroups(), provide_hosts_file()] {
         if let Err(error) = result {
             tracing::warn!("{error:#}");
         }
     }
+}
+
+/// containerd and its shims inherit the score. Containers and skiff's unprivileged children get their own.
+fn lower_oom_score(file: &Path) -> std::io::Result<()> {
+    // Any other value is the choice of the init system or the operator.
+    if fs::read_to_string(file)?.trim() == "0" { fs::write(file, OOM_SCORE) } else { Ok(()) }
 }
 
 /// Whether no cgroups are mounted, so that a start mounts them.
@@ -64,4 +76,20 @@ fn provide_hosts_file() -> Result<()> {
     mount(Some("overlay"), "/etc", Some("overlay"), MsFlags::MS_RDONLY, Some(layers.as_str())).context(CANNOT)?;
     tracing::info!("added {HOSTS} with a read-only overlay");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_oom_score_that_nobody_has_set_is_lowered() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("oom_score_adj");
+        for (before, after) in [("0\n", "-999"), ("-500\n", "-500\n"), ("200\n", "200\n")] {
+            fs::write(&file, before).unwrap();
+            lower_oom_score(&file).unwrap();
+            assert_eq!(fs::read_to_string(&file).unwrap(), after);
+        }
+    }
 }
