@@ -6,6 +6,7 @@
 mod ask;
 mod bundle;
 mod machine;
+mod pods;
 mod problems;
 mod process;
 mod quotations;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::process::Process;
 use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
-use super::{PATH, machine, problems};
+use super::{PATH, machine, pods, problems};
 use skiff_apiserver::extension::{self, Extension, Reply};
 use skiff_backup::SnapshotSchedule;
 use skiff_base::address;
@@ -19,7 +19,7 @@ use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
 use skiff_cluster::join::server::JoinServer;
 use skiff_cluster::member::AWAY_MS;
 use skiff_config::ServerConfig;
-use skiff_object::kind::NODE;
+use skiff_object::kind::{NODE, POD};
 use skiff_object::{ObjectRef, Status};
 use skiff_store::{KeyRange, Role};
 
@@ -92,6 +92,9 @@ impl StatusServer {
         let (nodes, found) = problems::of_nodes(&nodes, &self.process);
         report.nodes = Some(nodes);
         report.add(found);
+
+        let all: Vec<ObjectRef> = api.store.state().range(&KeyRange::resource(&POD.resource())).cloned().collect();
+        report.add(Scope::blocking(move || pods::problems(&all)).await);
         Ok(report)
     }
 
