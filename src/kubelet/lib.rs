@@ -314,7 +314,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         pids: facts.pids,
         allocatable: config.reserved.allocatable(facts),
         pressures: pressures.clone(),
-        pace: pods::pace::Pace::new(config, facts.memory_bytes, clock.clone()),
+        pace: pods::pace::Pace::new(config, facts.memory_bytes, cgroups.as_ref(), clock.clone()),
         dra_drivers: Default::default(),
         devices: startup.devices.clone(),
         device_locks: Default::default(),

@@ -6,6 +6,8 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::plan::{Failure, Waiting};
 use crate::cgroups::amounts::whole;
+use crate::cgroups::tree::Cgroups;
 use crate::config::Config;
 use crate::evict::signals::MEMORY;
 use crate::lock;
@@ -50,6 +53,8 @@ pub struct Pace {
     /// `None` lets everything start at once.
     threshold_bytes: Option<u64>,
     is_small: bool,
+    /// The cgroup of all pods, if its limit is so low that a few starts could reach it.
+    pods_dir: Option<PathBuf>,
     clock: ClockRef,
     queue: Mutex<Queue>,
     changed: Notify,
@@ -104,14 +109,16 @@ struct Refusal {
 }
 
 impl Pace {
-    pub fn new(config: &Config, memory_bytes: u64, clock: ClockRef) -> Self {
+    pub fn new(config: &Config, memory_bytes: u64, cgroups: Option<&Cgroups>, clock: ClockRef) -> Self {
         let sizing = Sizing::of_node(config);
+        let is_small = sizing.is_some_and(Sizing::is_small);
         let hard = config.reserved.eviction_hard.iter().find(|threshold| *threshold.signal == MEMORY);
         let hard_bytes = hard.map_or(0, |threshold| threshold.least.of(memory_bytes));
         Self {
             // A higher threshold is the operator's choice of when to evict, and no sign that the machine is in danger.
             threshold_bytes: sizing.map(|sizing| sizing.threshold_bytes().min(hard_bytes)),
-            is_small: sizing.is_some_and(Sizing::is_small),
+            is_small,
+            pods_dir: cgroups.filter(|_| is_small).and_then(|it| it.hierarchy().dir("memory", &it.root_path())),
             clock,
             queue: Mutex::default(),
             changed: Notify::new(),
@@ -186,8 +193,23 @@ impl Pace {
     fn headroom_bytes(&self) -> u64 {
         let headroom = |threshold: u64| Some((meminfo("MemAvailable")? * 1024).saturating_sub(threshold));
         // Without a reading nothing is evicted either, and no pod would ever start.
-        self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX)
+        let of_machine = self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX);
+        self.pods_dir.as_deref().and_then(room_in).map_or(of_machine, |of_pods| of_pods.min(of_machine))
     }
+}
+
+/// What a cgroup can take before the kernel kills in it. `None` without a limit, and with cgroup v1.
+fn room_in(dir: &Path) -> Option<u64> {
+    let number = |name: &str| fs::read_to_string(dir.join(name)).ok()?.trim().parse::<u64>().ok();
+    let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
+
+    // Unlike `file`, these do not include a tmpfs, which cannot be dropped.
+    let fields = stat.lines().filter_map(|line| line.split_once(' '));
+    let cache = fields.filter(|(name, _)| matches!(*name, "active_file" | "inactive_file"));
+    let cache_bytes: u64 = cache.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
+
+    let used_bytes = number("memory.current")?.saturating_sub(cache_bytes);
+    Some(number("memory.max")?.saturating_sub(used_bytes))
 }
 
 /// The outcome of a start for which there is no room.
@@ -302,6 +324,19 @@ mod tests {
             queue.leave(place, now);
         }
         verdict
+    }
+
+    #[test]
+    fn cached_files_take_no_room_in_the_cgroup_of_pods() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write("memory.stat", "anon 30\nfile 50\ninactive_file 25\nactive_file 15\n");
+        write("memory.current", "90\n");
+        write("memory.max", "100\n");
+        assert_eq!(super::room_in(dir.path()), Some(50));
+
+        write("memory.max", "max\n");
+        assert_eq!(super::room_in(dir.path()), None);
     }
 
     #[test]
