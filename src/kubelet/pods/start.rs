@@ -276,7 +276,7 @@ pub async fn container(
     }
 
     // Only here, so that a slow pull holds up no other pod.
-    let turn = ctx.pace.container(pod, container).await.ok_or_else(|| pace::refusal(ctx.now()))?;
+    let paced = ctx.pace.container(pod, container).await.ok_or_else(|| pace::refusal(ctx.now()))?;
     let parts = make::container::Parts {
         attempt,
         image: &image,
@@ -312,7 +312,7 @@ pub async fn container(
     ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);
-    drop(turn);
+    drop(paced);
 
     let Some(hook) = &container.lifecycle.post_start else { return Ok(()) };
     let pod_ip = seen.pod_ip(pod, &ctx.config.node_ips());
