@@ -40,7 +40,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     ("libyaml_safer", &["src/object/codec/yaml/"]),
     ("thread_rng", &[]),
     ("from_os_rng", &["src/base/rand.rs"]),
-    ("unsafe {", &["src/volumes/syscalls.rs"]),
+    ("unsafe {", &["src/volumes/syscalls.rs", "src/runtime/startup_code.rs"]),
     // Given a name, these call `getaddrinfo`, which crashes the static binary. The files here pass only IP addresses;
     // names go through `skiff_transport::resolver`. clippy.toml forbids the other ways into NSS.
     (

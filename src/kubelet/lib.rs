@@ -85,6 +85,8 @@ pub fn start(
     let runtime = node::RuntimeSlot::default();
     let pressures = Arc::new(evict::pressure::Pressures::lasting(config.settings.eviction.transition));
     let settled = config.runtime_endpoint.is_none().then(|| containerd::supervise(&scope, &config));
+    scope
+        .supervise_with("startup code", std::process::id(), |pid| Box::pin(skiff_runtime::startup_code::release(*pid)));
     let obstacle = node::Obstacle::default();
     let devices = devices::Inventory::default();
     let node = node::Node {

@@ -6,3 +6,4 @@ pub mod defaults;
 pub mod embedded;
 pub mod images;
 pub mod registries;
+pub mod startup_code;

@@ -209,6 +209,11 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let has_failed = tokio::time::timeout(START_LIMIT, child.wait()).await.is_ok();
     config.problems.set(selinux::CONFINES_CONTAINERD, has_failed.then(selinux::problem).flatten());
 
+    tokio::select! {
+        _ = child.wait() => (),
+        () = crate::startup_code::release(pid) => (),
+    }
+
     let status = match child.wait().await {
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
