@@ -37,7 +37,7 @@ use super::streams::{self, Streams};
 use skiff_base::service::Scope;
 use skiff_object::User;
 use skiff_security::pki::SERVER_USER;
-use skiff_transport::listener::{Budget, Limits, Metered, Place, rarely};
+use skiff_transport::listener::{Backlog, Budget, Limits, Metered, Place, rarely};
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Connections that are accepted before other work gets its turn.
@@ -176,17 +176,18 @@ struct Listener {
 
 impl Listener {
     async fn accept_until_stopped(self: &Arc<Self>, socket: &TcpListener, scope: &Scope) {
+        let mut backlog = Backlog::new(self.budget.clone());
         loop {
             for _ in 0..ACCEPT_BATCH {
                 let (stream, address, place) = tokio::select! {
-                    accepted = self.budget.accept(socket) => accepted,
+                    accepted = backlog.accept(socket) => accepted,
                     () = scope.stopping() => return,
                 };
                 #[expect(clippy::disallowed_methods, reason = "one connection")]
                 self.clients.spawn("handshake", self.clone().handshake(stream, address, place));
             }
             // Accepting is far cheaper than a handshake. After a restart, thousands of those would be ahead of every
-            // request. In the kernel's backlog they delay only other new connections.
+            // request. In the backlog they delay only other new connections.
             give_way().await;
         }
     }

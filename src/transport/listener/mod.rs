@@ -3,6 +3,7 @@
 //! A full listener keeps accepting, and takes the room from the source that has the most. Each [`Class`] has places of
 //! its own, so anonymous clients cannot displace users, and users cannot displace the machines of the cluster.
 
+mod backlog;
 mod place;
 mod pool;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
+pub use backlog::Backlog;
 pub use place::{InFlight, Metered, Place};
 
 use self::pool::{Pool, Slot};
@@ -127,9 +129,7 @@ impl Limits {
     /// For the ports of the API server and the kubelet, on this machine.
     pub fn authenticating(per_source_max: usize) -> Self {
         let share = |total: u64| usize::try_from(total).unwrap_or(usize::MAX);
-        // Two such ports must leave files for the store.
-        let files = share(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4);
-        let anonymous_max = ANONYMOUS_MAX.max(per_source_max.saturating_mul(2)).min(files);
+        let anonymous_max = ANONYMOUS_MAX.max(per_source_max.saturating_mul(2)).min(files_share());
         Self {
             users_max: USERS_MAX.min(share(memory::available_bytes() / MEMORY_PER_USER_BYTES)),
             members_max: MEMBERS_MAX,
@@ -254,6 +254,12 @@ impl Budget {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The files for the anonymous connections of a port, or for its backlog. Two ports and one backlog must leave files for
+/// the store.
+fn files_share() -> usize {
+    usize::try_from(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4).unwrap_or(usize::MAX)
 }
 
 /// Polls `event` only when it is woken itself, and not, with its locks and timers, for every packet of a connection.
