@@ -30,7 +30,8 @@ pub struct Messages {
 /// Completes the handshake, then sends the events.
 pub fn accept(api: &Api, asked: &HeaderMap, client: OnUpgrade, messages: Messages) -> Result<Answer, Status> {
     let answer = handshake(asked)?;
-    let (scope, record) = (api.scope.clone(), crate::audit::current());
+    let scope = api.scope.clone();
+    let record = crate::audit::current();
     #[expect(clippy::disallowed_methods, reason = "one stream")]
     api.scope.spawn("watch", async move {
         let _held = record;

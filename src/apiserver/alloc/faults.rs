@@ -67,7 +67,8 @@ fn check(
     }
     for port in &own.ports {
         if !ports.contains(port) {
-            let (first, last) = (ports.start(), ports.end());
+            let first = ports.start();
+            let last = ports.end();
             faults.insert(("PortOutOfRange", format!("Node port {port} is outside the range {first}-{last}")));
         }
         if others.ports.contains(port) {

@@ -370,7 +370,8 @@ fn a_pod_that_is_deleted_with_its_job_has_not_failed() {
 
 #[test]
 fn the_back_off_of_an_index_begins_with_the_last_of_two_equal_failures() {
-    let (a, b) = (pod("a", 0, 1), pod("b", 0, 1));
+    let a = pod("a", 0, 1);
+    let b = pod("b", 0, 1);
     for (a_age, b_age) in [(5, 60), (60, 5)] {
         let pods = format!("{a} phase=Failed age={a_age}\n {b} phase=Failed age={b_age}");
         assert!(plan(&format!("{INDEXED} spec.backoffLimitPerIndex=3\n {pods}")).ends_with("again after 15s\n"));

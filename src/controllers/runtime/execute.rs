@@ -234,7 +234,8 @@ async fn collect(
 
 /// Whether `current` is as `seen` in all that decides about its collection.
 fn keeps_ownership(seen: &ObjectRef, current: &ObjectRef) -> bool {
-    let (before, after) = (seen.meta(), current.meta());
+    let before = seen.meta();
+    let after = current.meta();
     after.uid() == before.uid()
         && !after.is_deleting()
         && after.owner_references == before.owner_references

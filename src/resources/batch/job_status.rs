@@ -129,8 +129,10 @@ fn check_finished(update: &Update, errors: &mut FieldErrors) {
 
 fn check_indexes(update: &Update, errors: &mut FieldErrors) {
     let Update { new, old, status } = update;
-    let (completed, failed) = (status.child("completedIndexes"), status.child("failedIndexes"));
-    let (completed_change, failed_change) = (update.changes("completedIndexes"), update.changes("failedIndexes"));
+    let completed = status.child("completedIndexes");
+    let failed = status.child("failedIndexes");
+    let completed_change = update.changes("completedIndexes");
+    let failed_change = update.changes("failedIndexes");
     let has_index_limit = new.has("spec.backoffLimitPerIndex");
 
     if let Some(completions) = new.int("spec.completions") {
@@ -223,7 +225,8 @@ fn check_transition(status: &Field, new: &Tree, old: &Tree, errors: &mut FieldEr
 
     let monotonic: &[&str] = if may_lose_successes(old) { &["failed"] } else { &["failed", "succeeded"] };
     for counter in monotonic {
-        let (before, now) = (old.int(&format!("status.{counter}")), status.child(counter).int().unwrap_or(0));
+        let before = old.int(&format!("status.{counter}"));
+        let now = status.child(counter).int().unwrap_or(0);
         if now < before.unwrap_or(0) {
             errors.invalid(status.path_to(counter), now, format!("cannot decrease the {counter} counter"));
         }
@@ -241,7 +244,8 @@ fn check_transition(status: &Field, new: &Tree, old: &Tree, errors: &mut FieldEr
         start.invalid(errors, "field is immutable for unsuspended job once set");
     }
 
-    let (was_met, is_met) = (has_condition(old, MET), has_condition(new, MET));
+    let was_met = has_condition(old, MET);
+    let is_met = has_condition(new, MET);
     if was_met && !is_met {
         errors.invalid_without_value(
             status.path_to("conditions"),

@@ -38,7 +38,8 @@ pub fn check(status: &Field, spec: &Tree, old: &Tree, errors: &mut FieldErrors) 
 
 /// The entries of `list` that have a new value in `field`.
 fn changed<'t>(status: &Field<'t>, old: &Tree, list: &str, field: &str) -> Vec<Field<'t>> {
-    let (containers, before) = (status.child(list), at(old, list));
+    let containers = status.child(list);
+    let before = at(old, list);
     let is_changed = |place: usize, container: &Field| {
         let value = container.child(field);
         !value.is_empty() && before.get(place).and_then(|before| before.get(field)) != Some(value.value)

@@ -107,7 +107,8 @@ fn sockets_of(process: &Path) -> BTreeSet<String> {
     for line in String::from_utf8_lossy(&table).lines() {
         // The seventh column is the inode, and the eighth the path.
         let mut columns = line.split_whitespace().skip(6);
-        let (Some(inode), Some(path)) = (columns.next(), columns.next()) else { continue };
+        let Some(inode) = columns.next() else { continue };
+        let Some(path) = columns.next() else { continue };
         if open.contains(Path::new(&format!("socket:[{inode}]"))) {
             names.extend(path.rsplit('/').next().map(str::to_owned));
         }
