@@ -1,8 +1,8 @@
 //! The connections that wait for their handshake.
 //!
 //! After a restart those of all nodes wait at once. In the kernel's backlog another client would be behind all of them,
-//! or find it full and try again seconds later. Here the oldest and the newest take turns: none waits for ever, and one
-//! that comes after the rush hardly waits.
+//! or find it full and try again seconds later. Here the oldest and the newest take turns, so one that comes
+//! after the rush hardly waits.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -12,10 +12,12 @@ use futures_util::FutureExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::coop::unconstrained;
 
-use super::{Budget, Place, Source, files_share};
+use super::{Budget, Place, Source, files_max};
 
 /// How many connections leave the kernel's backlog for each that is served.
 const INTAKE_MAX: usize = 128;
+/// For the store, if the backlog and the anonymous connections of both ports are at their limits.
+const FILES_RESERVED: usize = 1_024;
 
 /// Waiting connections have no place in the budget: there they would displace the handshakes in progress.
 pub struct Backlog {
@@ -27,8 +29,9 @@ pub struct Backlog {
 
 impl Backlog {
     pub fn new(budget: Arc<Budget>) -> Self {
+        let files = files_max().saturating_sub(2 * budget.limits.anonymous_max + FILES_RESERVED);
         // The limit for users follows the machine's memory.
-        let len_max = budget.limits.users_max.min(files_share());
+        let len_max = budget.limits.users_max.min(files);
         Self { budget, waiting: VecDeque::new(), len_max, is_newest_next: false }
     }
 
@@ -81,6 +84,7 @@ mod tests {
     async fn this_machine_goes_first_and_then_the_newest_and_the_oldest_take_turns() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut backlog = Backlog::new(Budget::new("test", Limits::authenticating(PER_SOURCE_DEFAULT)));
+        backlog.len_max = 8; // whatever the file limit is
         let mut clients = Vec::new();
         for host in [2, 3, 4, 1, 5] {
             let socket = TcpSocket::new_v4().unwrap();

@@ -129,7 +129,8 @@ impl Limits {
     /// For the ports of the API server and the kubelet, on this machine.
     pub fn authenticating(per_source_max: usize) -> Self {
         let share = |total: u64| usize::try_from(total).unwrap_or(usize::MAX);
-        let anonymous_max = ANONYMOUS_MAX.max(per_source_max.saturating_mul(2)).min(files_share());
+        // Two such ports must leave files for the store.
+        let anonymous_max = ANONYMOUS_MAX.max(per_source_max.saturating_mul(2)).min(files_max() / 4);
         Self {
             users_max: USERS_MAX.min(share(memory::available_bytes() / MEMORY_PER_USER_BYTES)),
             members_max: MEMBERS_MAX,
@@ -256,10 +257,8 @@ impl Budget {
     }
 }
 
-/// The files for the anonymous connections of a port, or for its backlog. Two ports and one backlog must leave files for
-/// the store.
-fn files_share() -> usize {
-    usize::try_from(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4).unwrap_or(usize::MAX)
+fn files_max() -> usize {
+    usize::try_from(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)).unwrap_or(usize::MAX)
 }
 
 /// Polls `event` only when it is woken itself, and not, with its locks and timers, for every packet of a connection.
