@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::plan::{Failure, Waiting};
+use super::seen::Seen;
 use crate::cgroups::amounts::whole;
 use crate::cgroups::tree::Cgroups;
 use crate::config::Config;
@@ -69,6 +70,8 @@ pub struct Turn<'a> {
 /// In the order of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Start {
+    /// Of a container that has run in this sandbox. It takes back what it has freed, so it is never refused.
+    Restart,
     Container,
     Sandbox,
 }
@@ -131,13 +134,18 @@ impl Pace {
     }
 
     /// As [`Self::sandbox`], for a container.
-    pub async fn container(&self, pod: &Pod, container: &Container) -> Option<Turn<'_>> {
+    pub async fn container(&self, pod: &Pod, container: &Container, seen: &Seen) -> Option<Turn<'_>> {
+        let start = Start::of(container, seen);
         let requested = whole(&container.resources.requests, "memory").unsigned_abs();
-        self.turn(pod, Start::Container, requested.clamp(CLAIM_BYTES_MIN, CLAIM_BYTES_MAX)).await
+        self.turn(pod, start, requested.clamp(CLAIM_BYTES_MIN, CLAIM_BYTES_MAX)).await
     }
 
     /// Renews the refusal of the pod if there is still no room for a container, which saves pulling its image again.
-    pub fn renew_refusal(&self, pod: &Pod) -> bool {
+    pub fn renew_refusal(&self, pod: &Pod, container: &Container, seen: &Seen) -> bool {
+        if Start::of(container, seen) == Start::Restart {
+            return false;
+        }
+
         let mut queue = lock(&self.queue);
         let Some(refusal) = queue.refusals.get_mut(pod.uid()) else { return false };
         let is_short = self.headroom_bytes() < CONTAINER_MARGIN_BYTES;
@@ -217,6 +225,13 @@ pub fn refusal(now: Timestamp) -> Failure {
     Failure { waiting: Waiting::new(REASON, MESSAGE), retry_at: now + RETRY }
 }
 
+impl Start {
+    fn of(container: &Container, seen: &Seen) -> Self {
+        let earlier = seen.sandboxes.first().and_then(|sandbox| seen.newest_in(&container.name, sandbox));
+        if earlier.is_some() { Self::Restart } else { Self::Container }
+    }
+}
+
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         lock(&self.pace.queue).leave(self.place, self.pace.clock.elapsed());
@@ -266,6 +281,7 @@ impl Queue {
         }
 
         let margin = match place.start {
+            Start::Restart => 0,
             Start::Container => CONTAINER_MARGIN_BYTES,
             Start::Sandbox => SANDBOX_MARGIN_BYTES,
         };
@@ -308,7 +324,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use super::Start::{Container, Sandbox};
+    use super::Start::{Container, Restart, Sandbox};
     use super::Verdict::{Go, Refuse, Wait};
     use super::{
         CLAIM_BYTES_MIN, CRITICAL_PRIORITY, Duration, Place, Queue, REFUSAL_AGE_MAX, SETTLE, TURN_MAX, Verdict,
@@ -376,6 +392,16 @@ mod tests {
             ask(&mut queue, place, 0, BOOT)
         });
         assert_eq!(verdicts, [Refuse, Go]);
+    }
+
+    #[test]
+    fn without_headroom_containers_restart_one_at_a_time() {
+        let mut queue = Queue::default();
+        let [first, second] = [0; 2].map(|priority| queue.join(priority, Restart));
+        assert_eq!([first, second].map(|place| ask(&mut queue, place, 0, BOOT)), [Go, Wait]);
+
+        queue.leave(first, BOOT);
+        assert_eq!(ask(&mut queue, second, 0, SETTLE), Go);
     }
 
     #[test]

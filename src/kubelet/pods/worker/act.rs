@@ -120,7 +120,7 @@ impl Executor {
             }
             Step::Start { name, role, attempt } => {
                 let Some((_, container)) = pod.container(name) else { return Outcome::Done };
-                if ctx.pace.renew_refusal(pod) {
+                if ctx.pace.renew_refusal(pod, container, seen) {
                     return self.wait_for_memory(pod);
                 }
 
