@@ -169,6 +169,8 @@ mod tests {
             (205, "server"),
             (205, "server systemd"),
             (470, "server systemd"),
+            (960, "server systemd"),
+            (3_900, "server systemd"),
             (24_000, "server systemd"),
         ];
         expect![[r#"
@@ -177,6 +179,8 @@ mod tests {
             205 server: kube=80 system=17 threshold=41 pods=29 allocatable=67 limit=67
             205 server systemd: kube=71 system=41 threshold=41 pods=22 allocatable=52 limit=52
             470 server systemd: kube=84 system=43 threshold=94 pods=82 allocatable=249 limit=295
+            960 server systemd: kube=84 system=47 threshold=100 pods=110 allocatable=729 limit=781
+            3900 server systemd: kube=84 system=70 threshold=100 pods=110 allocatable=3646 limit=3698
             24000 server systemd: kube=84 system=152 threshold=100 pods=110 allocatable=23664 limit=23716
         "#]]
         .assert_eq(&machines.map(row).concat());
