@@ -152,7 +152,9 @@ impl Server {
                 let measured = stats::take(&self.ctx, &self.pods, storage).await.map_err(internal)?;
                 let claims =
                     if has_disks { self.ctx.volumes.mounts.measure(&self.ctx.volumes).await } else { Vec::new() };
-                Ok(answer::json(&summary::summary(&self.ctx, &measured, &claims)))
+                let ctx = self.ctx.clone();
+                let system = Scope::blocking(move || summary::system_containers(&ctx, ctx.now())).await;
+                Ok(answer::json(&summary::summary(&self.ctx, &measured, &claims, system)))
             }
             Route::Metrics => {
                 let (ctx, pods) = (self.ctx.clone(), self.pods.clone());

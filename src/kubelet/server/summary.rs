@@ -1,16 +1,20 @@
 //! `/stats/summary`: the kubelet's Summary API.
 
+use std::path::Path;
+
+use crate::containerd;
 use crate::context::Context;
 use crate::usage::disk::Disk;
-use crate::usage::group::GroupUse;
+use crate::usage::group::{self, GroupUse};
 use crate::usage::network::{self, Interface};
 use crate::usage::rates;
 use crate::usage::stats::{PodStats, StatsSnapshot};
+use crate::usage::system::{self, Memory, Owners};
 use crate::volumes::metrics::ClaimUse;
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
 
-pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse]) -> Tree {
+pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse], system: Vec<Tree>) -> Tree {
     let (node_disk, image_disk) = (Disk::of(&ctx.paths.kubelet), Disk::of(&ctx.image_dir));
     let mut memory = memory(&shot.node, shot.at);
     memory["availableBytes"] = shot.available_bytes.into();
@@ -18,6 +22,7 @@ pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse]) -> Tree
         "node": {
             "nodeName": ctx.config.node_name,
             "startTime": shot.at,
+            "systemContainers": system,
             "cpu": cpu(ctx, rates::NODE, shot.node.cpu_nanos, shot.at),
             "network": traffic(&network::of_node(), shot.at),
             "memory": memory,
@@ -26,6 +31,31 @@ pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse]) -> Tree
         },
         "pods": shot.pods.iter().map(|pod| of_pod(ctx, pod, shot.at, node_disk, claims)).collect::<Vec<_>>(),
     })
+}
+
+/// Blocks while it reads `/proc`.
+pub fn system_containers(ctx: &Context, at: Timestamp) -> Vec<Tree> {
+    let containerd_pid = containerd::pid(&ctx.paths).filter(|_| ctx.config.runtime_endpoint.is_none());
+    let socket = ctx.paths.containerd_socket();
+    let owners = Owners { skiff_pid: std::process::id(), containerd_pid, containerd_socket: &socket };
+    let used = system::read(Path::new("/proc"), &owners);
+
+    let mut all = vec![of_processes("kubelet", used.kubelet, at)];
+    if containerd_pid.is_some() {
+        all.push(of_processes("runtime", used.runtime, at));
+    }
+    if let Some(cgroups) = &ctx.cgroups {
+        let pods = group::read(cgroups, &cgroups.root_path());
+        let cpu = json!({ "time": at, "usageCoreNanoSeconds": pods.cpu_nanos });
+        all.push(json!({ "name": "pods", "startTime": at, "cpu": cpu, "memory": memory(&pods, at) }));
+    }
+    all
+}
+
+/// Without CPU time, whose sum would fall whenever one of the processes ends.
+fn of_processes(name: &str, used: Memory, at: Timestamp) -> Tree {
+    let memory = json!({ "time": at, "workingSetBytes": used.working_set_bytes, "rssBytes": used.rss_bytes });
+    json!({ "name": name, "startTime": at, "memory": memory })
 }
 
 fn of_pod(ctx: &Context, shot: &PodStats, at: Timestamp, disk: Option<Disk>, claims: &[ClaimUse]) -> Tree {

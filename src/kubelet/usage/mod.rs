@@ -8,6 +8,7 @@ pub mod group;
 pub mod network;
 pub mod rates;
 pub mod stats;
+pub(crate) mod system;
 
 pub use skiff_volumes::disk;
 

@@ -138,7 +138,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     let default_runtime = choose_default_runtime(config, driver).await?;
-    let config_path = paths.run.join("containerd/config.toml");
+    let config_path = config_file(paths);
     let log = log::path(paths);
 
     let for_probe = paths.clone();
@@ -237,6 +237,15 @@ fn write_error<T>(path: &Path, result: io::Result<T>) -> Result<T, StartError> {
 
 fn pid_file(paths: &Paths) -> PathBuf {
     paths.run.join("containerd/skiff.pid")
+}
+
+fn config_file(paths: &Paths) -> PathBuf {
+    paths.run.join("containerd/config.toml")
+}
+
+/// Of the containerd that skiff has started or adopted, if it runs.
+pub fn pid(paths: &Paths) -> Option<i32> {
+    running(paths, &config_file(paths))
 }
 
 /// The pid in the pid file, if that process is containerd with our configuration file.

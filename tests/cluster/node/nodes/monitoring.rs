@@ -43,6 +43,7 @@ pub fn components_report_their_work(site: &Site, pod: &str) {
     for (path, pointer) in [
         ("/api/v1/nodes/n1/proxy/stats/summary", "/node/cpu/usageNanoCores"),
         ("/api/v1/nodes/n1/proxy/stats/summary", "/node/network/rxBytes"),
+        ("/api/v1/nodes/n1/proxy/stats/summary", "/node/systemContainers/1/memory/workingSetBytes"),
         ("/apis/metrics.k8s.io/v1beta1/nodes/n1?history", "/0/0/2"),
     ] {
         site.wait(pointer, |_| {
