@@ -11,6 +11,7 @@ STARTED = "A file with which a release started keeps starting"
 UNAMBIGUOUS = "A harmless value that Kubernetes refuses is taken as written"
 MEANINGLESS = "A value that cannot work is refused"
 SMALL_DISKS = "Default eviction thresholds of disks are 5 %"
+SIZED = "Reserved memory, the memory threshold and"
 SHUTDOWN = "Graceful shutdown is on by default"
 
 
@@ -92,6 +93,7 @@ OF_KUBELET = [
     refuses("kubelet", "log-files-large log-size-zero"),
     Accepted("effect/shutdown", SHUTDOWN, has_default_shutdown),
     values("evictionHard/(nodefs|imagefs).available", SMALL_DISKS, ("5%", "10%"), ("5%", "15%")),
+    Accepted("effect/(kube|system)Reserved/memory", SIZED, lambda scenario, ours, theirs: theirs is None),
     Accepted("effect/evictionHard/(containerfs|allocatableMemory).available", NAMED, lambda scenario, ours, theirs: ours is None),
     Accepted(
         "effect/evictionHard/[^/]+",

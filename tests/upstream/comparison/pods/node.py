@@ -39,6 +39,9 @@ SETTINGS: Json = {
     "crashLoopBackOff": {"maxContainerRestartPeriod": "1s"},
     "evictionHard": {"nodefs.available": "1%", "imagefs.available": "1%"},
     "imageGCHighThresholdPercent": 100,
+    # skiff's defaults would lower the allocatable memory, which the downward API shows to containers without a limit.
+    "kubeReserved": {"memory": "0"},
+    "systemReserved": {"memory": "0"},
     "maxPods": 500,
     "resolvConf": f"{STATE}/resolv.conf",
 }
