@@ -17,6 +17,8 @@ use skiff_store::{Command, Outcome, Payload};
 
 pub const DURATION_SECS: i64 = 6;
 const DURATION_NANOS: i128 = DURATION_SECS as i128 * 1_000_000_000;
+/// The duration in a released lease.
+const RELEASED_SECS: i64 = 1;
 
 /// How a candidate tells that another's lease has run out.
 #[derive(Clone, Copy, Debug)]
@@ -52,14 +54,18 @@ impl Candidate {
         }
     }
 
-    /// Runs for ever. At times it stalls for longer than the lease lasts, so that holders change.
+    /// Runs for ever. At times it releases the lease or stalls for longer than it lasts, so that holders change.
     pub async fn run(&mut self, net: SimNet, ids: &[u64], rng: SimRng) {
         loop {
             // A deposed leader that does not know it is among them.
             let leaders: Vec<ServerHandle> =
                 ids.iter().filter_map(|id| net.home(*id)).filter(|home| home.store.decides()).collect();
             if let Some(home) = rng.pick(&leaders) {
-                self.acquire_or_renew(home).await;
+                if self.is_holder() && rng.percent(3) {
+                    self.release(home).await;
+                } else {
+                    self.acquire_or_renew(home).await;
+                }
             }
             let pause_ms = if rng.percent(5) { rng.within(4_000..15_000) } else { rng.within(200..1_500) };
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -69,10 +75,23 @@ impl Candidate {
     /// One attempt. Returns whether it holds the lease afterwards.
     pub async fn acquire_or_renew(&mut self, home: &ServerHandle) -> bool {
         // A holder first tries the revision that it knows.
-        if self.is_holder() && self.write(home).await {
+        if self.is_holder() && self.claim(home).await {
             return true;
         }
+        self.read(home).await && (self.is_holder() || self.is_vacant()) && self.claim(home).await
+    }
 
+    /// Stops acting and clears the holder, as client-go's `ReleaseOnCancel` does. Returns whether it was cleared.
+    pub async fn release(&mut self, home: &ServerHandle) -> bool {
+        let now = self.now();
+        for claim in &mut self.claims {
+            claim.until = claim.until.min(now);
+        }
+        self.read(home).await && self.is_holder() && self.write(home, "", RELEASED_SECS).await
+    }
+
+    /// Returns whether the server answered.
+    async fn read(&mut self, home: &ServerHandle) -> bool {
         let key = self.key.clone();
         let read = ask(home, move |store| async move {
             let confirmed = store.read_barrier().await;
@@ -83,14 +102,23 @@ impl Candidate {
             Some(None) => self.observed = None,
             None => return false,
         }
-        (self.is_holder() || self.is_vacant()) && self.write(home).await
+        true
     }
 
-    async fn write(&mut self, home: &ServerHandle) -> bool {
-        let sent = self.now();
-        let time = Timestamp::from_nanos(sent).micros();
-        let holder = self.name.as_str();
-        let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": DURATION_SECS, "renewTime": time});
+    async fn claim(&mut self, home: &ServerHandle) -> bool {
+        let holder = self.name.clone();
+        let until = self.now() + DURATION_NANOS;
+        let is_written = self.write(home, &holder, DURATION_SECS).await;
+        if is_written {
+            let from = self.now();
+            self.claims.push(Claim { holder, from, until });
+        }
+        is_written
+    }
+
+    async fn write(&mut self, home: &ServerHandle, holder: &str, duration_secs: i64) -> bool {
+        let time = Timestamp::from_nanos(self.now()).micros();
+        let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": duration_secs, "renewTime": time});
         // The simulator's watchers expect `v` in every object.
         let lease = json!({"metadata": {"resourceVersion": ""}, "spec": spec, "v": "1"});
         let payload = Payload::find(lease.to_string()).expect("resourceVersion placeholder");
@@ -104,8 +132,6 @@ impl Candidate {
         let outcome = ask(home, move |store| async move { store.propose(command).await }).await;
         let Some(Ok(Outcome::Committed { objects, .. })) = outcome else { return false };
         self.observe(objects[0].clone());
-        let claim = Claim { holder: self.name.clone(), from: self.now(), until: sent + DURATION_NANOS };
-        self.claims.push(claim);
         true
     }
 
@@ -129,7 +155,7 @@ impl Candidate {
             Trust::RenewTime => renew_nanos(&lease.tree()),
             Trust::OwnClock => *since,
         };
-        renewed + DURATION_NANOS <= self.now()
+        lease.tree().text("spec.holderIdentity").is_empty() || renewed + DURATION_NANOS <= self.now()
     }
 
     /// In nanoseconds, with the precision of `renewTime`.

@@ -97,6 +97,25 @@ async fn renewals_skip_the_log_and_the_holder_keeps_its_lease_through_a_power_cu
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_needs_a_renewal_since_the_start_and_survives_a_power_cut() {
+    let mut cluster = TestCluster::of(1, 5).await;
+    let clock = SimClock::shared();
+    let mut holder = Candidate::new("holder", "default", Trust::OwnClock, &clock);
+    let mut rival = Candidate::new("rival", "default", Trust::OwnClock, &clock);
+    renew(&cluster, &mut holder, 5).await;
+
+    cluster.power_cut(0).await;
+    assert!(!holder.release(&home(&cluster)).await);
+    sleep(SECOND).await;
+    assert!(holder.acquire_or_renew(&home(&cluster)).await);
+    assert!(holder.release(&home(&cluster)).await);
+
+    cluster.power_cut(0).await;
+    assert!(rival.acquire_or_renew(&home(&cluster)).await);
+    assert_eq!(judge(&[holder, rival]), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stopping_server_writes_the_renewals() {
     let mut cluster = TestCluster::of(1, 3).await;
     let mut holder = Candidate::new("holder", "default", Trust::OwnClock, &SimClock::shared());

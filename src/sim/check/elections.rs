@@ -10,7 +10,7 @@ pub struct Claim {
     pub holder: String,
     /// When the response arrived.
     pub from: i128,
-    /// One lease duration after the request was sent.
+    /// One lease duration after the request was sent, or when the holder began to release the lease.
     pub until: i128,
 }
 
