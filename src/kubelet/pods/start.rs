@@ -17,7 +17,7 @@ use super::make::{self, hosts};
 use super::pace;
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
-use super::shim_groups;
+use super::shim_groups::{self, AfterFailure, Sharing, StartError};
 use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
@@ -116,6 +116,7 @@ pub async fn sandbox(
     pod: &Pod,
     attempt: u32,
     volumes: &Mounted,
+    sharing: Sharing,
 ) -> Result<String, SandboxError> {
     check_names(ctx, pod)?;
     if !pod.spec.host_network {
@@ -143,7 +144,10 @@ pub async fn sandbox(
     }
 
     // Before `calls`, so that the wait can be interrupted.
-    let admission = Box::pin(shim_groups::join(ctx, pod, &handler, volumes)).await?;
+    let admission = match sharing {
+        Sharing::Allowed => Box::pin(shim_groups::join(ctx, pod, &handler, volumes)).await?,
+        Sharing::Barred => None,
+    };
     if let Some(admission) = &admission {
         shim_groups::assign(&mut config, admission.group());
     }
@@ -304,8 +308,13 @@ pub async fn container(
         Err(error) => return Err(failed("CreateContainerError", error.message())),
     };
     ctx.record_event(pod, name, false, "Created", "Container created".into());
-    if let Err(error) = ctx.cri.start_container(&id).await {
-        return Err(failed("RunContainerError", without_id(&error, &id, &container.name)));
+    let after = AfterFailure::of(pod, container, role);
+    if let Err(error) = shim_groups::start_container(ctx, sandbox, &id, turn.as_ref(), after).await {
+        let message = match &error {
+            StartError::Stalled => error.to_string(),
+            StartError::Runtime(error) => without_id(error, &id, &container.name),
+        };
+        return Err(failed("RunContainerError", message));
     }
     drop(whole);
     drop(turn);

@@ -7,6 +7,9 @@
 //!
 //! A shim exits with its last container. So a sandbox joins only beside a ready one that is not being stopped, and a
 //! stop begins only between two turns.
+//!
+//! An image can hang its creation, for example with a pipe as `/etc/passwd`. The call's deadline makes the shim kill the
+//! OCI runtime, so it is short in a group, and the pod tries again with a shim of its own.
 
 mod choice;
 #[cfg(test)]
@@ -28,10 +31,10 @@ use super::seen::Sandbox;
 use crate::containerd::find_program;
 use crate::containerd::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS};
 use crate::context::Context;
-use crate::cri::CriResult;
+use crate::cri::{CriError, CriResult};
 use crate::defaults::Defaults;
 use crate::lock;
-use crate::spec::Pod;
+use crate::spec::{Container, Pod, Role};
 use crate::volumes::Mounted;
 use skiff_base::hex::hex;
 use skiff_object::StringMap;
@@ -43,6 +46,38 @@ pub const LABEL: &str = "skiff:shim-group";
 const PODS_PER_SHIM: u16 = 10;
 /// A turn that lasts longer closes its group for new pods, and the members stop waiting for it.
 const TURN_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout of a container's start in a group.
+const START_LIMIT: Duration = Duration::from_secs(20);
+/// For a start that is not repeated, and for one that waits behind an overdue turn through no fault of its own.
+const LONG_START_LIMIT: Duration = Duration::from_secs(60);
+/// What containerd reports for a container that failed to start.
+const START_ERROR_CODE: i32 = 128;
+
+/// The message of a container whose pod has to leave its group.
+pub(crate) const STALLED: &str = "the start timed out in a shared shim; the pod gets a shim of its own";
+
+/// Whether a pod's next sandbox may join a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    Allowed,
+    /// One of its starts has stalled a group.
+    Barred,
+}
+
+/// What follows if a container fails to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AfterFailure {
+    Retry,
+    GiveUp,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error("{}", STALLED)]
+    Stalled,
+    #[error(transparent)]
+    Runtime(#[from] CriError),
+}
 
 /// The groups in which a call runs or waits.
 #[derive(Default)]
@@ -125,6 +160,27 @@ pub async fn turn(ctx: &Context, sandbox: &Sandbox) -> Option<Turn> {
     group.turn().await
 }
 
+/// Starts a container. In a group, that has a deadline: the other pods of the shim wait meanwhile.
+pub(super) async fn start_container(
+    ctx: &Context,
+    sandbox: &Sandbox,
+    id: &str,
+    turn: Option<&Turn>,
+    after: AfterFailure,
+) -> Result<(), StartError> {
+    if sandbox.shim_group.is_none() {
+        return Ok(ctx.cri.start_container(id).await?);
+    }
+
+    let limit = start_limit(turn, after);
+    let began = Instant::now();
+    match ctx.cri.start_container_within(id, limit).await {
+        // By the time, since the error depends on which side notices the deadline first.
+        Err(_) if after == AfterFailure::Retry && began.elapsed() >= limit => Err(StartError::Stalled),
+        result => Ok(result?),
+    }
+}
+
 /// Stops a sandbox without ending the shim under one that joins. The call itself holds no turn: CNI plugins can hang.
 pub async fn stop_sandbox(ctx: &Context, sandbox: &Sandbox) -> CriResult<()> {
     let _departure = match &sandbox.shim_group {
@@ -160,8 +216,19 @@ fn runtime_name(version: &str) -> String {
     format!("{version}-{}", hex(&digest[..4]))
 }
 
+fn start_limit(turn: Option<&Turn>, after: AfterFailure) -> Duration {
+    if turn.is_some() && after == AfterFailure::Retry { START_LIMIT } else { LONG_START_LIMIT }
+}
+
 fn is_ready(sandbox: &PodSandbox) -> bool {
     sandbox.state == PodSandboxState::SandboxReady as i32
+}
+
+impl AfterFailure {
+    pub(super) fn of(pod: &Pod, container: &Container, role: Role) -> Self {
+        let restarts = role != Role::Ephemeral && container.restarts(pod.restart_policy(), START_ERROR_CODE);
+        if restarts { Self::Retry } else { Self::GiveUp }
+    }
 }
 
 impl ShimGroups {

@@ -111,3 +111,18 @@ async fn a_turn_that_hangs_closes_its_group_and_holds_up_nobody_for_good() {
     assert_eq!(groups.reserve(&members, "v2", 3).0.name, "v2/5");
     assert!(group.turn().await.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_start_has_the_short_deadline_if_it_holds_the_turn_and_can_be_repeated() {
+    let turn = ShimGroups::default().group("v2/0").turn().await;
+    let limit = |policy: &str, role: Role, turn: Option<&Turn>| {
+        let pod: Pod = serde_json::from_value(json!({"spec": {"restartPolicy": policy, "containers": [{}]}})).unwrap();
+        start_limit(turn, AfterFailure::of(&pod, &pod.spec.containers[0], role))
+    };
+
+    assert_eq!(limit("Always", Role::Main, turn.as_ref()), START_LIMIT);
+    assert_eq!(limit("OnFailure", Role::Init, turn.as_ref()), START_LIMIT);
+    assert_eq!(limit("Never", Role::Main, turn.as_ref()), LONG_START_LIMIT);
+    assert_eq!(limit("Always", Role::Ephemeral, turn.as_ref()), LONG_START_LIMIT);
+    assert_eq!(limit("Always", Role::Main, None), LONG_START_LIMIT);
+}

@@ -19,6 +19,7 @@ use crate::pods::manager::Pods;
 use crate::pods::plan::{Failure, KillReason, Step, Waiting};
 use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
+use crate::pods::shim_groups::{self, Sharing};
 use crate::pods::start::{self, SandboxError};
 use crate::pods::{kill, offline, pace};
 use crate::spec::Pod;
@@ -35,11 +36,20 @@ pub(super) struct Executor {
     pub volumes: Volumes,
     signals: Arc<Signals>,
     logged: Vec<String>,
+    sharing: Sharing,
 }
 
 impl Executor {
     pub fn new(ctx: ContextRef, images: Arc<Images>, signals: Arc<Signals>) -> Self {
-        Self { ctx, images, pods: Weak::new(), volumes: Volumes::default(), signals, logged: Vec::new() }
+        Self {
+            ctx,
+            images,
+            pods: Weak::new(),
+            volumes: Volumes::default(),
+            signals,
+            logged: Vec::new(),
+            sharing: Sharing::Allowed,
+        }
     }
 
     pub async fn execute(&mut self, action: &Action, begun: &Begun) -> Outcome {
@@ -134,6 +144,14 @@ impl Executor {
                     return self.wait_for_memory(pod);
                 }
 
+                // containerd 2 runs a container in the shim of its sandbox, so the pod needs a new one.
+                if failure.waiting.message == shim_groups::STALLED
+                    && let Some(sandbox) = seen.sandboxes.first()
+                {
+                    self.sharing = Sharing::Barred;
+                    self.signals.sandbox_lost(&sandbox.id);
+                }
+
                 ctx.counts.add(&FAILED_CONTAINERS, &[role.counted_as(), &failure.waiting.reason]);
                 self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);
                 Outcome::NotStarted(failure)
@@ -176,10 +194,8 @@ impl Executor {
 
         self.ctx.counts.add(&STARTED_PODS, &[]);
         self.count_user_namespace(pod, &STARTED_USER_NAMESPACES);
-        let Err(error) = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt, &self.volumes.mounted).await
-        else {
-            return Outcome::Done;
-        };
+        let made = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt, &self.volumes.mounted, self.sharing);
+        let Err(error) = made.await else { return Outcome::Done };
 
         self.ctx.counts.add(&FAILED_PODS, &[]);
         self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);
