@@ -9,7 +9,7 @@ pub const CRUN: &str = "crun";
 /// Containers with the same value of this annotation share one of runc's shims.
 pub const GROUP_ANNOTATION: &str = "io.containerd.runc.v2.group";
 /// The handlers that pass it on. Others have a shim of their own kind, or run hooks that can hang.
-pub const GROUPED_HANDLERS: [&str; 2] = [RUNC, "crun"];
+pub const GROUPED_HANDLERS: [&str; 2] = [RUNC, CRUN];
 
 /// Where NVIDIA's GPU operator installs its runtimes. It takes precedence over `PATH`.
 const NVIDIA_TOOLKIT_DIR: &str = "/usr/local/nvidia/toolkit";

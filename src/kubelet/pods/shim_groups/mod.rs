@@ -133,7 +133,9 @@ pub async fn join(ctx: &Context, pod: &Pod, handler: &str, mounted: &Mounted) ->
     let config = &ctx.config;
     let default = if config.defaults == Defaults::Light { PODS_PER_SHIM } else { 1 };
     let pods_max = usize::from(config.settings.pods_per_shim.unwrap_or(default));
-    let is_grouped = if handler.is_empty() { passes_group(config.default_runtime) } else { passes_group(handler) };
+    // Without either, skiff chooses runc or crun.
+    let named = if handler.is_empty() { config.default_runtime } else { Some(handler) };
+    let is_grouped = named.is_none_or(|handler| GROUPED_HANDLERS.contains(&handler));
     let has_groups = pods_max > 1 && config.runtime_endpoint.is_none() && is_grouped;
     if !has_groups || !choice::may_share(pod, mounted) {
         return Ok(None);
@@ -200,11 +202,6 @@ pub fn assign(config: &mut PodSandboxConfig, name: &str) {
 pub fn drop_choice(pairs: &mut HashMap<String, String>) {
     pairs.remove(LABEL);
     pairs.remove(GROUP_ANNOTATION);
-}
-
-/// `None` is skiff's own choice, runc or crun.
-fn passes_group<'a>(handler: impl Into<Option<&'a str>>) -> bool {
-    handler.into().is_none_or(|handler| GROUPED_HANDLERS.contains(&handler))
 }
 
 /// containerd's version, and a digest of where and since when its shim is installed. A package can replace the shim
