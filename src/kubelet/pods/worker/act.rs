@@ -130,6 +130,10 @@ impl Executor {
             }
             Step::Start { name, role, attempt } => {
                 let Some((_, container)) = pod.container(name) else { return Outcome::Done };
+                // An earlier start of this pass has stalled. Each further one could hold up the group again.
+                if seen.sandboxes.first().is_some_and(|sandbox| self.signals.has_lost(&sandbox.id)) {
+                    return Outcome::Interrupted;
+                }
                 if ctx.pace.renew_refusal(pod, container, seen) {
                     return self.wait_for_memory(pod);
                 }
