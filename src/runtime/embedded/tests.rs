@@ -178,3 +178,14 @@ fn a_directory_that_the_loader_would_misread_is_refused() {
     symlink(".", root.path().join("a:b")).unwrap();
     assert!(start(&root.path().join("a:b"), &executable("1")).unwrap_err().contains("without ':' or '$'"));
 }
+
+#[test]
+fn a_version_is_needed_while_a_bundle_names_its_shim() {
+    let bundles = tempfile::tempdir().unwrap();
+    let bundle = bundles.path().join("k8s.io/container");
+    fs::create_dir_all(&bundle).unwrap();
+    fs::write(bundle.join("shim-binary-path"), "/runtime/a/shim/containerd-shim-runc-v2").unwrap();
+
+    assert!(super::versions::has_bundle_from(Path::new("/runtime/a"), bundles.path()));
+    assert!(!super::versions::has_bundle_from(Path::new("/runtime/b"), bundles.path()));
+}

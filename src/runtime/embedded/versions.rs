@@ -11,19 +11,22 @@ use std::path::{Path, PathBuf};
 use super::payload::Payload;
 use super::unpack::{FREE_BYTES_MIN, UnpackError, check_target, is_complete, unpack};
 use skiff_base::fs::space;
-use skiff_cri::paths::{CURRENT_RUNTIME, embedded_runtimes};
+use skiff_cri::paths::{CURRENT_RUNTIME, Paths, embedded_runtimes};
 
 const PREVIOUS: &str = "previous";
 const DRAFT: &str = "unpacking";
 const DRAFT_LINK: &str = "linking";
+/// In [`Paths::run`]: containerd's bundles, by namespace and container.
+const BUNDLES: &str = "containerd/io.containerd.runtime.v2.task";
 
 pub struct Versions {
     dir: PathBuf,
+    bundles: PathBuf,
 }
 
 impl Versions {
     pub fn of(data_dir: &Path) -> Self {
-        Self { dir: embedded_runtimes(data_dir) }
+        Self { dir: embedded_runtimes(data_dir), bundles: Paths::of(data_dir).run.join(BUNDLES) }
     }
 
     pub fn exists(&self) -> bool {
@@ -108,7 +111,7 @@ impl Versions {
         renamed.and_then(|()| self.sync()).map_err(UnpackError::writing(&self.dir))
     }
 
-    /// Removes all but `wanted`, the linked versions, and those that a process runs from. Failures are logged.
+    /// Removes all but `wanted`, the linked versions, and those that a process or a container needs. Failures are logged.
     pub fn remove_unneeded(&self, wanted: Option<&Path>) {
         let linked = [CURRENT_RUNTIME, PREVIOUS].map(|name| self.linked(name));
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
@@ -116,7 +119,7 @@ impl Versions {
 
         for version in versions.map(|entry| entry.path()) {
             let is_kept = wanted == Some(&version) || linked.iter().flatten().any(|linked| *linked == version);
-            if is_kept || is_running_from(&version) {
+            if is_kept || is_running_from(&version) || has_bundle_from(&version, &self.bundles) {
                 continue;
             }
             match fs::remove_dir_all(&version) {
@@ -148,6 +151,15 @@ fn is_running_from(version: &Path) -> bool {
     let (Ok(version), Ok(processes)) = (version.canonicalize(), fs::read_dir("/proc")) else { return true };
     let mut programs = processes.flatten().filter_map(|process| fs::read_link(process.path().join("exe")).ok());
     programs.any(|program| program.starts_with(&version))
+}
+
+/// A container's bundle names the shim that was current at its start, even if that only led to the sandbox's older one.
+/// A containerd that starts drops the container if that file is gone.
+pub(super) fn has_bundle_from(version: &Path, bundles: &Path) -> bool {
+    let namespaces = fs::read_dir(bundles).into_iter().flatten().flatten();
+    let all = namespaces.filter_map(|namespace| fs::read_dir(namespace.path()).ok()).flatten().flatten();
+    let mut shims = all.filter_map(|bundle| fs::read_to_string(bundle.path().join("shim-binary-path")).ok());
+    shims.any(|shim| Path::new(&shim).starts_with(version))
 }
 
 fn remove_if_exists(path: &Path) -> io::Result<()> {
