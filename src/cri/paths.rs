@@ -117,6 +117,11 @@ pub fn prefer_programs_in(dir: PathBuf) {
     EMBEDDED_PROGRAMS.get_or_init(|| dir);
 }
 
+/// The directory of these programs, if the node uses the embedded runtime.
+pub fn embedded_programs() -> Option<&'static Path> {
+    EMBEDDED_PROGRAMS.get().map(PathBuf::as_path)
+}
+
 pub fn search_path() -> String {
     let embedded = EMBEDDED_PROGRAMS.get().map(|dir| dir.to_string_lossy().into_owned());
     let inherited = std::env::var("PATH").ok().filter(|path| !path.is_empty());

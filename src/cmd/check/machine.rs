@@ -8,6 +8,7 @@ use skiff_config::NodeConfig;
 use skiff_kubelet::cgroups::driver::CgroupDriver;
 use skiff_kubelet::containerd::default_runtime::DefaultRuntime;
 use skiff_kubelet::containerd::runtimes::{CRUN, RUNC};
+use skiff_kubelet::containerd::shim::{ShimChoice, own_shim};
 use skiff_kubelet::containerd::{find_program, runtimes};
 use skiff_kubelet::embedded::{Request, Usage};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
@@ -72,6 +73,15 @@ pub fn default_runtime(data_dir: &Path, config: &NodeConfig, usage: Usage) -> Op
         Err(_) if chosen.handler() == RUNC => None,
         Err(error) => Some(Finding::Error(error.to_string())),
     }
+}
+
+pub fn shim(config: &NodeConfig, usage: Usage) -> Option<Finding> {
+    let choice = config.kubelet.containerd.shim.as_ref();
+    // The embedded runtime may not be unpacked yet.
+    if usage == Usage::All && choice == Some(&ShimChoice::Skiff) {
+        return None;
+    }
+    own_shim(choice).err().map(|error| Finding::Error(error.to_string()))
 }
 
 pub fn disk(dir: &Path, disk: &Disk) -> Finding {

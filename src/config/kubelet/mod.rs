@@ -146,6 +146,10 @@ struct ContainerdFlags {
     /// [default: agent/etc/containerd/config.toml.d in the data directory]
     #[arg(long, value_name = "DIR", env = "SKIFF_CONTAINERD_CONFIG_DIR")]
     containerd_config_dir: Option<PathBuf>,
+    /// Shim of new pods: skiff, stock, or the path of a build of skiff's
+    /// [default: skiff if the embedded runtime has it, else stock]
+    #[arg(long, value_name = "SHIM", env = "SKIFF_RUNTIME_SHIM")]
+    runtime_shim: Option<containerd::shim::ShimChoice>,
 }
 
 impl KubeletFlags {
@@ -164,7 +168,7 @@ impl KubeletFlags {
 
         let containerd = self.containerd.read()?;
         if !runs_containerd && containerd != containerd::Options::default() {
-            let flags = "--snapshotter, --selinux, --nonroot-devices and --containerd-config-dir";
+            let flags = "--snapshotter, --selinux, --nonroot-devices, --runtime-shim and --containerd-config-dir";
             warnings.push(format!("ignoring {flags}: configure the runtime of --container-runtime-endpoint"));
         }
         if !runs_containerd && self.pods_per_shim.is_some_and(|pods| pods > 1) {
@@ -278,6 +282,7 @@ impl ContainerdFlags {
             has_selinux: self.selinux,
             has_nonroot_devices: self.nonroot_devices,
             drop_in_dir: self.containerd_config_dir.as_deref().map(super::absolute).transpose()?,
+            shim: self.runtime_shim,
         })
     }
 }

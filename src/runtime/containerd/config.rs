@@ -1,5 +1,7 @@
 //! Generates containerd's configuration file.
 
+use std::path::PathBuf;
+
 use super::Options;
 use super::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS, RUNC, Runtime};
 use crate::cgroup_driver::CgroupDriver;
@@ -19,6 +21,8 @@ pub struct Machine {
     pub has_overlayfs: bool,
     pub cgroup_driver: CgroupDriver,
     pub runtimes: Vec<Runtime>,
+    /// skiff's shim, if runc and crun use it.
+    pub own_shim: Option<PathBuf>,
 }
 
 /// Configuration version 2, which containerd 1.6, 1.7 and 2.x support.
@@ -45,7 +49,7 @@ pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: 
 
     let Options { has_selinux, has_nonroot_devices, .. } = options;
     let restrict_oom = !machine.can_lower_oom_score;
-    let runtimes: String = machine.runtimes.iter().map(|runtime| handler(runtime, machine.cgroup_driver)).collect();
+    let runtimes: String = machine.runtimes.iter().map(|runtime| handler(runtime, machine)).collect();
     format!(
         r#"# Written by skiff at each start; changes made here are lost.
 version = 2
@@ -95,15 +99,19 @@ disabled_plugins = [
     )
 }
 
-fn handler(runtime: &Runtime, cgroup_driver: CgroupDriver) -> String {
+fn handler(runtime: &Runtime, machine: &Machine) -> String {
     let table = format!(r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes.{}"#, runtime.handler);
     let mut text = format!("\n[{table}]\n  runtime_type = \"{}\"\n", runtime.runtime_type);
     // Also with `--pods-per-shim 1`: sandboxes from before may still be in groups.
     if GROUPED_HANDLERS.contains(&runtime.handler) {
         text += &format!("  pod_annotations = [\"{GROUP_ANNOTATION}\"]\n");
+        if let Some(shim) = &machine.own_shim {
+            text += &format!("  runtime_path = {}\n", quoted(shim));
+        }
     }
     if let Some(binary) = &runtime.binary {
-        text += &format!("\n[{table}.options]\n  SystemdCgroup = {}\n", cgroup_driver == CgroupDriver::Systemd);
+        let has_systemd = machine.cgroup_driver == CgroupDriver::Systemd;
+        text += &format!("\n[{table}.options]\n  SystemdCgroup = {has_systemd}\n");
         // runc is the shim's default. Without its path, the file stays the same when runc moves.
         if runtime.handler != RUNC {
             text += &format!("  BinaryName = {}\n", quoted(binary));
@@ -136,15 +144,18 @@ mod tests {
 
     use super::*;
 
-    fn rendered(default_runtime: &str, runtimes: &[(&'static str, &str)]) -> String {
+    fn machine(runtimes: &[(&'static str, &str)]) -> Machine {
         let runtimes = runtimes.iter().map(|(handler, program)| Runtime::new(handler, program.into())).collect();
         let cgroup_driver = CgroupDriver::Systemd;
-        let machine = Machine { can_lower_oom_score: false, has_overlayfs: false, cgroup_driver, runtimes };
+        Machine { can_lower_oom_score: false, has_overlayfs: false, cgroup_driver, runtimes, own_shim: None }
+    }
+
+    fn rendered(default_runtime: &str, runtimes: &[(&'static str, &str)]) -> String {
         render(
             &Paths::of(Path::new("/data/a \"b\"")),
             "skiff.local/pause:1",
             default_runtime,
-            &machine,
+            &machine(runtimes),
             &Options::default(),
         )
     }
@@ -161,7 +172,7 @@ mod tests {
     #[test]
     fn a_chosen_snapshotter_is_not_disabled() {
         let cgroup_driver = CgroupDriver::Cgroupfs;
-        let machine = Machine { can_lower_oom_score: true, has_overlayfs: true, cgroup_driver, runtimes: Vec::new() };
+        let machine = Machine { can_lower_oom_score: true, has_overlayfs: true, cgroup_driver, ..machine(&[]) };
         let options = Options { snapshotter: Some("zfs".into()), has_selinux: true, ..Options::default() };
         let file: toml::Table = render(&Paths::of(Path::new("/d")), "p", RUNC, &machine, &options).parse().unwrap();
 
@@ -182,6 +193,18 @@ mod tests {
         assert_eq!(file["disabled_plugins"].to_string().matches(".v1.restart").count(), 2);
         assert_eq!(plugins["io.containerd.cri.v1.runtime"]["stats_collect_period"].as_str(), Some("1m"));
         assert_eq!(plugins["io.containerd.grpc.v1.cri"]["cni"]["use_internal_loopback"].as_bool(), Some(true));
+    }
+
+    #[test]
+    fn only_runc_and_crun_get_the_own_shim() {
+        let runtimes = [(RUNC, "/sbin/runc"), ("crun", "/bin/crun"), ("nvidia", "/bin/nvidia-container-runtime")];
+        let machine = Machine { own_shim: Some("/own".into()), ..machine(&runtimes) };
+        let text = render(&Paths::of(Path::new("/d")), "p", RUNC, &machine, &Options::default());
+        let file: toml::Table = text.parse().unwrap();
+
+        let handlers = &file["plugins"]["io.containerd.grpc.v1.cri"]["containerd"]["runtimes"];
+        let paths = runtimes.map(|(name, _)| handlers[name].get("runtime_path").and_then(toml::Value::as_str));
+        assert_eq!(paths, [Some("/own"), Some("/own"), None]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub mod oci;
 pub mod pause;
 pub mod runtimes;
 pub mod selinux;
+pub mod shim;
 pub mod store;
 pub mod unpack;
 pub mod view;
@@ -37,6 +38,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::config::Machine;
 use self::default_runtime::DefaultRuntime;
 use self::environment::Environment;
+use self::shim::ShimChoice;
 use crate::cgroup_driver::CgroupDriver;
 use crate::registries::Registries;
 use skiff_base::error::ErrorChain;
@@ -83,6 +85,8 @@ pub struct Options {
     pub has_nonroot_devices: bool,
     /// `None` is [`DROP_IN_DIR`].
     pub drop_in_dir: Option<PathBuf>,
+    /// `None` is skiff's if the embedded runtime has it.
+    pub shim: Option<ShimChoice>,
 }
 
 impl Options {
@@ -104,6 +108,8 @@ pub enum StartError {
     Missing,
     #[error(transparent)]
     Runtime(#[from] runtimes::MissingRuntime),
+    #[error(transparent)]
+    Shim(#[from] shim::MissingShim),
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
@@ -138,11 +144,12 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     let default_runtime = choose_default_runtime(config, driver).await?;
+    let own_shim = shim::own_shim(config.options.shim.as_ref())?;
     let config_path = config_file(paths);
     let log = log::path(paths);
 
     let for_probe = paths.clone();
-    let machine = Scope::blocking(move || probe_machine(&for_probe, driver)).await;
+    let machine = Scope::blocking(move || probe_machine(&for_probe, driver, own_shim)).await;
     let pause_image = config.pause_image.as_deref().unwrap_or(image::PAUSE_IMAGE);
     let mut options = config.options.clone();
     let drop_ins = drop_ins::read(&options.drop_in_dir_in(&config.data_dir))?;
@@ -282,9 +289,9 @@ async fn stop(pid: i32) -> Result<(), StartError> {
     tokio::time::timeout(STOP_LIMIT, ended).await.map_err(|_| StartError::Stuck { pid })
 }
 
-fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver) -> Machine {
+fn probe_machine(paths: &Paths, cgroup_driver: CgroupDriver, own_shim: Option<PathBuf>) -> Machine {
     let (can_lower_oom_score, has_overlayfs) = (can_lower_oom_score(), has_overlayfs(&paths.containerd));
-    Machine { can_lower_oom_score, has_overlayfs, cgroup_driver, runtimes: runtimes::installed() }
+    Machine { can_lower_oom_score, has_overlayfs, cgroup_driver, runtimes: runtimes::installed(), own_shim }
 }
 
 /// Whether this process holds CAP_SYS_RESOURCE.
