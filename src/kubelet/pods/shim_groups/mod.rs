@@ -10,6 +10,9 @@
 //!
 //! An image can hang its creation, for example with a pipe as `/etc/passwd`. The call's deadline makes the shim kill the
 //! OCI runtime, so it is short in a group, and the pod tries again with a shim of its own.
+//!
+//! skiff's own shim has no such lock. Its containers start without a turn or a deadline. Its sandboxes, apart from the
+//! first, need the turn only to be admitted, and a stop waits until those are created.
 
 mod choice;
 #[cfg(test)]
@@ -17,19 +20,20 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use k8s_cri::v1::{PodSandbox, PodSandboxConfig, PodSandboxState};
 use sha2::{Digest, Sha256};
-use tokio::sync::OwnedMutexGuard;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use self::choice::Occupancy;
 use super::seen::Sandbox;
-use crate::containerd::find_program;
 use crate::containerd::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS};
+use crate::containerd::{find_program, shim};
 use crate::context::Context;
 use crate::cri::{CriError, CriResult};
 use crate::defaults::Defaults;
@@ -43,7 +47,10 @@ use skiff_object::StringMap;
 pub const LABEL: &str = "skiff:shim-group";
 
 /// Without `--pods-per-shim`, on a node with [`Defaults::Light`].
-const PODS_PER_SHIM: u16 = 10;
+const PODS_PER_STOCK_SHIM: u16 = 10;
+const PODS_PER_OWN_SHIM: u16 = 10;
+/// Begins the name of a group with skiff's shim. The setting may have changed since the group began.
+const OWN_SHIM_PREFIX: &str = "skiff-";
 /// A turn that lasts longer closes its group for new pods, and the members stop waiting for it.
 const TURN_LIMIT: Duration = Duration::from_secs(20);
 /// Timeout of a container's start in a group.
@@ -92,6 +99,8 @@ struct Registry {
 struct Group {
     name: String,
     turns: Arc<tokio::sync::Mutex<()>>,
+    /// Read by each sandbox that is being created without the turn.
+    creations: Arc<RwLock<()>>,
     state: Mutex<GroupState>,
 }
 
@@ -115,10 +124,11 @@ pub struct Turn {
     _guard: OwnedMutexGuard<()>,
 }
 
-/// A place in a group, and the turn to create the sandbox that takes it.
+/// A place in a group, and the right to create the sandbox that takes it.
 pub struct Admission {
     seat: Seat,
-    _turn: Turn,
+    _turn: Option<Turn>,
+    _creation: Option<OwnedRwLockReadGuard<()>>,
 }
 
 struct Seat(Arc<Group>);
@@ -131,7 +141,10 @@ struct Departure {
 /// Waits until the pod can create its sandbox in a group. `None` if it gets a shim of its own.
 pub async fn join(ctx: &Context, pod: &Pod, handler: &str, mounted: &Mounted) -> CriResult<Option<Admission>> {
     let config = &ctx.config;
-    let default = if config.defaults == Defaults::Light { PODS_PER_SHIM } else { 1 };
+    // The supervisor of containerd reports a missing shim.
+    let Ok(own_shim) = shim::own_shim(config.settings.containerd.shim.as_ref()) else { return Ok(None) };
+    let of_shim = if own_shim.is_some() { PODS_PER_OWN_SHIM } else { PODS_PER_STOCK_SHIM };
+    let default = if config.defaults == Defaults::Light { of_shim } else { 1 };
     let pods_max = usize::from(config.settings.pods_per_shim.unwrap_or(default));
     // Without either, skiff chooses runc or crun.
     let named = if handler.is_empty() { config.default_runtime } else { Some(handler) };
@@ -141,7 +154,7 @@ pub async fn join(ctx: &Context, pod: &Pod, handler: &str, mounted: &Mounted) ->
         return Ok(None);
     }
 
-    let runtime = runtime_name(&ctx.cri.version("v1").await?.runtime_version);
+    let runtime = runtime_name(&ctx.cri.version("v1").await?.runtime_version, own_shim);
     loop {
         let sandboxes = ctx.cri.sandboxes(&StringMap::new()).await?;
         let seat = ctx.shim_groups.reserve(&sandboxes, &runtime, pods_max);
@@ -151,18 +164,18 @@ pub async fn join(ctx: &Context, pod: &Pod, handler: &str, mounted: &Mounted) ->
         let leaving = lock(&seat.0.state).leaving.clone();
         let members = ctx.cri.sandboxes(&StringMap::from([(LABEL, seat.0.name.as_str())])).await?;
         if seat.0.admit(&members, &leaving, pods_max) {
-            return Ok(Some(Admission { seat, _turn: turn }));
+            return Ok(Some(Admission::new(seat, turn, &members)));
         }
     }
 }
 
 /// Waits until a container can start in `sandbox`. `None` if there is no group, or no use in waiting.
 pub async fn turn(ctx: &Context, sandbox: &Sandbox) -> Option<Turn> {
-    let group = ctx.shim_groups.group(sandbox.shim_group.as_deref()?);
+    let group = ctx.shim_groups.group(stock_group(sandbox)?);
     group.turn().await
 }
 
-/// Starts a container. In a group, that has a deadline: the other pods of the shim wait meanwhile.
+/// Starts a container. In a shared stock shim, that has a deadline: the other pods of the shim wait meanwhile.
 pub(super) async fn start_container(
     ctx: &Context,
     sandbox: &Sandbox,
@@ -170,7 +183,7 @@ pub(super) async fn start_container(
     turn: Option<&Turn>,
     after: AfterFailure,
 ) -> Result<(), StartError> {
-    if sandbox.shim_group.is_none() {
+    if stock_group(sandbox).is_none() {
         return Ok(ctx.cri.start_container(id).await?);
     }
 
@@ -206,11 +219,17 @@ pub fn drop_choice(pairs: &mut HashMap<String, String>) {
 
 /// containerd's version, and a digest of where and since when its shim is installed. A package can replace the shim
 /// under a running containerd, and a shim calls the runc of its own embedded runtime.
-fn runtime_name(version: &str) -> String {
-    let shim = find_program("containerd-shim-runc-v2").and_then(|path| path.canonicalize().ok());
+fn runtime_name(version: &str, own_shim: Option<PathBuf>) -> String {
+    let prefix = if own_shim.is_some() { OWN_SHIM_PREFIX } else { "" };
+    let shim = own_shim.or_else(|| find_program(shim::PROGRAM)).and_then(|path| path.canonicalize().ok());
     let changed = shim.as_ref().and_then(|path| path.metadata().ok()).map(|file| (file.len(), file.mtime()));
     let digest = Sha256::digest(format!("{shim:?} {changed:?}"));
-    format!("{version}-{}", hex(&digest[..4]))
+    format!("{prefix}{version}-{}", hex(&digest[..4]))
+}
+
+/// The sandbox's group, if a creation in it holds up the other pods.
+fn stock_group(sandbox: &Sandbox) -> Option<&str> {
+    sandbox.shim_group.as_deref().filter(|name| !name.starts_with(OWN_SHIM_PREFIX))
 }
 
 fn start_limit(turn: Option<&Turn>, after: AfterFailure) -> Duration {
@@ -266,7 +285,12 @@ impl Registry {
             return group;
         }
         self.groups.retain(|_, group| group.strong_count() > 0);
-        let group = Arc::new(Group { name: name.to_owned(), turns: Arc::default(), state: Mutex::default() });
+        let group = Arc::new(Group {
+            name: name.to_owned(),
+            turns: Arc::default(),
+            creations: Arc::default(),
+            state: Mutex::default(),
+        });
         self.groups.insert(name.to_owned(), Arc::downgrade(&group));
         group
     }
@@ -298,9 +322,14 @@ impl Group {
     }
 
     async fn leave(self: Arc<Self>, sandbox_id: &str) -> Departure {
-        let _turn = self.turn().await;
+        let turn = self.turn().await;
         lock(&self.state).leaving.push(sandbox_id.to_owned());
-        Departure { group: self.clone(), sandbox_id: sandbox_id.to_owned() }
+        let departure = Departure { group: self.clone(), sandbox_id: sandbox_id.to_owned() };
+        drop(turn);
+
+        // Those that were admitted earlier count on this sandbox to keep the shim alive.
+        drop(timeout(TURN_LIMIT, self.creations.write()).await);
+        departure
     }
 }
 
@@ -311,6 +340,14 @@ impl GroupState {
 }
 
 impl Admission {
+    fn new(seat: Seat, turn: Turn, members: &[PodSandbox]) -> Self {
+        let may_overlap = seat.0.name.starts_with(OWN_SHIM_PREFIX) && members.iter().any(is_ready);
+        // That fails while a stop waits. The turn protects the creation then.
+        let creation = if may_overlap { seat.0.creations.clone().try_read_owned().ok() } else { None };
+        let turn = creation.is_none().then_some(turn);
+        Self { seat, _turn: turn, _creation: creation }
+    }
+
     pub fn group(&self) -> &str {
         &self.seat.0.name
     }

@@ -96,6 +96,34 @@ async fn the_last_sandbox_does_not_leave_under_one_that_joins() {
     assert!(!group.admit(&members, &leaving, 3));
 }
 
+#[test]
+fn only_groups_of_the_stock_shim_limit_the_starts_of_containers() {
+    let is_limited = |own_shim: Option<PathBuf>| {
+        let shim_group = Some(format!("{}/0", runtime_name("v2", own_shim)));
+        stock_group(&Sandbox { shim_group, ..Sandbox::default() }).is_some()
+    };
+    assert!(is_limited(None));
+    assert!(!is_limited(Some("/own".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_later_sandboxes_of_the_own_shim_are_created_side_by_side() {
+    for (runtime, members, overlaps) in [
+        ("skiff-v2", vec![ready("a", "skiff-v2/0")], true),
+        ("skiff-v2", Vec::new(), false),
+        ("v2", vec![ready("a", "v2/0")], false),
+    ] {
+        let seat = ShimGroups::default().reserve(&members, runtime, 3);
+        let group = seat.0.clone();
+        let admission = Admission::new(seat, group.turn().await.unwrap(), &members);
+        assert_eq!(group.turn().now_or_never().is_some(), overlaps, "{runtime}");
+
+        assert!(group.clone().leave("a").now_or_never().is_none());
+        drop(admission);
+        assert!(group.clone().leave("a").now_or_never().is_some());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_turn_that_hangs_closes_its_group_and_holds_up_nobody_for_good() {
     let groups = ShimGroups::default();

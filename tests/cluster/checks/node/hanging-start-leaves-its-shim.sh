@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# A pod whose start hangs in a shared shim gets one of its own. Its neighbour keeps running and answers again.
+# A pod whose start hangs in a shared stock shim gets one of its own. Its neighbour keeps running and answers again.
 . "$CHECKS/lib.sh"
 shims() { local p; for p in $(ip netns pids lab-$L-1); do grep -sx containerd-shim /proc/$p/comm; done | wc -l; }
 
+export SKIFF_RUNTIME_SHIM=stock
 up 1
 pod neighbour; running pod/neighbour
 # runc and crun read /etc/passwd while they create a container.
