@@ -4,6 +4,7 @@
 #   tests/run.sh                   what CI runs, with an unoptimized binary
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
+#   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
 #   tests/run.sh long              what the default leaves out: checks, 150 rounds of the soak, churn, vm; takes hours
 #   tests/run.sh vm [STEP]...      the installation on emulated Debian machines: these steps and what they need, or all, in 90 minutes
@@ -11,7 +12,8 @@
 #   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
-# SKIFF_BINARY names a binary for the last six, instead of building one.
+# SKIFF_BINARY names a binary for the last seven, instead of building one. SKIFF_RUNTIME_SHIM names a build of skiff's shim
+# for all nodes on this machine.
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
 # and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
@@ -117,9 +119,22 @@ run_tests() {
   fi
 }
 
+# The shim is outside the workspace.
+shim_target=$(realpath -m "${CARGO_TARGET_DIR:-target}/shim")
+shim_cargo() { CARGO_TARGET_DIR=$shim_target cargo "$1" --manifest-path src/shim/Cargo.toml "${@:2}"; }
+build_shim() { count shim_cargo build --quiet --locked --all-targets; }
+shim() {
+  count shim_cargo test --quiet --locked
+  local program=${SKIFF_RUNTIME_SHIM:-$shim_target/debug/containerd-shim-runc-v2}
+  count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh
+}
+
 lint() {
   count cargo fmt --all --check
   count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim -- -D warnings
+  count shim_cargo fmt --check
+  # --locked also fails if its lock file is out of date.
+  count shim_cargo clippy --quiet --locked --all-targets -- -D warnings
   one tools/lint/run.sh
   # The fuzzers have their own lock file, which has to follow the dependencies of the crates.
   one cargo update --quiet --locked --workspace --manifest-path fuzz/Cargo.toml
@@ -174,6 +189,7 @@ test_tools() {
   must install_clients
   # The tests of release.sh read the licences of all crates, without a network.
   must cargo fetch --quiet --locked
+  must shim_cargo fetch --quiet --locked
 }
 
 checks() {
@@ -213,6 +229,7 @@ all)
 
   # Tests mostly wait, so the compiler gets the time that they leave idle.
   in_background 19 build_other_tests
+  in_background 19 build_shim
   end_to_end
   one tests/compat/check.py "$SKIFF_BINARY"
   one env --chdir tests/upstream python3 -B -m unittest comparison.test_frame comparison.test_judge
@@ -220,6 +237,8 @@ all)
   in_background 19 lint
   count run_tests
   collect lint
+  collect build_shim
+  shim
   # Last, since a machine that stalls for seconds is a fault that the test does not know of.
   short_soak ;;
 quick)
@@ -233,6 +252,11 @@ quick)
 lint)
   must install_packages "${build_packages[@]}" "${lint_packages[@]}"
   lint ;;
+shim)
+  must install_packages "${build_packages[@]}" "${test_packages[@]}"
+  use_binary unoptimized
+  build_shim
+  shim ;;
 release)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   must install_clients

@@ -32,3 +32,7 @@ jobs:
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           command-arguments: --config .ci/deny.toml
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          manifest-path: src/shim/Cargo.toml
+          command-arguments: --config .ci/deny.toml
