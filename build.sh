@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds the static binary and prints its path. Requires cargo, a C compiler, make and protoc; `./install.sh build`
-# installs the last three first.
+# installs the last three first. `./build.sh shim` builds the shim in src/shim instead.
 #
 # Variables:
 #   SKIFF_BUILD_UNTRAINED   "false": build as for a release, with link-time and profile-guided optimization. That takes
@@ -73,6 +73,15 @@ train() {
 }
 
 flags=$(static_flags)
+case ${1:-} in
+"") ;;
+shim)
+    RUSTFLAGS=$flags cargo build --manifest-path src/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2
+    printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
+    exit ;;
+*) fail "unknown argument '$1'; see the top of $0" ;;
+esac
+
 cargo_profile=release
 if is_for_release; then cargo_profile=dist; fi
 

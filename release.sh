@@ -5,6 +5,7 @@
 #
 #   --arch ARCH           build for x86_64, aarch64 or armv7; may be repeated (default: all three)
 #   --binary ARCH=FILE    package a binary that was built from this commit instead of building it
+#   --shim ARCH=FILE      likewise for skiff's shim; with --binary and without this, the release has only containerd's
 #   --profile ARCH=FILE   optimize with the profile of a release, to reproduce its binary; with --binary, only publish it
 #   --runtime ARCH=DIR    append containerd, crun, runc and nft from the root file system in DIR, which tools/runtime-root.sh
 #                         makes, to the binary; also make a bundle, packages, and a container image if DIR has BusyBox
@@ -25,7 +26,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 binary_bytes_max=56000000 whole_bytes_max=81000000 download_bytes_max=50000000
 declare -A rust_target=([x86_64]=x86_64-unknown-linux-gnu [aarch64]=aarch64-unknown-linux-gnu [armv7]=armv7-unknown-linux-gnueabihf)
 declare -A gnu_target=([x86_64]=x86_64-linux-gnu [aarch64]=aarch64-linux-gnu [armv7]=arm-linux-gnueabihf)
-declare -A binaries=() profiles=() runtimes=() images=()
+declare -A binaries=() shims=() profiles=() runtimes=() images=()
 channels=() url='' key='' out=$here/target/dist version=''
 
 read_options() {
@@ -34,13 +35,14 @@ read_options() {
     case $1 in -h | --help) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; exit ;; esac
     [ $# -ge 2 ] || fail "$1 requires a value; see --help"
     arch=${2%%=*}
-    case $1 in --arch | --binary | --profile | --runtime | --images)
+    case $1 in --arch | --binary | --shim | --profile | --runtime | --images)
       [[ $arch && ${rust_target[$arch]:-} ]] || fail "$1: expected x86_64, aarch64 or armv7, not '$arch'"
       [[ $1 = --arch || -e ${2#*=} ]] || fail "$1: ${2#*=} does not exist" ;;
     esac
     case $1 in
     --arch) binaries[$arch]='' ;;
     --binary) binaries[$arch]=${2#*=} ;;
+    --shim) shims[$arch]=${2#*=} ;;
     --profile) profiles[$arch]=${2#*=} ;;
     --runtime) runtimes[$arch]=${2#*=} ;;
     --images) images[$arch]=${2#*=} ;;
@@ -58,7 +60,7 @@ read_options() {
   [ -z "$key" ] || openssl dgst -sha256 -sign "$key" /dev/null >/dev/null 2>&1 || fail "--key: $key is not an ECDSA or RSA private key"
 }
 
-# Builds the binary for $1 and prints its path.
+# Runs the remaining arguments, which build a program and print its path, with the settings for the architecture $1.
 build() (
   [ -z "$(git -C "$here" status --porcelain)" ] || fail "the checkout has uncommitted changes; commit them first"
   target=${rust_target[$1]}
@@ -72,7 +74,7 @@ build() (
   export SKIFF_BUILD_UNTRAINED=${SKIFF_BUILD_UNTRAINED:-false}
   export SKIFF_BUILD_RUSTFLAGS="--remap-path-prefix=$here=/skiff --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
   SKIFF_GIT_COMMIT=$(git -C "$here" rev-parse HEAD) SKIFF_BUILD_DATE=$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ) \
-    SKIFF_BUILD_PROFILE=$work/release/skiff-$1.profdata SKIFF_BUILD_TARGET=$target "$here/install.sh" build
+    SKIFF_BUILD_PROFILE=$work/release/skiff-$1.profdata SKIFF_BUILD_TARGET=$target "${@:2}"
 )
 
 # Prints the shared libraries that the file $1 needs directly.
@@ -91,9 +93,24 @@ check_binary() {
   version=${found#skiff }
 }
 
+processor() { { readelf -h "$1" 2>/dev/null || true; } | sed -n 's/^ *Machine: *//p'; }
+
+# Puts the shim for $1 into the release, and sets shim_option for the scripts that describe and embed it.
+add_shim() {
+  local file=$work/release/skiff-shim-$1 shim=${shims[$1]:-}
+  shim_option=()
+  [ -n "$shim" ] || [ -n "${binaries[$1]}" ] || shim=$(build "$1" "$here/build.sh" shim)
+  [ -n "$shim" ] || { say "no --shim for $1: pods will use containerd's shim"; return; }
+
+  install "$shim" "$file"
+  [ -z "$(needed "$file")" ] || fail "the shim for $1 is not static; build it with './build.sh shim'"
+  [ "$(processor "$file")" = "$(processor "$work/release/skiff-$1")" ] || fail "the shim for $1 is for another architecture"
+  shim_option=(--shim "$file")
+}
+
 embed_runtime() {
   local file=$work/release/skiff-$1
-  python3 -B "$here/.ci/runtime.py" --arch "$1" --root "${runtimes[$1]}" "$file"
+  python3 -B "$here/.ci/runtime.py" --arch "$1" --root "${runtimes[$1]}" "${shim_option[@]}" "$file"
   [ "$(stat -c %s "$file")" -lt $whole_bytes_max ] || fail "the file for $1 has $whole_bytes_max bytes or more with its runtime"
 }
 
@@ -139,11 +156,12 @@ trap 'rm -rf "$work"' EXIT
 mkdir "$work/release"
 for arch in "${!binaries[@]}"; do
   [ -z "${profiles[$arch]:-}" ] || cp "${profiles[$arch]}" "$work/release/skiff-$arch.profdata"
-  binary=${binaries[$arch]:-$(build "$arch")}
+  binary=${binaries[$arch]:-$(build "$arch" "$here/install.sh" build)}
   install -D "$binary" "$work/release/skiff-$arch"
   check_binary "$arch"
   [ ! -e "$out/$version" ] || fail "$out/$version exists; increase the version in Cargo.toml"
-  python3 "$here/.ci/sbom.py" "${rust_target[$arch]}" "$version" "$work/release/skiff-$arch"
+  add_shim "$arch"
+  python3 "$here/.ci/sbom.py" "${rust_target[$arch]}" "$version" "$work/release/skiff-$arch" "${shim_option[@]}"
   if [ -n "${runtimes[$arch]:-}" ]; then
     # The image has the programs as files, and so gets the binary without them.
     container_image "$arch"

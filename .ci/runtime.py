@@ -23,6 +23,8 @@ from provenance import Provenance, trace
 PROGRAMS = ["containerd", "ctr", "containerd-shim-runc-v2", "crun", "runc", "nft"]
 # Nothing but `skiff ctr` needs ctr, and runc stands in for crun.
 OPTIONAL_PROGRAMS = {"ctr", "crun"}
+# Where src/runtime/containerd/shim.rs looks for skiff's shim. It is not in `bin`, where containerd finds the stock one.
+OWN_SHIM = "shim/containerd-shim-runc-v2"
 # src/runtime/embedded/unpack.rs has the same length.
 PLACEHOLDER = "/@skiff-runtime@".ljust(512, "_")
 # The CNI library keeps its results in a fixed directory, and starts no pod if that is read-only. Go strings have a fixed length.
@@ -154,11 +156,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--arch", choices=PLATFORMS, required=True)
     parser.add_argument("--root", type=Path, required=True, help="root file system with containerd, runc, nft and optionally crun")
+    parser.add_argument("--shim", type=Path, help="skiff's shim, linked statically")
     parser.add_argument("--level", type=int, choices=range(1, 20), default=19, metavar="1..19", help="of the compression")
     parser.add_argument("binary", type=Path, help="is changed in place")
     options = parser.parse_args()
 
     runtime = collect(Root(options.root, PLATFORMS[options.arch][0]))
+    if options.shim:
+        runtime.archive.add(OWN_SHIM, options.shim.read_bytes(), 0o755)
     provenance = trace(options.root, runtime.sources)
     add_licenses(runtime, provenance)
     append(options.binary, runtime, options.level)

@@ -1,13 +1,10 @@
-"""Usage: sbom.py TARGET VERSION BINARY
+"""Writes BINARY.cdx.json, a CycloneDX SBOM, and BINARY.licenses.txt for what is linked into skiff for a Rust target."""
 
-Writes BINARY.cdx.json, a CycloneDX SBOM, and BINARY.licenses.txt for what is linked into skiff for a Rust target.
-"""
-
+import argparse
 import hashlib
 import json
 import re
 import subprocess
-import sys
 from pathlib import Path
 from urllib.parse import quote
 
@@ -21,17 +18,17 @@ TOOLCHAIN = [
 ]
 
 
-def cargo(*arguments):
-    return subprocess.check_output(["cargo", *arguments, "--locked", "--quiet"], cwd=ROOT, encoding="utf-8")
+def cargo(package, *arguments):
+    return subprocess.check_output(["cargo", *arguments, "--locked", "--quiet"], cwd=package, encoding="utf-8")
 
 
-def linked_crates(target):
+def linked_crates(package, target):
     """`cargo metadata` alone would include what only tests, macros and build scripts use."""
-    tree = cargo("tree", "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none")
+    tree = cargo(package, "tree", "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    packages = json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", target))["packages"]
+    packages = json.loads(cargo(package, "metadata", "--format-version", "1", "--filter-platform", target))["packages"]
     crates = [crate for crate in packages if crate["source"] and (crate["name"], "v" + crate["version"]) in linked]
-    return sorted(crates, key=lambda crate: (crate["name"], crate["version"]))
+    return {(crate["name"], crate["version"]): crate for crate in crates}
 
 
 def component(name, expression, **fields):
@@ -43,14 +40,17 @@ def sha256(digest):
     return [{"alg": "SHA-256", "content": digest}]
 
 
-def sbom(crates, version, binary):
-    entries = re.findall(r'name = "(.*)"\nversion = "(.*)"\n.*\nchecksum = "(.*)"', (ROOT / "Cargo.lock").read_text())
+def sbom(crates, locks, version, binary, shim):
+    entries = re.findall(r'name = "(.*)"\nversion = "(.*)"\n.*\nchecksum = "(.*)"', locks)
     hashes = {(name, number): sha256(digest) for name, number, digest in entries}
     components = [component(name, expression) for name, expression, _ in TOOLCHAIN]
     for crate in crates:
         name, number = crate["name"], crate["version"]
         fields = {"version": number, "purl": f"pkg:cargo/{name}@{quote(number)}", "hashes": hashes.get((name, number), [])}
         components.append(component(name, crate["license"], **fields))
+    if shim:
+        digest = hashlib.sha256(shim.read_bytes()).hexdigest()
+        components.append(component("skiff-shim", "Apache-2.0", type="application", version=version, hashes=sha256(digest)))
     digest = hashlib.sha256(binary.read_bytes()).hexdigest()
     skiff = component("skiff", "Apache-2.0", type="application", version=version, hashes=sha256(digest))
     return {"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": {"component": skiff}, "components": components}
@@ -72,11 +72,22 @@ def licenses(crates):
     return "".join("\n".join(["=" * 80, *titles, "-" * 80, text, "", ""]) for text, titles in users.items())
 
 
-def main(target, version, binary):
-    crates = linked_crates(target)
-    Path(binary + ".cdx.json").write_text(json.dumps(sbom(crates, version, Path(binary)), indent=1) + "\n")
-    Path(binary + ".licenses.txt").write_text(licenses(crates), "utf-8")
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ("target", "version", "binary"):
+        parser.add_argument(name, metavar=name.upper())
+    parser.add_argument("--shim", type=Path, help="skiff's shim, which is listed too, with its crates")
+    options = parser.parse_args()
+
+    packages = [ROOT, ROOT / "src/shim"] if options.shim else [ROOT]
+    linked = {key: crate for package in packages for key, crate in linked_crates(package, options.target).items()}
+    crates = [linked[key] for key in sorted(linked)]
+    locks = "".join((package / "Cargo.lock").read_text() for package in packages)
+
+    document = sbom(crates, locks, options.version, Path(options.binary), options.shim)
+    Path(options.binary + ".cdx.json").write_text(json.dumps(document, indent=1) + "\n")
+    Path(options.binary + ".licenses.txt").write_text(licenses(crates), "utf-8")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:]) if len(sys.argv) == 4 else sys.exit(__doc__)
+    main()

@@ -23,6 +23,7 @@ jobs:
           rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
           rustup component add llvm-tools
           cargo fetch --locked
+          cargo fetch --locked --manifest-path src/shim/Cargo.toml
       - name: Build
         run: ./release.sh --out target/unsigned
       # A step of its own, so that build scripts do not run with the key in their environment.
@@ -38,6 +39,7 @@ jobs:
           for arch in x86_64 aarch64 armv7; do
             tools/runtime-root.sh "$arch" "target/root-$arch"
             options+=(--runtime "$arch=target/root-$arch" --binary "$arch=$(echo target/unsigned/v*/"skiff-$arch")")
+            options+=(--shim "$arch=$(echo target/unsigned/v*/"skiff-shim-$arch")")
             for profile in target/unsigned/v*/"skiff-$arch.profdata"; do [ ! -f "$profile" ] || options+=(--profile "$arch=$profile"); done
           done
           ./release.sh --url "${RELEASE_URL:?}" --key "$key" "${options[@]}"

@@ -116,7 +116,10 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
         r#"mkdir -p root/bin root/lib images; echo layers >images/app.tar; echo 1 >counts
         for name in containerd containerd-shim-runc-v2 crun runc; do echo '#!/bin/sh' >root/bin/$name; done
         cp $(command -v nft) root/bin; cp $(ldd root/bin/nft | grep -o '/[^ ]*') root/lib
-        for out in site again; do release v1 --runtime $arch=root --images $arch=images --profile $arch=counts --out $out; done
+        program v1; options="--runtime $arch=root --shim $arch=v1 --images $arch=images --profile $arch=counts"
+        for out in site again; do release v1 $options --out $out; done
+        at=$(grep -abo -m 1 'skiff-runtime-1 ' site/v1/skiff-$arch | cut -d : -f 1)
+        tail -c +$((at + 1)) site/v1/skiff-$arch | tail -n +2 | zstd -d | tar -xO shim/containerd-shim-runc-v2 | cmp - v1
         grep -q skiff-$arch.profdata site/v1/sha256sum.txt
         cmp site/v1/sha256sum.txt again/v1/sha256sum.txt
         bare site/v1/install.sh; cmp bin/skiff site/v1/skiff-$arch; grep -aq skiff-runtime-1 bin/skiff"#,
@@ -128,6 +131,7 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
     let sbom: serde_json::Value = serde_json::from_str(&m.run("cat site/v1/*.cdx.json")).unwrap();
     let has = |name: &str| sbom["components"].as_array().unwrap().iter().any(|one| one["name"] == name);
     assert!(has("tokio") && has("glibc") && has("containerd") && has("crun") && !has("proptest"));
+    assert!(has("skiff-shim") && has("containerd-shim-protos"));
     m.run("grep -q 'Tokio Contributors' site/v1/*.licenses.txt; bin/skiff-uninstall.sh");
     m.run("dpkg-deb -x site/v1/*.deb deb; cmp deb/usr/bin/skiff site/v1/skiff-$arch; grep =/usr/bin/skiff deb/usr/lib/systemd/*/*");
     m.run("rpm -qp --dbpath $ROOT/db --dump site/v1/*.rpm | grep $(sha256sum <site/v1/skiff-$arch | cut -c1-64)");
@@ -136,6 +140,7 @@ fn a_bundle_is_reproducible_and_installs_without_a_network() {
     assert_eq!(m.installed_files(), "");
     m.fails("release v1", "site/v1 exists");
     m.fails("release v2 --binary $arch=root/bin/nft", "not static");
+    m.fails("release v2 --shim $arch=root/bin/nft", "the shim for");
 }
 
 #[test]
