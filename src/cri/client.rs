@@ -145,14 +145,6 @@ impl Cri {
         Ok(call!(self.runtime, run_pod_sandbox(request))?.into_inner().pod_sandbox_id)
     }
 
-    /// As [`Self::start_container`]. After `limit`, the runtime aborts the start and the container counts as failed.
-    pub async fn start_container_within(&self, id: &str, limit: Duration) -> CriResult<()> {
-        let mut request = tonic::Request::new(StartContainerRequest { container_id: id.into() });
-        request.set_timeout(limit);
-        call!(self.runtime, start_container(request))?;
-        Ok(())
-    }
-
     pub async fn sandbox(&self, id: &str) -> CriResult<Option<PodSandboxStatus>> {
         let request = PodSandboxStatusRequest { pod_sandbox_id: id.into(), verbose: false };
         match call!(self.runtime, pod_sandbox_status(request)) {

@@ -375,9 +375,8 @@ fn remove_cgroups(dir: &Path, name: &str, depth: u8) {
 fn remove_shared_state(paths: &Paths) {
     for task in entries(&paths.run.join("containerd/io.containerd.runtime.v2.task/k8s.io")) {
         let id = file_name(&task);
-        // Only a sandbox or a group of them has a socket.
-        let owner = skiff_runtime::containerd::runtimes::shim_group(&task).unwrap_or_else(|| id.to_string());
-        let socket = hex(&Sha256::digest(format!("{}/k8s.io/{owner}", paths.containerd_socket().display())));
+        let socket = hex(&Sha256::digest(format!("{}/k8s.io/{id}", paths.containerd_socket().display())));
+        // Only a sandbox has a socket.
         let _ = fs::remove_file(format!("/run/containerd/s/{socket}"));
         let _ = fs::remove_dir_all(format!("/run/containerd/runc/k8s.io/{id}"));
     }

@@ -37,7 +37,6 @@ pub struct Context {
     pub devices: super::devices::Inventory,
     /// By resource, by the UID of a ResourceClaim, and for the IDs of user namespaces.
     pub device_locks: super::locks::Locks,
-    pub shim_groups: super::pods::shim_groups::ShimGroups,
     /// Whether the runtime injects CDI devices.
     pub has_cdi: bool,
     /// Whether any handler of the runtime supports them.

@@ -320,7 +320,6 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         dra_drivers: Default::default(),
         devices: startup.devices.clone(),
         device_locks: Default::default(),
-        shim_groups: Default::default(),
         has_cdi: version.is_some_and(|version| !is_old(&version.runtime_version)),
         has_user_namespaces: handlers.iter().any(|handler| handler.features.is_some_and(|it| it.user_namespaces)),
         cpus: config.settings.reserved_cpus.as_ref().map(devices::cpus::Cpus::read),

@@ -22,8 +22,6 @@ pub struct Settings {
     pub restart_delay_max: Duration,
     pub heartbeat_interval: Duration,
     pub limits: LimitPolicy,
-    /// `None` follows the node's defaults.
-    pub pods_per_shim: Option<u16>,
     pub eviction: evict::thresholds::Policy,
     pub image_collection: images::collect::Policy,
     pub parallel_pulls_max: usize,

@@ -13,9 +13,9 @@ const TRACES: [&str; 3] =
 /// The defaults of settings whose change would affect the pods of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defaults {
-    /// Of a node that first ran with version 0.2 or earlier: runc, a shim for each pod, and the same reservations on every machine.
+    /// Of a node that first ran with version 0.2 or earlier: runc, and the same reservations on every machine.
     Fixed,
-    /// crun, shared shims, and reservations that follow the machine's size.
+    /// crun, and reservations that follow the machine's size.
     Light,
 }
 

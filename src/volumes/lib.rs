@@ -71,8 +71,6 @@ pub struct MountedVolume {
     pub publication: Option<Publication>,
     /// Whether the runtime may give its files the container's SELinux label.
     pub may_relabel: bool,
-    /// Whether it is a PersistentVolume of the type `local`.
-    pub is_local: bool,
 }
 
 impl MountedVolume {
@@ -86,7 +84,6 @@ impl MountedVolume {
             needs_refresh: false,
             publication: None,
             may_relabel: false,
-            is_local: false,
         }
     }
 }

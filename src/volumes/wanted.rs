@@ -91,7 +91,6 @@ impl Wanted {
             is_device: self.is_block,
             group: self.group,
             may_relabel: !is_foreign && !self.read_only,
-            is_local: matches!(self.source, Source::Local { .. }),
             ..MountedVolume::at(path)
         }
     }

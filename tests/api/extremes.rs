@@ -266,6 +266,6 @@ fn seen(pod: &spec::Pod, state: State, now: Timestamp) -> Seen {
         recursive_read_only: Vec::new(),
         devices: Default::default(),
     };
-    let sandbox = Sandbox { id: "sandbox".into(), is_ready: true, ..Sandbox::default() };
+    let sandbox = Sandbox { id: "sandbox".into(), attempt: 0, is_ready: true, on_host_network: false, ips: Vec::new() };
     Seen { sandboxes: vec![sandbox], instances: pod.spec.containers.iter().map(instance).collect() }
 }

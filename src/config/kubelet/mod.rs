@@ -59,10 +59,6 @@ pub struct KubeletFlags {
     /// Maximum number of processes and threads of a pod; -1 is unlimited
     #[arg(long, value_name = "COUNT", env = "SKIFF_POD_MAX_PIDS", default_value_t = -1, allow_negative_numbers = true)]
     pod_max_pids: i64,
-    /// Maximum number of pods that share a shim; 1 gives each its own
-    /// [default: 10, or 1 on a node that first ran 0.2 or earlier]
-    #[arg(long, value_name = "COUNT", env = "SKIFF_PODS_PER_SHIM", value_parser = value_parser!(u16).range(1..))]
-    pods_per_shim: Option<u16>,
     /// Enforce CPU limits
     #[arg(long, value_name = "BOOL", env = "SKIFF_CPU_CFS_QUOTA", default_value_t = true,
           action = ArgAction::Set, value_parser = BoolishValueParser::new())]
@@ -171,9 +167,6 @@ impl KubeletFlags {
             let flags = "--snapshotter, --selinux, --nonroot-devices, --runtime-shim and --containerd-config-dir";
             warnings.push(format!("ignoring {flags}: configure the runtime of --container-runtime-endpoint"));
         }
-        if !runs_containerd && self.pods_per_shim.is_some_and(|pods| pods > 1) {
-            warnings.push("ignoring --pods-per-shim: it has no effect with --container-runtime-endpoint".into());
-        }
 
         Ok(Settings {
             static_pods: self.pod_manifest_path.as_deref().map(super::absolute).transpose()?,
@@ -187,7 +180,6 @@ impl KubeletFlags {
                 kills_one_process: self.single_process_oom_kill,
                 allows_swap: self.swap_behavior == SwapBehavior::LimitedSwap,
             },
-            pods_per_shim: self.pods_per_shim,
             eviction: self.eviction.read(warnings)?,
             image_collection: self.images.collection(warnings)?,
             parallel_pulls_max: self.images.parallel_pulls_max().into(),

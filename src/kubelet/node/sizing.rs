@@ -30,7 +30,7 @@ const THRESHOLD_MIB_MIN: u64 = 24;
 const THRESHOLD_MIB_MAX: u64 = 100;
 /// A small pod with all that it costs.
 const POD_KIB: u64 = 3_584;
-/// The part of that outside of its cgroup: namespaces, mounts and a share of a shim.
+/// The part of that outside of its cgroup: namespaces, mounts and skiff's shim.
 const POD_OVERHEAD_KIB: u64 = 1_280;
 /// A larger reservation would be taken from nodes that run a few large pods.
 const RESERVED_PODS_MAX: u64 = 32;

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use super::hooks;
 use super::plan::KillReason;
 use super::seen::{Instance, Seen};
-use super::shim_groups;
 use crate::context::Context;
 use crate::cri::CriError;
 use crate::spec::{Container, Handler, Pod, Role};
@@ -33,7 +32,7 @@ pub async fn pod(ctx: &Context, pod: &Pod, seen: &Seen, grace_seconds: i64) -> R
     }))
     .await;
     for sandbox in seen.sandboxes.iter().filter(|sandbox| sandbox.is_ready) {
-        shim_groups::stop_sandbox(ctx, sandbox).await.or_else(unless_gone)?;
+        ctx.cri.stop_sandbox(&sandbox.id).await.or_else(unless_gone)?;
     }
     Ok(())
 }

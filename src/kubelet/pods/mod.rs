@@ -19,7 +19,6 @@ pub mod report;
 pub mod resize;
 pub mod runtime;
 pub mod seen;
-pub mod shim_groups;
 pub mod start;
 pub mod status;
 pub mod sysctls;

@@ -29,8 +29,7 @@ pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
         }
 
         let status = if is_ready { cri.sandbox(&listed.id).await? } else { None };
-        let shim_group = listed.labels.get(super::shim_groups::LABEL).cloned();
-        let mut sandbox = Sandbox { id: listed.id, attempt, is_ready, shim_group, ..Sandbox::default() };
+        let mut sandbox = Sandbox { id: listed.id, attempt, is_ready, ..Sandbox::default() };
         if let Some(status) = status {
             let namespaces = status.linux.and_then(|linux| linux.namespaces).and_then(|spaces| spaces.options);
             sandbox.on_host_network = namespaces.is_some_and(|spaces| spaces.network == NamespaceMode::Node as i32);

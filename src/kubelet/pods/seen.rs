@@ -20,8 +20,6 @@ pub struct Sandbox {
     pub is_ready: bool,
     pub on_host_network: bool,
     pub ips: Vec<String>,
-    /// `None` if it has a shim of its own.
-    pub shim_group: Option<String>,
 }
 
 /// A container in the runtime: one run of a container of the specification.

@@ -17,7 +17,6 @@ use super::make::{self, hosts};
 use super::pace;
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
-use super::shim_groups::{self, AfterFailure, Sharing, StartError};
 use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
@@ -110,14 +109,7 @@ fn check_names(ctx: &Context, pod: &Pod) -> Result<(), SandboxError> {
 }
 
 /// Creates the pod's cgroup and log directory, then its sandbox.
-pub async fn sandbox(
-    ctx: &Context,
-    calls: &Mutex<()>,
-    pod: &Pod,
-    attempt: u32,
-    volumes: &Mounted,
-    sharing: Sharing,
-) -> Result<String, SandboxError> {
+pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
     check_names(ctx, pod)?;
     if !pod.spec.host_network {
         check_network(&ctx.cri.status(false).await?)?;
@@ -137,19 +129,10 @@ pub async fn sandbox(
             ctx.recorder.record(unlimited_event(pod, &error));
         }
     }
-    let mut config = sandbox_config(ctx, pod, attempt, users);
+    let config = sandbox_config(ctx, pod, attempt, users);
     let logs = &config.log_directory;
     if let Err(error) = fs::create_dir_all(logs) {
         tracing::warn!(logs, %error, "cannot create the log directory");
-    }
-
-    // Before `calls`, so that the wait can be interrupted.
-    let admission = match sharing {
-        Sharing::Allowed => Box::pin(shim_groups::join(ctx, pod, &handler, volumes)).await?,
-        Sharing::Barred => None,
-    };
-    if let Some(admission) = &admission {
-        shim_groups::assign(&mut config, admission.group());
     }
     let _whole = calls.lock().await;
     Ok(ctx.cri.run_sandbox(config, &handler).await?)
@@ -228,11 +211,7 @@ pub async fn container(
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
     let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
-    let mut sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
-    // containerd 1.x chooses a container's shim by this copy of the configuration, not by its sandbox.
-    if let Some(group) = &sandbox.shim_group {
-        shim_groups::assign(&mut sandbox_config, group);
-    }
+    let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
     let no_image = |missing: NoImage| {
         ctx.record_event(pod, name, true, "Failed", format!("Error: {}", missing.waiting.reason));
         Failure { waiting: missing.waiting, retry_at: missing.retry_at }
@@ -299,25 +278,17 @@ pub async fn container(
     let grant = Box::pin(Grant::prepare(ctx, pod, &container.name)).await;
     grant.map_err(|error| failed(assign::REASON, error.to_string()))?.apply(&mut config);
     users.inspect(|users| users.apply_to_container(&mut config));
-    shim_groups::drop_choice(&mut config.annotations);
 
-    let turn = shim_groups::turn(ctx, sandbox).await;
     let whole = calls.lock().await;
     let id = match ctx.cri.create_container(&sandbox.id, config, sandbox_config).await {
         Ok(id) => id,
         Err(error) => return Err(failed("CreateContainerError", error.message())),
     };
     ctx.record_event(pod, name, false, "Created", "Container created".into());
-    let after = AfterFailure::of(pod, container, role);
-    if let Err(error) = shim_groups::start_container(ctx, sandbox, &id, turn.as_ref(), after).await {
-        let message = match &error {
-            StartError::Stalled => error.to_string(),
-            StartError::Runtime(error) => without_id(error, &id, &container.name),
-        };
-        return Err(failed("RunContainerError", message));
+    if let Err(error) = ctx.cri.start_container(&id).await {
+        return Err(failed("RunContainerError", without_id(&error, &id, &container.name)));
     }
     drop(whole);
-    drop(turn);
     ctx.cpus_changed.notify_one();
     ctx.record_event(pod, name, false, "Started", "Container started".into());
     link_log(ctx, pod, container, attempt, &id);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::Options;
-use super::runtimes::{GROUP_ANNOTATION, GROUPED_HANDLERS, RUNC, Runtime};
+use super::runtimes::{CRUN, RUNC, Runtime};
 use crate::cgroup_driver::CgroupDriver;
 use skiff_cri::paths::Paths;
 
@@ -102,12 +102,8 @@ disabled_plugins = [
 fn handler(runtime: &Runtime, machine: &Machine) -> String {
     let table = format!(r#"plugins."io.containerd.grpc.v1.cri".containerd.runtimes.{}"#, runtime.handler);
     let mut text = format!("\n[{table}]\n  runtime_type = \"{}\"\n", runtime.runtime_type);
-    // Also with `--pods-per-shim 1`: sandboxes from before may still be in groups.
-    if GROUPED_HANDLERS.contains(&runtime.handler) {
-        text += &format!("  pod_annotations = [\"{GROUP_ANNOTATION}\"]\n");
-        if let Some(shim) = &machine.own_shim {
-            text += &format!("  runtime_path = {}\n", quoted(shim));
-        }
+    if let Some(shim) = machine.own_shim.as_ref().filter(|_| [RUNC, CRUN].contains(&runtime.handler)) {
+        text += &format!("  runtime_path = {}\n", quoted(shim));
     }
     if let Some(binary) = &runtime.binary {
         let has_systemd = machine.cgroup_driver == CgroupDriver::Systemd;
@@ -218,14 +214,12 @@ mod tests {
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
               runtime_type = "io.containerd.runc.v2"
-              pod_annotations = ["io.containerd.runc.v2.group"]
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
               SystemdCgroup = true
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun]
               runtime_type = "io.containerd.runc.v2"
-              pod_annotations = ["io.containerd.runc.v2.group"]
 
             [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.crun.options]
               SystemdCgroup = true

@@ -6,11 +6,6 @@ use std::path::{Path, PathBuf};
 pub const RUNC: &str = "runc";
 pub const CRUN: &str = "crun";
 
-/// Containers with the same value of this annotation share one of runc's shims.
-pub const GROUP_ANNOTATION: &str = "io.containerd.runc.v2.group";
-/// The handlers that pass it on. Others have a shim of their own kind, or run hooks that can hang.
-pub const GROUPED_HANDLERS: [&str; 2] = [RUNC, CRUN];
-
 /// Where NVIDIA's GPU operator installs its runtimes. It takes precedence over `PATH`.
 const NVIDIA_TOOLKIT_DIR: &str = "/usr/local/nvidia/toolkit";
 const SHIM_PREFIX: &str = "containerd-shim-";
@@ -70,12 +65,6 @@ pub fn installed() -> Vec<Runtime> {
 pub fn require(handler: &'static str) -> Result<PathBuf, MissingRuntime> {
     let program = RUNTIMES.iter().find(|(known, _)| *known == handler).map_or(handler, |(_, program)| program);
     find(program).ok_or(MissingRuntime { program })
-}
-
-/// The group of the container or sandbox with this bundle directory.
-pub fn shim_group(bundle: &Path) -> Option<String> {
-    let spec: serde_json::Value = serde_json::from_slice(&std::fs::read(bundle.join("config.json")).ok()?).ok()?;
-    spec["annotations"][GROUP_ANNOTATION].as_str().map(str::to_owned)
 }
 
 fn find(program: &str) -> Option<PathBuf> {

@@ -1,6 +1,6 @@
 //! Chooses the shim of the handlers runc and crun: skiff's own, or the one that comes with containerd.
 //!
-//! The choice may differ from one start to the next. Both kinds name their socket after the sandbox or its group, so a
+//! The choice may differ from one start to the next. Both kinds name their socket after the sandbox, so a
 //! later container reaches the shim of its sandbox through either, and only new sandboxes follow a change.
 
 use std::path::{Path, PathBuf};

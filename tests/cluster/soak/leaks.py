@@ -3,12 +3,13 @@
 import re
 import time
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from api import Json, has_ended, name_of
 from cluster import Cluster
 from health import POD_ADDRESS, real_addresses
 from host import Host
-from system import parents, require
+from system import read, require
 
 # The kubelet looks for orphans every two minutes.
 LEAK_SECONDS = 150
@@ -86,11 +87,9 @@ def remains_of_pods(node: Host, pods: list[Json]) -> Iterator[str]:
 
 def surplus(node: Host) -> Iterator[str]:
     # Not by their number: every pod that starts or stops has such a shim for a moment.
-    # Nor by their -id: that of a shared shim names its first sandbox, which may be gone.
-    parent_of = parents()
-    in_use = {parent_of.get(pid) for pids in node.containers().values() for pid in pids}
+    in_use = {cgroup.name for cgroup in node.containers()}
     for pid in node.processes("containerd-shim"):
-        if pid not in in_use:
+        if in_use.isdisjoint(read(Path(f"/proc/{pid}/cmdline")).split("\0")):
             yield f"shim {pid}"
 
     pods = len(real_addresses(node))

@@ -9,7 +9,7 @@ use k8s_cri::v1::{
 
 use super::{names, security};
 use crate::config::Paths;
-use crate::pods::{shim_groups, sysctls};
+use crate::pods::sysctls;
 use crate::spec::Pod;
 use skiff_object::TreePath;
 use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
@@ -32,7 +32,6 @@ pub fn config(
     domain: &str,
 ) -> PodSandboxConfig {
     let mut labels: HashMap<String, String> = pod.metadata.labels.to_pairs().collect();
-    shim_groups::drop_choice(&mut labels);
     labels.extend([
         (names::POD_NAME.to_owned(), pod.name().to_owned()),
         (names::POD_NAMESPACE.to_owned(), pod.namespace().to_owned()),
@@ -60,7 +59,6 @@ pub fn config(
 /// Asks skiff's CNI plugin for the pod's previous addresses: without a server, nobody would learn new ones.
 fn annotations(pod: &Pod) -> HashMap<String, String> {
     let mut annotations: HashMap<String, String> = pod.metadata.annotations.to_pairs().collect();
-    shim_groups::drop_choice(&mut annotations);
     let previous: Vec<&str> = pod.status.items("podIPs").iter().map(|one| one.text("ip")).collect();
     match previous.is_empty() {
         true => annotations.remove(PREVIOUS_IPS_ANNOTATION),
@@ -174,14 +172,6 @@ mod tests {
             serde_json::from_value(json!({"spec": {"securityContext": {"seccompProfile": profile}}})).unwrap();
         let security = linux(&pod, "").security_context.unwrap();
         assert_eq!(security.seccomp.unwrap().profile_type(), ProfileType::RuntimeDefault);
-    }
-
-    #[test]
-    fn a_pod_does_not_choose_its_shim() {
-        let choice = json!({"io.containerd.runc.v2.group": "mine", "skiff:shim-group": "mine"});
-        let pod: Pod = serde_json::from_value(json!({"metadata": {"labels": choice, "annotations": choice}})).unwrap();
-        let config = config(&pod, 0, &Paths::of(std::path::Path::new("/d")), "", DnsConfig::default(), "c");
-        assert!(config.labels.values().chain(config.annotations.values()).all(|value| value != "mine"));
     }
 
     #[test]

@@ -19,7 +19,6 @@ use crate::pods::manager::Pods;
 use crate::pods::plan::{Failure, KillReason, Step, Waiting};
 use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
-use crate::pods::shim_groups::{self, Sharing};
 use crate::pods::start::{self, SandboxError};
 use crate::pods::{kill, offline, pace};
 use crate::spec::Pod;
@@ -36,20 +35,11 @@ pub(super) struct Executor {
     pub volumes: Volumes,
     signals: Arc<Signals>,
     logged: Vec<String>,
-    sharing: Sharing,
 }
 
 impl Executor {
     pub fn new(ctx: ContextRef, images: Arc<Images>, signals: Arc<Signals>) -> Self {
-        Self {
-            ctx,
-            images,
-            pods: Weak::new(),
-            volumes: Volumes::default(),
-            signals,
-            logged: Vec::new(),
-            sharing: Sharing::Allowed,
-        }
+        Self { ctx, images, pods: Weak::new(), volumes: Volumes::default(), signals, logged: Vec::new() }
     }
 
     pub async fn execute(&mut self, action: &Action, begun: &Begun) -> Outcome {
@@ -130,10 +120,6 @@ impl Executor {
             }
             Step::Start { name, role, attempt } => {
                 let Some((_, container)) = pod.container(name) else { return Outcome::Done };
-                // An earlier start of this pass has stalled. Each further one could hold up the group again.
-                if seen.sandboxes.first().is_some_and(|sandbox| self.signals.has_lost(&sandbox.id)) {
-                    return Outcome::Interrupted;
-                }
                 if ctx.pace.renew_refusal(pod, container, seen) {
                     return self.wait_for_memory(pod);
                 }
@@ -146,14 +132,6 @@ impl Executor {
                 let Err(failure) = started.await else { return Outcome::Done };
                 if failure.waiting.reason == pace::REASON {
                     return self.wait_for_memory(pod);
-                }
-
-                // containerd 2 runs a container in the shim of its sandbox, so the pod needs a new one.
-                if failure.waiting.message == shim_groups::STALLED
-                    && let Some(sandbox) = seen.sandboxes.first()
-                {
-                    self.sharing = Sharing::Barred;
-                    self.signals.sandbox_lost(&sandbox.id);
                 }
 
                 ctx.counts.add(&FAILED_CONTAINERS, &[role.counted_as(), &failure.waiting.reason]);
@@ -198,8 +176,9 @@ impl Executor {
 
         self.ctx.counts.add(&STARTED_PODS, &[]);
         self.count_user_namespace(pod, &STARTED_USER_NAMESPACES);
-        let made = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt, &self.volumes.mounted, self.sharing);
-        let Err(error) = made.await else { return Outcome::Done };
+        let Err(error) = start::sandbox(&self.ctx, &self.signals.calls, pod, attempt).await else {
+            return Outcome::Done;
+        };
 
         self.ctx.counts.add(&FAILED_PODS, &[]);
         self.count_user_namespace(pod, &FAILED_USER_NAMESPACES);

@@ -121,10 +121,6 @@ impl Signals {
         self.wake.notify_one();
     }
 
-    pub(super) fn has_lost(&self, sandbox_id: &str) -> bool {
-        lock(&self.lost_sandbox).as_deref() == Some(sandbox_id)
-    }
-
     pub fn knows(&self, id: &str) -> bool {
         let seen = self.seen();
         seen.instance(id).is_some() || seen.sandboxes.iter().any(|sandbox| sandbox.id == id)

@@ -222,7 +222,7 @@ impl Observer {
             seen.order_ips(&self.updates.borrow().pod, &self.ctx.config.node_ips());
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
             for sandbox in &mut seen.sandboxes {
-                sandbox.is_ready &= !self.signals.has_lost(&sandbox.id);
+                sandbox.is_ready &= lock(&self.signals.lost_sandbox).as_ref() != Some(&sandbox.id);
             }
 
             let live: HashSet<&String> = seen.live_ids().collect();

@@ -22,7 +22,6 @@ pod console '[ -t 1 ] && echo terminal; exec sleep 1d' '' 'tty: true, stdin: tru
 # containerd 1.6 loses an OOM event that arrives just after the exit.
 pod greedy 'dd if=/dev/zero of=/dev/null bs=256M count=1; sleep 5; exit 137' 'restartPolicy: Never' 'resources: {limits: {memory: 64Mi}}'
 within 180 k wait --for condition=Ready pod/server pod/job pod/console || wrong "pods do not start: $(warnings | tail -n 1)"
-is "shim of the second pod" "$(shim server)" "$(shim job)"
 [[ ${SKIFF_RUNTIME_SHIM:-} != /* || /proc/$(shim server)/exe -ef $SKIFF_RUNTIME_SHIM ]] || wrong "the pods have another shim"
 
 is "exec" works "$(k exec server -- echo works)"

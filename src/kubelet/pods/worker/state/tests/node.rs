@@ -147,7 +147,7 @@ impl Node {
         let id = format!("sandbox-{}", self.ids);
         let ips = vec![format!("10.0.0.{}", self.ids)];
         self.addresses.insert(id.clone());
-        self.runtime.sandboxes.insert(0, Sandbox { id, attempt, is_ready: true, ips, ..Sandbox::default() });
+        self.runtime.sandboxes.insert(0, Sandbox { id, attempt, is_ready: true, on_host_network: false, ips });
     }
 
     fn create(&mut self, begun: &Begun, name: &str, attempt: u32, now: Timestamp) {
