@@ -1,0 +1,168 @@
+//! Calls of the OCI runtime for one container, and what their failures mean.
+
+use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use rustix::fs::MemfdFlags;
+use serde::Deserialize;
+
+use crate::bundle::RuntimeOptions;
+use crate::context::Context;
+use crate::error::{Doing, Error, Result};
+use crate::reaper::Reaper;
+
+/// The log is in memory, and each failing probe adds to it. A longer one is emptied before the next call.
+const LOG_BYTES_MAX: u64 = 256 << 10;
+const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+
+pub struct Runtime {
+    options: RuntimeOptions,
+    state_directory: PathBuf,
+    log: PathBuf,
+    id: String,
+}
+
+/// A call to which flags can be added. The container's ID follows them, and then the operand.
+pub struct Call {
+    pub command: Command,
+    pub operand: Option<String>,
+    verb: &'static str,
+    /// Collects the runtime's standard error, unless that goes to the container.
+    errors: Option<File>,
+}
+
+impl Runtime {
+    pub fn new(options: RuntimeOptions, namespace: &str, bundle: &Path, id: &str) -> Runtime {
+        let state_directory = options.state_directory(namespace);
+        Runtime { options, state_directory, log: bundle.join("log.json"), id: id.into() }
+    }
+
+    pub fn call(&self, verb: &'static str) -> Call {
+        let mut command = Command::new(self.options.program());
+        command.arg("--root").arg(&self.state_directory).arg("--log").arg(&self.log).args(["--log-format", "json"]);
+        command.args(self.options.systemd_cgroup.then_some("--systemd-cgroup")).arg(verb);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        Call { command, operand: None, verb, errors: None }
+    }
+
+    /// Kills the runtime if the caller gives up.
+    pub async fn run(&self, context: &Context, reaper: &Reaper, mut call: Call) -> Result<()> {
+        let mut log_start = fs::metadata(&self.log).map_or(0, |log| log.len());
+        if log_start > LOG_BYTES_MAX && fs::write(&self.log, "").is_ok() {
+            log_start = 0;
+        }
+
+        call.command.arg(&self.id).args(call.operand);
+        let status = reaper.spawn(call.command)?.finish(context).await?.status;
+        if status == 0 {
+            return Ok(());
+        }
+
+        // Only what this call has logged: an older error would mislead.
+        let logged = File::open(&self.log).ok().and_then(|log| last_error(&read_tail(log, log_start)));
+        let printed = call.errors.map(|errors| read_tail(errors, 0)).filter(|text| !text.is_empty());
+        let reason = logged.or(printed).unwrap_or_else(|| format!("{} exited with {status}", self.options.program()));
+        Err(Error::Failed(format!("OCI runtime {} failed: {reason}", call.verb)))
+    }
+}
+
+impl Call {
+    /// For calls whose streams no container inherits.
+    pub fn keeping_errors(mut self) -> Result<Call> {
+        let errors = memory_file()?;
+        self.command.stderr(errors.try_clone().doing("duplicate a file")?);
+        self.errors = Some(errors);
+        Ok(self)
+    }
+
+    pub fn give_input(&mut self, input: &[u8]) -> Result<()> {
+        let mut file = memory_file()?;
+        file.write_all(input).and_then(|()| file.rewind()).doing("buffer the runtime's input")?;
+        self.command.stdin(file);
+        Ok(())
+    }
+
+    /// The file to which the runtime will have written.
+    pub fn keep_output(&mut self) -> Result<File> {
+        let output = memory_file()?;
+        self.command.stdout(output.try_clone().doing("duplicate a file")?);
+        Ok(output)
+    }
+}
+
+/// The runtime has no record of the container.
+pub fn is_unknown_container(error: &Error) -> bool {
+    let Error::Failed(text) = error else { return false };
+    // The latter is how older versions of crun say it.
+    text.contains("does not exist") || text.contains("/status`: No such file or directory")
+}
+
+/// containerd takes `NotFound` for a kill that came too late, and anything else for a failure.
+pub fn kill_error(error: Error) -> Error {
+    let text = error.to_string().to_lowercase();
+    if ["process already finished", "not running", "no such process"].iter().any(|phrase| text.contains(phrase)) {
+        already_finished()
+    } else if is_unknown_container(&error) {
+        Error::NotFound("no such container".into())
+    } else {
+        error
+    }
+}
+
+pub fn already_finished() -> Error {
+    Error::NotFound("process already finished".into())
+}
+
+/// Unlike a pipe, it needs no reader, and a hook that keeps it open delays nothing.
+fn memory_file() -> Result<File> {
+    rustix::fs::memfd_create(c"runtime", MemfdFlags::CLOEXEC).map(File::from).doing("create a file in memory")
+}
+
+/// As much as can be read: it only explains another error.
+fn read_tail(mut file: File, start: u64) -> String {
+    let length = file.metadata().map_or(0, |file| file.len());
+    let mut bytes = Vec::new();
+    if file.seek(SeekFrom::Start(start.max(length.saturating_sub(MESSAGE_BYTES_MAX)))).is_ok() {
+        let _ = file.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes);
+    }
+    String::from_utf8_lossy(&bytes).trim().to_owned()
+}
+
+fn last_error(log: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Line {
+        level: String,
+        msg: String,
+    }
+
+    // runc writes an object on each line, and crun may spread one over several.
+    let starts = log.rmatch_indices('{').map(|(at, _)| at).filter(|at| *at == 0 || log[..*at].ends_with('\n'));
+    let mut lines = starts.filter_map(|at| serde_json::Deserializer::from_str(&log[at..]).into_iter().next()?.ok());
+    lines.find(|line: &Line| line.level == "error").map(|line| line.msg.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_error_is_found_between_warnings_and_torn_lines() {
+        let log = "rror\"}\n{\"level\":\"error\",\"msg\":\"old\"}\n{\n\"msg\": \"new {}\\n\",\n\"level\": \"error\"\n}\n\
+                   {\"level\":\"warning\",\"msg\":\"w\"}\n{\"level\":\"err";
+        assert_eq!(last_error(log).as_deref(), Some("new {}"));
+        assert_eq!(last_error(""), None);
+    }
+
+    #[test]
+    fn a_kill_that_comes_too_late_is_not_found() {
+        let is_not_found = |text: &str| matches!(kill_error(Error::Failed(text.into())), Error::NotFound(_));
+        assert!(is_not_found("container not running"));
+        assert!(is_not_found("send signal to pidfd: No such process"));
+        assert!(is_not_found("container `a` does not exist"));
+        assert!(is_not_found("error opening file `/run/a/status`: No such file or directory"));
+        assert!(!is_not_found("cannot run runc: No such file or directory"));
+        assert!(!is_not_found("permission denied"));
+    }
+}

@@ -1,0 +1,86 @@
+//! The calls for which rustix and the standard library have no safe form. All `unsafe` of the shim is here.
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal};
+
+/// One arena for all threads, and a heap that shrinks when memory is freed.
+pub fn keep_heap_small() {
+    #[cfg(target_env = "gnu")]
+    for (parameter, value) in [(libc::M_ARENA_MAX, 1), (libc::M_TOP_PAD, 16 << 10), (libc::M_TRIM_THRESHOLD, 64 << 10)]
+    {
+        // SAFETY: takes no pointers.
+        unsafe { libc::mallopt(parameter, value) };
+    }
+}
+
+/// Takes any number, since containers also stop on real-time signals.
+pub fn kill(pid: Pid, signal: i32) -> io::Result<()> {
+    // SAFETY: takes no pointers.
+    check(unsafe { libc::kill(pid.as_raw_pid(), signal) })
+}
+
+/// Gives this process group and its future children a core scheduling cookie of their own.
+pub fn create_core_scheduling_group() -> io::Result<()> {
+    const PR_SCHED_CORE: libc::c_int = 62;
+    const CREATE: libc::c_ulong = 1;
+    const PROCESS_GROUP: libc::c_ulong = 2;
+    const NONE: libc::c_ulong = 0;
+    // SAFETY: this operation takes no pointers.
+    check(unsafe { libc::prctl(PR_SCHED_CORE, CREATE, NONE, PROCESS_GROUP, NONE) })
+}
+
+/// Lets the calling thread change its working directory without affecting the others.
+pub fn unshare_working_directory() -> io::Result<()> {
+    // SAFETY: takes no pointers, and file descriptors stay shared.
+    check(unsafe { libc::unshare(libc::CLONE_FS) })
+}
+
+/// Maps the owners of a detached tree of mounts through a user namespace, and makes the tree private.
+pub fn map_owners(tree: BorrowedFd, user_namespace: BorrowedFd, attributes: u64) -> io::Result<()> {
+    const MOUNT_ATTR_IDMAP: u64 = 0x0010_0000;
+    const MS_PRIVATE: u64 = 1 << 18;
+    // The fields of `struct mount_attr`: set, clear, propagation, namespace.
+    let request: [u64; 4] = [MOUNT_ATTR_IDMAP | attributes, 0, MS_PRIVATE, user_namespace.as_raw_fd() as u64];
+    let flags = libc::AT_EMPTY_PATH | libc::AT_RECURSIVE;
+    let size = size_of_val(&request);
+    // SAFETY: the kernel only reads the path and `size` bytes of `request`, which outlive the call.
+    let result = unsafe {
+        libc::syscall(libc::SYS_mount_setattr, tree.as_raw_fd(), c"".as_ptr(), flags, request.as_ptr(), size)
+    };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// The child is killed if the shim dies. Like the two below, this makes `spawn` use `fork` instead of `vfork`.
+pub fn die_with_parent(command: &mut Command) {
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(|| Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)) };
+}
+
+pub fn in_new_user_namespace(command: &mut Command) {
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(|| check(libc::unshare(libc::CLONE_NEWUSER))) };
+}
+
+/// The child finds `files` as its descriptors 3, 4 and 5.
+pub fn pass_files(command: &mut Command, files: [OwnedFd; 3]) -> io::Result<()> {
+    // Out of the way first, so that no `dup2` overwrites the source of a later one.
+    let mut sources = Vec::new();
+    for file in files {
+        sources.push(rustix::io::fcntl_dupfd_cloexec(file, 6)?);
+    }
+    // SAFETY: the closure neither allocates nor locks. It replaces only descriptors that `exec` would close: the
+    // server's event loop holds 3 to 5 for good, so none of them is the pipe on which `spawn` learns of a failure.
+    unsafe {
+        command.pre_exec(move || sources.iter().zip(3..).try_for_each(|(fd, to)| check(libc::dup2(fd.as_raw_fd(), to))))
+    };
+    Ok(())
+}
+
+fn check(result: libc::c_int) -> io::Result<()> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
