@@ -32,15 +32,16 @@ const GRPC: &[&str] =
 /// Calls that belong to one place.
 const FENCED_CALLS: &[(&str, &[&str])] = &[
     ("tokio::spawn", &["src/base/service/"]),
-    ("spawn_blocking", &["src/base/service/"]),
-    ("SystemTime::now", &["src/base/clock.rs"]),
+    // The shim is a program of its own, without skiff's crates.
+    ("spawn_blocking", &["src/base/service/", "src/shim/rootfs/mod.rs"]),
+    ("SystemTime::now", &["src/base/clock.rs", "src/shim/"]),
     ("Timestamp::now", &["src/base/clock.rs"]),
     ("inotify::", &["src/base/watch.rs"]),
     ("/mountinfo", &["src/base/mounts.rs"]),
     ("libyaml_safer", &["src/object/codec/yaml/"]),
     ("thread_rng", &[]),
     ("from_os_rng", &["src/base/rand.rs"]),
-    ("unsafe {", &["src/volumes/syscalls.rs", "src/runtime/startup_code.rs"]),
+    ("unsafe {", &["src/volumes/syscalls.rs", "src/runtime/startup_code.rs", "src/shim/syscalls.rs"]),
     // Given a name, these call `getaddrinfo`, which crashes the static binary. The files here pass only IP addresses;
     // names go through `skiff_transport::resolver`. clippy.toml forbids the other ways into NSS.
     (
@@ -153,6 +154,11 @@ const PURE: &[&str] = &[
     "src/kubelet/pods/worker/state/",
     "src/scheduler/plugins/",
     "src/scheduler/cycle.rs",
+    "src/shim/cgroup/stats.rs",
+    "src/shim/exits.rs",
+    "src/shim/flags.rs",
+    "src/shim/rootfs/options.rs",
+    "src/shim/stdio/destination.rs",
     "src/network/proxy/model.rs",
     "src/network/proxy/build.rs",
     "src/network/proxy/ruleset/",
@@ -246,7 +252,8 @@ fn sources() -> Vec<Source> {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                // A build of the shim leaves generated sources there.
+                folders.extend(Some(path).filter(|path| !path.ends_with("src/shim/target")));
             } else if path.extension().is_some_and(|ending| ending == "rs") && !path.ends_with(BUILD_SCRIPT) {
                 let text = fs::read_to_string(&path).unwrap();
                 found.push(Source { path: path.strip_prefix(root()).unwrap().to_string_lossy().into_owned(), text });

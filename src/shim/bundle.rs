@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Doing, Error, Result};
+use crate::socket;
 
 /// The protobuf package of the runtime's options.
 pub const OPTIONS_PACKAGE: &str = "containerd.runc.v1";
@@ -111,6 +112,11 @@ impl Spec {
 pub fn write(path: &Path, content: &[u8]) -> Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(content)).doing(format_args!("write {}", path.display()))
+}
+
+/// containerd 1.x reconnects through this file, and `delete` finds the socket of a dead shim in it.
+pub fn write_address(bundle: &Path, socket: &Path) -> Result<()> {
+    write(&bundle.join(ADDRESS), socket::address(socket).as_bytes())
 }
 
 pub fn remove(path: &Path) -> Result<()> {

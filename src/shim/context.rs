@@ -46,6 +46,18 @@ impl Context {
         }
     }
 
+    /// For steps that are better not begun than interrupted.
+    pub fn check(&self) -> Result<()> {
+        if self.connection.as_ref().is_some_and(|connection| connection.has_changed().is_err()) {
+            return Err(Error::Cancelled);
+        }
+        if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            Err(Error::DeadlineExceeded)
+        } else {
+            Ok(())
+        }
+    }
+
     async fn ended(&self) -> Error {
         let hung_up = pin!(async {
             let Some(mut connection) = self.connection.clone() else { return pending().await };
@@ -61,5 +73,24 @@ impl Context {
                 Error::Cancelled
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wait_ends_with_the_deadline_or_the_connection() {
+        let connection = watch::Sender::new(());
+        let expired = Context::of_request(-1, connection.subscribe());
+        assert_eq!(expired.wait(pending::<()>()).await, Err(Error::DeadlineExceeded));
+        assert_eq!(expired.wait(async { 7 }).await, Ok(7));
+
+        let unlimited = Context::of_request(0, connection.subscribe());
+        assert_eq!(unlimited.check(), Ok(()));
+        drop(connection);
+        assert_eq!(unlimited.check(), Err(Error::Cancelled));
+        assert_eq!(unlimited.wait(pending::<()>()).await, Err(Error::Cancelled));
     }
 }

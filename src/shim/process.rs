@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::path::Path;
+use std::time::SystemTime;
 
 use tokio::sync::{Mutex, MutexGuard, watch};
 
@@ -78,6 +79,11 @@ impl Process {
         if self.phase().exit().is_none() {
             self.phase.send_replace(phase);
         }
+    }
+
+    /// Releases those who wait for an exec that will never run. Clients expect the status 0 of it.
+    pub fn abandon(&self) {
+        self.enter(Phase::Stopped(Exit { status: 0, at: SystemTime::now() }));
     }
 
     pub async fn stopped(&self) -> Exit {

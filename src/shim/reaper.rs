@@ -51,7 +51,7 @@ impl Reaper {
 
     /// Starts `command` in a process group of its own, and closes the files that it was given.
     pub fn spawn(&self, mut command: Command) -> Result<Child> {
-        let child = command.process_group(0).spawn().doing(format_args!("run {}", command.get_program().display()))?;
+        let child = command.process_group(0).spawn().doing(format_args!("run {:?}", command.get_program()))?;
         let pid = Pid::from_child(&child);
         let (watcher, exit) = watch::channel(None);
         self.exits.borrow_mut().watch(pid.as_raw_pid(), watcher);

@@ -49,6 +49,7 @@ impl Runtime {
 
     /// Kills the runtime if the caller gives up.
     pub async fn run(&self, context: &Context, reaper: &Reaper, mut call: Call) -> Result<()> {
+        context.check()?;
         let mut log_start = fs::metadata(&self.log).map_or(0, |log| log.len());
         if log_start > LOG_BYTES_MAX && fs::write(&self.log, "").is_ok() {
             log_start = 0;

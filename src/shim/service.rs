@@ -34,7 +34,7 @@ pub struct Shim {
     pub namespace: String,
     pub reaper: Reaper,
     pub publisher: Publisher,
-    socket: PathBuf,
+    pub socket: PathBuf,
     scratch_count: Cell<u32>,
 }
 
@@ -195,6 +195,8 @@ impl Service {
             (Phase::Paused, _) | (_, Phase::Paused) => Status::PAUSED,
             (_, Phase::Created) => Status::CREATED,
             (_, Phase::Running) => Status::RUNNING,
+            // Its start has failed.
+            (_, Phase::Stopped(_)) if process.child().is_none() => Status::CREATED,
             (_, Phase::Stopped(_)) => Status::STOPPED,
         };
         let exit = process.phase().exit();

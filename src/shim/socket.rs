@@ -24,6 +24,10 @@ pub fn path(directory: &str, containerd: &str, namespace: &str, group: &str) -> 
     Path::new(directory).join(name)
 }
 
+pub fn address(path: &Path) -> String {
+    format!("unix://{}", path.display())
+}
+
 pub fn bind_or_connect(path: &Path) -> io::Result<Socket> {
     let _lock = lock_directory(path)?;
     if let Some(stream) = connect_or_remove(path)? {

@@ -2,11 +2,13 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// One arena for all threads, and a heap that shrinks when memory is freed.
 pub fn keep_heap_small() {
@@ -16,6 +18,12 @@ pub fn keep_heap_small() {
         // SAFETY: takes no pointers.
         unsafe { libc::mallopt(parameter, value) };
     }
+}
+
+/// Registers a file with the event loop.
+pub fn watch<T: AsFd + AsRawFd>(file: T, interest: Interest) -> io::Result<AsyncFd<T>> {
+    // SAFETY: callers pass an `OwnedFd` or a `BorrowedFd`, which stays open while it exists, and never replace it.
+    Ok(unsafe { AsyncFd::register_with_interest(file, interest) }?)
 }
 
 /// Takes any number, since containers also stop on real-time signals.

@@ -52,16 +52,14 @@ pub fn start(flags: &Flags, input: &[u8]) -> Result<Vec<u8>> {
     let directory = parameters.as_ref().map(BootstrapParams::socket_dir).filter(|directory| !directory.is_empty());
     let directory = directory.unwrap_or(socket::DEFAULT_DIRECTORY);
     let path = socket::path(directory, &flags.address, &flags.namespace, spec.group().unwrap_or(&flags.id));
-    let address = format!("unix://{}", path.display());
+    bundle::write_address(bundle, &path)?;
 
-    // containerd 1.x reconnects through this file, and `delete` finds a dead shim's socket in it.
-    bundle::write(&bundle.join(bundle::ADDRESS), address.as_bytes())?;
     if let Some(listener) = bind_or_join(&path, &flags.id)? {
         let events = parameters.as_ref().map(|parameters| parameters.containerd_ttrpc_address.as_str());
         let options = options(parameters.as_ref(), input);
         spawn_server(flags, listener, &options, events).inspect_err(|_| _ = socket::remove_if_stale(&path))?;
     }
-    Ok(answer(&dialect, address))
+    Ok(answer(&dialect, socket::address(&path)))
 }
 
 /// Before 2.3 the input is the runtime's options, which may happen to decode as parameters of another name.

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use super::{Cgroup, value_of};
 use crate::error::{Doing, Error, Result};
+use crate::syscalls;
 
 /// Cgroup v1 notifies before the kernel has chosen a victim, and printing its report can take a while.
 const RECHECKS_V1: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(200), Duration::from_secs(2)];
@@ -42,7 +43,7 @@ impl OomKills {
             }
             Cgroup::V2(_) => (counter.try_clone().doing("duplicate a file")?.into(), Interest::PRIORITY, &[][..]),
         };
-        let notifications = AsyncFd::with_interest(source, interest).doing("watch for OOM events")?;
+        let notifications = syscalls::watch(source, interest).doing("watch for OOM events")?;
 
         // A cgroup that existed before the container may have a past.
         let mut kills = OomKills { counter, seen: 0, notifications, interest, rechecks };

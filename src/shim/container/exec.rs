@@ -15,7 +15,6 @@ use crate::context::Context;
 use crate::error::{Doing, Error, Result};
 use crate::exits::Exit;
 use crate::process::{Phase, Process};
-use crate::reaper::unknown_exit;
 use crate::stdio::Endpoints;
 
 pub struct Exec {
@@ -53,8 +52,7 @@ impl Container {
         if process.phase() != Phase::Created {
             return Err(process.phase().refuse("start"));
         }
-        // A failure is final, and releases those who wait for the exit.
-        self.launch_exec(context, &process).await.inspect_err(|_| process.enter(Phase::Stopped(unknown_exit())))?;
+        self.launch_exec(context, &process).await.inspect_err(|_| process.abandon())?;
 
         process.enter(Phase::Running);
         let pid = process.pid();
@@ -75,7 +73,7 @@ impl Container {
         let process = self.process(exec_id)?;
         let turn = context.wait(process.turn()).await?;
         match process.phase() {
-            Phase::Created => process.enter(Phase::Stopped(unknown_exit())),
+            Phase::Created => process.abandon(),
             Phase::Stopped(_) => (),
             phase => return Err(phase.refuse("delete")),
         }
@@ -107,7 +105,7 @@ impl Container {
     /// For the deletion of the container: nobody may wait any longer for an exec that never started.
     pub(super) fn release_execs(&self) {
         for exec in self.execs.take().into_values().filter(|exec| exec.process.child().is_none()) {
-            exec.process.enter(Phase::Stopped(unknown_exit()));
+            exec.process.abandon();
         }
     }
 

@@ -59,6 +59,10 @@ impl Container {
         let runtime_options = RuntimeOptions::of(&options);
         runtime_options.save(&bundle)?;
         bundle::remove(&bundle.join(bundle::DELETED))?;
+        // containerd 2 runs no `start` for the containers of a sandbox, and 1.x needs the file after a rollback.
+        if !bundle.join(bundle::ADDRESS).exists() {
+            bundle::write_address(&bundle, &shim.socket)?;
+        }
 
         let endpoints = Endpoints {
             stdin: request.stdin.clone(),
@@ -211,7 +215,8 @@ impl Container {
             return Err(phase.refuse("update"));
         }
         let mut call = self.call("update")?;
-        call.command.arg("--resources=-");
+        // For `-`, crun opens `/dev/stdin`, which a bare devtmpfs does not have.
+        call.command.arg("--resources=/proc/self/fd/0");
         call.give_input(resources)?;
         self.run(context, call).await
     }

@@ -8,8 +8,9 @@ use std::pin::pin;
 
 use rustix::io::Errno;
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::task::coop::consume_budget;
+
+use crate::syscalls;
 
 const BUFFER_BYTES: usize = 16 << 10;
 /// More than a terminal can buffer.
@@ -23,7 +24,7 @@ enum Step {
 
 /// Copies to the end of `source`, or until `stop` and then what `source` still holds. Neither file may block.
 pub async fn copy(source: &OwnedFd, sink: &OwnedFd, stop: impl Future<Output = ()>) -> io::Result<()> {
-    let watched = AsyncFd::with_interest(source.as_fd(), Interest::READABLE)?;
+    let watched = syscalls::watch(source.as_fd(), Interest::READABLE)?;
     let mut stop = pin!(stop);
     loop {
         let mut readiness = tokio::select! {
@@ -71,7 +72,7 @@ async fn write_all(sink: &OwnedFd, mut bytes: &[u8]) -> io::Result<()> {
         bytes = &bytes[written..];
         if written == 0 {
             // Watched only while it is full, so that its reader does not wake the shim.
-            let watched = AsyncFd::with_interest(sink.as_fd(), Interest::WRITABLE)?;
+            let watched = syscalls::watch(sink.as_fd(), Interest::WRITABLE)?;
             if watched.writable().await?.ready().is_write_closed() {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
