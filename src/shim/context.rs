@@ -3,7 +3,6 @@
 //! A request is never dropped halfway. It asks its context at each wait, so that it can clean up in order.
 
 use std::future::pending;
-use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -16,20 +15,25 @@ pub struct Context {
     deadline: Option<Instant>,
     /// Its sender is dropped when the caller hangs up.
     connection: Option<watch::Receiver<()>>,
+    /// Its sender is dropped when a later request makes this one pointless.
+    purpose: Option<watch::Receiver<()>>,
 }
 
 impl Context {
     pub fn of_request(timeout_ns: i64, connection: watch::Receiver<()>) -> Context {
         let timeout = (timeout_ns != 0).then(|| Duration::from_nanos(timeout_ns.max(0).unsigned_abs()));
-        Context {
-            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
-            connection: Some(connection),
-        }
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        Context { deadline, connection: Some(connection), purpose: None }
     }
 
     /// For work that goes on whether or not somebody waits.
     pub fn detached(timeout: Duration) -> Context {
-        Context { deadline: Some(Instant::now() + timeout), connection: None }
+        Context { deadline: Some(Instant::now() + timeout), connection: None, purpose: None }
+    }
+
+    /// Also ends when `purpose` is dropped.
+    pub fn as_long_as(&self, purpose: &watch::Sender<()>) -> Context {
+        Context { purpose: Some(purpose.subscribe()), ..self.clone() }
     }
 
     pub fn at_most(&self, timeout: Duration) -> Context {
@@ -48,7 +52,7 @@ impl Context {
 
     /// For steps that are better not begun than interrupted.
     pub fn check(&self) -> Result<()> {
-        if self.connection.as_ref().is_some_and(|connection| connection.has_changed().is_err()) {
+        if self.connection.iter().chain(&self.purpose).any(|receiver| receiver.has_changed().is_err()) {
             return Err(Error::Cancelled);
         }
         if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
@@ -59,21 +63,21 @@ impl Context {
     }
 
     async fn ended(&self) -> Error {
-        let hung_up = pin!(async {
-            let Some(mut connection) = self.connection.clone() else { return pending().await };
-            while connection.changed().await.is_ok() {}
-        });
-        match self.deadline {
-            Some(deadline) => tokio::select! {
-                () = hung_up => Error::Cancelled,
-                () = sleep_until(deadline) => Error::DeadlineExceeded,
-            },
-            None => {
-                hung_up.await;
-                Error::Cancelled
-            }
+        let expired = async {
+            let Some(deadline) = self.deadline else { return pending().await };
+            sleep_until(deadline).await;
+        };
+        tokio::select! {
+            () = dropped(self.connection.clone()) => Error::Cancelled,
+            () = dropped(self.purpose.clone()) => Error::Cancelled,
+            () = expired => Error::DeadlineExceeded,
         }
     }
+}
+
+async fn dropped(receiver: Option<watch::Receiver<()>>) {
+    let Some(mut receiver) = receiver else { return pending().await };
+    while receiver.changed().await.is_ok() {}
 }
 
 #[cfg(test)]

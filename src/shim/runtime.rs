@@ -20,6 +20,7 @@ const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 pub struct Runtime {
     options: RuntimeOptions,
     state_directory: PathBuf,
+    bundle: PathBuf,
     log: PathBuf,
     id: String,
 }
@@ -36,7 +37,7 @@ pub struct Call {
 impl Runtime {
     pub fn new(options: RuntimeOptions, namespace: &str, bundle: &Path, id: &str) -> Runtime {
         let state_directory = options.state_directory(namespace);
-        Runtime { options, state_directory, log: bundle.join("log.json"), id: id.into() }
+        Runtime { options, state_directory, bundle: bundle.into(), log: bundle.join("log.json"), id: id.into() }
     }
 
     pub fn call(&self, verb: &'static str) -> Call {
@@ -56,7 +57,13 @@ impl Runtime {
         }
 
         call.command.arg(&self.id).args(call.operand);
-        let status = reaper.spawn(call.command)?.finish(context).await?.status;
+        // Wrappers of the runtime look for the spec in their working directory. In a static program,
+        // `Command::current_dir` would cost a `fork`.
+        std::env::set_current_dir(&self.bundle).doing("enter the bundle")?;
+        let child = reaper.spawn(call.command);
+        let _ = std::env::set_current_dir("/");
+
+        let status = child?.finish(context).await?.status;
         if status == 0 {
             return Ok(());
         }
@@ -150,7 +157,8 @@ mod tests {
 
     #[test]
     fn the_last_error_is_found_between_warnings_and_torn_lines() {
-        let log = "rror\"}\n{\"level\":\"error\",\"msg\":\"old\"}\n{\n\"msg\": \"new {}\\n\",\n\"level\": \"error\"\n}\n\
+        let log = "rror\"}\n{\"level\":\"error\",\"msg\":\"old\"}\n\
+                   {\n\"msg\": \"new {}\\n\",\n\"level\": \"error\"\n}\n\
                    {\"level\":\"warning\",\"msg\":\"w\"}\n{\"level\":\"err";
         assert_eq!(last_error(log).as_deref(), Some("new {}"));
         assert_eq!(last_error(""), None);

@@ -56,7 +56,10 @@ enum Task {
         until: Instant,
     },
     /// Other requests for it wait, so that a `Delete` after a timeout finds whatever comes of it.
-    Creating,
+    Creating {
+        /// Dropping it cancels the creation.
+        purpose: Option<watch::Sender<()>>,
+    },
     Created(Rc<Container>),
 }
 
@@ -64,6 +67,7 @@ enum Task {
 struct Creation<'a> {
     service: &'a Service,
     id: &'a str,
+    context: Context,
 }
 
 impl Shim {
@@ -139,9 +143,9 @@ impl Service {
     }
 
     pub async fn create(&self, context: &Context, request: CreateTaskRequest) -> Result<CreateTaskResponse> {
-        let creation = self.begin_creation(&request.id)?;
+        let creation = self.begin_creation(context, &request.id)?;
         log::write_to(request.bundle.as_ref());
-        let container = Container::create(context, self.shim.clone(), &request).await?;
+        let container = Container::create(&creation.context, self.shim.clone(), &request).await?;
         self.state.send_modify(|state| _ = state.tasks.insert(request.id.clone(), Task::Created(container.clone())));
         drop(creation);
 
@@ -164,6 +168,10 @@ impl Service {
     }
 
     pub async fn delete(&self, context: &Context, request: DeleteRequest) -> Result<DeleteResponse> {
+        // ttrpc does not pass on a cancellation. This is how containerd gives up a `Create` without a deadline.
+        if request.exec_id.is_empty() {
+            self.state.send_modify(|state| state.cancel_creation(&request.id));
+        }
         let container = self.container(context, &request.id).await?;
         let pid = container.process(&request.exec_id)?.pid();
         let exit = match request.exec_id.as_str() {
@@ -287,22 +295,24 @@ impl Service {
         loop {
             match changes.borrow_and_update().tasks.get(id) {
                 Some(Task::Created(container)) => return Ok(container.clone()),
-                Some(Task::Creating) => (),
+                Some(Task::Creating { .. }) => (),
                 Some(Task::Expected { .. }) | None => return Err(not_created()),
             }
             let _ = context.wait(changes.changed()).await?;
         }
     }
 
-    fn begin_creation<'a>(&'a self, id: &'a str) -> Result<Creation<'a>> {
+    fn begin_creation<'a>(&'a self, context: &Context, id: &'a str) -> Result<Creation<'a>> {
         if self.state.borrow().is_closed {
             return Err(Error::ShuttingDown);
         }
-        if let Some(Task::Creating | Task::Created(_)) = self.state.borrow().tasks.get(id) {
+        if let Some(Task::Creating { .. } | Task::Created(_)) = self.state.borrow().tasks.get(id) {
             return Err(Error::AlreadyExists(format!("container {id} already exists")));
         }
-        self.state.send_modify(|state| _ = state.tasks.insert(id.into(), Task::Creating));
-        Ok(Creation { service: self, id })
+        let purpose = watch::Sender::new(());
+        let context = context.as_long_as(&purpose);
+        self.state.send_modify(|state| _ = state.tasks.insert(id.into(), Task::Creating { purpose: Some(purpose) }));
+        Ok(Creation { service: self, id, context })
     }
 
     /// Of two deletions at once, only the first succeeds.
@@ -333,6 +343,12 @@ impl State {
         }
     }
 
+    fn cancel_creation(&mut self, id: &str) {
+        if let Some(Task::Creating { purpose }) = self.tasks.get_mut(id) {
+            *purpose = None;
+        }
+    }
+
     /// Returns whether a task has expired.
     fn expire(&mut self, now: Instant) -> bool {
         let count = self.tasks.len();
@@ -358,7 +374,7 @@ impl Task {
 impl Drop for Creation<'_> {
     fn drop(&mut self) {
         self.service.state.send_modify(|state| {
-            if let Some(Task::Creating) = state.tasks.get(self.id) {
+            if let Some(Task::Creating { .. }) = state.tasks.get(self.id) {
                 state.tasks.remove(self.id);
             }
         });
@@ -381,6 +397,10 @@ mod tests {
         Service::new("test".into(), "/nonexistent/socket".into(), "first".into())
     }
 
+    fn context() -> Context {
+        Context::detached(Duration::from_secs(86_400))
+    }
+
     fn shut_down(service: &Service, id: &str) -> bool {
         service.shutdown(&ShutdownRequest { id: id.into(), ..Default::default() });
         service.state.borrow().is_closed
@@ -397,18 +417,31 @@ mod tests {
         assert!(!shut_down(&service, "first"));
         assert!(shut_down(&service, "second"));
         assert_eq!(join(&service, "third"), Err(Error::ShuttingDown));
-        assert!(service.begin_creation("third").is_err());
+        assert!(service.begin_creation(&context(), "third").is_err());
     }
 
     #[test]
     fn a_creation_keeps_the_shim_and_its_id_until_it_fails() {
         let service = service();
-        let creation = service.begin_creation("first").unwrap();
-        assert!(matches!(service.begin_creation("first"), Err(Error::AlreadyExists(_))));
+        let creation = service.begin_creation(&context(), "first").unwrap();
+        assert!(matches!(service.begin_creation(&context(), "first"), Err(Error::AlreadyExists(_))));
         assert!(!shut_down(&service, "first"));
 
         drop(creation);
         assert!(service.state.borrow().is_abandoned());
+    }
+
+    #[tokio::test]
+    async fn a_deletion_cancels_the_creation_and_waits_for_its_end() {
+        let service = service();
+        let context = context();
+        let creation = service.begin_creation(&context, "first").unwrap();
+        let hanging = async move {
+            let creation = creation;
+            creation.context.wait(std::future::pending::<()>()).await
+        };
+        let deletion = service.delete(&context, DeleteRequest { id: "first".into(), ..Default::default() });
+        assert_eq!(tokio::join!(hanging, deletion), (Err(Error::Cancelled), Err(not_created())));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use containerd_shim_protos::topics::{TASK_EXEC_ADDED_EVENT_TOPIC, TASK_EXEC_STAR
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::task::spawn_local;
 
-use super::Container;
+use super::{CLEANUP_TIMEOUT, Container};
 use crate::bundle;
 use crate::context::Context;
 use crate::error::{Doing, Error, Result};
@@ -102,10 +102,13 @@ impl Container {
         }
     }
 
-    /// For the deletion of the container: nobody may wait any longer for an exec that never started.
+    /// For the deletion of the container. Clients may still wait for an exec, or read its last output.
     pub(super) fn release_execs(&self) {
-        for exec in self.execs.take().into_values().filter(|exec| exec.process.child().is_none()) {
-            exec.process.abandon();
+        for Exec { process, .. } in self.execs.take().into_values() {
+            if process.child().is_none() {
+                process.abandon();
+            }
+            spawn_local(async move { process.drain(&Context::detached(CLEANUP_TIMEOUT)).await });
         }
     }
 

@@ -57,9 +57,9 @@ impl Drop for ConsoleSocket {
 
 /// Copies both ways until the process exits or the input ends. Closing the master then hangs up whatever still runs.
 pub(super) async fn relay(master: Rc<OwnedFd>, input: Option<OwnedFd>, output: Sink, child: Child) {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     // Otherwise the output would end when the process closes its streams, though it can open `/dev/tty` again.
-    let _slave =
-        rustix::pty::ioctl_tiocgptpeer(&*master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC);
+    let _slave = rustix::pty::ioctl_tiocgptpeer(&*master, flags);
 
     let ended = Notify::new();
     let typing = async {
