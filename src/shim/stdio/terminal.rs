@@ -65,7 +65,9 @@ pub(super) async fn relay(master: Rc<OwnedFd>, input: Option<OwnedFd>, output: S
     let typing = async {
         tokio::select! {
             _ = child.exited() => (),
-            result = copy_input(input.as_ref(), &master) => log::warn_if_failed("", result.doing("write to a terminal")),
+            result = copy_input(input.as_ref(), &master) => {
+                log::warn_if_failed("", result.doing("write to a terminal"));
+            }
         }
         ended.notify_one();
     };
