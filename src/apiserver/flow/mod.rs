@@ -2,7 +2,7 @@
 //!
 //! The first matching FlowSchema selects a request's priority level (`matching`). A level has seats (`shares`) and
 //! queues (`queues`). A request takes seats according to its estimated work (`width`). Without free seats it is queued
-//! or rejected. The lists and watches of nodes first wait for a turn (`pace`).
+//! or rejected. The lists of nodes first wait for a turn (`pace`).
 //!
 //! This applies to all HTTP requests except long-running ones (exec, logs, proxy), and to the initialization of
 //! watches. In-process components bypass it: each loop waits for its response, which bounds their concurrency.

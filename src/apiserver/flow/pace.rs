@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// A server that is overloaded by others must still let nodes in.
 const PAUSES_MAX: usize = 10;
 
-/// The turns of nodes for their lists and the starts of their watches.
+/// The turns of nodes for their lists.
 pub struct Pace {
     turns: Turns,
 }

@@ -37,6 +37,12 @@ pub async fn layer(api: &Api, progress: &RequestState, next: impl Next) -> Answe
     answer
 }
 
+/// Not a watch that continues a list. If that waited, it would be too far behind to start, and its node would list again.
+fn reads_a_collection(line: &RequestLine) -> bool {
+    let continues = line.param("resourceVersion").is_some_and(|version| !matches!(version, "" | "0"));
+    line.verb == "list" || (line.is_watch() && (!continues || line.flag("sendInitialEvents")))
+}
+
 /// Waits for a seat. Long-running requests need none, except watches during initialization.
 async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Class>>, Result<Seat, Refused>) {
     let (line, user) = (&progress.line, progress.user());
@@ -53,9 +59,9 @@ async fn seat(api: &Api, progress: &RequestState, load: Load) -> (Option<Arc<Cla
     let digest = Digest { user: &user, verb: line.verb, target, path: &line.path };
     let class = api.flow.class(&digest);
 
-    // Heartbeats and other writes never wait for a turn, so a node stays ready while its watches do.
+    // Heartbeats and other writes never wait for a turn, so a node stays ready while its lists do.
     let mut arrived = progress.received;
-    if matches!(line.verb, "list" | "watch") && requester() == Requester::Node {
+    if reads_a_collection(line) && requester() == Requester::Node {
         // Boxed, so that other requests do not pay for the size of this future.
         if let Err(refused) = Box::pin(api.flow.pace.admit(&user, progress.peer.address.ip())).await {
             return (Some(class), Err(refused));
@@ -88,4 +94,22 @@ fn too_many(api: &Api, progress: &RequestState, load: Load, refused: &Refused) -
     let mut answer = text(429, "Too many requests, please try again later.\n");
     answer.headers_mut().insert(RETRY_AFTER, refused.retry_secs.into());
     answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_that_continues_a_list_needs_no_turn() {
+        for (query, needs_turn) in [
+            ("resourceVersion=7", true),
+            ("watch=1", true),
+            ("watch=1&resourceVersion=0", true),
+            ("watch=1&resourceVersion=7&sendInitialEvents=true", true),
+            ("watch=1&resourceVersion=7", false),
+        ] {
+            assert_eq!(reads_a_collection(&RequestLine::read("GET", "/api/v1/nodes", query)), needs_turn, "{query}");
+        }
+    }
 }
