@@ -258,7 +258,7 @@ pub async fn container(
         return Err(failed("CreateContainerError", format!("cannot create the log directory: {error}")));
     }
 
-    // Only here, so that a slow pull holds up no other pod. Always before the turn in a shim group: the other order could deadlock.
+    // Only here, so that a slow pull holds up no other pod.
     let paced = ctx.pace.container(pod, container, seen).await.ok_or_else(|| pace::refusal(ctx.now()))?;
     let parts = make::container::Parts {
         attempt,
