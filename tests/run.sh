@@ -203,7 +203,10 @@ machines() {
   # Steps that make releases read the licences of all crates.
   must cargo fetch --quiet --locked
   if [ $# = 0 ] || [[ $* = *children_rollback* ]]; then must build_old_release; fi
-  if [ $# = 0 ] || [[ $* = *embedded* ]]; then must fetch_runtime; fi
+  if [ $# = 0 ] || [[ $* = *embedded* ]]; then
+    must fetch_runtime
+    must shim_cargo fetch --quiet --locked
+  fi
   count cargo test --quiet --locked --test vm -- "$@"
 }
 

@@ -9,7 +9,9 @@ use super::release::{self, URL};
 use super::steps::{IMAGE, binary};
 
 const PUBLISH: &str = r#"
-"$SOURCES/release.sh" --binary x86_64="$BINARY" --runtime x86_64="${SKIFF_RUNTIME_ROOT:?}" --url "$URL" --key key --out site
+shim=${SKIFF_RUNTIME_SHIM:-$("$SOURCES/build.sh" shim)}
+"$SOURCES/release.sh" --binary x86_64="$BINARY" --shim x86_64="$shim" --runtime x86_64="${SKIFF_RUNTIME_ROOT:?}" \
+    --url "$URL" --key key --out site
 rm site/v*/*.tar site/v*/*.tar.gz
 "#;
 const INSTALL: &str = "SKIFF_INSTALL_WAIT_SECS=300";
@@ -194,6 +196,7 @@ pub fn by_script(m: &Machine) {
     m.run(&format!("curl -sfL {URL}/install.sh | {INSTALL} sh -"));
     deploy(m);
     assert!(m.run(CONTAINERD).starts_with(EMBEDDED));
+    m.run(&format!("readlink /proc/$(pidof -s containerd-shim-runc-v2)/exe | grep '^{EMBEDDED}.*/shim/'"));
     m.run("ctr images list | grep busybox");
 
     m.run("skiff uninstall");
