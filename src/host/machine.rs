@@ -1,8 +1,10 @@
-//! What a node needs and an init system usually provides: mounted cgroups, `/etc/hosts`, and protection from the OOM killer.
+//! What a node needs and an init system usually provides: cgroups, `/etc/hosts`, `/dev/stdin`, and protection from the OOM killer.
 //!
 //! Nothing that exists is changed. A failure is logged, and the node's condition then names the remedy.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -24,7 +26,7 @@ pub fn prepare() {
     if let Err(error) = lower_oom_score(Path::new("/proc/self/oom_score_adj")) {
         tracing::debug!(%error, "cannot protect skiff from the OOM killer");
     }
-    for result in [mount_cgroups(), provide_hosts_file()] {
+    for result in [mount_cgroups(), provide_hosts_file(), provide_stdin(Path::new("/dev/stdin"))] {
         if let Err(error) = result {
             tracing::warn!("{error:#}");
         }
@@ -78,6 +80,14 @@ fn provide_hosts_file() -> Result<()> {
     Ok(())
 }
 
+/// crun opens it to read new resources from containerd's shim. A bare devtmpfs has no such link.
+fn provide_stdin(link: &Path) -> Result<()> {
+    match symlink("/proc/self/fd/0", link) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        made => made.context("crun may fail to resize containers: link /dev/stdin to /proc/self/fd/0"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,6 +100,19 @@ mod tests {
             fs::write(&file, before).unwrap();
             lower_oom_score(&file).unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), after);
+        }
+    }
+
+    #[test]
+    fn stdin_is_linked_only_if_it_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let missing = dir.path().join("missing");
+        let present = dir.path().join("present");
+        symlink("fd/0", &present).unwrap();
+
+        for (link, target) in [(missing, "/proc/self/fd/0"), (present, "fd/0")] {
+            provide_stdin(&link).unwrap();
+            assert_eq!(fs::read_link(link).unwrap(), Path::new(target));
         }
     }
 }
