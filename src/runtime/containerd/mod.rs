@@ -46,9 +46,8 @@ use skiff_base::fs::{FileError, is_disk_full, write_atomic};
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 pub use skiff_cri::client::dial;
-use skiff_cri::paths::Paths;
 pub use skiff_cri::paths::find_program;
-use skiff_cri::paths::{embedded_runtimes, search_path};
+use skiff_cri::paths::{Paths, embedded_runtimes};
 
 /// How often to check an adopted containerd, which is not a child process.
 const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -204,7 +203,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
         command.arg("--log-level").arg(level);
     }
     command.env_clear().envs(bare_machine::variables(paths, &program)).envs(environment.variables());
-    command.env("PATH", search_path()).process_group(0);
+    command.env("PATH", shim::containerd_path(machine.own_shim.as_deref())).process_group(0);
     let mut command = tokio::process::Command::from(command);
     command.kill_on_drop(false);
     let mut child = command.spawn().map_err(|source| StartError::Spawn { program, source })?;

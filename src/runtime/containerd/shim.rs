@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use skiff_cri::paths::embedded_programs;
+use skiff_cri::paths::{embedded_programs, search_path};
 
 /// The name of both kinds. Shims are found among the processes by it.
 pub const PROGRAM: &str = "containerd-shim-runc-v2";
@@ -55,6 +55,14 @@ pub fn own_shim(choice: Option<&ShimChoice>) -> Result<Option<PathBuf>, MissingS
     choose(choice, embedded_programs())
 }
 
+/// containerd's `PATH`. The host's may be 1.6.20 or older, which ignores `runtime_path` and takes the first shim there.
+pub(super) fn containerd_path(own_shim: Option<&Path>) -> String {
+    match own_shim.and_then(Path::parent) {
+        Some(dir) if embedded_programs().is_none() => format!("{}:{}", dir.display(), search_path()),
+        _ => search_path(),
+    }
+}
+
 fn choose(choice: Option<&ShimChoice>, embedded_programs: Option<&Path>) -> Result<Option<PathBuf>, MissingShim> {
     let embedded = embedded_programs.map(|bin| bin.with_file_name(EMBEDDED_DIR).join(PROGRAM));
     let embedded = embedded.filter(|path| path.is_file());
@@ -89,6 +97,13 @@ mod tests {
         assert_eq!(choose(None, Some(&bin)), Ok(Some(path.clone())));
         assert_eq!(choose(Some(&ShimChoice::Stock), Some(&bin)), Ok(None));
         assert_eq!(choose(Some(&file), None), Ok(Some(path)));
+    }
+
+    #[test]
+    fn the_hosts_containerd_finds_the_own_shim_first() {
+        assert_eq!(containerd_path(None), search_path());
+        let own = Path::new("/opt/containerd-shim-runc-v2");
+        assert_eq!(containerd_path(Some(own)), format!("/opt:{}", search_path()));
     }
 
     #[test]
