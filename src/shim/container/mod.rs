@@ -221,16 +221,19 @@ impl Container {
         self.run(context, call).await
     }
 
+    /// Lists the first process until the deletion, like a zombie. When containerd starts, it deletes a task without
+    /// processes together with its exit status, and before 2.3 it forgets a running one whose list fails.
     pub async fn pids(&self, context: &Context) -> Result<Vec<u32>> {
-        let mut call = self.call("ps")?;
-        call.command.args(["--format", "json"]);
-        let mut output = call.keep_output()?;
-        self.run(context, call).await?;
-
-        let mut text = Vec::new();
-        output.rewind().and_then(|()| output.read_to_end(&mut text)).doing("read the list of processes")?;
-        // runc prints an empty list as `null`.
-        serde_json::from_slice(&text).map(Option::unwrap_or_default).doing("parse the list of processes")
+        let Some(init) = self.init.child() else { return Ok(Vec::new()) };
+        if !init.has_exited() {
+            match self.list_processes(context).await {
+                Ok(pids) if pids.is_empty() => (),
+                Ok(pids) => return Ok(pids),
+                Err(error) => self.warn(&error),
+            }
+        }
+        context.check()?;
+        Ok(vec![init.pid()])
     }
 
     pub fn stats(&self) -> Result<MessageField<Any>> {
@@ -250,6 +253,18 @@ impl Container {
             self.clean_up("delete", &["--force"]).await;
         }
         result
+    }
+
+    async fn list_processes(&self, context: &Context) -> Result<Vec<u32>> {
+        let mut call = self.call("ps")?;
+        call.command.args(["--format", "json"]);
+        let mut output = call.keep_output()?;
+        self.run(context, call).await?;
+
+        let mut text = Vec::new();
+        output.rewind().and_then(|()| output.read_to_end(&mut text)).doing("read the list of processes")?;
+        // runc prints an empty list as `null`.
+        serde_json::from_slice(&text).map(Option::unwrap_or_default).doing("parse the list of processes")
     }
 
     async fn run_to_exit(&self, child: &Child, kills: Option<OomKills>) -> Exit {
