@@ -20,7 +20,7 @@ pub const OPTIONS_PACKAGE: &str = "containerd.runc.v1";
 pub const ADDRESS: &str = "address";
 pub const INIT_PID: &str = "init.pid";
 pub const ROOTFS: &str = "rootfs";
-/// Says that the server has left nothing for `delete` to do.
+/// Says that the container and its mounts are gone: to `delete` if the server wrote it, and the other way round.
 pub const DELETED: &str = "deleted";
 const OPTIONS: &str = "options.json";
 const RUNTIME: &str = "runtime";
@@ -117,6 +117,11 @@ pub fn write(path: &Path, content: &[u8]) -> Result<()> {
 /// containerd 1.x reconnects through this file, and `delete` finds the socket of a dead shim in it.
 pub fn write_address(bundle: &Path, socket: &Path) -> Result<()> {
     write(&bundle.join(ADDRESS), socket::address(socket).as_bytes())
+}
+
+/// `false` when in doubt.
+pub fn is_discarded(bundle: &Path) -> bool {
+    bundle.join(DELETED).exists() || bundle.try_exists().is_ok_and(|exists| !exists)
 }
 
 pub fn remove(path: &Path) -> Result<()> {

@@ -1,7 +1,8 @@
 //! containerd's task API, the containers of this shim, and when the shim ends.
 //!
 //! It ends once it has no container, creates none and expects none, if containerd says `Shutdown` or nobody is
-//! connected. The socket goes in the same step, so a task that joins later starts a new shim.
+//! connected. The socket goes in the same step, so a task that joins later starts a new shim. A stopped container
+//! that containerd has cleaned up without `Delete` does not count.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use containerd_shim_protos::protobuf::MessageField;
 use containerd_shim_protos::shim::oci::ProcessDetails;
 use containerd_shim_protos::topics::{TASK_CREATE_EVENT_TOPIC, TASK_DELETE_EVENT_TOPIC};
 use tokio::sync::watch;
+use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
 
 use crate::bundle::{self, OPTIONS_PACKAGE};
@@ -105,6 +107,7 @@ impl Service {
         let mut changes = self.state.subscribe();
         loop {
             self.state.send_if_modified(|state| state.expire(Instant::now()));
+            self.forget_discarded();
             if self.state.borrow().is_abandoned() {
                 self.close();
             }
@@ -155,6 +158,14 @@ impl Service {
         let event = TaskCreate { container_id: id, bundle, rootfs, io, checkpoint, pid, ..Default::default() };
         self.shim.publisher.publish(TASK_CREATE_EVENT_TOPIC, &event);
         container.supervise();
+
+        // `closed` has to look again: the exit may be the last sign that containerd has discarded the container.
+        let state = self.state.clone();
+        let init = container.init.clone();
+        spawn_local(async move {
+            init.stopped().await;
+            state.send_modify(|_| ());
+        });
         Ok(CreateTaskResponse { pid, ..Default::default() })
     }
 
@@ -322,16 +333,32 @@ impl Service {
             return Err(not_created());
         }
         self.state.send_modify(|state| _ = state.tasks.remove(id));
-
-        // containerd stops reading the log of a deleted task.
-        if let Some(Task::Created(other)) = self.state.borrow().tasks.values().next() {
-            log::write_to(&other.bundle);
-        }
+        self.move_log();
         Ok(())
+    }
+
+    /// If a request times out, containerd may take the shim for dead and never send `Delete`.
+    fn forget_discarded(&self) {
+        let containers: Vec<_> = self.state.borrow().containers().cloned().collect();
+        for container in containers.iter().filter(|container| container.is_discarded()) {
+            container.release_execs();
+            log::warn_if_failed(&container.init.id, self.forget(container));
+        }
+    }
+
+    /// containerd stops reading the log of a task that is deleted or has failed.
+    fn move_log(&self) {
+        if let Some(container) = self.state.borrow().containers().next() {
+            log::write_to(&container.bundle);
+        }
     }
 }
 
 impl State {
+    fn containers(&self) -> impl Iterator<Item = &Rc<Container>> {
+        self.tasks.values().filter_map(|task| if let Task::Created(container) = task { Some(container) } else { None })
+    }
+
     fn expect(&mut self, id: String) {
         self.give_up(&id);
         self.tasks.entry(id).or_insert(Task::Expected { until: Instant::now() + EXPECTATION });
@@ -378,6 +405,7 @@ impl Drop for Creation<'_> {
                 state.tasks.remove(self.id);
             }
         });
+        self.service.move_log();
     }
 }
 

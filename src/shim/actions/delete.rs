@@ -22,9 +22,16 @@ pub fn delete(flags: &Flags) -> Result<Vec<u8>> {
     };
 
     if !bundle.join(bundle::DELETED).exists() {
-        log::warn_if_failed(&flags.id, delete_container(flags, &bundle));
-        log::warn_if_failed(&flags.id, rootfs::unmount(&bundle.join(bundle::ROOTFS)));
+        let deleted = delete_container(flags, &bundle);
+        let unmounted = rootfs::unmount(&bundle.join(bundle::ROOTFS));
+        // containerd runs this again at its next start if the bundle is still there.
+        if deleted.is_ok() && unmounted.is_ok() {
+            log::warn_if_failed(&flags.id, bundle::write(&bundle.join(bundle::DELETED), b""));
+        }
+        log::warn_if_failed(&flags.id, deleted);
+        log::warn_if_failed(&flags.id, unmounted);
     }
+    // A shim that was only slow keeps its socket. The connection makes it look for the mark.
     if let Ok(address) = fs::read_to_string(bundle.join(bundle::ADDRESS))
         && let Some(path) = address.strip_prefix("unix://")
     {

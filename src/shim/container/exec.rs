@@ -103,7 +103,7 @@ impl Container {
     }
 
     /// For the deletion of the container. Clients may still wait for an exec, or read its last output.
-    pub(super) fn release_execs(&self) {
+    pub fn release_execs(&self) {
         for Exec { process, .. } in self.execs.take().into_values() {
             if process.child().is_none() {
                 process.abandon();

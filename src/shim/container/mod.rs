@@ -180,6 +180,11 @@ impl Container {
         Ok(exit)
     }
 
+    /// It has stopped, and the action `delete` or containerd has cleaned up after it.
+    pub fn is_discarded(&self) -> bool {
+        self.init.phase().exit().is_some() && bundle::is_discarded(&self.bundle)
+    }
+
     pub async fn pause(&self, context: &Context) -> Result<()> {
         let _turn = context.wait(self.init.turn()).await?;
         if self.init.phase() != Phase::Running {
