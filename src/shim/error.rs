@@ -16,6 +16,8 @@ pub enum Error {
     ShuttingDown,
     Cancelled,
     DeadlineExceeded,
+    /// A signal has ended the OCI runtime, so it has not cleaned up.
+    RuntimeKilled(String),
     Failed(String),
 }
 
@@ -30,7 +32,7 @@ impl Error {
             Error::ShuttingDown => Code::UNAVAILABLE,
             Error::Cancelled => Code::CANCELLED,
             Error::DeadlineExceeded => Code::DEADLINE_EXCEEDED,
-            Error::Failed(_) => Code::UNKNOWN,
+            Error::RuntimeKilled(_) | Error::Failed(_) => Code::UNKNOWN,
         }
     }
 }
@@ -43,6 +45,7 @@ impl Display for Error {
             | Error::FailedPrecondition(text)
             | Error::InvalidArgument(text)
             | Error::Unimplemented(text)
+            | Error::RuntimeKilled(text)
             | Error::Failed(text) => text,
             Error::ShuttingDown => "the shim is shutting down",
             Error::Cancelled => "context canceled",

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,6 +17,7 @@ use crate::reaper::Reaper;
 /// The log is in memory, and each failing probe adds to it. A longer one is emptied before the next call.
 const LOG_BYTES_MAX: u64 = 256 << 10;
 const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+const SIGNAL_STATUSES: RangeInclusive<u32> = 129..=192;
 
 pub struct Runtime {
     options: RuntimeOptions,
@@ -66,6 +68,13 @@ impl Runtime {
         let status = child?.finish(context).await?.status;
         if status == 0 {
             return Ok(());
+        }
+        if SIGNAL_STATUSES.contains(&status) {
+            return Err(Error::RuntimeKilled(format!(
+                "OCI runtime {} was killed by signal {}",
+                call.verb,
+                status - 128
+            )));
         }
 
         // Only what this call has logged: an older error would mislead.

@@ -122,7 +122,8 @@ impl Container {
         // The prefix keeps an exec called `init` or `config` away from the container's files.
         let spec_file = self.bundle.join(format!("exec-{}.json", process.id));
         let pid_file = spec_file.with_extension("pid");
-        bundle::write(&spec_file, &spec)?;
+        // A full file system still takes the empty file, and probes come again and again.
+        bundle::write(&spec_file, &spec).inspect_err(|_| _ = bundle::remove(&spec_file))?;
         let mut call = self.runtime.call("exec");
         call.command.arg("--detach").arg("--process").arg(&spec_file);
         let result = process.launch(context, &self.shim, &self.runtime, call, &pid_file).await;

@@ -148,7 +148,8 @@ impl Container {
             return self.init.too_late(context).await;
         }
         match self.signal(context, request).await.map_err(runtime::kill_error) {
-            Err(Error::NotFound(_)) if self.init.is_reaped() => self.init.too_late(context).await,
+            // Whatever the reason: it comes from a log to which failing execs write at the same time.
+            Err(_) if self.init.is_reaped() => self.init.too_late(context).await,
             result => result,
         }
     }
@@ -253,7 +254,8 @@ impl Container {
         let result = self.init.launch(context, &self.shim, &self.runtime, call, &pid_file).await;
 
         // A runtime that fails by itself cleans up, and it may have failed because the ID is somebody else's.
-        let was_interrupted = matches!(result, Err(Error::Cancelled | Error::DeadlineExceeded));
+        let was_interrupted =
+            matches!(result, Err(Error::Cancelled | Error::DeadlineExceeded | Error::RuntimeKilled(_)));
         if was_interrupted || (result.is_err() && pid_file.exists()) {
             self.clean_up("delete", &["--force"]).await;
         }
