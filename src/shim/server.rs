@@ -116,7 +116,7 @@ async fn converse(socket: UnixStream, service: Rc<Service>) {
     let writer = Rc::new(Mutex::new(writer));
     let connection = watch::Sender::new(());
 
-    while let Ok(Frame { stream, kind, body }) = Frame::read(&mut reader).await {
+    while let Ok(Frame { stream, kind, body, .. }) = Frame::read(&mut reader).await {
         // The task API has no streams.
         if kind != wire::REQUEST {
             continue;
@@ -135,7 +135,9 @@ async fn converse(socket: UnixStream, service: Rc<Service>) {
     service.connection_closed();
 }
 
-async fn handle(service: Rc<Service>, body: Vec<u8>, connection: watch::Receiver<()>) -> Result<Vec<u8>> {
+async fn handle(service: Rc<Service>, body: Option<Vec<u8>>, connection: watch::Receiver<()>) -> Result<Vec<u8>> {
+    let too_large = || Error::InvalidArgument(format!("the request exceeds {} bytes", wire::BODY_BYTES_MAX));
+    let body = body.ok_or_else(too_large)?;
     let request: Request = decode(&body)?;
     drop(body);
     let context = &Context::of_request(request.timeout_nano, connection);

@@ -15,37 +15,41 @@ use crate::error::{Error, Result};
 pub const HEADER_BYTES: usize = 10;
 pub const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
-/// ttrpc's own limit. No client sends more.
-const BODY_BYTES_MAX: usize = 4 << 20;
+/// ttrpc's own limit, which older clients do not check.
+pub const BODY_BYTES_MAX: u32 = 4 << 20;
 
 pub struct Frame {
     pub stream: u32,
     pub kind: u8,
-    pub body: Vec<u8>,
+    /// `None` if it is over the limit.
+    pub body: Option<Vec<u8>>,
+    length: u32,
 }
 
 impl Frame {
     /// A frame whose body has the announced length and is yet to be read.
-    pub fn announced_by(header: [u8; HEADER_BYTES]) -> io::Result<Frame> {
+    pub fn announced_by(header: [u8; HEADER_BYTES]) -> Frame {
         let [l0, l1, l2, l3, s0, s1, s2, s3, kind, _flags] = header;
-        let length = u32::from_be_bytes([l0, l1, l2, l3]) as usize;
-        if length > BODY_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        Ok(Frame { stream: u32::from_be_bytes([s0, s1, s2, s3]), kind, body: vec![0; length] })
+        let length = u32::from_be_bytes([l0, l1, l2, l3]);
+        let body = (length <= BODY_BYTES_MAX).then(|| vec![0; length as usize]);
+        Frame { stream: u32::from_be_bytes([s0, s1, s2, s3]), kind, body, length }
     }
 
+    /// Skips a body that is over the limit: containerd kills the container of a shim that hangs up.
     pub async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
         let mut header = [0; HEADER_BYTES];
         from.read_exact(&mut header).await?;
-        let mut frame = Frame::announced_by(header)?;
-        from.read_exact(&mut frame.body).await?;
+        let mut frame = Frame::announced_by(header);
+        match &mut frame.body {
+            Some(body) => _ = from.read_exact(body).await?,
+            None => _ = tokio::io::copy(&mut from.take(frame.length.into()), &mut tokio::io::sink()).await?,
+        }
         Ok(frame)
     }
 
     /// The status of a response.
     pub fn code(&self) -> Code {
-        let response = Response::parse_from_bytes(&self.body);
+        let response = self.body.as_ref().and_then(|body| Response::parse_from_bytes(body).ok());
         response.map_or(Code::UNKNOWN, |response| response.status.code.enum_value_or(Code::UNKNOWN))
     }
 }
@@ -107,18 +111,19 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_response_carries_its_stream_and_code() {
+    #[tokio::test]
+    async fn a_response_carries_its_stream_and_code() {
         let bytes = response(7, Err(Error::NotFound("gone".into())));
-        let (header, body) = bytes.split_first_chunk().unwrap();
-        let mut frame = Frame::announced_by(*header).unwrap();
-        frame.body.copy_from_slice(body);
+        let frame = Frame::read(&mut &bytes[..]).await.unwrap();
         assert_eq!((frame.stream, frame.kind, frame.code()), (7, RESPONSE, Code::NOT_FOUND));
     }
 
-    #[test]
-    fn an_oversized_frame_is_refused() {
-        assert!(Frame::announced_by([0, 0x40, 0, 1, 0, 0, 0, 1, REQUEST, 0]).is_err());
+    #[tokio::test]
+    async fn the_frame_after_an_oversized_one_is_read() {
+        let bytes = [frame(1, REQUEST, &vec![0; BODY_BYTES_MAX as usize + 1]), frame(3, REQUEST, b"next")].concat();
+        let mut connection = &bytes[..];
+        assert_eq!(Frame::read(&mut connection).await.unwrap().body, None);
+        assert_eq!(Frame::read(&mut connection).await.unwrap().body.unwrap(), b"next");
     }
 
     #[test]

@@ -115,8 +115,8 @@ fn join(mut shim: UnixStream, id: &str) -> io::Result<Code> {
 
     let mut header = [0; HEADER_BYTES];
     shim.read_exact(&mut header)?;
-    let mut response = Frame::announced_by(header)?;
-    shim.read_exact(&mut response.body)?;
+    let mut response = Frame::announced_by(header);
+    shim.read_exact(response.body.as_mut().ok_or(ErrorKind::InvalidData)?)?;
     Ok(response.code())
 }
 
