@@ -343,6 +343,10 @@ impl Service {
         for container in containers.iter().filter(|container| container.is_discarded()) {
             container.release_execs();
             log::warn_if_failed(&container.init.id, self.forget(container));
+            // No `Shutdown` follows, and containerd leaves the connection of a failed load open.
+            if self.state.borrow().tasks.is_empty() {
+                self.close();
+            }
         }
     }
 
