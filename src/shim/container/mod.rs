@@ -286,7 +286,7 @@ impl Container {
         };
 
         // The exit can overtake the kernel's notification. systemd removes an empty cgroup soon, so look at once.
-        if kills.has_new() {
+        if kills.has_last(exit.status) {
             self.publish_oom();
             has_run_out = true;
         }
