@@ -1,6 +1,7 @@
 //! The calls for which rustix and the standard library have no safe form. All `unsafe` of the shim is here.
 #![allow(unsafe_code)]
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
@@ -22,7 +23,7 @@ pub fn keep_heap_small() {
 
 /// Registers a file with the event loop.
 pub fn watch<T: AsFd + AsRawFd>(file: T, interest: Interest) -> io::Result<AsyncFd<T>> {
-    // SAFETY: callers pass an `OwnedFd` or a `BorrowedFd`, which stays open while it exists, and never replace it.
+    // SAFETY: callers pass a `File` or a `BorrowedFd`, which stays open while it exists, and never replace it.
     Ok(unsafe { AsyncFd::register_with_interest(file, interest) }?)
 }
 
@@ -61,6 +62,40 @@ pub fn map_owners(tree: BorrowedFd, user_namespace: BorrowedFd, attributes: u64)
         libc::syscall(libc::SYS_mount_setattr, tree.as_raw_fd(), c"".as_ptr(), flags, request.as_ptr(), size)
     };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// The number of a loop device that has no file, which the kernel makes if necessary.
+pub fn free_loop_device(control: &File) -> io::Result<libc::c_int> {
+    const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
+    // SAFETY: takes no pointers.
+    let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE, 0) };
+    check(number).map(|()| number)
+}
+
+/// Until the device's last user closes it. `LOOP_CONFIGURE` would do it in one call, but only since Linux 5.8.
+pub fn attach_loop_device(device: &File, image: &File) -> io::Result<()> {
+    const LOOP_SET_FD: libc::Ioctl = 0x4C00;
+    const LOOP_CLR_FD: libc::Ioctl = 0x4C01;
+    const LOOP_SET_STATUS64: libc::Ioctl = 0x4C04;
+    const LO_FLAGS_AUTOCLEAR: u32 = 4;
+    // `struct loop_info64` has 232 bytes on all architectures, and its flags at byte 52.
+    let mut status = [0_u32; 232 / 4];
+    status[52 / 4] = LO_FLAGS_AUTOCLEAR;
+
+    let device = device.as_raw_fd();
+    // SAFETY: the only pointer is to `status`, which has the size that the kernel reads and outlives the call.
+    unsafe {
+        check(libc::ioctl(device, LOOP_SET_FD, libc::c_long::from(image.as_raw_fd())))?;
+        let result = check(libc::ioctl(device, LOOP_SET_STATUS64, status.as_ptr()));
+        result.inspect_err(|_| _ = libc::ioctl(device, LOOP_CLR_FD, 0))
+    }
+}
+
+pub fn bypass_page_cache(loop_device: &File) -> io::Result<()> {
+    const LOOP_SET_DIRECT_IO: libc::Ioctl = 0x4C08;
+    const ON: libc::c_ulong = 1;
+    // SAFETY: takes no pointers.
+    check(unsafe { libc::ioctl(loop_device.as_raw_fd(), LOOP_SET_DIRECT_IO, ON) })
 }
 
 /// The child is killed if the shim dies. Like the two below, this makes `spawn` use `fork` instead of `vfork`.

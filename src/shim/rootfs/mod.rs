@@ -4,6 +4,7 @@
 //! with it.
 
 mod idmap;
+mod loop_device;
 mod options;
 
 use std::fs::{self, DirBuilder, File};
@@ -23,6 +24,7 @@ use crate::context::Context;
 use crate::error::{Doing, Error, Result};
 use crate::service::Shim;
 use crate::{log, syscalls};
+use loop_device::LoopDevice;
 use options::MountOptions;
 
 const BUSY_ATTEMPTS_MAX: usize = 20;
@@ -75,7 +77,7 @@ impl Rootfs {
         let job = Job { source: mount.source.clone(), kind: mount.type_.clone(), target, options };
         let scratch = shim.scratch_path();
         blocking(move || {
-            let description = format!("mount {} on {}", job.kind, job.target.display());
+            let description = format!("mount {} of type {} on {}", job.source, job.kind, job.target.display());
             job.run(mapping, &scratch).doing(description)
         })
         .await
@@ -129,7 +131,10 @@ impl Job {
         }
         let flags = self.options.flags;
         let data = std::ffi::CString::new(self.options.data())?;
-        rustix::mount::mount(&self.source, &self.target, &self.kind, flags, &*data)?;
+        let device = self.options.loop_device.map(|caching| LoopDevice::attach(&self.source, flags, caching));
+        let device = device.transpose()?;
+        let source = device.as_ref().map_or(&self.source, |device| &device.path);
+        rustix::mount::mount(source, &self.target, &self.kind, flags, &*data)?;
 
         // A new bind mount ignores all flags. Those that it has from its source may be locked, and must be repeated.
         if flags.contains(MountFlags::BIND | MountFlags::RDONLY) {

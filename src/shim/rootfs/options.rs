@@ -4,12 +4,15 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::MountFlags;
 
+use super::loop_device::Caching;
 use crate::error::{Error, Result};
 
 #[derive(Debug, PartialEq)]
 pub struct MountOptions {
     pub flags: MountFlags,
     pub id_maps: Option<IdMaps>,
+    /// The source is a file that needs a loop device.
+    pub loop_device: Option<Caching>,
     data: Vec<String>,
 }
 
@@ -35,7 +38,7 @@ impl MountOptions {
                 users = Some(id_map(map));
             } else if let Some(map) = option.strip_prefix("gidmap=") {
                 groups = Some(id_map(map));
-            } else if option == "loop" || option == "remount" {
+            } else if option == "remount" {
                 return Err(Error::Unimplemented(format!("the mount option {option} needs containerd's own shim")));
             } else {
                 data.push(option.clone());
@@ -45,7 +48,11 @@ impl MountOptions {
         if users.is_some() != groups.is_some() {
             return Err(Error::InvalidArgument("a mount needs both uidmap and gidmap, or neither".into()));
         }
-        Ok(MountOptions { flags, id_maps: users.zip(groups).map(|(users, groups)| IdMaps { users, groups }), data })
+        let id_maps = users.zip(groups).map(|(users, groups)| IdMaps { users, groups });
+
+        let mut take = |name: &str| data.extract_if(.., |option| option == name).count() > 0;
+        let loop_device = take("loop").then(|| if take("direct-io") { Caching::Direct } else { Caching::Buffered });
+        Ok(MountOptions { flags, id_maps, loop_device, data })
     }
 
     pub fn data(&self) -> String {
@@ -115,6 +122,14 @@ mod tests {
         let options = parse("ro nodev index=off rbind rw nosuid dev relatime norelatime volatile").unwrap();
         assert_eq!(options.flags, MountFlags::BIND | MountFlags::REC | MountFlags::NOSUID);
         assert_eq!(options.data(), "index=off,volatile");
+    }
+
+    #[test]
+    fn the_options_of_a_loop_device_do_not_reach_the_file_system() {
+        let options = parse("direct-io noload loop").unwrap();
+        assert_eq!((options.loop_device, options.data()), (Some(Caching::Direct), "noload".into()));
+        assert_eq!(parse("loop").unwrap().loop_device, Some(Caching::Buffered));
+        assert_eq!(parse("direct-io").unwrap().data(), "direct-io");
     }
 
     #[test]
