@@ -354,7 +354,9 @@ fn every_file_says_what_it_is_for_and_is_not_two_things() {
 #[test]
 fn every_file_is_part_of_the_program() {
     let mut reached: BTreeSet<PathBuf> = BTreeSet::new();
-    let is_root = |path: &str| ["/main.rs", "/lib.rs", "/bin/skiff-sim.rs"].iter().any(|end| path.ends_with(end));
+    let is_root = |path: &str| {
+        ["/main.rs", "/lib.rs", "/bin/skiff-sim.rs", "/shim/tests/life_cycle.rs"].iter().any(|end| path.ends_with(end))
+    };
     let roots = sources().into_iter().filter(|source| is_root(&source.path));
     let mut waiting: Vec<PathBuf> = roots.map(|source| root().join(source.path)).collect();
     while let Some(file) = waiting.pop() {
