@@ -60,8 +60,8 @@ struct Backup<'a> {
 struct Notes {
     warnings: Vec<String>,
     reflinks: Option<Arc<Draft>>,
-    /// The snapshot of a first pass.
-    draft_id: Option<String>,
+    /// Of a first pass.
+    draft: Option<Summary>,
 }
 
 /// What a pass reads.
@@ -117,7 +117,7 @@ pub(super) async fn run(run: &Run<'_>, job: &BackupJob) -> Result<BackupResult, 
         warning: notes.warnings.join("; "),
         start_time: backup.start_time,
         bytes: summary.bytes,
-        added_bytes: summary.added_bytes,
+        added_bytes: summary.added_bytes + notes.draft.map_or(0, |draft| draft.added_bytes),
     })
 }
 
@@ -152,7 +152,7 @@ impl Backup<'_> {
             }
         }
 
-        let options = self.options(Consistency::Live, notes.draft_id.as_deref());
+        let options = self.options(Consistency::Live, notes.draft.as_ref().map(|draft| draft.snapshot_id.as_str()));
         Ok((self.unguarded_pass(Input::Changing, &options).await?, Consistency::Live))
     }
 
@@ -200,9 +200,8 @@ impl Backup<'_> {
         }
 
         let options = BackupOptions { tags: vec![DRAFT_TAG.to_owned()], ..self.options(Consistency::Live, None) };
-        let draft_id = self.unguarded_pass(Input::Changing, &options).await?.snapshot_id;
-        notes.draft_id = Some(draft_id.clone());
-        self.last_pass(&draft_id).await
+        let draft = self.unguarded_pass(Input::Changing, &options).await?;
+        self.last_pass(&notes.draft.insert(draft).snapshot_id).await
     }
 
     /// One pass without a freeze: files that do not change are of one moment.

@@ -12,6 +12,7 @@ restarts() { field pod/busy '.status.containerStatuses[0].restartCount'; }
 
 request VolumeBackup first 'claimName: data'; await "the freeze" is_frozen; completes volumebackup/first
 is "the guarantee" Frozen "$(field volumebackup/first .status.consistency)"
+is "bytes added by both passes" succeeds "$(outcome test "$(field volumebackup/first .status.addedBytes)" -ge $((2 * 4194304)))"
 is "frozen after the backup" fails "$(outcome is_frozen)"
 is "failed probes" "" "$(warnings reason=Unhealthy)"
 
