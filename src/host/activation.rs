@@ -109,9 +109,7 @@ impl Installation {
             return false;
         }
         if awaited == Awaited::Api {
-            let kubeconfig = format!("--kubeconfig={}", self.kubeconfig.display());
-            let probe = ["kubectl", &kubeconfig, "--request-timeout=5s", "get", "--raw=/readyz"];
-            return wait_until(Instant::now() + wait, || self.output_of(&probe).is_some());
+            return wait_until(Instant::now() + wait, || self.kubectl(&["get", "--raw=/readyz"]).is_some());
         }
         if self.has_node {
             say("waiting for the node to become Ready");
@@ -183,13 +181,15 @@ impl Installation {
 
     /// Where other machines reach this server.
     fn server_url(&self) -> Option<String> {
-        let kubeconfig = format!("--kubeconfig={}", self.kubeconfig.display());
         let format = "-ojsonpath={.endpoints[0].addresses[0]} {.ports[0].port}";
-        let get =
-            ["kubectl", &kubeconfig, "--request-timeout=5s", "-ndefault", "get", "endpointslice/kubernetes", format];
-        let endpoint = self.output_of(&get)?;
+        let endpoint = self.kubectl(&["-ndefault", "get", "endpointslice/kubernetes", format])?;
         let (address, port) = endpoint.split_once(' ')?;
         Some(format!("https://{}", join_host_port(address, port.parse::<u16>().ok()?)))
+    }
+
+    fn kubectl(&self, args: &[&str]) -> Option<String> {
+        let kubeconfig = format!("--kubeconfig={}", self.kubeconfig.display());
+        self.output_of(&[&["kubectl", &kubeconfig, "--request-timeout=5s"], args].concat())
     }
 
     /// What the installed binary prints, if it succeeds.
