@@ -58,6 +58,13 @@ profile_merger() {
     return 1
 }
 
+# Builds skiff's binary with the compiler flags $1 in the directory $2.
+build() {
+    # An explicit target keeps procedural macros dynamic, which crt-static would break.
+    RUSTFLAGS=$1 cargo build --profile "$cargo_profile" --locked --target "$target" --target-dir "$2" --bin skiff \
+        ${link_level:+--config "profile.dist.package.skiff.opt-level=$link_level"}
+}
+
 # Builds an instrumented binary, runs it under load and writes the profile to $1.
 train() {
     merger=$(profile_merger) || fail "profile-guided builds require llvm-profdata: run 'rustup component add llvm-tools'"
@@ -66,8 +73,7 @@ train() {
 
     rm -rf "$trained/raw"
     # Not static: the profiling runtime needs symbols that a static C library lacks.
-    RUSTFLAGS="-C profile-generate=$trained/raw $little_early_inlining --cfg skiff_instrumented" \
-        cargo build --profile dist --locked --target "$target" --target-dir "$trained" --bin skiff
+    build "-C profile-generate=$trained/raw $little_early_inlining --cfg skiff_instrumented" "$trained"
     LLVM_PROFILE_FILE=$trained/raw/%p.profraw sh benches/train.sh "$trained/$target/dist/skiff"
     "$merger" merge -o "$1" "$trained"/raw/*.profraw
 }
@@ -82,15 +88,15 @@ shim)
 *) fail "unknown argument '$1'; see the top of $0" ;;
 esac
 
-cargo_profile=release
+cargo_profile=release link_level=''
 if is_for_release; then cargo_profile=dist; fi
 
 recorded=${SKIFF_BUILD_PROFILE:-$trained/new.profdata}
 if is_for_release && [ "$target" != "$host" ] && [ ! -f "${SKIFF_BUILD_PROFILE:-}" ]; then
     say "a binary for $target cannot be trained on this machine: building without a profile"
 elif is_for_release; then
-    # With a profile, the compiler optimizes hot code for speed and cold code for size.
-    export CARGO_PROFILE_DIST_OPT_LEVEL=2
+    # With a profile, this level optimizes hot code for speed and cold code for size.
+    link_level=2
     mkdir -p "$trained"
     [ -f "${SKIFF_BUILD_PROFILE:-}" ] || train "$recorded" >&2
 
@@ -100,6 +106,5 @@ elif is_for_release; then
     flags="$flags -C profile-use=$profile $little_early_inlining"
 fi
 
-# An explicit target keeps procedural macros dynamic, which crt-static would break.
-RUSTFLAGS=$flags cargo build --profile "$cargo_profile" --locked --target "$target" --bin skiff >&2
+build "$flags" "$target_dir" >&2
 printf '%s\n' "$target_dir/$target/$cargo_profile/skiff"
