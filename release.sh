@@ -57,6 +57,7 @@ read_options() {
   [ ${#binaries[@]} -gt 0 ] || binaries=([x86_64]='' [aarch64]='' [armv7]='')
   [ ${#channels[@]} -gt 0 ] || channels=(stable latest)
   [[ -z $url || $url =~ ^https?://[][A-Za-z0-9._~:/%+-]+$ ]] || fail "--url: expected https://HOST/PATH, not '$url'"
+  command -v libdeflate-gzip >/dev/null || fail "libdeflate-gzip is missing; install libdeflate-tools"
   [ -z "$key" ] || openssl dgst -sha256 -sign "$key" /dev/null >/dev/null 2>&1 || fail "--key: $key is not an ECDSA or RSA private key"
 }
 
@@ -116,7 +117,8 @@ embed_runtime() {
 
 compress() {
   local file=$work/release/skiff-$1
-  gzip -9 -n <"$file" >"$file.gz"
+  # Nearly 1 MB less than with gzip -9.
+  libdeflate-gzip -12 <"$file" >"$file.gz"
   [ "$(stat -c %s "$file.gz")" -le $download_bytes_max ] || fail "the download for $1 is larger than $download_bytes_max bytes"
 }
 

@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 import tarfile
+from collections.abc import Sequence
 from datetime import datetime, timezone
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -69,10 +70,11 @@ class Archive:
         self.add(path_of(descriptor), content)
         return descriptor
 
-    def encode(self) -> bytes:
+    def encode(self, last: Sequence[str] = ()) -> bytes:
+        """Sorts the entries by path, except those in `last`."""
         encoded = io.BytesIO()
         with tarfile.open(fileobj=encoded, mode="w") as tar:
-            for path in sorted(self.entries):
+            for path in [*sorted(self.entries.keys() - last), *(path for path in last if path in self.entries)]:
                 entry, content = self.entries[path]
                 tar.addfile(entry, io.BytesIO(content))
         return encoded.getvalue()

@@ -20,6 +20,7 @@ from pathlib import Path, PurePosixPath
 from image import PLATFORMS, Archive, Root
 from provenance import Provenance, trace
 
+# In the order that compresses best: ctr shares most with containerd.
 PROGRAMS = ["containerd", "ctr", "containerd-shim-runc-v2", "crun", "runc", "nft"]
 # Nothing but `skiff ctr` needs ctr, and runc stands in for crun.
 OPTIONAL_PROGRAMS = {"ctr", "crun"}
@@ -147,7 +148,8 @@ def append(binary: Path, runtime: Runtime, level: int) -> None:
 
     # A window of 32 MiB finds what the Go programs share. Unpacking needs twice that much memory.
     compress = ["zstd", f"-{level}", "--long=25", "--quiet", "--single-thread", "--stdout"]
-    packed = subprocess.run(compress, input=runtime.archive.encode(), stdout=subprocess.PIPE, check=True).stdout
+    archive = runtime.archive.encode(last=[f"bin/{name}" for name in PROGRAMS])
+    packed = subprocess.run(compress, input=archive, stdout=subprocess.PIPE, check=True).stdout
     header = f"\nskiff-runtime-1 {hashlib.sha256(packed).hexdigest()} {len(packed):020}\n"
     binary.write_bytes(content + header.encode() + packed)
 

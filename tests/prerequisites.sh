@@ -7,7 +7,7 @@
   build_packages=(gcc:cc libc6-dev:cc make protobuf-compiler:protoc jq python3)
   test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
     kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git
-    patchelf binutils:readelf rpm:rpmbuild restic)
+    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic)
   acme_packages=(pebble bind9:/usr/sbin/named bind9-dnsutils:dig)
   lint_packages=(nodejs:node npm python3-venv)
 }

@@ -19,7 +19,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update
-          apt-get install -y protobuf-compiler crossbuild-essential-arm64 crossbuild-essential-armhf qemu-user mmdebstrap patchelf zstd rpm
+          apt-get install -y protobuf-compiler crossbuild-essential-arm64 crossbuild-essential-armhf qemu-user mmdebstrap patchelf zstd rpm libdeflate-tools
           rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
           rustup component add llvm-tools
           cargo fetch --locked
