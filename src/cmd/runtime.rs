@@ -32,7 +32,7 @@ pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
     });
 
     if let Some(Programs { dir, usage }) = prepared.await? {
-        skiff_network::nft::use_program(Scope::blocking(nft_of_host).await.unwrap_or_else(|| dir.join("nft")));
+        skiff_network::nft::use_programs(Scope::blocking(nft_of_host).await, dir.join("nft"));
         if usage == Usage::All {
             skiff_cri::paths::prefer_programs_in(dir);
         }
@@ -41,9 +41,6 @@ pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
 }
 
 /// The host's nft, if it is fit for skiff's rules.
-///
-/// It goes before the embedded one: nft up to 1.1.1 crashes on every set that a later version has made, in any table,
-/// and the host could no longer load its firewall.
 fn nft_of_host() -> Option<PathBuf> {
     let program = find_program("nft")?;
     let output_of = |args: &[&str]| {
@@ -58,7 +55,7 @@ fn nft_of_host() -> Option<PathBuf> {
         tracing::warn!(
             program = %program.display(),
             "the host's nft is too old, lacks JSON or cannot read the rules: using the embedded one, whose rules may crash it; \
-             upgrade nftables, or reboot if it was just installed"
+             upgrade nftables, or reboot if those are of an earlier start"
         );
     }
     is_fit.then_some(program)

@@ -683,7 +683,7 @@ pub struct NodeFlags {
     /// CRI socket of an existing container runtime [default: skiff runs containerd]
     #[arg(long, value_name = "SOCKET", env = "SKIFF_CONTAINER_RUNTIME_ENDPOINT")]
     pub container_runtime_endpoint: Option<String>,
-    /// Where containerd, runc and nft come from: embedded or host [default: as before; embedded on a new node]
+    /// Where containerd and runc come from: embedded or host [default: as before; embedded on a new node]
     #[arg(long, value_name = "SOURCE", env = "SKIFF_RUNTIME_SOURCE")]
     pub runtime_source: Option<RuntimeSource>,
     /// Runtime of pods without a RuntimeClass, such as runc or nvidia. Ignored with --container-runtime-endpoint

@@ -315,6 +315,7 @@ fn remove_tables(names: &KernelNames, data_dir: &Path) {
     let embedded = entries(&embedded_runtimes(data_dir)).into_iter().map(|version| version.join("bin/nft"));
     // An older bundle's is linked beside the binary.
     let bundled = std::env::current_exe().map(|own| own.with_file_name("nft"));
+    // The embedded one first: the host's may crash on its sets.
     let programs: Vec<PathBuf> =
         embedded.chain(find_program("nft")).chain(bundled).filter(|nft| nft.is_file()).collect();
 

@@ -52,7 +52,11 @@ pub fn program(name: &str, package: &str) -> Finding {
 }
 
 pub fn embedded_runtime(request: &Request, usage: Usage) -> Finding {
-    let programs = if usage == Usage::All { "containerd, runc and nft come" } else { "nft comes" };
+    let programs = match usage {
+        Usage::All if find_program("nft").is_some() => "containerd, runc and a spare nft come",
+        Usage::All => "containerd, runc and nft come",
+        Usage::OnlyNft | Usage::Nothing => "nft comes",
+    };
     match request.check() {
         Ok(()) => Finding::Ok(format!("{programs} from the embedded runtime")),
         Err(error) => Finding::Error(ErrorChain(&error).to_string()),

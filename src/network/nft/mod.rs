@@ -2,32 +2,22 @@
 
 pub mod expr;
 pub mod monitor;
+mod program;
 mod table;
 #[cfg(test)]
 pub mod testing;
 mod transaction;
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use ipnet::IpNet;
 use nftables::schema::SetType;
 use nftables::types::NfFamily;
 
+pub(crate) use self::program::command;
+pub use self::program::use_programs;
 pub use self::table::{ApplyError, Rules, Table};
 pub use self::transaction::Transaction;
-
-static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-
-/// Replaces the `nft` in `PATH`, for the rest of this process.
-pub fn use_program(program: PathBuf) {
-    PROGRAM.get_or_init(|| program);
-}
-
-pub(crate) fn command() -> tokio::process::Command {
-    tokio::process::Command::new(PROGRAM.get().map_or(Path::new("nft"), PathBuf::as_path))
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {

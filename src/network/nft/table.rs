@@ -125,17 +125,30 @@ fn reader() -> tokio::process::Command {
 async fn run(transaction: Transaction<'_>) -> Result<(), ApplyError> {
     let script = transaction.to_json();
     drop(transaction);
+    let mut output = load(&script).await.map_err(ApplyError::Run)?;
+    if super::program::switch_after(output.status) {
+        output = load(&script).await.map_err(ApplyError::Run)?;
+    }
+
+    match output.status.code() {
+        Some(0) => Ok(()),
+        Some(_) => {
+            let error_text = String::from_utf8_lossy(&output.stderr);
+            Err(ApplyError::Refused(error_text.lines().take(5).collect::<Vec<_>>().join("; ")))
+        }
+        None => {
+            Err(ApplyError::Refused(format!("it ended with {}; if it has crashed, upgrade nftables", output.status)))
+        }
+    }
+}
+
+async fn load(script: &[u8]) -> std::io::Result<Output> {
     let mut nft = super::command();
     nft.args(["-j", "-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = nft.spawn().map_err(ApplyError::Run)?;
+    let mut child = nft.spawn()?;
     if let Some(mut input) = child.stdin.take() {
         // If nft exits early, its standard error explains the failure.
-        let _ = input.write_all(&script).await;
+        let _ = input.write_all(script).await;
     }
-    let output = child.wait_with_output().await.map_err(ApplyError::Run)?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let error_text = String::from_utf8_lossy(&output.stderr);
-    Err(ApplyError::Refused(error_text.lines().take(5).collect::<Vec<_>>().join("; ")))
+    child.wait_with_output().await
 }

@@ -21,7 +21,7 @@ const EXECUTABLE: &str = "/proc/self/exe";
 /// Exists once a containerd has run with this directory.
 const CONTAINERD_STATE: &str = "io.containerd.metadata.v1.bolt/meta.db";
 
-/// Where containerd, runc and nft come from.
+/// Where containerd and runc come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Embedded,
