@@ -100,6 +100,7 @@ class Faults:
 
     def full_disk(self, host: Host) -> Iterator[str]:
         host.begin_outage(Kind.FULL)
+        self.ledger.full_nodes.add(host.name)
         host.disk.fill()
         yield f"fill the disk of {host.name}"
         host.disk.free()

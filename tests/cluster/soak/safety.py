@@ -82,11 +82,13 @@ class Ledger:
         self.cluster = cluster
         self.runs_at_end: dict[str, int] = {}
         self.was_restored = False
+        self.full_nodes: set[str] = set()
 
     def audit(self) -> None:
         self.audit_volumes()
         self.audit_jobs()
         self.was_restored = False
+        self.full_nodes.clear()
 
     def audit_volumes(self) -> None:
         for pod in "db-0", "db-1":
@@ -110,7 +112,8 @@ class Ledger:
             if policy == "Never":
                 # A pod that had no node yet in the snapshot is scheduled again.
                 nodes = {line.split()[0] for line in runs} if self.was_restored else set()
-                self.runs_at_end.setdefault(uid, max(1, len(nodes)))
+                # If it had not ended in the snapshot, only its container says so, and a full disk removes that.
+                self.runs_at_end.setdefault(uid, max(1, len(nodes) + len(nodes & self.full_nodes)))
             elif uid in ended:
                 self.runs_at_end.setdefault(uid, len(runs))
 
