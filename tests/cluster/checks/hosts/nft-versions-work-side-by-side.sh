@@ -3,7 +3,7 @@
 # It takes a release and a host with nft up to 1.1.1, such as Debian 12, to tell them apart.
 . "$CHECKS/lib.sh"
 up; web default first; pod client; running pod/client
-answers() { within 30 k exec client -- wget -T 2 -O- "$(field "svc/$1" .spec.clusterIP)" >/dev/null && echo yes; }
+answers() { within 30 k exec client -- timeout 2 wget -qO- "$(field "svc/$1" .spec.clusterIP)" >/dev/null && echo yes; }
 
 is "the first Service" yes "$(answers first)"
 is "the host's nft lists the rules" yes "$(on 1 nft list ruleset >/dev/null && echo yes)"
