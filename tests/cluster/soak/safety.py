@@ -113,7 +113,9 @@ class Ledger:
                 # A pod that had no node yet in the snapshot is scheduled again.
                 nodes = {line.split()[0] for line in runs} if self.was_restored else set()
                 # If it had not ended in the snapshot, only its container says so, and a full disk removes that.
-                self.runs_at_end.setdefault(uid, max(1, len(nodes) + len(nodes & self.full_nodes)))
+                allowed = len(nodes) + len(nodes & self.full_nodes)
+                # What it has not used of that does not carry over to later rounds.
+                self.runs_at_end.setdefault(uid, max(1, min(allowed, len(runs))))
             elif uid in ended:
                 self.runs_at_end.setdefault(uid, len(runs))
 
