@@ -130,6 +130,7 @@ impl Setup {
             plan.nftables.clone(),
             self.api_relay,
             proxy_events,
+            Some(plan.problems.clone()),
         );
         network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         if let Some(socket) = plan.policy_socket() {
@@ -145,6 +146,7 @@ impl Setup {
                 state_dir: plan.state_dir.clone(),
                 server_predates_policies: self.server_predates_policies,
                 ingress,
+                problems: plan.problems.clone(),
             };
             policy::start(scope, self.policies, config, plan.nftables.clone());
         }

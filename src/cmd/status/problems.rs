@@ -11,6 +11,7 @@ use super::report::{
 use skiff_cluster::certificate::list::Validity;
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::node::host;
+use skiff_network::nft::UNFIT_HOST_NFT;
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::Health;
@@ -175,8 +176,9 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
 
 /// What a node has found on its machine. The message has the remedy.
 pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
-    // Pods run in spite of these two. A condition with several problems has only the reason of the first.
-    let is_minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED].contains(&reason) && !message.contains(host::ALSO);
+    // Pods run in spite of these. A condition with several problems has only the reason of the first.
+    let minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED, UNFIT_HOST_NFT];
+    let is_minor = minor.contains(&reason) && !message.contains(host::ALSO);
     let message = format!("on node {node}, {message}");
     match is_minor {
         true => Problem::warning(host::CONDITION, message, ""),

@@ -3,6 +3,7 @@
 pub mod expr;
 pub mod monitor;
 mod program;
+mod report;
 mod table;
 #[cfg(test)]
 pub mod testing;
@@ -16,6 +17,8 @@ use nftables::types::NfFamily;
 
 pub(crate) use self::program::command;
 pub use self::program::use_programs;
+pub(crate) use self::report::Reporter;
+pub use self::report::UNFIT_HOST_NFT;
 pub use self::table::{ApplyError, Rules, Table};
 pub use self::transaction::Transaction;
 

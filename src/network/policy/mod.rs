@@ -32,9 +32,10 @@ use self::reuse::{Forget, RemotePeers, WaitingPods};
 use self::ruleset::Ruleset;
 use self::sandboxes::Declared;
 use self::tracker::Tracker;
-use crate::nft::{ApplyError, Table, monitor};
+use crate::nft::{ApplyError, Reporter, Table, monitor};
 use crate::proxy::conntrack;
 use skiff_base::error::ErrorChain;
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
 use skiff_client::{Change, Snapshot, Subscription};
@@ -66,6 +67,7 @@ pub struct Config {
     pub server_predates_policies: bool,
     /// `None` if the built-in ingress is disabled.
     pub ingress: Option<Ingress>,
+    pub problems: Problems,
 }
 
 /// The caches that the enforcer reads.
@@ -89,6 +91,7 @@ pub fn start(scope: &Scope, sources: Sources, config: Config, kernel: monitor::C
         node: config.node,
         server_predates_policies: config.server_predates_policies,
         ingress: config.ingress,
+        reporter: Reporter::of_policies(config.problems),
         nodes: None,
         peers: PeerWatches::new(scope.clone(), sources.cluster.clone()),
         needed: PeerNamespaces::Only(BTreeSet::new()),
@@ -107,6 +110,7 @@ struct Enforcer {
     node: String,
     server_predates_policies: bool,
     ingress: Option<Ingress>,
+    reporter: Reporter,
     /// Only while a policy selects the ingress.
     nodes: Option<Subscription>,
     sources: Sources,
@@ -240,6 +244,7 @@ impl Enforcer {
         let applied = if model == Model::default() { self.open().await } else { self.apply(model).await };
         // After the rules: the old ones would admit the same connections again.
         self.forget_peers(given_up).await;
+        self.reporter.report(applied.as_ref().err(), Instant::now().into_std());
         if let Err(error) = applied {
             tracing::error!(error = %ErrorChain(&error), "cannot apply network policies; trying again");
             return false;

@@ -21,9 +21,10 @@ use self::build::Builder;
 use self::healthz::Progress;
 use self::model::{Model, Node};
 use self::ruleset::Ruleset;
-use crate::nft::{Table, monitor};
+use crate::nft::{ApplyError, Reporter, Table, monitor};
 use skiff_base::error::ErrorChain;
 use skiff_base::metrics::metrics;
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
 use skiff_client::{Change, EventRecorder, ObjectView, Snapshot};
@@ -49,7 +50,7 @@ metrics! { Kubelet:
 /// Syncs the kernel's Service rules with the cache until the scope stops. The rules then remain, so that Services
 /// survive an upgrade. `nodes` has this node for each IP family, the primary first.
 pub fn start(scope: &Scope, cache: Arc<Cache>, nodes: Vec<Node>, kernel: monitor::Changes) {
-    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1, None);
+    start_with_relay(scope, cache, nodes, kernel, watch::channel(None).1, None, None);
 }
 
 /// While it is set, the Service `kubernetes` leads to this port of the node.
@@ -62,10 +63,11 @@ pub fn start_with_relay(
     kernel: monitor::Changes,
     relay: ApiRelay,
     recorder: Option<EventRecorder>,
+    problems: Option<Problems>,
 ) {
-    let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder);
-    scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay, recorder)| {
-        Box::pin(run(scope, cache, nodes.clone(), removals, relay, recorder.clone()))
+    let state = (scope.clone(), cache, nodes, kernel.own, relay, recorder, problems.map(Reporter::of_services));
+    scope.supervise_with("proxy", state, |(scope, cache, nodes, removals, relay, recorder, reporter)| {
+        Box::pin(run(scope, cache, nodes.clone(), removals, relay, recorder.clone(), reporter))
     });
 }
 
@@ -76,6 +78,7 @@ async fn run(
     removals: &mut watch::Receiver<()>,
     relay: &mut ApiRelay,
     recorder: Option<EventRecorder>,
+    reporter: &mut Option<Reporter>,
 ) {
     let scope = &scope.owned_child("proxy");
     let mut changes = cache.subscribe(&[&kind::SERVICE, &kind::ENDPOINT_SLICE, &kind::POD, &kind::NODE]);
@@ -101,14 +104,19 @@ async fn run(
         }
         pending = Vec::new();
         drop(snap);
-        let mut is_applied = true;
+
+        let mut failure = None;
         for rules in &mut tables {
-            if rules.apply().await {
-                progress.send_modify(|progress| progress.finish(rules.node.family(), cache.snapshot().now()));
-            } else {
-                is_applied = false;
+            match rules.apply().await {
+                Ok(()) => progress.send_modify(|progress| progress.finish(rules.node.family(), cache.snapshot().now())),
+                Err(error) => failure = Some(error),
             }
         }
+        if let Some(reporter) = reporter {
+            reporter.report(failure.as_ref(), Instant::now().into_std());
+        }
+
+        let is_applied = failure.is_none();
         SYNC_SECONDS.with(&[]).observe(started.elapsed());
         SYNC_FAILURES.with(&[]).add(u64::from(!is_applied));
         if is_applied {
@@ -195,12 +203,12 @@ impl FamilyRules {
         }
     }
 
-    /// Applies the desired rules to the kernel. Returns whether that succeeded.
-    async fn apply(&mut self) -> bool {
+    /// Applies the desired rules to the kernel.
+    async fn apply(&mut self) -> Result<(), ApplyError> {
         let is_new_table = !self.table.is_current();
         if let Err(error) = self.table.apply(self.desired.clone()).await {
             tracing::error!(error = %ErrorChain(&error), retry_secs = RETRY.as_secs(), "services may not be reachable on this node");
-            return false;
+            return Err(error);
         }
         if is_new_table {
             conntrack::sysctl::configure();
@@ -214,7 +222,7 @@ impl FamilyRules {
             served.add_dns(ip);
         }
         self.cleaner.clean(served, self.node.family(), conntrack::delete_stale).await;
-        true
+        Ok(())
     }
 }
 

@@ -16,4 +16,3 @@ agent() {   # agent HOST SERVER PROXY-URL
   printf '#!/bin/sh\nexec env -u NO_PROXY -u no_proxy HTTPS_PROXY=%s %s "$@"\n' $3 "$SKIFF_BIN" >$D/agent$1; chmod +x $D/agent$1
   lab stop $L $1; SKIFF_BIN=$D/agent$1 lab start $L $1 agent --server https://$2:6443 --token $AGENT_TOKEN
 }
-works() { within 60 "$@" && echo yes; }
