@@ -26,12 +26,13 @@ pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
         Defaults::record(&request.data_dir)?;
         anyhow::Ok(request.prepare()?)
     });
+    let embedded = prepared.await?;
 
-    if let Some(Programs { dir, usage }) = prepared.await? {
-        skiff_network::nft::use_programs(find_program("nft"), dir.join("nft")).await;
-        if usage == Usage::All {
-            skiff_cri::paths::prefer_programs_in(dir);
-        }
+    // Before the embedded programs hide those of the host.
+    let embedded_nft = embedded.as_ref().map(|programs| programs.dir.join("nft"));
+    skiff_network::nft::use_programs(find_program("nft"), embedded_nft).await;
+    if let Some(Programs { dir, usage: Usage::All }) = embedded {
+        skiff_cri::paths::prefer_programs_in(dir);
     }
     Ok(())
 }

@@ -6,7 +6,6 @@ mod probe;
 mod remedy;
 
 use std::net::IpAddr;
-use std::process::Stdio;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -82,8 +81,7 @@ pub async fn suspicion(pod_networks: &[IpNet]) -> Option<String> {
 
 /// Empty without nft or the permission, which other checks report.
 async fn nft(arguments: &[&str]) -> String {
-    let mut nft = crate::nft::command();
-    let output = nft.args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).output().await;
+    let output = crate::nft::run(arguments, &[]).await;
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 

@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use nftables::schema::SetType;
 use nftables::types::NfFamily;
 
-pub(crate) use self::program::command;
+pub(crate) use self::program::run;
 pub use self::program::use_programs;
 pub(crate) use self::report::Reporter;
 pub use self::report::UNFIT_HOST_NFT;

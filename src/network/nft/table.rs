@@ -1,9 +1,9 @@
 //! Incremental updates of one nftables table.
 
-use std::process::{Output, Stdio};
+use std::io::ErrorKind;
+use std::process::Output;
 
 use nftables::types::NfFamily;
-use tokio::io::AsyncWriteExt;
 
 use super::Transaction;
 
@@ -70,8 +70,7 @@ impl<R: Rules> Table<R> {
     async fn replace(&mut self, next: &R) -> Result<(), ApplyError> {
         let sets = next.dynamic_sets();
         if !sets.is_empty() {
-            let listed = reader().args(["list", "table", self.family_name(), &self.name]).output().await;
-            let listed = listed.map_err(ApplyError::Run)?;
+            let listed = nft(&["-j", "list", "table", self.family_name(), &self.name], &[]).await?;
             let mut replacement = next.replacement();
             replacement.restore_elements(&sets, &listed.stdout);
             match run(replacement).await {
@@ -93,10 +92,9 @@ impl<R: Rules> Table<R> {
 
     /// Detects that the table was removed, so that the next call of `apply` creates it.
     pub async fn check(&mut self) {
-        let mut nft = reader();
-        let listed = nft.args(["-t", "list", "chain", self.family_name(), &self.name, self.chain]);
+        let listing = ["-j", "-t", "list", "chain", self.family_name(), &self.name, self.chain];
         let has_rules = |output: Output| output.stdout.windows(7).any(|text| text == br#"{"rule""#);
-        if self.last.is_some() && listed.output().await.is_ok_and(|output| !has_rules(output)) {
+        if self.last.is_some() && nft(&listing, &[]).await.is_ok_and(|output| !has_rules(output)) {
             tracing::warn!(table = self.name, "the table was removed; recreating it");
             self.last = None;
         }
@@ -115,20 +113,10 @@ impl<R: Rules> Table<R> {
     }
 }
 
-/// nft, for output in JSON.
-fn reader() -> tokio::process::Command {
-    let mut nft = super::command();
-    nft.arg("-j").stdin(Stdio::null()).stderr(Stdio::null());
-    nft
-}
-
 async fn run(transaction: Transaction<'_>) -> Result<(), ApplyError> {
     let script = transaction.to_json();
     drop(transaction);
-    let mut output = load(&script).await.map_err(ApplyError::Run)?;
-    if super::program::switch_after(output.status) {
-        output = load(&script).await.map_err(ApplyError::Run)?;
-    }
+    let output = nft(&["-j", "-f", "-"], &script).await?;
 
     match output.status.code() {
         Some(0) => Ok(()),
@@ -142,13 +130,9 @@ async fn run(transaction: Transaction<'_>) -> Result<(), ApplyError> {
     }
 }
 
-async fn load(script: &[u8]) -> std::io::Result<Output> {
-    let mut nft = super::command();
-    nft.args(["-j", "-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = nft.spawn()?;
-    if let Some(mut input) = child.stdin.take() {
-        // If nft exits early, its standard error explains the failure.
-        let _ = input.write_all(script).await;
-    }
-    child.wait_with_output().await
+async fn nft(arguments: &[&str], input: &[u8]) -> Result<Output, ApplyError> {
+    super::run(arguments, input).await.map_err(|error| match error.kind() {
+        ErrorKind::TimedOut => ApplyError::Refused("it hung and was killed; see the kernel's log".into()),
+        _ => ApplyError::Run(error),
+    })
 }
