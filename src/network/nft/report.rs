@@ -1,8 +1,9 @@
 //! Makes failures of nft problems of the machine. Otherwise only the log would say that the rules are out of date.
 
+use std::error::Error;
 use std::time::{Duration, Instant};
 
-use super::{ApplyError, program};
+use super::program;
 use skiff_base::error::ErrorChain;
 use skiff_base::problems::Problems;
 
@@ -32,7 +33,7 @@ impl Reporter {
     }
 
     /// Takes the outcome of the latest attempt.
-    pub fn report(&mut self, failure: Option<&ApplyError>, now: Instant) {
+    pub fn report(&mut self, failure: Option<&(impl Error + 'static)>, now: Instant) {
         self.failing_since = failure.map(|_| self.failing_since.unwrap_or(now));
         let lasting = failure.filter(|_| self.failing_since.is_some_and(|since| now - since >= GRACE));
         let message = lasting.map(|error| {
@@ -55,6 +56,7 @@ impl Reporter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nft::ApplyError;
 
     #[test]
     fn only_a_lasting_failure_is_a_problem() {
@@ -62,7 +64,7 @@ mod tests {
         let problems = Problems::in_dir(dir.path());
         let mut reporter = Reporter::of_policies(problems.clone());
         let (error, start) = (ApplyError::Refused("no ".repeat(1_000)), Instant::now());
-        let mut after = |graces: u32, failure| {
+        let mut after = |graces: u32, failure: Option<&ApplyError>| {
             reporter.report(failure, start + GRACE * graces);
             problems.all()
         };

@@ -218,6 +218,8 @@ impl Enforcer {
     async fn enforce(&mut self) -> bool {
         if let Err(error) = self.tracker.read_allocations() {
             tracing::error!(%error, "cannot read the addresses of pods, so network policies do not change; check the disk");
+            let error = std::io::Error::other(format!("cannot read the addresses of pods: {error}; check the disk"));
+            self.reporter.report(Some(&error), Instant::now().into_std());
             return false;
         }
         let own = self.sources.own.snapshot();

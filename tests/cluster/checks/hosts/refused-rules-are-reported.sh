@@ -20,4 +20,12 @@ is "the report ends" yes "$(works status)"
 is "the policy holds" yes "$(works '! fetch first')"
 k delete networkpolicy closed >/dev/null
 is "the new Service answers" yes "$(works fetch second)"
+
+# A directory in the place of an address's file fails to be read, as on a bad disk.
+unreadable=$D/1/agent/network/10.42.0.200
+mkdir "$unreadable" || broken
+apply <<<'{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, spec: {podSelector: {}}}'
+is "unreadable addresses are reported" yes "$(works "status | grep 'not enforced.*check the disk'")"
+rmdir "$unreadable"
+is "that report ends" yes "$(works status)"
 tally
