@@ -63,7 +63,6 @@ make_laptop() {
   mkdir "$dir/laptop" "$dir/bin"
   ln -s "$(realpath "$(command -v "${KUBECTL:-kubectl}")")" "$dir/bin/kubectl"
 
-  # tools/vm.sh gets this ssh too, since a busy machine misses its timeout for the handshake.
   cat >"$dir/bin/ssh" <<SCRIPT
 #!/bin/sh
 exec $(command -v ssh) -i '$dir/key' -o ConnectTimeout=120 -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR "\$@"
