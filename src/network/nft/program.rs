@@ -94,7 +94,10 @@ async fn execute(program: &Path, arguments: &[&str], input: &[u8], timeout: Dura
         }
         child.wait_with_output().await
     };
-    tokio::time::timeout(timeout, ended).await?
+    // Here, since some callers go on without an answer.
+    tokio::time::timeout(timeout, ended).await.inspect_err(|_| {
+        tracing::warn!(?arguments, ?timeout, "killed an nft that hung; see the kernel's log");
+    })?
 }
 
 async fn is_fit(program: &Path) -> bool {

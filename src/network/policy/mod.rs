@@ -45,6 +45,8 @@ use skiff_object::{ObjectRef, Options, Reason};
 
 /// Changes that come within this time go into one transaction.
 const DEBOUNCE: Duration = Duration::from_millis(10);
+/// New pods wait during the pause after a sync, and a sync with a hung nft takes minutes.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(2);
 /// How long pods wait for the initial sync of policies.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -145,7 +147,7 @@ impl Enforcer {
             let started = Instant::now();
             let is_applied = self.enforce().await;
             // Batch more changes when a sync is expensive.
-            let pause = DEBOUNCE.max(started.elapsed());
+            let pause = started.elapsed().clamp(DEBOUNCE, PAUSE_MAX);
             // The question outlasts a pass, so that neither new rules nor new pods wait for a server.
             if asked != self.to_confirm {
                 asked.clone_from(&self.to_confirm);
