@@ -8,6 +8,7 @@ mod cni_cache;
 pub mod config;
 pub mod default_runtime;
 mod drop_ins;
+mod duplicates;
 mod environment;
 pub mod events;
 pub mod image;
@@ -33,6 +34,7 @@ use std::time::Duration;
 use nix::mount::{MntFlags, MsFlags};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::process::Child;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::config::Machine;
@@ -54,6 +56,9 @@ const ADOPTED_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 /// A containerd that exits sooner has failed to start.
 const START_LIMIT: Duration = Duration::from_secs(15);
+
+/// After an error that containerd has logged as fatal.
+const FATAL_EXIT_CODE: i32 = 1;
 
 /// Time between SIGTERM and giving up.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -186,8 +191,6 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     for dir in [&paths.containerd, &paths.cni_bin, &paths.cni_conf, &paths.registries, &paths.run.join("containerd")] {
         write_error(dir, fs::create_dir_all(dir))?;
     }
-    // It may contain credentials.
-    write_atomic(&config_path, rendered.as_bytes(), 0o600)?;
     cni_cache::remove_damaged(Path::new(cni_cache::DIR));
     let output = match fs::OpenOptions::new().create(true).append(true).open(&log) {
         // Only a running containerd can remove images.
@@ -206,9 +209,8 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     command.env("PATH", shim::containerd_path(machine.own_shim.as_deref())).process_group(0);
     let mut command = tokio::process::Command::from(command);
     command.kill_on_drop(false);
-    let mut child = command.spawn().map_err(|source| StartError::Spawn { program, source })?;
+    let mut child = start(&mut command, &rendered, paths)?;
     let pid = child.id().unwrap_or_default();
-    write_error(&pid_file(paths), fs::write(pid_file(paths), pid.to_string()))?;
     tracing::info!(pid, "started containerd");
 
     // The policy may have been extended for skiff, so only a failure shows that it is in the way.
@@ -220,11 +222,30 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
         () = crate::startup_code::release(pid) => (),
     }
 
-    let status = match child.wait().await {
-        Ok(status) => status.to_string(),
-        Err(error) => error.to_string(),
-    };
+    let status = child.wait().await;
+
+    // Its log would tell whether duplicates are the cause, but a full disk may have kept that line out.
+    if status.as_ref().is_ok_and(|status| status.code() == Some(FATAL_EXIT_CODE))
+        && let Some(without_cri) = duplicates::config_without_cri(&rendered, paths)
+    {
+        // The fatal error stays the last line of the log.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        duplicates::repair(start(&mut command, &without_cri, paths)?, paths).await;
+    }
+
+    let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
     Err(StartError::Ended { status, log })
+}
+
+/// Starts containerd with the configuration `rendered`, so that the next process of skiff finds both.
+fn start(command: &mut tokio::process::Command, rendered: &str, paths: &Paths) -> Result<Child, StartError> {
+    // It may contain credentials.
+    write_atomic(&config_file(paths), rendered.as_bytes(), 0o600)?;
+
+    let program = command.as_std().get_program().into();
+    let child = command.spawn().map_err(|source| StartError::Spawn { program, source })?;
+    write_error(&pid_file(paths), fs::write(pid_file(paths), child.id().unwrap_or_default().to_string()))?;
+    Ok(child)
 }
 
 async fn choose_default_runtime(config: &Config, driver: CgroupDriver) -> Result<&'static str, StartError> {

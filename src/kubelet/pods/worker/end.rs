@@ -22,7 +22,7 @@ impl Executor {
         for id in &garbage.containers {
             // First, since nothing leads to the logs of a container that is gone.
             if let Some(instance) = seen.instance(id) {
-                self.retire_logs(pod, instance).await;
+                self.retire_logs(pod, instance, seen).await;
             }
             errors.extend(cri.remove_container(id).await.err());
         }
@@ -36,10 +36,16 @@ impl Executor {
         }
     }
 
-    async fn retire_logs(&self, pod: &Pod, instance: &Instance) {
+    async fn retire_logs(&self, pod: &Pod, instance: &Instance, seen: &Seen) {
         let name = instance.name.clone();
         let restart = instance.attempt;
         let _ = std::fs::remove_file(start::log_link(&self.ctx, pod, &name, &instance.id)); // or else by the sweep
+
+        // While the runtime hid this run, a later one may have got its number, and with that its files.
+        let owner = seen.instances.iter().find(|other| other.name == name && other.attempt == restart);
+        if owner.is_some_and(|owner| owner.id != instance.id) {
+            return;
+        }
         history::retire(&self.ctx, history::id_of(pod), move |file| file.container == name && file.restart == restart)
             .await;
     }
