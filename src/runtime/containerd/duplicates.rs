@@ -1,7 +1,7 @@
 //! Repairs a database in which two containers or sandboxes have one CRI name. containerd exits at each start then.
 //!
 //! A containerd that starts on a full disk hides its containers from CRI, so the kubelet may use their names again
-//! (containerd issue 7247). The repair only renames: the kubelet sees both afterwards, and stops and collects the older.
+//! (containerd issue 7247). The repair only renames: the kubelet sees both afterwards, and lets at most one run.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
