@@ -11,6 +11,7 @@ mod correlate;
 mod custom;
 pub mod devices;
 mod events;
+pub mod identity;
 mod indexer;
 mod label_index;
 mod list_watch_update;
