@@ -1,5 +1,5 @@
 # Schemas of volume.skiff.io, in the format of src/controllers/addons/definitions.rs.
-revision: 1
+revision: 2
 annotations: {}
 
 shared:
@@ -13,7 +13,7 @@ shared:
   pattern: '^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'
 - &backupName
   type: string
-  description: A VolumeBackup of this namespace. Empty for the newest backup of the claim.
+  description: A VolumeBackup of this namespace. Empty for the newest consistent backup of the claim.
   maxLength: 253
   pattern: '^([a-z0-9][-a-z0-9.]*)?$'
 - &progress
@@ -73,6 +73,12 @@ VolumeBackup:
         bytes: {type: integer, format: int64, minimum: 0, description: The size of all files; 0 if unknown.}
         addedBytes: {type: integer, format: int64, minimum: 0, description: What the repository has grown by.}
         progress: *progress
+        provenance:
+          type: object
+          description: Who has made the backup, and after which others. Empty for a backup of a version before 0.4.
+          properties:
+            incarnation: {type: string, description: 'The incarnation of the cluster, which changes with each restore of a snapshot.'}
+            sequence: {type: integer, format: int64, description: Greater than that of all earlier backups in the repository.}
 
 VolumeRestore:
   versions: [v1]
@@ -90,7 +96,7 @@ VolumeRestore:
       properties:
         claimName: *claimName
         backupName: *backupName
-        keepOldData: {type: boolean, description: Keeps the replaced directory on the node.}
+        keepOldData: {type: boolean, description: 'Keeps the replaced directory on the node for good, instead of a day.'}
         onlyIfMissing: {type: boolean, description: Changes nothing if the volume has its directory.}
     status: *relocationStatus
 

@@ -1,11 +1,13 @@
 //! The backups in a repository, and how the objects have to change to show them. Pure.
 //!
-//! Nodes write the tags. So a tag only ever chooses a name and a label within the repository's namespace.
+//! Nodes write the tags. So a tag only ever affects the backups of its own repository, and a name in that namespace.
 
 use std::collections::{BTreeSet, HashSet};
 
 use crate::record::Record;
+use skiff_client::identity::{Identity, Kinship};
 use skiff_client::volumes::backups::{BackupPhase, BackupStatus, Consistency, RepositoryId};
+use skiff_client::volumes::newest::{Provenance, Rank};
 use skiff_object::Timestamp;
 use skiff_object::names::is_dns1123_subdomain;
 use skiff_restic::DRAFT_TAG;
@@ -24,6 +26,7 @@ pub struct Entry {
     pub job: String,
     pub is_scheduled: bool,
     pub consistency: Option<Consistency>,
+    pub provenance: Provenance,
 }
 
 #[derive(Debug, Default)]
@@ -35,8 +38,19 @@ pub struct Listing {
 }
 
 pub enum Correction<'a> {
-    Create { name: String, entry: &'a Entry },
-    Complete { record: &'a Record, entry: &'a Entry },
+    Create {
+        name: String,
+        entry: &'a Entry,
+    },
+    Complete {
+        record: &'a Record,
+        entry: &'a Entry,
+    },
+    /// A version before 0.4 has recovered the object, and has not told who made the backup.
+    Attribute {
+        record: &'a Record,
+        entry: &'a Entry,
+    },
     MarkGone(&'a Record),
 }
 
@@ -52,6 +66,16 @@ impl Entry {
             bytes: self.bytes,
             ..BackupStatus::default()
         }
+    }
+
+    pub fn rank(&self, now: Timestamp) -> Rank {
+        self.provenance.rank(self.time, now)
+    }
+
+    /// `None` for a backup of a version before 0.4.
+    pub fn kinship(&self, identity: &Identity) -> Option<Kinship> {
+        let incarnation = &self.provenance.incarnation;
+        (!incarnation.is_empty()).then(|| identity.kinship(incarnation))
     }
 
     pub fn record<'a>(&self, records: &'a [Record]) -> Option<&'a Record> {
@@ -83,7 +107,23 @@ impl Listing {
             job: value("id=").chars().take(100).collect(),
             is_scheduled: has(SCHEDULED_TAG),
             consistency: serde_json::from_value(value("consistency=").into()).ok(),
+            provenance: Provenance {
+                incarnation: value("incarnation=").chars().take(100).collect(),
+                sequence: value("sequence=").parse().ok(),
+            },
         });
+    }
+
+    /// Whether the tags show that `entry` has the data of another copy of the cluster.
+    pub fn is_foreign(&self, entry: &Entry, identity: &Identity) -> bool {
+        match entry.kinship(identity) {
+            None | Some(Kinship::Same) => false,
+            Some(Kinship::Other) => true,
+            // The original has gone on running beside this copy.
+            Some(Kinship::Ancestor) => self.entries.iter().any(|own| {
+                own.kinship(identity) == Some(Kinship::Same) && own.provenance.sequence <= entry.provenance.sequence
+            }),
+        }
     }
 
     pub fn remove(&mut self, ids: &[String]) {
@@ -118,6 +158,8 @@ impl Listing {
                 // A running job reports its result itself.
                 if matches!(record.status.phase, BackupPhase::Pending | BackupPhase::Failed) {
                     corrections.push(Correction::Complete { record, entry });
+                } else if record.lacks_provenance() {
+                    corrections.push(Correction::Attribute { record, entry });
                 }
             } else {
                 let name = if names.insert(&entry.name) { entry.name.clone() } else { spare_name(&entry.id) };
@@ -140,8 +182,10 @@ impl Listing {
 }
 
 /// The tags that the leader gives to the snapshot of `record`.
-pub fn tags(record: &Record, job: &str) -> Vec<String> {
+pub fn tags(record: &Record, job: &str, provenance: &Provenance) -> Vec<String> {
     let mut tags = vec![BACKUP_TAG.to_owned(), format!("name={}", record.name()), format!("id={job}")];
+    tags.push(format!("incarnation={}", provenance.incarnation));
+    tags.extend(provenance.sequence.map(|sequence| format!("sequence={sequence}")));
     tags.extend(record.is_scheduled().then(|| SCHEDULED_TAG.to_owned()));
     tags
 }
@@ -153,7 +197,7 @@ fn spare_name(id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{completed, hour, record, repository, snapshot_id};
+    use crate::testing::{completed, hour, identity, record, repository, snapshot_id};
     use skiff_object::tree::json;
 
     fn listing(snapshots: &[(char, &str)]) -> Listing {
@@ -169,6 +213,7 @@ mod tests {
         let describe = |correction: Correction<'_>| match correction {
             Correction::Create { name, .. } => format!("create {name}"),
             Correction::Complete { record, .. } => format!("complete {}", record.name()),
+            Correction::Attribute { record, .. } => format!("attribute {}", record.name()),
             Correction::MarkGone(record) => format!("gone {}", record.name()),
         };
         listing(snapshots).corrections(&repository(), records).into_iter().map(describe).collect()
@@ -196,6 +241,23 @@ mod tests {
         let records = [record("a", json!({"phase": "Failed"})), record("b", json!({"phase": "Running"}))];
         let snapshots = [('1', "skiff name=a id=uid-a-9"), ('2', "skiff name=b id=uid-b-9")];
         assert_eq!(corrections(&snapshots, &records), ["complete a"]);
+    }
+
+    #[test]
+    fn the_original_and_its_copy_take_each_others_later_backups_for_foreign() {
+        let listing = listing(&[
+            ('1', "skiff"),
+            ('2', "skiff incarnation=c1 sequence=2"),
+            ('3', "skiff incarnation=r1 sequence=3"),
+            ('4', "skiff incarnation=c1 sequence=4"),
+        ]);
+        let foreign = |restores: &str| -> String {
+            let entries = listing.entries.iter().filter(|entry| listing.is_foreign(entry, &identity(restores)));
+            entries.map(|entry| &entry.id[..1]).collect()
+        };
+        assert_eq!(foreign(""), "3");
+        assert_eq!(foreign("r1"), "4");
+        assert_eq!(foreign("r2"), "3");
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod repository;
 mod retention;
 mod runner;
 mod schedule;
+mod situation;
 pub mod source;
 mod target;
 #[cfg(test)]

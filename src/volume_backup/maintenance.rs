@@ -7,24 +7,21 @@ use std::time::Duration;
 
 use crate::activity::JOB_LEASE;
 use crate::catalog::{Correction, Entry, Listing};
-use crate::record::{self, FOREIGN, MESSAGE_BYTES_MAX, RECOVERED, Record, SCHEDULED};
+use crate::record::{self, MESSAGE_BYTES_MAX, RECOVERED, Record, SCHEDULED};
 use crate::repository::RepositoryError;
-use crate::retention::{self, Candidate, Origin};
 use crate::schedule::{self, CHECK_PARTS};
-use crate::{Backups, Context, metrics};
+use crate::situation::{DAMAGED, Situation, claim_of};
+use crate::{Backups, Context, metrics, retention};
 use skiff_base::backoff::Backoff;
 use skiff_base::text::abbreviate;
 use skiff_base::work_queue::WorkQueue;
-use skiff_client::volumes::backups::{
-    BackupPhase, BackupState, BackupStatus, GROUP, RelocationPhase, RepositoryId, VOLUME_BACKUP, VOLUME_MOVE,
-    VOLUME_RESTORE, VolumeRestore,
-};
-use skiff_client::volumes::{Claim, Volume, relocation};
-use skiff_client::{Change, ObjectEvent, Snapshot};
-use skiff_controllers::local_path::placement::is_cached;
+use skiff_client::identity::Identity;
+use skiff_client::volumes::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
+use skiff_client::volumes::newest::FOREIGN;
+use skiff_client::{Change, ObjectEvent};
 use skiff_object::kind::{NAMESPACE, PERSISTENT_VOLUME_CLAIM};
-use skiff_object::view::{PersistentVolume, PersistentVolumeClaim, Reference};
-use skiff_object::{Key, Reason, Status, Timestamp};
+use skiff_object::view::Reference;
+use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp};
 use skiff_restic::Error as ResticError;
 
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(6 * 3600);
@@ -33,15 +30,11 @@ const PRUNE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const REQUESTED_PRUNE_PERIOD: Duration = Duration::from_secs(600);
 /// A running restic writes a new lock every 5 minutes. After this time it takes one for stale itself.
 const RELOCK_TIME: Duration = Duration::from_secs(1800);
-/// How long a backup of another cluster counts as a sign that it is running.
-const SHARED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 const BUSY_PAUSE: Duration = Duration::from_secs(10);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
 
-/// Begins the `repositoryError` of a damaged repository, which only a check of all data clears.
-const DAMAGED: &str = "retention is stopped: ";
-const SHARED: &str = "another running cluster makes backups to this repository, so retention is stopped. Give one of \
-                      the clusters another destination";
+const SHARED: &str = "another copy of this cluster has made backups to this repository within a week, so retention is \
+                      stopped. If that copy still runs, give it another destination";
 const GONE: &str = "its snapshot is not in the repository";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,20 +75,6 @@ struct Memory {
     pruned: Option<Duration>,
     prune_due: Option<Duration>,
     locks_removed: Option<Duration>,
-}
-
-/// A repository as the cluster sees it.
-struct Situation {
-    now: Timestamp,
-    claim: Option<Claim>,
-    volume: Option<Volume>,
-    state: BackupState,
-    records: Vec<Record>,
-    is_shared: bool,
-    /// A backup, a restore or a move may need any of its snapshots.
-    is_busy: bool,
-    /// The backups that claims and restores wait for.
-    needed: BTreeSet<String>,
 }
 
 /// When the work has to be repeated, unless something changes before.
@@ -294,18 +273,31 @@ impl Maintenance<'_> {
 
         memory.note_snapshots(&ids, &records);
         if ids != memory.listing.ids {
-            if ids == shown && !memory.wants_retention {
+            let is_attributed = !records.iter().filter(is_here).any(Record::lacks_provenance);
+            if ids == shown && is_attributed && !memory.wants_retention {
                 memory.listing = Listing::default();
                 return Ok(true);
             }
             memory.listing = self.backups.list(id).await?;
         }
 
+        let identity = Identity::of(&self.ctx.cache.snapshot());
+        let is_foreign = |entry: &Entry| identity.as_ref().is_none_or(|it| memory.listing.is_foreign(entry, it));
         for correction in memory.listing.corrections(id, &records) {
             match correction {
-                Correction::Create { name, entry } => self.recover(id, &name, entry, memory).await?,
-                Correction::Complete { record, entry } => {
-                    record::write_status(self.ctx, &record.object, &entry.status(id)).await?;
+                Correction::Create { name, entry } => {
+                    let is_foreign = is_foreign(entry) || self.has_appeared(entry, memory);
+                    let created = self.recover(id, &name, entry, is_foreign).await?;
+                    self.complete(id, &created, entry).await?;
+                }
+                Correction::Complete { record, entry } | Correction::Attribute { record, entry } => {
+                    // The label comes first, so that no restore finds the object complete without it.
+                    let object = if is_foreign(entry) {
+                        record::mark_foreign(self.ctx, &record.object).await?
+                    } else {
+                        record.object.clone()
+                    };
+                    self.complete(id, &object, entry).await?;
                 }
                 Correction::MarkGone(record) => {
                     let status =
@@ -319,11 +311,27 @@ impl Maintenance<'_> {
         Ok(true)
     }
 
-    async fn recover(&self, id: &RepositoryId, name: &str, entry: &Entry, memory: &Memory) -> Result<(), Status> {
+    /// Whether somebody else has added the backup while this leader ran. A server on a cloned disk has the incarnation
+    /// of its original, so the tags cannot tell the two apart.
+    fn has_appeared(&self, entry: &Entry, memory: &Memory) -> bool {
+        let is_known = memory.known.as_ref().is_some_and(|ids| ids.contains(&entry.id));
+        !is_known && entry.time > self.start_time && !self.backups.activity.is_own(&entry.job)
+    }
+
+    async fn complete(&self, id: &RepositoryId, object: &ObjectRef, entry: &Entry) -> Result<(), Status> {
+        record::write_status_and_provenance(self.ctx, object, &entry.status(id), Some(&entry.provenance)).await
+    }
+
+    /// Creates the object of a backup, without a status.
+    async fn recover(
+        &self,
+        id: &RepositoryId,
+        name: &str,
+        entry: &Entry,
+        is_foreign: bool,
+    ) -> Result<ObjectRef, Status> {
         let claim = claim_of(&self.ctx.cache.snapshot(), id);
         let claim_name = claim.as_ref().map_or(id.claim(), |claim| claim.name());
-        let is_known = memory.known.as_ref().is_some_and(|ids| ids.contains(&entry.id));
-        let is_foreign = !is_known && entry.time > self.start_time && !self.backups.activity.is_own(&entry.job);
 
         let mut object = record::new_object(id.namespace(), name, claim_name);
         object["metadata"]["annotations"][RECOVERED] = entry.id.as_str().into();
@@ -335,10 +343,9 @@ impl Maintenance<'_> {
         }
 
         match record::create(self.ctx, object).await {
-            Ok(created) => record::write_status(self.ctx, &created, &entry.status(id)).await,
             // It was made during the listing. The next turn sees it.
             Err(status) if status.is(Reason::AlreadyExists) => Err(Status::new(Reason::Conflict, status.message)),
-            Err(status) => Err(status),
+            created => created,
         }
     }
 
@@ -504,106 +511,10 @@ impl Memory {
     }
 }
 
-impl Situation {
-    fn of(snap: &Snapshot, id: &RepositoryId) -> Self {
-        let now = snap.now();
-        let claim = claim_of(snap, id);
-        let volume = claim.as_ref().and_then(|claim| claim.volume(snap));
-        let state = volume.as_ref().and_then(|volume| BackupState::of(volume.meta())).unwrap_or_default();
-        let mut records = Record::all_in(snap, id.namespace());
-        records.retain(|record| record.status.repository.as_ref() == Some(id));
-
-        // Jobs of an earlier leader have no lease yet, and a restore takes no lock.
-        let needed = needed_backups(snap, id.namespace());
-        let is_busy = records.iter().any(|record| record.needs_job() && !record.spec.forget)
-            || is_restored_from(snap, id)
-            || !is_cached(snap, &VOLUME_RESTORE)
-            || !is_cached(snap, &VOLUME_MOVE);
-        let is_shared = records.iter().any(|record| record.is_foreign() && now.since(record.end_time()) < SHARED_FOR);
-        Self { now, claim, volume, state, records, is_shared, is_busy, needed }
-    }
-
-    fn is_damaged(&self) -> bool {
-        self.state.repository_error.starts_with(DAMAGED)
-    }
-
-    /// The backups that retention may count and forget.
-    fn candidates(&self, listing: &Listing) -> Vec<Candidate> {
-        let candidate = |entry: &Entry| {
-            let record = entry.record(&self.records).filter(|record| !record.is_foreign() && !record.spec.forget)?;
-            let origin = if record.recovered_snapshot().is_some() { Origin::Recovered } else { Origin::Own };
-            // restic before 0.17 lists no sizes. The leader's clock orders backups that several nodes have made.
-            let entry = Entry { bytes: entry.bytes.max(record.status.bytes), time: record.end_time(), ..entry.clone() };
-            Some(Candidate { entry, origin })
-        };
-        listing.entries.iter().filter_map(candidate).collect()
-    }
-}
-
-fn claim_of(snap: &Snapshot, id: &RepositoryId) -> Option<Claim> {
-    snap.list::<PersistentVolumeClaim>(id.namespace()).into_iter().find(|claim| claim.uid() == id.claim_uid())
-}
-
-/// The names of the backups that unbound claims, and unfinished restores and moves, refer to.
-fn needed_backups(snap: &Snapshot, namespace: &str) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for claim in snap.claims_naming("").iter().filter(|claim| claim.namespace() == namespace) {
-        names.extend(claim.data_source().filter(|source| source.api_group == GROUP).map(|source| source.name.clone()));
-    }
-
-    // A move has the fields of a restore that matter here.
-    for kind in [&VOLUME_RESTORE, &VOLUME_MOVE] {
-        let prefix = kind.resource().namespace_prefix(namespace);
-        for request in snap.range(&prefix).filter_map(|object| VolumeRestore::read(object).ok()) {
-            if request.status.phase < RelocationPhase::Completed {
-                names.extend([request.spec.backup_name, request.status.backup_name]);
-            }
-        }
-    }
-    names
-}
-
-fn is_restored_from(snap: &Snapshot, id: &RepositoryId) -> bool {
-    snap.list::<PersistentVolume>("").iter().any(|volume| {
-        let mut records = relocation::records(volume.meta()).into_iter().flatten();
-        records.any(|record| record.stage.is_active() && record.backup.is_some_and(|backup| backup.repository == *id))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{REPOSITORY, completed, hour, object, repository, snapshot_id};
-    use skiff_object::tree::json;
-
-    #[test]
-    fn backups_that_a_claim_or_an_unfinished_restore_names_are_needed() {
-        let source = json!({"apiGroup": GROUP, "kind": "VolumeBackup", "name": "a"});
-        let objects = [
-            object(PERSISTENT_VOLUME_CLAIM.key("shop", "copy"), json!({"spec": {"dataSourceRef": source}})),
-            object(VOLUME_RESTORE.key("shop", "r1"), json!({"spec": {"backupName": "b"}})),
-            object(VOLUME_MOVE.key("shop", "m"), json!({"status": {"phase": "Copying", "backupName": "c"}})),
-            object(VOLUME_RESTORE.key("shop", "r2"), json!({"status": {"phase": "Completed", "backupName": "d"}})),
-        ];
-        let needed = needed_backups(&Snapshot::of(objects, hour(1)), "shop");
-        assert_eq!(["a", "b", "c", "d"].map(|name| needed.contains(name)), [true, true, true, false]);
-    }
-
-    #[test]
-    fn a_backup_of_another_cluster_stops_retention_for_a_while_and_never_expires() {
-        let status = json!({
-            "phase": "Completed", "repository": REPOSITORY, "snapshotId": snapshot_id('1'), "completionTime": hour(1),
-        });
-        let tree = json!({"metadata": {"labels": {FOREIGN: "true"}}, "status": status});
-        let backup = object(VOLUME_BACKUP.key("shop", "a"), tree);
-        let at = |hours| Situation::of(&Snapshot::of([backup.clone()], hour(hours)), &repository());
-        assert!(at(2).is_shared);
-        assert!(!at(1000).is_shared);
-
-        let mut listing = Listing::default();
-        listing.add(&snapshot_id('1'), hour(1), &["skiff".into(), "scheduled".into()], 1);
-        assert!(at(1000).candidates(&listing).is_empty());
-    }
+    use crate::testing::{completed, snapshot_id};
 
     #[test]
     fn a_snapshot_that_has_had_an_object_stays_known() {

@@ -6,6 +6,7 @@ use crate::Context;
 use skiff_client::volumes::backups::{
     BACKUP_STATE, BackupPhase, BackupSpec, BackupState, BackupStatus, RepositoryId, VOLUME_BACKUP, VolumeBackup,
 };
+use skiff_client::volumes::newest::{FOREIGN, Provenance, Rank};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{DeleteOptions, Snapshot};
 use skiff_object::kind::{NAMESPACE, PERSISTENT_VOLUME};
@@ -14,8 +15,6 @@ use skiff_object::{Kind, ObjectRef, PatchKind, Reason, Revision, Status, Timesta
 
 /// Label of the backups to which retention applies.
 pub const SCHEDULED: &str = "volume.skiff.io/scheduled";
-/// Label of a backup that another running cluster has made.
-pub const FOREIGN: &str = "volume.skiff.io/foreign";
 /// Annotation of a scheduled backup: how many have failed in a row before it.
 pub const FAILURES: &str = "volume.skiff.io/earlier-failures";
 /// Annotation of an object that was made for an existing snapshot, with its ID. No job runs for it.
@@ -33,13 +32,14 @@ pub struct Record {
     pub object: ObjectRef,
     pub spec: BackupSpec,
     pub status: BackupStatus,
+    pub provenance: Option<Provenance>,
 }
 
 impl Record {
     /// `None` for a status that this program cannot have written.
     pub fn read(object: &ObjectRef) -> Option<Self> {
         let VolumeBackup { spec, status } = VolumeBackup::read(object).ok()?;
-        Some(Self { object: object.clone(), spec, status })
+        Some(Self { object: object.clone(), spec, status, provenance: Provenance::of(object) })
     }
 
     pub fn all_in(snap: &Snapshot, namespace: &str) -> Vec<Self> {
@@ -67,6 +67,11 @@ impl Record {
         self.object.meta().annotation(RECOVERED)
     }
 
+    /// Whether it has come back from the repository without a word on who has made it.
+    pub fn lacks_provenance(&self) -> bool {
+        self.is_completed() && self.recovered_snapshot().is_some() && self.provenance.is_none()
+    }
+
     pub fn is_completed(&self) -> bool {
         self.status.phase == BackupPhase::Completed
     }
@@ -88,6 +93,11 @@ impl Record {
         let is_own =
             repository.namespace() == self.object.key().namespace() && Some(repository.cluster()) == cluster_id(snap);
         is_own.then_some(repository)
+    }
+
+    pub fn rank(&self, now: Timestamp) -> Rank {
+        let start_time = self.status.start_time.unwrap_or_else(|| self.end_time());
+        self.provenance.clone().unwrap_or_default().rank(start_time, now)
     }
 
     /// By the leader's clock, unless the object was recovered.
@@ -130,9 +140,19 @@ pub async fn create(ctx: &Context, object: Tree) -> Result<ObjectRef, Status> {
     Ok(written)
 }
 
-/// Fails if the object has changed since it was read.
+/// Keeps the provenance. Fails if the object has changed since it was read.
 pub async fn write_status(ctx: &Context, object: &ObjectRef, status: &BackupStatus) -> Result<(), Status> {
+    write_status_and_provenance(ctx, object, status, Provenance::of(object).as_ref()).await
+}
+
+pub async fn write_status_and_provenance(
+    ctx: &Context,
+    object: &ObjectRef,
+    status: &BackupStatus,
+    provenance: Option<&Provenance>,
+) -> Result<(), Status> {
     let mut fields = serde_json::to_value(status).map_err(Status::internal)?;
+    fields["provenance"] = serde_json::to_value(provenance).map_err(Status::internal)?;
     if let Some(fields) = fields.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
@@ -142,6 +162,12 @@ pub async fn write_status(ctx: &Context, object: &ObjectRef, status: &BackupStat
     let written = ctx.client.update_status(&VOLUME_BACKUP, tree).await?;
     observe(ctx, &VOLUME_BACKUP, &written).await;
     Ok(())
+}
+
+/// Returns the changed object.
+pub async fn mark_foreign(ctx: &Context, object: &ObjectRef) -> Result<ObjectRef, Status> {
+    let body = json!({"metadata": {"uid": object.meta().uid(), "labels": {FOREIGN: "true"}}});
+    ctx.client.patch(&VOLUME_BACKUP, object.key(), "", PatchKind::Merge, &body).await
 }
 
 pub async fn delete(ctx: &Context, record: &Record) -> Result<(), Status> {

@@ -32,32 +32,44 @@ pub struct Candidate {
 pub fn expired(mut backups: Vec<Candidate>, retention: &Retention, now: Timestamp) -> Vec<String> {
     // One from a clock that was ahead would count as the newest, and push out those that are.
     backups.retain(|backup| backup.entry.is_scheduled && !is_future(backup.entry.time, now));
-    backups.sort_by_key(|backup| std::cmp::Reverse(backup.entry.time));
+    backups.sort_by_key(|backup| std::cmp::Reverse(backup.entry.rank(now)));
     if backups.iter().take(BACKUPS_AFTER_RECOVERY).any(|backup| backup.origin == Origin::Recovered) {
         return Vec::new();
     }
     let entries: Vec<&Entry> = backups.iter().map(|backup| &backup.entry).collect();
 
-    let mut kept: HashSet<usize> = (0..entries.len().min(count(retention.last).max(1))).collect();
-    kept.extend(newest_of_periods(&entries, count(retention.daily), day));
-    kept.extend(newest_of_periods(&entries, count(retention.weekly), week));
-    kept.extend(newest_of_periods(&entries, count(retention.monthly), month));
+    // The consistent backups also count by themselves, so that a Live one takes the place of none of them.
+    let has_guarantee = |entry: &&Entry| entry.consistency.is_some_and(|level| level != Consistency::Live);
+    let consistent: Vec<&Entry> = entries.iter().copied().filter(has_guarantee).collect();
+    let mut kept = retained(&entries, retention);
+    kept.extend(retained(&consistent, retention));
 
-    // Neither a run of weaker backups nor one of an emptied volume replaces the last that is worth restoring.
+    // Nor does a run of backups of an emptied volume replace the last that is worth restoring.
     let largest = entries.iter().map(|entry| entry.bytes).max().unwrap_or(0);
     let is_full = |entry: &&Entry| entry.bytes >= largest.div_ceil(SHRINKAGE);
-    let has_guarantee = |entry: &&Entry| entry.consistency.is_some_and(|level| level != Consistency::Live);
-    kept.extend(entries.iter().position(is_full));
-    kept.extend(entries.iter().position(has_guarantee));
-    kept.extend(entries.iter().position(|entry| is_full(entry) && has_guarantee(entry)));
+    for newest_first in [&entries, &consistent] {
+        kept.extend(newest_first.iter().copied().find(is_full).map(|entry| entry.id.as_str()));
+    }
 
-    let expired = entries.iter().enumerate().filter(|(index, _)| !kept.contains(index));
-    expired.map(|(_, entry)| entry.id.clone()).collect()
+    entries.iter().filter(|entry| !kept.contains(entry.id.as_str())).map(|entry| entry.id.clone()).collect()
 }
 
-fn newest_of_periods(newest_first: &[&Entry], periods: usize, period_of: fn(Timestamp) -> String) -> Vec<usize> {
+/// The IDs that the policy keeps.
+fn retained<'a>(newest_first: &[&'a Entry], retention: &Retention) -> HashSet<&'a str> {
+    let mut kept: Vec<&Entry> = newest_first.iter().copied().take(count(retention.last).max(1)).collect();
+    kept.extend(newest_of_periods(newest_first, count(retention.daily), day));
+    kept.extend(newest_of_periods(newest_first, count(retention.weekly), week));
+    kept.extend(newest_of_periods(newest_first, count(retention.monthly), month));
+    kept.into_iter().map(|entry| entry.id.as_str()).collect()
+}
+
+fn newest_of_periods<'a>(
+    newest_first: &[&'a Entry],
+    periods: usize,
+    period_of: fn(Timestamp) -> String,
+) -> Vec<&'a Entry> {
     let mut seen = HashSet::new();
-    (0..newest_first.len()).filter(|index| seen.insert(period_of(newest_first[*index].time))).take(periods).collect()
+    newest_first.iter().copied().filter(|entry| seen.insert(period_of(entry.time))).take(periods).collect()
 }
 
 fn count(number: u32) -> usize {
@@ -81,8 +93,10 @@ fn month(time: Timestamp) -> String {
 mod tests {
     use super::*;
     use crate::testing::hour;
+    use skiff_client::volumes::newest::Provenance;
 
-    /// Each word is the hour of a backup, and letters: `m`anual, `l`ive, `e`mpty, `r`ecovered.
+    /// Each word is the hour of a backup, and letters: `m`anual, `l`ive, `e`mpty, `r`ecovered, `n`ewest by its
+    /// sequence number.
     fn check(retention: &str, backups: &str) -> String {
         let entry = |word: &str| Entry {
             id: word.into(),
@@ -92,6 +106,7 @@ mod tests {
             job: String::new(),
             is_scheduled: !word.contains('m'),
             consistency: Some(if word.contains('l') { Consistency::Live } else { Consistency::Frozen }),
+            provenance: Provenance { sequence: word.contains('n').then_some(i64::MAX), ..Provenance::default() },
         };
         let candidates = backups.split(' ').map(|word| Candidate {
             entry: entry(word),
@@ -118,6 +133,12 @@ mod tests {
         assert_eq!(check("1", "1 2 3l 4l"), "3l 1");
         assert_eq!(check("1", "1 2 3e 4e"), "3e 1");
         assert_eq!(check("1", "1 2l 3e 4le"), "");
+        assert_eq!(check("last=1,daily=3", "1 2 3l 25 26l"), "1");
+    }
+
+    #[test]
+    fn the_newest_backup_stays_although_its_clock_was_behind() {
+        assert_eq!(check("1", "1n 100 200"), "200 100");
     }
 
     #[test]

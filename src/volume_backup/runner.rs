@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::record::{self, FAILURES, MESSAGE_BYTES_MAX, Record, SCHEDULED};
+use crate::repository::RepositoryError;
 use crate::schedule::{self, History, Policy};
 use crate::source::{self, FindError};
 use crate::target::{self, Obstacle};
@@ -19,8 +20,11 @@ use skiff_backup::repositories::Rights;
 use skiff_base::backoff::Backoff;
 use skiff_base::text::abbreviate;
 use skiff_base::work_queue::WorkQueue;
+use skiff_client::identity::Identity;
 use skiff_client::volumes::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
+use skiff_client::volumes::coverage::Exclusion;
 use skiff_client::volumes::jobs::{BackupJob, BackupResult, JobRequest, JobState};
+use skiff_client::volumes::newest::{Provenance, Rank};
 use skiff_client::volumes::relocation::Place;
 use skiff_client::volumes::{Claim, Volume, local};
 use skiff_client::{Change, ObjectEvent, Snapshot};
@@ -68,6 +72,7 @@ struct Job {
 struct Subject<'a> {
     backups: &'a Backups,
     claim: &'a Claim,
+    identity: Identity,
     repository: RepositoryId,
     place: Place,
 }
@@ -204,9 +209,9 @@ impl Runner<'_> {
         };
 
         let Some(record) = first else { return Ok(pause) };
-        match (place, claim.as_ref().zip(repository)) {
-            (Ok(place), Some((claim, repository))) => {
-                let subject = Subject { backups, claim, repository, place };
+        match (place, claim.as_ref().zip(repository).zip(Identity::of(&snap))) {
+            (Ok(place), Some(((claim, repository), identity))) => {
+                let subject = Subject { backups, claim, identity, repository, place };
                 self.advance(&subject, record, &records).await
             }
             (Err(obstacle), _) if obstacle.is_permanent() => self.fail(record, &obstacle.to_string()).await,
@@ -229,6 +234,7 @@ impl Runner<'_> {
         let now = snap.now();
         let policy = backups.policy(claim);
         self.report_problems(claim, &policy);
+        let schedule = policy.schedule.as_ref().filter(|_| Exclusion::of(claim, Some(&volume)).is_none());
 
         // An earlier claim of this name has left its objects too.
         let own: Vec<&Record> = records.iter().filter(|record| is_of(record, claim, &repository)).collect();
@@ -239,16 +245,14 @@ impl Runner<'_> {
 
         let remembered = self.memory().successes.get(claim.key()).filter(|(id, _)| *id == repository).map(|it| it.1);
         let history = history(&volume, &own, remembered);
-        let next = policy.schedule.as_ref().and_then(|schedule| history.next_time(schedule, now));
+        let next = schedule.and_then(|schedule| history.next_time(schedule, now));
         let is_due = next.is_some_and(|next| next <= now);
 
         let error = match obstacle {
-            Some(obstacle @ (Obstacle::NodeDown(_) | Obstacle::Shared | Obstacle::InvalidConfig(_))) if is_due => {
-                obstacle.to_string()
-            }
+            Some(obstacle @ (Obstacle::NodeDown(_) | Obstacle::InvalidConfig(_))) if is_due => obstacle.to_string(),
             _ => failed.map_or_else(|| policy.problems.join(". "), |failed| failed.status.message.clone()),
         };
-        let overdue_time = policy.schedule.as_ref().and_then(|schedule| history.overdue_time(schedule, now));
+        let overdue_time = schedule.and_then(|schedule| history.overdue_time(schedule, now));
         record::update_state(self.ctx, &volume, |state| {
             state.last_backup_time = newest.and_then(|record| record.status.start_time);
             state.consistency = newest.and_then(|record| record.status.consistency);
@@ -292,7 +296,7 @@ impl Runner<'_> {
 
     /// One step of the claim's first unfinished backup.
     async fn advance(&self, subject: &Subject<'_>, record: &Record, records: &[Record]) -> Turn {
-        let Subject { backups, claim, repository, place } = subject;
+        let Subject { backups, claim, identity, repository, place } = subject;
         if !self.take_slot(claim.key(), record, &place.node) {
             let message = format!("waiting for another backup of this namespace on node {}", place.node);
             return self.wait(record, &message, SLOT_POLL).await;
@@ -302,8 +306,10 @@ impl Runner<'_> {
         let is_started = status.phase == BackupPhase::Running
             && status.node_name == place.node
             && status.repository.as_ref() == Some(repository);
-        let Some(start_time) = status.start_time.filter(|_| is_started) else {
-            return self.begin(subject, record).await;
+        // A backup that has come with a restored snapshot begins anew, as one of this incarnation.
+        let is_inherited = record.provenance.as_ref().is_some_and(|it| it.incarnation != identity.incarnation());
+        let Some(start_time) = status.start_time.filter(|_| is_started && !is_inherited) else {
+            return self.begin(subject, record, records).await;
         };
 
         let id = format!("{}-{}", record.uid(), start_time.as_secs());
@@ -320,12 +326,16 @@ impl Runner<'_> {
 
         let own: Vec<&Record> = records.iter().filter(|record| is_of(record, claim, repository)).collect();
         let parent = newest_completed(&own, self.ctx.cache.now()).map(|parent| parent.status.snapshot_id.clone());
+        // A leader of an earlier version has recorded none.
+        let provenance = record.provenance.clone().unwrap_or_else(|| {
+            Provenance::next(identity.incarnation(), own.iter().map(|it| it.rank(start_time)), start_time)
+        });
         let job = BackupJob {
             id: id.clone(),
             path: place.path.clone(),
             namespace: claim.namespace().into(),
             claim_name: claim.name().into(),
-            tags: catalog::tags(record, &id),
+            tags: catalog::tags(record, &id, &provenance),
             parent: parent.filter(|parent| skiff_restic::is_id(parent)),
             freeze_timeout_seconds: backups.policy(claim).freeze_timeout_seconds,
             access,
@@ -341,10 +351,13 @@ impl Runner<'_> {
         }
     }
 
-    async fn begin(&self, subject: &Subject<'_>, record: &Record) -> Turn {
-        if let Err(error) = subject.backups.init(&subject.repository).await {
-            return self.fail(record, &error.to_string()).await;
-        }
+    async fn begin(&self, subject: &Subject<'_>, record: &Record, records: &[Record]) -> Turn {
+        let now = self.ctx.cache.now();
+        let earlier = match prepare(subject, records, now).await {
+            Ok(earlier) => earlier,
+            Err(error) => return self.fail(record, &error.to_string()).await,
+        };
+        let provenance = Provenance::next(subject.identity.incarnation(), earlier, now);
 
         let status = BackupStatus {
             phase: BackupPhase::Running,
@@ -353,7 +366,7 @@ impl Runner<'_> {
             start_time: Some(self.ctx.cache.now()),
             ..BackupStatus::default()
         };
-        record::write_status(self.ctx, &record.object, &status).await?;
+        record::write_status_and_provenance(self.ctx, &record.object, &status, Some(&provenance)).await?;
         Ok(Some(JOB_POLL))
     }
 
@@ -509,6 +522,20 @@ impl Runner<'_> {
     }
 }
 
+/// Creates the repository if it is missing, and returns the ranks of its backups.
+async fn prepare(subject: &Subject<'_>, records: &[Record], now: Timestamp) -> Result<Vec<Rank>, RepositoryError> {
+    let Subject { backups, repository, .. } = subject;
+    backups.init(repository).await?;
+
+    // The objects spare a run of restic, unless they lag behind the repository.
+    let here: Vec<&Record> = records.iter().filter(|it| it.status.repository.as_ref() == Some(repository)).collect();
+    let ids = backups.snapshot_ids(repository).await?;
+    if ids.iter().all(|id| here.iter().any(|record| record.status.snapshot_id == *id)) {
+        return Ok(here.iter().map(|record| record.rank(now)).collect());
+    }
+    Ok(backups.list(repository).await?.entries.iter().map(|entry| entry.rank(now)).collect())
+}
+
 fn is_of(record: &Record, claim: &Claim, repository: &RepositoryId) -> bool {
     match &record.status.repository {
         Some(own) => own == repository && !record.is_foreign(),
@@ -518,7 +545,7 @@ fn is_of(record: &Record, claim: &Claim, repository: &RepositoryId) -> bool {
 
 fn newest_completed<'a>(records: &[&'a Record], now: Timestamp) -> Option<&'a Record> {
     let completed = records.iter().copied().filter(|record| record.is_completed());
-    completed.max_by_key(|record| (!schedule::is_future(record.end_time(), now), record.end_time()))
+    completed.max_by_key(|record| (record.rank(now), record.end_time()))
 }
 
 fn history(volume: &Volume, records: &[&Record], remembered: Option<Timestamp>) -> History {

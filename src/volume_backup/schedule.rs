@@ -7,10 +7,9 @@ use skiff_backup::repositories::Retention;
 use skiff_base::backoff::Backoff;
 use skiff_base::duration::parse_setting;
 use skiff_client::volumes::backups::{FREEZE_TIMEOUT, RETENTION, SCHEDULE};
+use skiff_client::volumes::newest::CLOCK_SKEW_MAX;
 use skiff_object::{Meta, Timestamp};
 
-/// Later times than this after now are those of a wrong clock.
-pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// The data of a repository is read in this many parts.
 pub const CHECK_PARTS: u32 = 10;
 /// Lets the first pod of a new volume start and initialize it.

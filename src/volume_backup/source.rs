@@ -6,12 +6,15 @@ use crate::Context;
 use crate::record::{self, Record};
 use crate::repository::RepositoryError;
 use skiff_backup::repositories::Rights;
-use skiff_client::Snapshot;
+use skiff_client::identity::Identity;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::backups::{BackupPhase, VOLUME_BACKUP};
+use skiff_client::volumes::backups::{BackupPhase, Consistency, VOLUME_BACKUP};
 use skiff_client::volumes::jobs::{self, JobRequest, JobState, RestoreJob};
+use skiff_client::volumes::newest::{Candidate, default_source};
 use skiff_client::volumes::relocation::Backup;
-use skiff_object::view::Node;
+use skiff_client::{ObjectEvent, Snapshot};
+use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
+use skiff_object::view::{Node, Reference};
 use skiff_object::{Reason, Status};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,6 +31,8 @@ pub enum FindError {
     Unusable(String),
     #[error("the claim has no backup")]
     NoBackup,
+    #[error("the claim's backups are being forgotten, or were made by another copy of this cluster: name one")]
+    OnlyByName,
     #[error("cannot list the backups: {0}")]
     Unavailable(String),
 }
@@ -39,7 +44,7 @@ impl FindError {
     }
 }
 
-/// The VolumeBackup `name` in the claim's namespace. For an empty name, the newest backup in the claim's repository.
+/// The VolumeBackup `name` in the claim's namespace. For an empty name, the default source in the claim's repository.
 pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Backup, FindError> {
     let backups = ctx.backups.as_ref().ok_or(FindError::NotConfigured)?;
     if !name.is_empty() {
@@ -55,10 +60,20 @@ pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Bac
     }
     let listing = backups.list(&repository).await.map_err(unlisted)?;
 
-    let records = Record::all_in(&ctx.cache.snapshot(), claim.namespace());
+    let snap = ctx.cache.snapshot();
+    let identity = Identity::of(&snap).ok_or(FindError::NoBackup)?;
+    let records = Record::all_in(&snap, claim.namespace());
     let all = listing.entries.iter().map(|entry| (entry, entry.record(&records)));
-    let usable = all.filter(|(_, record)| !record.is_some_and(|record| record.is_foreign() || record.spec.forget));
-    let (entry, record) = usable.max_by_key(|(entry, _)| entry.time).ok_or(FindError::NoBackup)?;
+    let wanted = all.filter(|(_, record)| !record.is_some_and(|record| record.spec.forget));
+    let candidates = wanted.map(|(entry, record)| Candidate {
+        backup: (entry, record),
+        rank: entry.rank(snap.now()),
+        consistency: entry.consistency,
+        is_foreign: listing.is_foreign(entry, &identity) || record.is_some_and(Record::is_foreign),
+    });
+
+    let none = if listing.entries.is_empty() { FindError::NoBackup } else { FindError::OnlyByName };
+    let (entry, record) = default_source(candidates, claim.meta()).ok_or(none)?;
     Ok(Backup {
         name: record.map_or(entry.name.as_str(), Record::name).to_owned(),
         repository,
@@ -105,7 +120,14 @@ pub async fn cancel_job(ctx: &Context, node: &str, id: &str) -> Result<JobState,
 pub async fn fill_claim(ctx: &Context, node: &str, claim: &Claim, path: &str, bytes: u64) -> Result<JobState, Status> {
     let name = claim.data_source().map_or("", |source| source.name.as_str());
     let backup = find_named(&ctx.cache.snapshot(), claim.namespace(), name).map_err(unavailable)?;
-    advance_restore(ctx, node, &filling_job(claim), path, bytes, &backup).await
+    let state = advance_restore(ctx, node, &filling_job(claim), path, bytes, &backup).await?;
+
+    if state == JobState::Done && backup.consistency == Some(Consistency::Live) {
+        let regarding = Reference::to(&PERSISTENT_VOLUME_CLAIM, claim.object());
+        let message = format!("the backup {name} is Live: its files are not of one moment");
+        ctx.recorder.record(ObjectEvent::warning(regarding, "RestoredLiveBackup", message));
+    }
+    Ok(state)
 }
 
 pub async fn cancel_filling(ctx: &Context, node: &str, claim: &Claim) -> Result<JobState, Status> {

@@ -1,9 +1,10 @@
 //! Whether the volume of a claim can be backed up, and where it is. Pure.
 
 use skiff_client::Snapshot;
+use skiff_client::volumes::Claim;
 use skiff_client::volumes::backups::HELD;
+use skiff_client::volumes::coverage::Exclusion;
 use skiff_client::volumes::relocation::{self, Place};
-use skiff_client::volumes::{Claim, local};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::Node;
 
@@ -11,10 +12,8 @@ use skiff_object::view::Node;
 pub enum Obstacle {
     #[error("the claim does not exist")]
     NoClaim,
-    #[error("only volumes of {} are backed up", local::PROVISIONER)]
-    NotLocal,
-    #[error("volumes on a file system that all nodes share are not backed up")]
-    Shared,
+    #[error("the claim cannot be backed up: {0}")]
+    Excluded(Exclusion),
     #[error("waiting for the claim to be bound")]
     Unbound,
     #[error("waiting for the move or restore of the volume")]
@@ -27,15 +26,15 @@ pub enum Obstacle {
 
 impl Obstacle {
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Self::NoClaim | Self::NotLocal | Self::Shared)
+        matches!(self, Self::NoClaim | Self::Excluded(_))
     }
 }
 
 /// A deleted claim counts while pods keep it: a backup is the last chance for its data.
 pub fn place(snap: &Snapshot, claim: &Claim, default_path: &str) -> Result<Place, Obstacle> {
     let volume = claim.volume(snap).ok_or(Obstacle::Unbound)?;
-    if !local::is_provisioned(&volume) {
-        return Err(Obstacle::NotLocal);
+    if let Some(exclusion) = Exclusion::of_volume(&volume) {
+        return Err(Obstacle::Excluded(exclusion));
     }
 
     let records = relocation::records(volume.meta()).ok();
@@ -45,7 +44,7 @@ pub fn place(snap: &Snapshot, claim: &Claim, default_path: &str) -> Result<Place
     }
 
     let placement = Placement::read(snap, default_path).map_err(Obstacle::InvalidConfig)?;
-    let place = placement.place_of(snap, &volume).ok_or(Obstacle::Shared)?;
+    let place = placement.place_of(snap, &volume).ok_or(Obstacle::Excluded(Exclusion::Shared))?;
     match snap.find::<Node>("", &place.node) {
         Some(node) if node.is_ready() && !node.is_out_of_service() => Ok(place),
         _ => Err(Obstacle::NodeDown(place.node)),
@@ -56,7 +55,7 @@ pub fn place(snap: &Snapshot, claim: &Claim, default_path: &str) -> Result<Place
 mod tests {
     use super::*;
     use crate::testing::{hour, object};
-    use skiff_client::volumes::PROVISIONED_BY;
+    use skiff_client::volumes::{PROVISIONED_BY, local};
     use skiff_object::Tree;
     use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
     use skiff_object::tree::json;
@@ -88,6 +87,6 @@ mod tests {
         assert_eq!(check(provisioned.clone(), "True"), Ok(Place { node: "n1".into(), path: "/srv/./pv".into() }));
         assert_eq!(check(provisioned, "Unknown"), Err(Obstacle::NodeDown("n1".into())));
         assert_eq!(check(json!({PROVISIONED_BY: provisioner, HELD: "x"}), "True"), Err(Obstacle::Relocating));
-        assert_eq!(check(json!({}), "True"), Err(Obstacle::NotLocal));
+        assert_eq!(check(json!({}), "True"), Err(Obstacle::Excluded(Exclusion::HandWritten)));
     }
 }

@@ -1,6 +1,7 @@
 //! Objects for this crate's tests.
 
 use crate::record::Record;
+use skiff_client::identity::{INCARNATIONS, Identity};
 use skiff_client::volumes::backups::{RepositoryId, VOLUME_BACKUP};
 use skiff_object::kind::NAMESPACE;
 use skiff_object::tree::json;
@@ -28,6 +29,12 @@ pub fn object(key: Key, mut tree: Tree) -> ObjectRef {
 
 pub fn kube_system() -> ObjectRef {
     object(NAMESPACE.key("", "kube-system"), json!({"metadata": {"uid": "c1"}}))
+}
+
+/// Of the cluster `c1`, after the restores that the text lists.
+pub fn identity(restores: &str) -> Identity {
+    let tree = json!({"metadata": {"uid": "c1", "annotations": {INCARNATIONS: restores}}});
+    Identity::read(object(Identity::key(), tree).meta())
 }
 
 /// A backup of the claim `data` in the namespace `shop`, whose UID is `uid-NAME`.

@@ -91,8 +91,9 @@ const secret = (object, cx) => ({
  */
 function lastBackup({ metadata }, cx) {
   const isOwn = (/** @type {any} */ { status }) => status?.phase === "Completed" && status.repository?.endsWith(`_${metadata.uid}`);
-  const backups = cx.list(VOLUME_BACKUP).all.filter(isOwn);
-  const last = backups.sort((a, b) => Date.parse(b.status.startTime) - Date.parse(a.status.startTime))[0];
+  const backups = cx.list(VOLUME_BACKUP).all.filter((backup) => isOwn(backup) && !backup.metadata.labels?.["volume.skiff.io/foreign"]);
+  const rank = (/** @type {any} */ { status }) => status.provenance?.sequence ?? Date.parse(status.startTime) / 1000;
+  const last = backups.sort((a, b) => rank(b) - rank(a))[0];
   return last && [when(last.status.startTime), " ", cx.link("VolumeBackup", last.metadata.name, { group: VOLUME_BACKUP.group })];
 }
 
