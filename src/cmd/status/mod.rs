@@ -5,6 +5,7 @@
 
 mod acme;
 mod ask;
+mod backups;
 mod bundle;
 mod explain;
 mod machine;

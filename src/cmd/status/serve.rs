@@ -18,12 +18,12 @@ use skiff_backup::SnapshotSchedule;
 use skiff_base::address;
 use skiff_base::service::{Scope, status as tasks};
 use skiff_base::turns::Turns;
-use skiff_client::volumes::backups::{VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_client::volumes::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
 use skiff_cluster::join::server::JoinServer;
 use skiff_cluster::member::AWAY_MS;
 use skiff_config::ServerConfig;
-use skiff_object::kind::{EVENT, NODE, PERSISTENT_VOLUME, POD};
+use skiff_object::kind::{EVENT, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_store::{KeyRange, Role};
 
@@ -141,6 +141,8 @@ impl StatusServer {
         };
         let objects = Objects {
             volumes: all(&PERSISTENT_VOLUME),
+            claims: all(&PERSISTENT_VOLUME_CLAIM),
+            backups: all(&VOLUME_BACKUP),
             requests: [all(&VOLUME_MOVE), all(&VOLUME_RESTORE)].concat(),
             nodes: all(&NODE),
             pods: all(&POD),

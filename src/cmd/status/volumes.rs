@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use super::backups::{self, Completed};
 use super::report::Problem;
 use skiff_client::ObjectView;
-use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::{BackupState, RelocationPhase, VOLUME_MOVE, VolumeMove};
+use skiff_client::volumes::backups::{RelocationPhase, VOLUME_MOVE, VolumeMove};
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::matching::is_reachable;
+use skiff_client::volumes::{Claim, Volume};
 use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Timestamp, TreePath};
 
@@ -28,6 +29,8 @@ pub enum Backups {
 #[derive(Default)]
 pub struct Objects {
     pub volumes: Vec<ObjectRef>,
+    pub claims: Vec<ObjectRef>,
+    pub backups: Vec<ObjectRef>,
     /// VolumeMoves and VolumeRestores.
     pub requests: Vec<ObjectRef>,
     pub nodes: Vec<ObjectRef>,
@@ -39,7 +42,7 @@ pub struct Objects {
 pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Problem> {
     let volumes = objects.volumes.iter().filter_map(Volume::new);
     let volumes: Vec<Volume> =
-        volumes.filter(|volume| is_provisioned(volume) && volume.status.phase == "Bound").collect();
+        volumes.filter(|volume| path_of(volume).is_some() && volume.status.phase == "Bound").collect();
     if volumes.is_empty() {
         return Vec::new();
     }
@@ -47,6 +50,8 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
     let in_service: Vec<ObjectView<Node>> =
         objects.nodes.iter().filter_map(ObjectView::<Node>::new).filter(|node| !node.is_out_of_service()).collect();
     let failed_mounts = failed_mounts(objects);
+    let claims: HashMap<&str, &ObjectRef> = objects.claims.iter().map(|claim| (claim.meta().uid(), claim)).collect();
+    let completed = Completed::of(&objects.backups);
 
     let mut found = Vec::new();
     for volume in &volumes {
@@ -59,18 +64,20 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         let missing = format!("{} of PV {} is missing", path_of(volume).unwrap_or_default(), volume.name());
         // The affinity of a migrated volume may name a host name that is not the node's name.
         let has_node = || in_service.iter().any(|node| is_reachable(volume, node));
-        if let Some(node) = named_node(volume).filter(|node| is_lost(node) && !has_node()) {
+        if let Some(node) = named_node(volume).filter(|node| is_provisioned(volume) && is_lost(node) && !has_node()) {
             let message = format!("the volume of claim {name} is on node {node}, which is gone or out of service");
             let remedy = format!("Bring the node back, or run `skiff volume move --all-from {node} --from-backup`.");
             own.push(Problem::error("VolumeLost", message, remedy));
-        } else if failed_mounts.iter().any(|(namespace, text)| *namespace == claim.namespace && text.contains(&missing))
+        } else if is_provisioned(volume)
+            && failed_mounts.iter().any(|(namespace, text)| *namespace == claim.namespace && text.contains(&missing))
         {
             let remedy = "Mount its disk, or run `skiff volume restore --missing`.";
             own.push(Problem::error("VolumeLost", format!("the directory of claim {name} is missing"), remedy));
         }
 
-        if let Some(state) = BackupState::of(volume.meta()).filter(|_| backups == Backups::On) {
-            own.extend(of_backups(&name, &state, now));
+        let claim = claims.get(volume.claim_uid()).and_then(|claim| Claim::new(claim));
+        if let Some(claim) = claim.filter(|_| backups == Backups::On) {
+            own.extend(backups::problems(&claim, volume, &completed, now));
         }
         found.extend(own.into_iter().map(|problem| problem.about("claim", &name)));
     }
@@ -82,32 +89,6 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         let message = format!("volumes have {} more problems", rest.len());
         let more = Problem::error("MoreProblems", message, "Run `skiff volume list`.");
         found.push(Problem { severity: rest[0].severity, ..more });
-    }
-    found
-}
-
-fn of_backups(claim: &str, state: &BackupState, now: Timestamp) -> Vec<Problem> {
-    let mut found = Vec::new();
-    let last =
-        state.last_backup_time.map_or("it has none".to_owned(), |time| format!("the last good one is of {time}"));
-
-    if !state.backup_error.is_empty() {
-        let message = format!("the backup of claim {claim} failed ({last}): {}", shortened(&state.backup_error));
-        found.push(Problem::error(
-            "BackupFailed",
-            message,
-            format!("Correct that, then run `skiff volume backup {claim}`."),
-        ));
-    } else if state.overdue_time.is_some_and(|time| time < now) {
-        let message = format!("the backup of claim {claim} is overdue: {last}");
-        found.push(Problem::error("BackupOverdue", message, format!("See `skiff volume backups {claim}`.")));
-    }
-
-    if !state.repository_error.is_empty() {
-        let message =
-            format!("the backup repository of claim {claim} has an error: {}", shortened(&state.repository_error));
-        let remedy = format!("Check the destination; `skiff volume restic-env {claim}` opens it for `restic check`.");
-        found.push(Problem::error("BackupRepositoryError", message, remedy));
     }
     found
 }
@@ -171,7 +152,7 @@ fn failed_mounts(objects: &Objects) -> Vec<(&str, String)> {
     found
 }
 
-fn shortened(text: &str) -> String {
+pub fn shortened(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
@@ -181,12 +162,16 @@ mod tests {
 
     use super::*;
     use skiff_client::volumes::PROVISIONED_BY;
-    use skiff_client::volumes::backups::BACKUP_STATE;
+    use skiff_client::volumes::backups::{BACKUP_STATE, FREEZE_TIMEOUT, SCHEDULE, VOLUME_BACKUP};
     use skiff_client::volumes::local::PROVISIONER;
     use skiff_object::{Key, Object, Revision};
 
     fn object(key: &str, tree: Value) -> ObjectRef {
         Object::new(Key::parse(key).unwrap(), Revision(1), tree.to_string().into())
+    }
+
+    fn claim(annotations: Value) -> ObjectRef {
+        object("persistentvolumeclaims/shop/db", json!({"metadata": {"uid": "u1", "annotations": annotations}}))
     }
 
     fn cluster(state: Value) -> Objects {
@@ -195,13 +180,14 @@ mod tests {
             "metadata": {"annotations": {PROVISIONED_BY: PROVISIONER, BACKUP_STATE: state.to_string()}},
             "spec": {
                 "local": {"path": "/s/v"},
-                "claimRef": {"namespace": "shop", "name": "db"},
+                "claimRef": {"namespace": "shop", "name": "db", "uid": "u1"},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
             },
             "status": {"phase": "Bound"},
         });
         let volumes = vec![object("persistentvolumes//v", volume)];
-        Objects { volumes, nodes: vec![object("nodes//a", json!({}))], ..Objects::default() }
+        let claims = vec![claim(json!({}))];
+        Objects { volumes, claims, nodes: vec![object("nodes//a", json!({}))], ..Objects::default() }
     }
 
     /// One hour after the epoch.
@@ -218,6 +204,33 @@ mod tests {
         let failing = cluster(json!({"backupError": "x", "repositoryError": "y"}));
         assert_eq!(reasons(&failing, Backups::On), "BackupFailed BackupRepositoryError");
         assert_eq!(reasons(&failing, Backups::Off), "");
+    }
+
+    #[test]
+    fn a_backup_that_is_weaker_than_asked_for_is_a_problem() {
+        let time = "1970-01-01T00:30:00Z";
+        let live = || cluster(json!({"consistency": "Live", "lastBackupTime": time}));
+        assert_eq!(reasons(&live(), Backups::On), "BackupInconsistent");
+        let never_frozen = vec![claim(json!({FREEZE_TIMEOUT: "0s"}))];
+        assert_eq!(reasons(&Objects { claims: never_frozen, ..live() }, Backups::On), "");
+
+        let status = json!({"phase": "Completed", "repository": "c1/shop/db_u1", "startTime": time, "message": "x"});
+        let backup =
+            Object::new(VOLUME_BACKUP.key("shop", "b"), Revision(1), json!({"status": status}).to_string().into());
+        let frozen = cluster(json!({"consistency": "Frozen", "lastBackupTime": time}));
+        assert_eq!(reasons(&Objects { backups: vec![backup], ..frozen }, Backups::On), "BackupWarning");
+    }
+
+    #[test]
+    fn a_volume_that_backups_cannot_cover_is_named_until_its_owner_declines_them() {
+        let spec = json!({"local": {"path": "/s/v"}, "claimRef": {"namespace": "shop", "name": "db", "uid": "u1"}});
+        let volume = object("persistentvolumes//v", json!({"spec": spec, "status": {"phase": "Bound"}}));
+        let mut objects = Objects { volumes: vec![volume], ..cluster(json!({})) };
+        assert_eq!(reasons(&objects, Backups::On), "VolumeNotBackedUp");
+        assert_eq!(reasons(&objects, Backups::Off), "");
+
+        objects.claims = vec![claim(json!({SCHEDULE: "never"}))];
+        assert_eq!(reasons(&objects, Backups::On), "");
     }
 
     #[test]

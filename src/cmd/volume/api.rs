@@ -10,13 +10,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use skiff_base::clock::SystemClock;
-use skiff_client::Client;
+use skiff_client::volumes::Claim;
 use skiff_client::volumes::local::LIST_PATH;
 use skiff_client::volumes::mirror::{DirectoryState, INSPECT_PATH, INSPECTED_MAX, Inspect};
+use skiff_client::{Client, DeleteOptions};
 use skiff_cluster::admin;
 use skiff_config::values::DnsName;
 use skiff_config::volume::Named;
-use skiff_object::kind::NODE;
+use skiff_object::kind::{NODE, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::{Kind, ObjectRef, Options, Reason, Status, Timestamp, User};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,6 +57,22 @@ impl Api {
 
     pub async fn node(&self, name: &str) -> Result<Option<ObjectRef>, Status> {
         self.client.find(&NODE, "", name).await
+    }
+
+    /// Deletes this very object, if it is still there.
+    pub async fn delete(&self, kind: &Kind, object: &ObjectRef, grace_period_seconds: Option<i64>) -> Result<()> {
+        let options = DeleteOptions { grace_period_seconds, ..DeleteOptions::of_uid(object.meta().uid()) };
+        match self.client.delete(kind, object.key(), &options).await {
+            Err(status) if !status.is(Reason::NotFound) && !status.is(Reason::Conflict) => {
+                Err(status).with_context(|| format!("cannot delete {}", object.key()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub async fn claim(&self, named: &Named) -> Result<Claim> {
+        let object = self.client.get(&PERSISTENT_VOLUME_CLAIM, &named.namespace, &named.name).await?;
+        Claim::new(&object).with_context(|| format!("cannot read the claim {named}"))
     }
 
     /// One state for each path. The node is asked even without paths.

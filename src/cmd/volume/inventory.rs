@@ -6,20 +6,23 @@ use anyhow::{Context, Result, ensure};
 use futures_util::StreamExt;
 use serde::Serialize;
 
-use super::api::{Api, Detail};
-use skiff_client::volumes::backups::{BackupPhase, BackupState, BackupStatus, SCHEDULE, VOLUME_BACKUP, VolumeBackup};
-use skiff_client::volumes::local::{PROVISIONER, is_provisioned, named_node, path_of};
+use super::api::{self, Api, Detail};
+use skiff_client::volumes::backups::{BackupPhase, BackupState, BackupStatus, VOLUME_BACKUP, VolumeBackup};
+use skiff_client::volumes::coverage::{Exclusion, is_ephemeral, is_local};
+use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
+use skiff_client::volumes::newest::{FOREIGN, Provenance, Rank};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_config::volume::Named;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::{ObjectRef, Reason, Timestamp};
 
 pub const PARALLEL_NODES_MAX: usize = 16;
-const CLAIM_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 
 #[derive(Default)]
 pub struct Inventory {
     pub volumes: Vec<LocalVolume>,
+    /// The bound claims, local or not, that get no scheduled backups.
+    pub excluded: Vec<Excluded>,
     pub unanswered_nodes: Vec<Unanswered>,
     /// All PersistentVolumes; `None` if the user may not list them.
     pub objects: Option<Vec<Volume>>,
@@ -40,9 +43,13 @@ pub struct LocalVolume {
     /// Its node has said that the directory does not exist.
     pub missing: bool,
     pub last_backup_time: Option<Timestamp>,
-    /// Its schedule is `never`.
     #[serde(skip)]
-    pub is_left_out: bool,
+    pub is_ephemeral: bool,
+}
+
+pub struct Excluded {
+    pub claim: Named,
+    pub why: Exclusion,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,6 +63,9 @@ pub struct Backup {
     pub name: String,
     pub claim: String,
     pub status: BackupStatus,
+    pub provenance: Provenance,
+    pub is_foreign: bool,
+    pub is_being_forgotten: bool,
 }
 
 impl Inventory {
@@ -68,18 +78,26 @@ impl Inventory {
             Err(status) => return Err(status).context("cannot list the volumes"),
         };
 
-        let claims = claims.iter().filter_map(Claim::new).filter(Claim::is_bound);
-        let volumes = match &objects {
-            Some(objects) => {
-                let by_claim: HashMap<&str, &Volume> = objects.iter().map(|it| (it.claim_uid(), it)).collect();
-                claims.filter_map(|claim| LocalVolume::of(&claim, by_claim.get(claim.uid())?)).collect()
-            }
-            None => {
-                let backups = backups(api, namespace).await?;
-                claims.filter_map(|claim| LocalVolume::of_tenant(&claim, &backups)).collect()
-            }
+        let claims: Vec<Claim> = claims.iter().filter_map(Claim::new).filter(Claim::is_bound).collect();
+        let by_claim: HashMap<&str, &Volume> = objects.iter().flatten().map(|it| (it.claim_uid(), it)).collect();
+        let volumes = if objects.is_some() {
+            claims.iter().filter_map(|claim| LocalVolume::of(claim, by_claim.get(claim.uid())?)).collect()
+        } else {
+            let backups = backups(api, namespace).await?;
+            claims.iter().filter_map(|claim| LocalVolume::of_tenant(claim, &backups)).collect()
         };
-        Ok(Self { volumes, objects, unanswered_nodes: Vec::new() })
+
+        let excluded = claims.iter().filter_map(|claim| {
+            let why = Exclusion::of(claim, by_claim.get(claim.uid()).copied())?;
+            Some(Excluded { claim: Named { namespace: claim.namespace().into(), name: claim.name().into() }, why })
+        });
+        let excluded = excluded.collect();
+        Ok(Self { volumes, excluded, objects, unanswered_nodes: Vec::new() })
+    }
+
+    /// `None` if backups cover the claim.
+    pub fn exclusion(&self, claim: &Named) -> Option<Exclusion> {
+        self.excluded.iter().find(|excluded| excluded.claim == *claim).map(|excluded| excluded.why)
     }
 
     pub fn require_volumes(&self) -> Result<()> {
@@ -121,11 +139,6 @@ impl LocalVolume {
         Named { namespace: self.namespace.clone(), name: self.claim.clone() }
     }
 
-    /// A volume with a path but no node is on a shared file system.
-    pub fn has_backups(&self) -> bool {
-        !self.is_left_out && (self.path.is_empty() || !self.node.is_empty())
-    }
-
     fn of(claim: &Claim, volume: &Volume) -> Option<Self> {
         let path = path_of(volume).filter(|_| is_provisioned(volume))?;
         Some(Self {
@@ -138,9 +151,10 @@ impl LocalVolume {
     }
 
     fn of_tenant(claim: &Claim, backups: &[Backup]) -> Option<Self> {
-        let last_backup_time = newest(backups, claim.uid()).and_then(|backup| backup.status.start_time);
-        let is_local = claim.meta().annotation(CLAIM_PROVISIONER) == Some(PROVISIONER);
-        is_local.then(|| Self { last_backup_time, ..Self::of_claim(claim) })
+        let now = api::now();
+        let own = backups.iter().filter(|backup| backup.is_usable_by(claim) && !backup.is_foreign);
+        let last_backup_time = own.max_by_key(|backup| backup.rank(now)).and_then(|backup| backup.status.start_time);
+        is_local(claim).then(|| Self { last_backup_time, ..Self::of_claim(claim) })
     }
 
     fn of_claim(claim: &Claim) -> Self {
@@ -149,7 +163,7 @@ impl LocalVolume {
             claim: claim.name().into(),
             volume: claim.spec.volume_name.clone(),
             size_bytes: claim.requested_bytes().unsigned_abs(),
-            is_left_out: claim.meta().annotation(SCHEDULE) == Some("never"),
+            is_ephemeral: is_ephemeral(claim),
             ..Self::default()
         }
     }
@@ -159,31 +173,29 @@ impl Backup {
     pub fn read(object: &ObjectRef) -> Option<Self> {
         let VolumeBackup { spec, status } = VolumeBackup::read(object).ok()?;
         let key = object.key();
-        Some(Self { namespace: key.namespace().into(), name: key.name().into(), claim: spec.claim_name, status })
+        Some(Self {
+            namespace: key.namespace().into(),
+            name: key.name().into(),
+            claim: spec.claim_name,
+            status,
+            provenance: Provenance::of(object).unwrap_or_default(),
+            is_foreign: object.meta().label(FOREIGN).is_some(),
+            is_being_forgotten: spec.forget,
+        })
+    }
+
+    pub fn rank(&self, now: Timestamp) -> Rank {
+        self.provenance.rank(self.status.start_time.unwrap_or(Timestamp::UNIX_EPOCH), now)
+    }
+
+    /// Compares the UID, since an earlier claim of the same name has another repository.
+    pub fn is_usable_by(&self, claim: &Claim) -> bool {
+        let is_of_claim = self.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim.uid());
+        is_of_claim && self.status.phase == BackupPhase::Completed && !self.is_being_forgotten
     }
 }
 
 pub async fn backups(api: &Api, namespace: &str) -> Result<Vec<Backup>> {
     let objects = api.list(&VOLUME_BACKUP, namespace).await.context("cannot list the backups")?;
     Ok(objects.iter().filter_map(Backup::read).collect())
-}
-
-/// By UID, since an earlier claim of the same name has another repository.
-pub fn newest<'a>(backups: &'a [Backup], claim_uid: &str) -> Option<&'a Backup> {
-    let own = backups.iter().filter(|it| it.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim_uid));
-    own.filter(|backup| backup.status.phase == BackupPhase::Completed).max_by_key(|backup| backup.status.start_time)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_of_all_volumes_leaves_out_shared_ones() {
-        let shared = LocalVolume { path: "/nas/v".into(), ..LocalVolume::default() };
-        assert!(!shared.has_backups());
-        assert!(LocalVolume { node: "a".into(), ..shared }.has_backups());
-        // A tenant sees neither node nor path.
-        assert!(LocalVolume::default().has_backups());
-    }
 }

@@ -4,11 +4,13 @@
 //! operation goes on without the command.
 
 mod api;
+mod ephemeral;
 mod inventory;
 mod list;
 mod operation;
 mod restic_env;
 pub mod site;
+mod source;
 mod text;
 
 use std::io::IsTerminal;
@@ -18,9 +20,10 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::help::print;
 use api::Api;
-use inventory::{Backup, Inventory};
+use inventory::{Backup, Inventory, LocalVolume};
 use operation::Request;
-use skiff_client::volumes::backups::{BackupPhase, MoveSpec, RestoreSpec, VOLUME_BACKUP};
+use skiff_client::volumes::backups::{MoveSpec, RestoreSpec, VOLUME_BACKUP};
+use skiff_client::volumes::coverage::Exclusion;
 use skiff_config::values::DnsName;
 use skiff_config::volume::{
     BackupFlags, ForgetFlags, MoveFlags, Named, RestoreFlags, VolumeCommand, WaitFlag, YesFlag,
@@ -49,8 +52,10 @@ async fn back_up(flags: BackupFlags) -> Result<()> {
     check_claims(&api, &claims).await?;
 
     if flags.all {
-        let volumes = Inventory::read(&api, flags.api.scope()).await?.volumes;
-        claims = volumes.iter().filter(|volume| volume.has_backups()).map(|volume| volume.named()).collect();
+        let inventory = Inventory::read(&api, flags.api.scope()).await?;
+        claims = inventory.volumes.iter().map(LocalVolume::named).collect();
+        claims.retain(|claim| inventory.exclusion(claim).is_none());
+        print(text::excluded(&inventory.excluded))?;
     }
     execute(&api, claims.iter().map(Request::backup).collect(), &flags.wait).await
 }
@@ -59,10 +64,9 @@ async fn restore(flags: RestoreFlags) -> Result<()> {
     let api = Api::connect(&flags.api.kubeconfig).await?;
     let Some(claim) = &flags.claim else { return restore_missing(&api, &flags).await };
     let claim = flags.api.named(claim)?;
-    let backup_name = or_empty(flags.backup.as_ref());
 
-    print(describe_source(&api, &claim, &backup_name).await?)?;
-    let fate = if flags.keep_old_data { "is kept on its node" } else { "is erased" };
+    let backup_name = announce_source(&api, &claim, &or_empty(flags.backup.as_ref())).await?;
+    let fate = if flags.keep_old_data { "is kept on its node" } else { "is erased within a day" };
     confirm(&format!("The pods of {claim} are restarted, and its present data {fate}."), &flags.confirm)?;
 
     let spec = RestoreSpec { backup_name, keep_old_data: flags.keep_old_data, ..RestoreSpec::default() };
@@ -75,8 +79,15 @@ async fn restore_missing(api: &Api, flags: &RestoreFlags) -> Result<()> {
     inventory.inspect(api, api::Detail::Existence).await;
     eprint!("{}", text::unanswered(&inventory.unanswered_nodes));
 
-    let missing = inventory.volumes.iter().filter(|volume| volume.missing);
-    execute(api, missing.map(|volume| Request::restore_if_missing(&volume.named())).collect(), &flags.wait).await?;
+    let mut requests = Vec::new();
+    for volume in inventory.volumes.iter().filter(|volume| volume.missing) {
+        if volume.is_ephemeral {
+            ephemeral::renew(api, &volume.named()).await?;
+        } else {
+            requests.push(Request::restore_if_missing(&volume.named()));
+        }
+    }
+    execute(api, requests, &flags.wait).await?;
     ensure!(inventory.unanswered_nodes.is_empty(), "the volumes of nodes that do not answer were not checked");
     Ok(())
 }
@@ -90,7 +101,13 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
     if let Some(DnsName(node)) = &flags.all_from {
         let inventory = Inventory::read(&api, flags.api.scope()).await?;
         inventory.require_volumes()?;
-        claims = inventory.on(node).map(|volume| volume.named()).collect();
+        for volume in inventory.on(node) {
+            if volume.is_ephemeral {
+                print(format!("{}: not moved: {}\n", volume.named(), Exclusion::Ephemeral))?;
+            } else {
+                claims.push(volume.named());
+            }
+        }
         // A misspelled name must not look like an emptied node.
         ensure!(!claims.is_empty() || api.node(node).await?.is_some(), "there is no node {node}");
     }
@@ -101,13 +118,19 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
         backup_name: or_empty(flags.backup.as_ref()),
         ..MoveSpec::default()
     };
-    if flags.from_backup && !claims.is_empty() {
-        for claim in &claims {
-            print(describe_source(&api, claim, &spec.backup_name).await?)?;
+    let mut requests = Vec::new();
+    for claim in &claims {
+        let mut spec = spec.clone();
+        if flags.from_backup {
+            spec.backup_name = announce_source(&api, claim, &spec.backup_name).await?;
         }
+        requests.push(Request::moving(claim, spec));
+    }
+
+    if flags.from_backup && !claims.is_empty() {
         confirm("What was written after a backup is missing on the new node.", &flags.confirm)?;
     }
-    execute(&api, claims.iter().map(|claim| Request::moving(claim, spec.clone())).collect(), &flags.wait).await
+    execute(&api, requests, &flags.wait).await
 }
 
 async fn forget(flags: ForgetFlags) -> Result<()> {
@@ -116,8 +139,9 @@ async fn forget(flags: ForgetFlags) -> Result<()> {
     let object = api.client.get(&VOLUME_BACKUP, &named.namespace, &named.name).await?;
     let backup = Backup::read(&object).with_context(|| format!("cannot read the backup {named}"))?;
     let age = text::age(backup.status.start_time, api::now());
+    let others = if backup.is_foreign { ", also for the other copy of this cluster that has made it" } else { "" };
     confirm(
-        &format!("The backup {named} of the claim {} (age: {age}) is erased.", text::plain(&backup.claim)),
+        &format!("The backup {named} of the claim {} (age: {age}) is erased{others}.", text::plain(&backup.claim)),
         &flags.confirm,
     )?;
 
@@ -149,30 +173,28 @@ async fn check_claims(api: &Api, claims: &[Named]) -> Result<()> {
     Ok(())
 }
 
-/// A line that says how old the data of the backup is. An empty `name` is the claim's newest.
-async fn describe_source(api: &Api, claim: &Named, name: &str) -> Result<String> {
-    let object = api.client.get(&PERSISTENT_VOLUME_CLAIM, &claim.namespace, &claim.name).await?;
-    let backups = inventory::backups(api, &claim.namespace).await?;
-    let found = match name {
-        "" => inventory::newest(&backups, object.meta().uid()),
-        _ => backups.iter().find(|backup| backup.name == name && backup.status.phase == BackupPhase::Completed),
+/// Says which backup a restore will take, and returns its name for the request, so that the leader takes no other. An
+/// empty `name` asks for the default.
+async fn announce_source(api: &Api, named: &Named, name: &str) -> Result<String> {
+    let claim = api.claim(named).await?;
+    let backups = inventory::backups(api, &named.namespace).await?;
+    let now = api::now();
+
+    let Some(backup) = source::choose(&backups, &claim, name, now) else {
+        ensure!(name.is_empty(), "the namespace {} has no completed backup {name}", named.namespace);
+        // Objects lag behind the repository after the restore of a snapshot.
+        print(format!("{named}: no backup is listed; the newest in its repository is used, if there is one\n"))?;
+        return Ok(String::new());
     };
 
-    let Some(backup) = found else {
-        ensure!(name.is_empty(), "the namespace {} has no completed backup {name}", claim.namespace);
-        // Objects lag behind the repository after the restore of a snapshot.
-        return Ok(format!("{claim}: no backup is listed; the newest in its repository is used, if there is one\n"));
-    };
-    let of = if backup.claim == claim.name {
+    let of = if backup.claim == named.name {
         String::new()
     } else {
         format!(" of the claim {}", text::plain(&backup.claim))
     };
-    Ok(format!(
-        "{claim}: the backup {}{of} has {}\n",
-        backup.name,
-        text::data_age(backup.status.start_time, api::now())
-    ))
+    print(format!("{named}: the backup {}{of} has {}\n", backup.name, text::data_age(backup.status.start_time, now)))?;
+    print(text::warnings(named, &source::caveats(backup, &backups, &claim, now)))?;
+    Ok(backup.name.clone())
 }
 
 fn confirm(consequence: &str, flag: &YesFlag) -> Result<()> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::api::{self, Api, POLL_INTERVAL};
-use super::text;
+use super::{inventory, source, text};
 use crate::cmd::help::print;
 use skiff_client::volumes::backups::{
     BackupPhase, BackupSpec, BackupStatus, MoveSpec, Parts, Progress, RelocationPhase, RelocationStatus, RestoreSpec,
@@ -208,6 +208,11 @@ async fn poll(api: &Api, running: &mut Vec<Operation>, line: &StatusLine) -> Res
                 State::Completed(result) => {
                     line.set("");
                     print(format!("{claim}: {}\n", text::plain(&result)))?;
+                    // The restore has succeeded, whether or not its backup can still be described.
+                    match operation.caveats(api).await {
+                        Ok(caveats) => print(text::warnings(&claim, &caveats))?,
+                        Err(error) => line.note(&format!("{claim}: cannot describe its backup: {error:#}")),
+                    }
                 }
                 State::Failed(why) => {
                     line.note(&format!("{claim}: failed: {why}"));
@@ -237,6 +242,25 @@ impl Operation {
             }
         };
         Ok(state.unwrap_or_else(|error| State::Failed(format!("cannot read its status: {error}"))))
+    }
+
+    /// What the user has to know about a backup that the leader has chosen. One that the request names was announced.
+    async fn caveats(&self, api: &Api) -> Result<Vec<String>> {
+        let has_leader_chosen = match &self.request.spec {
+            Spec::Backup(_) => false,
+            Spec::Restore(spec) => spec.backup_name.is_empty(),
+            Spec::Move(spec) => spec.from_backup && spec.backup_name.is_empty(),
+        };
+        if !has_leader_chosen {
+            return Ok(Vec::new());
+        }
+
+        let object = api.client.get(self.request.kind(), &self.object.namespace, &self.object.name).await?;
+        let name = Parts::<Value, RelocationStatus>::read(&object)?.status.backup_name;
+        let claim = api.claim(&self.request.claim).await?;
+        let backups = inventory::backups(api, &self.object.namespace).await?;
+        let chosen = backups.iter().find(|backup| backup.name == name);
+        Ok(chosen.map(|chosen| source::caveats(chosen, &backups, &claim, api::now())).unwrap_or_default())
     }
 
     /// Prints a change. A terminal has the phase in its last line, where a message would not fit.

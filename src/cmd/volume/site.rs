@@ -11,20 +11,20 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 
 use super::api::{Api, Detail, POLL_INTERVAL};
-use super::inventory::{Inventory, LocalVolume};
+use super::inventory::{Excluded, Inventory, LocalVolume};
 use super::operation::{self, Request};
-use super::text;
+use super::{ephemeral, text};
 use crate::cmd::help::print;
 use skiff_base::fs;
-use skiff_client::DeleteOptions;
 use skiff_client::volumes::backups::{MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_client::volumes::coverage::Exclusion;
 use skiff_cluster::snapshot::{Origin, SiteSnapshot};
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
 use skiff_host::ServerService;
 use skiff_object::kind::{NODE, POD};
 use skiff_object::view::Node;
-use skiff_object::{Kind, ObjectRef, Options, Reason};
+use skiff_object::{ObjectRef, Options};
 
 /// In the data directory: the [`Origin`] of the snapshot, until its node's volumes are back.
 const RECORD: &str = "server/restored-from.json";
@@ -138,13 +138,19 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
         remove_node(&api, node).await?;
     }
 
+    // The ephemeral volumes of a lost node have gone with its pods.
+    for volume in inventory.on(&own).filter(|volume| volume.is_ephemeral && volume.missing) {
+        ephemeral::renew(&api, &volume.named()).await?;
+    }
     let requests = inventory.volumes.iter().filter_map(|volume| request(volume, &lost, target)).collect();
     let operations = operation::start(&api, requests).await?;
     let failed = operation::follow(&api, operations).await?;
     print(left_alone(&inventory, &lost, target))?;
 
     // No run can restore these, so they are no failure.
-    let is_left_out = |claim: &Named| inventory.volumes.iter().any(|it| it.is_left_out && it.named() == *claim);
+    let uncovered: Vec<&Excluded> = inventory.excluded.iter().filter(|it| it.why.is_surprising()).collect();
+    print(text::excluded(uncovered.iter().copied()))?;
+    let is_left_out = |claim: &Named| inventory.exclusion(claim) == Some(Exclusion::OptedOut);
     let (left_out, failed): (Vec<Named>, Vec<Named>) = failed.into_iter().partition(is_left_out);
     let remedy = "Their pods wait; to start one with an empty volume, delete its claim and create it again";
     if !left_out.is_empty() {
@@ -157,7 +163,10 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     );
 
     fs::remove_if_exists(&record)?;
-    print("the cluster is restored\n")
+    if uncovered.is_empty() && left_out.is_empty() {
+        return print("the cluster is restored\n");
+    }
+    print("the cluster is restored, without the data of the claims above that have no backups\n")
 }
 
 fn kubeconfig<'a>(flags: &'a SiteFlags, settings: &'a ServerSettings) -> &'a Path {
@@ -237,28 +246,21 @@ fn takes_over(origin: &Origin, own: &str) -> bool {
 /// Also deletes its pods, which would hold their names and claims until the garbage collector finds them.
 async fn remove_node(api: &Api, name: &str) -> Result<()> {
     if let Some(node) = api.node(name).await? {
-        delete(api, &NODE, &node).await?;
+        api.delete(&NODE, &node, Some(0)).await?;
         print(format!("deleted the lost node {name}\n"))?;
     }
 
     let options = Options { field_selector: format!("spec.nodeName={name}"), ..Options::default() };
     for pod in api.client.list(&POD, "", options).await?.items {
-        delete(api, &POD, &pod).await?;
+        api.delete(&POD, &pod, Some(0)).await?;
     }
     Ok(())
 }
 
-async fn delete(api: &Api, kind: &Kind, object: &ObjectRef) -> Result<()> {
-    let options = DeleteOptions { grace_period_seconds: Some(0), ..DeleteOptions::of_uid(object.meta().uid()) };
-    match api.client.delete(kind, object.key(), &options).await {
-        Err(status) if !status.is(Reason::NotFound) && !status.is(Reason::Conflict) => {
-            Err(status).with_context(|| format!("cannot delete {}", object.key()))
-        }
-        _ => Ok(()),
-    }
-}
-
 fn request(volume: &LocalVolume, lost: &BTreeSet<String>, target: Option<&str>) -> Option<Request> {
+    if volume.is_ephemeral {
+        return None;
+    }
     if lost.contains(&volume.node) {
         let spec = MoveSpec { node_name: target.unwrap_or_default().into(), from_backup: true, ..MoveSpec::default() };
         return Some(Request::moving(&volume.named(), spec));
@@ -308,6 +310,7 @@ mod tests {
 
         assert!(is_restored(volume("old")) && is_restored(LocalVolume { missing: true, ..volume("new") }));
         assert!(!is_restored(volume("new")) && !is_restored(volume("agent")) && !is_restored(volume("")));
+        assert!(!is_restored(LocalVolume { is_ephemeral: true, ..volume("old") }));
     }
 
     #[test]
@@ -325,7 +328,8 @@ mod tests {
     #[test]
     fn a_silent_agent_is_named_with_its_command() {
         let unanswered_nodes = vec![Unanswered { node: "agent".into(), error: String::new() }];
-        let inventory = Inventory { volumes: vec![volume("new"), volume("agent")], unanswered_nodes, objects: None };
+        let inventory =
+            Inventory { volumes: vec![volume("new"), volume("agent")], unanswered_nodes, ..Inventory::default() };
         let text = left_alone(&inventory, &BTreeSet::new(), Some("new"));
         assert!(text.starts_with("left on node agent: shop/db.") && text.ends_with("--replace-node agent\n"), "{text}");
     }

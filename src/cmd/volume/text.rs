@@ -1,6 +1,6 @@
 //! Sizes, ages and messages as `skiff volume` prints them.
 
-use super::inventory::Unanswered;
+use super::inventory::{Excluded, Unanswered};
 use skiff_client::volumes::backups::Progress;
 use skiff_config::volume::Named;
 use skiff_object::Timestamp;
@@ -36,6 +36,15 @@ pub fn plain(text: &str) -> String {
 
 pub fn joined(claims: &[Named]) -> String {
     claims.iter().map(Named::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// A line for each claim that backups do not cover.
+pub fn excluded<'a>(claims: impl IntoIterator<Item = &'a Excluded>) -> String {
+    claims.into_iter().map(|Excluded { claim, why }| format!("{claim}: not backed up: {why}\n")).collect()
+}
+
+pub fn warnings(claim: &Named, sentences: &[String]) -> String {
+    sentences.iter().map(|sentence| format!("{claim}: warning: {}\n", plain(sentence))).collect()
 }
 
 pub fn unanswered(nodes: &[Unanswered]) -> String {
