@@ -11,6 +11,7 @@ use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_client::volumes::Claim;
 use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::LIST_PATH;
+use skiff_client::volumes::mirror;
 use skiff_controllers::local_path::Nodes;
 use skiff_object::Status;
 use skiff_object::local_volume::{Done, LocalVolume, PATH};
@@ -40,6 +41,13 @@ impl Nodes for LocalNodes {
             let body = serde_json::to_vec(dirs).map_err(Status::internal)?;
             let answer = self.0.kubelets.ask(node, LIST_PATH, body.into()).await?;
             serde_json::from_slice(&answer).map_err(Status::internal)
+        })
+    }
+
+    fn ask_mirror<'a>(&'a self, node: &'a str, request: &'a mirror::Request) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+        Box::pin(async move {
+            let answer = self.0.kubelets.ask(node, mirror::PATH, mirror::encode(request, &[]).into()).await?;
+            Ok(answer.to_vec())
         })
     }
 

@@ -10,13 +10,17 @@ use tokio::time::Instant;
 
 use crate::Kubelets;
 use skiff_client::volumes::backups::Progress;
-use skiff_client::volumes::mirror::{self as wire, Action, Batch, Draft, Inspect, Pass, Position, Request};
+use skiff_client::volumes::mirror::{
+    self as wire, Action, Batch, Draft, Inspect, OldDirectory, Pass, Position, Request,
+};
 use skiff_object::Status;
 
 pub use skiff_client::volumes::mirror::{DirectoryState, Fence};
 
 /// A request may have to wait until a slow disk has written all that a pass has sent.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// A node's text becomes a part of an annotation.
+const OMISSIONS_CHARS_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Mirror {
@@ -40,12 +44,14 @@ pub struct PassSummary {
 
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
-    #[error("node {node} cannot copy or fence volumes: upgrade node {node}")]
+    #[error("node {node} runs an older release, which cannot make an exact copy: upgrade node {node}")]
     Outdated { node: String },
     #[error("node {node}: {message}")]
     Refused { node: String, message: String },
     #[error("node {node} has lost its place in the copy")]
     OutOfStep { node: String },
+    #[error("node {node} is verifying the copy")]
+    Verifying { node: String },
     #[error("node {node}: {message}")]
     Unavailable { node: String, message: String },
 }
@@ -63,6 +69,8 @@ impl MirrorError {
         match status.code() {
             // With details, it is the Node that the API server does not find.
             404 if status.details.as_ref().is_none_or(|details| details.name.is_empty()) => Self::Outdated { node },
+            wire::UNKNOWN_ACTION if status.message.contains("unknown variant") => Self::Outdated { node },
+            wire::VERIFYING => Self::Verifying { node },
             wire::OUT_OF_STEP => Self::OutOfStep { node },
             wire::REFUSED => Self::Refused { node, message: status.message },
             _ => Self::Unavailable { node, message: status.message },
@@ -71,17 +79,33 @@ impl MirrorError {
 }
 
 impl Mirror {
-    /// Brings the draft up to date while pods write.
+    /// Brings the draft up to date while pods write, and waits until the target has read it back.
     pub async fn pass(&self, kubelets: &dyn Kubelets, progress: Report<'_>) -> Result<PassSummary, MirrorError> {
-        self.carry(kubelets, Pass::Live, progress).await.map(|(summary, _)| summary)
+        let started = Instant::now();
+        let (summary, _) = self.carry(kubelets, Pass::Live, progress).await?;
+        // Otherwise the pods would wait for the rest of that.
+        self.ask_target(kubelets, Action::Locate, &[]).await?;
+        Ok(PassSummary { duration: started.elapsed(), ..summary })
     }
 
-    /// Makes the last pass, and gives the draft its name and its quota. Needs the fence with this mirror's `id`, unless
-    /// the draft has its name already.
-    pub async fn finish(&self, kubelets: &dyn Kubelets, progress: Report<'_>) -> Result<PassSummary, MirrorError> {
-        let (summary, position) = self.carry(kubelets, Pass::Last, progress).await?;
+    /// Makes the last pass, and gives the verified draft its name and its quota. Needs the fence with this mirror's `id`,
+    /// unless the draft has its name already. Also returns its [`Self::omissions`].
+    pub async fn finish(
+        &self,
+        kubelets: &dyn Kubelets,
+        progress: Report<'_>,
+    ) -> Result<(PassSummary, String), MirrorError> {
+        let (last_pass, position) = self.carry(kubelets, Pass::Last, progress).await?;
+        let omissions = self.omissions(kubelets).await?;
         self.ask_target(kubelets, Action::Commit { position, bytes: self.bytes }, &[]).await?;
-        Ok(summary)
+        Ok((last_pass, omissions))
+    }
+
+    /// What the copy lacks after its last pass. Fails if it differs from the volume in any other way.
+    pub async fn omissions(&self, kubelets: &dyn Kubelets) -> Result<String, MirrorError> {
+        let answer = self.ask_target(kubelets, Action::Report, &[]).await?;
+        let (text, _) = parse::<String>(&self.target_node, &answer)?;
+        Ok(format!("{text:.OMISSIONS_CHARS_MAX$}"))
     }
 
     /// Removes the draft. A directory that has its name stays.
@@ -160,7 +184,14 @@ impl Mirror {
     }
 
     async fn ask_target(&self, kubelets: &dyn Kubelets, action: Action, data: &[u8]) -> Result<Bytes, MirrorError> {
-        ask(kubelets, &self.target_node, wire::PATH, body(&self.id, &self.target_path, action, data)).await
+        let request = body(&self.id, &self.target_path, action, data);
+        loop {
+            match ask(kubelets, &self.target_node, wire::PATH, request.clone()).await {
+                // The target waits before it says so.
+                Err(MirrorError::Verifying { .. }) => (),
+                answer => return answer,
+            }
+        }
     }
 }
 
@@ -173,6 +204,21 @@ pub async fn fence(kubelets: &dyn Kubelets, node: &str, path: &str, id: &str) ->
 
 pub async fn unfence(kubelets: &dyn Kubelets, node: &str, path: &str, id: &str) -> Result<(), MirrorError> {
     ask(kubelets, node, wire::PATH, body(id, path, Action::Unfence, &[])).await.map(drop)
+}
+
+/// Lets the node erase the directory that `volume` had, in a day or when its disk runs short.
+pub async fn retire(kubelets: &dyn Kubelets, node: &str, path: &str, volume: &str) -> Result<(), MirrorError> {
+    ask(kubelets, node, wire::PATH, body("", path, Action::Retire { volume: volume.into() }, &[])).await.map(drop)
+}
+
+/// Those on the file system of `path`. A node that is not [`MirrorError::Outdated`] for this verifies its copies too.
+pub async fn old_directories(
+    kubelets: &dyn Kubelets,
+    node: &str,
+    path: &str,
+) -> Result<Vec<OldDirectory>, MirrorError> {
+    let answer = ask(kubelets, node, wire::PATH, body("", path, Action::ListOld, &[])).await?;
+    Ok(parse(node, &answer)?.0)
 }
 
 /// One state for each path. Does not measure their use.

@@ -6,11 +6,14 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::copy::copy_tree;
+use super::compare::{compare_contents, settle};
+use super::copy::{Copied, copy_tree};
+use super::old_directories::make_room;
 use super::volume_dir::VolumeDir;
 use crate::disk::Disk;
 use skiff_base::beneath::Dir;
@@ -58,7 +61,7 @@ struct Job {
 /// A complete copy that does not have its name yet.
 struct Draft {
     dir: Dir,
-    has_reflinks: bool,
+    copied: Copied,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -70,6 +73,16 @@ pub enum Progress {
 impl Copies {
     /// Starts the copy or asks for its end. Blocks. The parent of `path` must exist.
     pub fn advance(self: &Arc<Self>, source: &Path, path: &Path) -> io::Result<Progress> {
+        self.advance_on(None, source, path)
+    }
+
+    /// With `state`, the kubelet's directory, old directories give way to the copy, and what it lacks is saved.
+    pub(super) fn advance_on(
+        self: &Arc<Self>,
+        state: Option<&Path>,
+        source: &Path,
+        path: &Path,
+    ) -> io::Result<Progress> {
         let target = VolumeDir::at(path)?;
         if target.exists()? {
             // The process that renamed it may not have got to this.
@@ -88,7 +101,8 @@ impl Copies {
             let copies = self.clone();
             let source = source.to_owned();
             let path = path.to_owned();
-            drop(Scope::blocking(move || copies.run(&source, &path)));
+            let state = state.map(Path::to_owned);
+            drop(Scope::blocking(move || copies.run(state.as_deref(), &source, &path)));
         }
 
         let is_running = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_none());
@@ -100,7 +114,10 @@ impl Copies {
 
         jobs.remove(path);
         drop(jobs);
-        let Draft { dir, has_reflinks } = result?;
+        let Draft { dir, copied: Copied { has_reflinks, omissions } } = result?;
+        if let Some(state) = state {
+            omissions.save(state, path)?;
+        }
         target.commit(&dir)?;
         Ok(Progress::Done { has_reflinks })
     }
@@ -138,8 +155,8 @@ impl Copies {
         self.lock().get(path).and_then(|job| job.asked_at).is_some_and(|at| at.elapsed() < ABANDONED_AFTER)
     }
 
-    fn run(&self, source: &Path, path: &Path) {
-        let result = self.copy(source, path);
+    fn run(&self, state: Option<&Path>, source: &Path, path: &Path) {
+        let result = self.copy(state, source, path);
         if result.is_err() {
             // The error is that of the copy. Its record stays until nothing is left.
             let _ = VolumeDir::at(path).and_then(|target| target.erase_leftovers());
@@ -151,7 +168,7 @@ impl Copies {
         self.changed.notify_all();
     }
 
-    fn copy(&self, source: &Path, path: &Path) -> io::Result<Draft> {
+    fn copy(&self, state: Option<&Path>, source: &Path, path: &Path) -> io::Result<Draft> {
         if path.starts_with(source) {
             return Err(io::Error::other("the copy would be inside its source: change the pathPattern"));
         }
@@ -163,13 +180,18 @@ impl Copies {
             if !self.is_awaited(path) {
                 return Err(io::Error::other("the copy was cancelled"));
             }
-            check_room(&draft, bytes)
+            state.map_or_else(|| check_room(&draft, bytes), |state| make_room(state, &draft, bytes))
         };
-        let has_reflinks = copy_tree(&from, &draft, &go_on)?;
+        // The draft is new, so it has the present time of the file system's clock.
+        let settled_before = settle(&from, draft.as_file().metadata()?.ctime())?;
+        let copied = copy_tree(&from, &draft, &go_on)?;
+        if !copied.has_reflinks {
+            compare_contents(&from, &draft, settled_before, &|| go_on(0))?;
+        }
 
         // To the copy, an erasure looks like a pod that removes its files.
         source.confirm(&from)?;
-        Ok(Draft { dir: draft, has_reflinks })
+        Ok(Draft { dir: draft, copied })
     }
 
     fn in_use(&self) -> MutexGuard<'_, Vec<PathBuf>> {
@@ -183,13 +205,16 @@ impl Copies {
 
 /// Fails unless `bytes` more fit into the draft.
 pub(super) fn check_room(draft: &Dir, bytes: u64) -> io::Result<()> {
-    let is_full =
-        |disk: Disk| disk.available_bytes < bytes.saturating_add(disk.capacity_bytes / 100 * FREE_PERCENT_MIN);
-    if bytes > 0 && Disk::of(&draft.handle()).is_some_and(is_full) {
+    if bytes > 0 && Disk::of(&draft.handle()).is_some_and(|disk| missing_bytes(disk, bytes) > 0) {
         let why = format!("less than {FREE_PERCENT_MIN} % of the file system would stay free");
         return Err(io::Error::new(io::ErrorKind::StorageFull, why));
     }
     Ok(())
+}
+
+/// How much has to be freed before `bytes` more fit.
+pub(super) fn missing_bytes(disk: Disk, bytes: u64) -> u64 {
+    bytes.saturating_add(disk.capacity_bytes / 100 * FREE_PERCENT_MIN).saturating_sub(disk.available_bytes)
 }
 
 #[cfg(test)]

@@ -1,19 +1,21 @@
 //! Copies the tree of a volume that a pod may be changing. Blocks.
 //!
-//! It follows no link and enters no other file system. It keeps owners, modes, times, extended attributes, hard links and
-//! holes, and leaves out sockets and devices. A Btrfs subvolume becomes a plain directory.
+//! It follows no link and enters no other file system. It keeps all types of files, their [`Attributes`], hard links and
+//! holes, and names what it cannot keep. A Btrfs subvolume becomes a plain directory.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, FileTimes, Metadata, Permissions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use rustix::fs::{SeekFrom, XattrFlags, fgetxattr, flistxattr, fsetxattr, ioctl_ficlone, seek};
+use rustix::fs::{CWD, FileType, Mode, SeekFrom, ioctl_ficlone, mknodat, seek};
 use rustix::io::Errno;
 
+use super::attributes::{Attributes, Inode};
+use super::omissions::{MOUNTED, Omissions};
 use super::volume_dir::{if_exists, mount_id};
 use skiff_base::beneath::{Dir, Pinned};
 
@@ -21,8 +23,6 @@ use skiff_base::beneath::{Dir, Pinned};
 pub(crate) const DEPTH_MAX: usize = 128;
 /// Between two questions whether to go on.
 const CHUNK_BYTES: u64 = 16 << 20;
-/// The kernel's limit for a value, and for the list of names.
-pub(crate) const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 
 /// Inode numbers repeat in each subvolume, and after a file was removed.
 #[derive(PartialEq, Eq, Hash)]
@@ -32,28 +32,45 @@ pub(crate) struct FileId {
     created: Option<SystemTime>,
 }
 
+pub struct Copied {
+    /// Whether all files are reflinks.
+    pub has_reflinks: bool,
+    pub omissions: Omissions,
+}
+
 struct Copier<'a> {
     root: &'a Dir,
     /// The copies of files with several names.
     linked: HashMap<FileId, PathBuf>,
-    has_reflinks: bool,
+    copied: Copied,
     go_on: &'a dyn Fn(u64) -> io::Result<()>,
 }
 
-/// Copies into the empty directory `to`. Returns whether all files are reflinks.
+/// Copies into the empty directory `to`.
 ///
 /// `go_on` is asked before each step, with the bytes that it will write.
-pub fn copy_tree(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
-    let has_reflinks = copy_tree_unsynced(from, to, go_on)?;
+pub fn copy_tree(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<Copied> {
+    let mut copier = Copier::new(to, go_on);
+    copier.dir(from, to, Path::new(""))?;
     rustix::fs::syncfs(to)?;
+    Ok(copier.copied)
+}
+
+/// Like [`copy_tree`], for a copy that need not survive a power cut. Returns whether all files are reflinks.
+pub fn copy_tree_unsynced(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
+    let mut copier = Copier::new(to, go_on);
+    copier.dir(from, to, Path::new(""))?;
+
+    let Copied { has_reflinks, omissions } = copier.copied;
+    if !omissions.is_empty() {
+        tracing::warn!(lacks = omissions.text(), "the copy of a volume is not exact");
+    }
     Ok(has_reflinks)
 }
 
-/// Like [`copy_tree`], for a copy that need not survive a power cut.
-pub fn copy_tree_unsynced(from: &Dir, to: &Dir, go_on: &dyn Fn(u64) -> io::Result<()>) -> io::Result<bool> {
-    let mut copier = Copier { root: to, linked: HashMap::new(), has_reflinks: true, go_on };
-    copier.dir(from, to, Path::new(""))?;
-    Ok(copier.has_reflinks)
+/// Creates a pipe, a socket or a device, which nobody may use until it has its attributes.
+pub(crate) fn create_node(dir: &Dir, name: impl AsRef<Path>, kind: FileType, device: u64) -> io::Result<()> {
+    Ok(mknodat(CWD, dir.at(name)?, kind, Mode::empty(), device)?)
 }
 
 impl FileId {
@@ -62,7 +79,12 @@ impl FileId {
     }
 }
 
-impl Copier<'_> {
+impl<'a> Copier<'a> {
+    fn new(root: &'a Dir, go_on: &'a dyn Fn(u64) -> io::Result<()>) -> Self {
+        let copied = Copied { has_reflinks: true, omissions: Omissions::default() };
+        Self { root, linked: HashMap::new(), copied, go_on }
+    }
+
     fn dir(&mut self, from: &Dir, to: &Dir, path: &Path) -> io::Result<()> {
         if path.iter().count() > DEPTH_MAX {
             return Err(io::Error::other(format!("directories are nested more than {DEPTH_MAX} deep")));
@@ -75,7 +97,7 @@ impl Copier<'_> {
                 self.entry(from, &pinned, to, &path.join(&name))?;
             }
         }
-        copy_metadata(from.as_file(), to.as_file())
+        self.attributes(Inode::Open(from.as_file()), &from.as_file().metadata()?, Inode::Open(to.as_file()), path)
     }
 
     /// Reads through `pinned`, since the name may belong to something else by now.
@@ -94,32 +116,61 @@ impl Copier<'_> {
             let Some(source) = if_exists(Dir::open(&pinned.path().join(".")))? else { return Ok(()) };
             let below = to.create_dir(name)?;
             if meta.dev() == from.as_file().metadata()?.dev() || mount_id(&source)? == mount_id(from)? {
-                self.dir(&source, &below, path)?;
-            } else {
-                let mount = fs::read_link(source.handle())?;
-                tracing::warn!(?mount, "the copy of a volume leaves out a file system that is mounted in it");
+                return self.dir(&source, &below, path);
             }
-        } else if let Some(first) = self.linked.get(&id) {
+            self.copied.omissions.add(path, &[MOUNTED]);
+            return Ok(());
+        }
+        if let Some(first) = self.linked.get(&id) {
             let dir = self.root.enter(first.parent().unwrap_or(first))?;
-            fs::hard_link(dir.at(first.file_name().unwrap_or_default())?, target)?;
-        } else if meta.is_file() {
-            self.file(&File::open(pinned.path())?, &to.create_file(name)?, &meta)?;
-            if meta.nlink() > 1 {
-                self.linked.insert(id, path.to_owned());
-            }
-        } else if meta.is_symlink() {
-            copy_link(&from.at(name)?, &target, &meta)?;
-        } else if meta.file_type().is_fifo() {
-            create_fifo(to, name, &meta)?;
+            return fs::hard_link(dir.at(first.file_name().unwrap_or_default())?, target);
+        }
+
+        if meta.is_file() {
+            let source = File::open(pinned.path())?;
+            let copy = to.create_file(name)?;
+            self.content(&source, &copy, &meta)?;
+            self.attributes(Inode::Open(&source), &source.metadata()?, Inode::Open(&copy), path)?;
+        } else if self.special(from, to, &meta, path)? {
+            self.attributes(Inode::Pinned(pinned), &meta, Inode::Pinned(&to.pin(name)?), path)?;
+        } else {
+            return Ok(());
+        }
+        if meta.nlink() > 1 {
+            self.linked.insert(id, path.to_owned());
         }
         Ok(())
     }
 
-    fn file(&mut self, mut from: &File, mut to: &File, meta: &Metadata) -> io::Result<()> {
-        if ioctl_ficlone(to, from).is_ok() {
-            return copy_metadata(from, to);
+    /// Creates a link, a pipe, a socket or a device. Returns whether it has.
+    fn special(&mut self, from: &Dir, to: &Dir, meta: &Metadata, path: &Path) -> io::Result<bool> {
+        let name = path.file_name().unwrap_or_default();
+        if meta.is_symlink() {
+            let Some(text) = link_text(from, name)? else { return Ok(false) };
+            return symlink(text, to.at(name)?).map(|()| true);
         }
-        self.has_reflinks = false;
+
+        match create_node(to, name, FileType::from_raw_mode(meta.mode()), meta.rdev()) {
+            // In a user namespace, or on a file system without such files.
+            Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) => {
+                self.copied.omissions.add(path, &["special file"]);
+                Ok(false)
+            }
+            created => created.map(|()| true),
+        }
+    }
+
+    fn attributes(&mut self, from: Inode, meta: &Metadata, to: Inode, path: &Path) -> io::Result<()> {
+        let differences = Attributes::read(from, meta)?.apply(to)?;
+        self.copied.omissions.add(path, &differences);
+        Ok(())
+    }
+
+    fn content(&mut self, mut from: &File, mut to: &File, meta: &Metadata) -> io::Result<()> {
+        if ioctl_ficlone(to, from).is_ok() {
+            return Ok(());
+        }
+        self.copied.has_reflinks = false;
 
         // Only up to the length that it had, or a growing file would never end.
         let mut offset = 0;
@@ -141,53 +192,22 @@ impl Copier<'_> {
             io::copy(&mut from.take(length), &mut to)?;
             offset = start + length.max(1);
         }
-        to.set_len(meta.len())?;
-        copy_metadata(from, to)
+        to.set_len(meta.len())
     }
 }
 
-fn copy_link(from: &Path, to: &Path, meta: &Metadata) -> io::Result<()> {
-    match fs::read_link(from) {
-        // The pod has removed or replaced it.
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => Ok(()),
-        text => symlink(text?, to).and_then(|()| lchown(to, Some(meta.uid()), Some(meta.gid()))),
+/// `None` if the pod has removed or replaced the link.
+pub(crate) fn link_text(dir: &Dir, name: &OsStr) -> io::Result<Option<PathBuf>> {
+    match fs::read_link(dir.at(name)?) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => Ok(None),
+        text => text.map(Some),
     }
-}
-
-fn create_fifo(dir: &Dir, name: &OsStr, meta: &Metadata) -> io::Result<()> {
-    let path = dir.at(name)?;
-    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::empty())?;
-    lchown(&path, Some(meta.uid()), Some(meta.gid()))?;
-    // By name, this would follow a link.
-    let pinned = dir.pin(name)?;
-    fs::set_permissions(pinned.path(), meta.permissions())
-}
-
-/// In this order, since a new owner clears set-ID bits and capabilities.
-fn copy_metadata(from: &File, to: &File) -> io::Result<()> {
-    let meta = from.metadata()?;
-    fchown(to, Some(meta.uid()), Some(meta.gid()))?;
-    to.set_permissions(Permissions::from_mode(meta.mode() & 0o7777))?;
-
-    // Most files have none, and some file systems cannot.
-    if flistxattr(from, &mut [0; 0][..]).is_ok_and(|length| length > 0) {
-        let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
-        let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-        let length = flistxattr(from, &mut names[..])?;
-        for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-            let Ok(length) = fgetxattr(from, name, &mut value[..]) else { continue };
-            match fsetxattr(to, name, &value[..length], XattrFlags::empty()) {
-                Err(Errno::OPNOTSUPP) => (),
-                other => other?,
-            }
-        }
-    }
-    to.set_times(FileTimes::new().set_accessed(meta.accessed()?).set_modified(meta.modified()?))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{FileExt, FileTypeExt, PermissionsExt};
 
     use super::*;
 
@@ -221,6 +241,29 @@ mod tests {
     }
 
     #[test]
+    fn extended_attributes_sockets_and_hard_links_of_links_are_kept() {
+        let from = tempfile::tempdir().unwrap();
+        let at = |name: &str| from.path().join(name);
+        fs::write(at("file"), "data").unwrap();
+        for name in ["", "file"] {
+            rustix::fs::setxattr(at(name), "user.note", b"precious", rustix::fs::XattrFlags::empty()).unwrap();
+        }
+        std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
+        symlink("absent", at("link")).unwrap();
+        fs::hard_link(at("link"), at("same")).unwrap();
+
+        let to = copied(from.path()).unwrap();
+        for name in ["", "file"] {
+            let mut value = [0; 8];
+            rustix::fs::getxattr(to.path().join(name), "user.note", &mut value[..]).unwrap();
+            assert_eq!(&value, b"precious");
+        }
+        let meta = |name: &str| fs::symlink_metadata(to.path().join(name)).unwrap();
+        assert!(meta("socket").file_type().is_socket());
+        assert_eq!(meta("link").ino(), meta("same").ino());
+    }
+
+    #[test]
     fn a_tree_that_is_too_deep_is_refused() {
         let from = tempfile::tempdir().unwrap();
         fs::create_dir_all(from.path().join("d/".repeat(DEPTH_MAX + 2))).unwrap();
@@ -239,7 +282,7 @@ mod tests {
         symlink(at("host"), at("volume/b")).unwrap();
         let from = Dir::open(&at("volume")).unwrap();
         let to = Dir::open(root.path()).unwrap().create_dir("copy").unwrap();
-        let mut copier = Copier { root: &to, linked: HashMap::new(), has_reflinks: true, go_on: &|_| Ok(()) };
+        let mut copier = Copier::new(&to, &|_| Ok(()));
 
         let pinned = ["a", "b"].map(|name| (name, from.pin(name).unwrap()));
         renameat_with(CWD, at("volume/a"), CWD, at("volume/b"), RenameFlags::EXCHANGE).unwrap();

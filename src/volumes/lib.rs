@@ -4,8 +4,10 @@
 //! Directories have upstream's layout: `pods/<uid>/volumes/kubernetes.io~<plugin>/<name>`.
 
 pub mod atomic;
+mod attributes;
 pub mod backup;
 pub mod claims;
+mod compare;
 pub mod context;
 pub mod copies;
 mod copy;
@@ -20,6 +22,8 @@ mod local;
 pub mod metrics;
 pub mod mirror;
 pub mod mounts;
+pub mod old_directories;
+mod omissions;
 pub mod operations;
 mod ownership;
 pub mod payload;

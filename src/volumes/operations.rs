@@ -41,6 +41,10 @@ pub(super) fn end(state: &Path, path: &Path) -> io::Result<()> {
 }
 
 pub async fn run(ctx: &Context) {
+    futures_util::future::join(run_sweeps(ctx), super::old_directories::run(ctx)).await;
+}
+
+async fn run_sweeps(ctx: &Context) {
     let mut logged = HashSet::new();
     loop {
         let errors = sweep(ctx).await;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::copies::{Copies, Progress};
-use super::operations;
 use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, base_of, if_exists};
+use super::{old_directories, omissions, operations};
 use skiff_base::beneath::Dir;
 use skiff_object::Quantity;
 use skiff_object::local_volume::{Action, Done, LocalVolume};
@@ -46,6 +46,11 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
     let projects = Projects::in_dir(state);
     let in_progress = Done { is_in_progress: true, ..Done::default() };
 
+    if matches!(request.action, Action::Create | Action::Copy) {
+        let failed = |source| ProvisionError::Io { what: "create", path: path.clone(), source };
+        old_directories::set_aside(state, marked).map_err(failed)?;
+    }
+
     let mut done = Done::default();
     match request.action {
         Action::Create => create_volume(&prepare_base(request, &path)?, &path, request)?,
@@ -55,7 +60,7 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
             create_dirs(&prepare_base(request, &path)?, path.parent().unwrap_or(&path), request)?;
 
             operations::begin(state, marked).map_err(failed)?;
-            match copies.advance(request.source.as_ref(), marked).map_err(failed)? {
+            match copies.advance_on(Some(state), request.source.as_ref(), marked).map_err(failed)? {
                 Progress::Running => return Ok(in_progress),
                 Progress::Done { has_reflinks } => done.has_reflinks = has_reflinks,
             }
@@ -70,12 +75,7 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
                 return Ok(in_progress);
             }
 
-            if let Some(volume) = VolumeDir::find(marked).map_err(failed)? {
-                volume.erase().map_err(failed)?;
-            }
-            super::mirror::fence::remove(state, marked).map_err(failed)?;
-            quota::release(&path, &projects);
-            operations::end(state, marked).map_err(failed)?;
+            erase(state, marked).map_err(failed)?;
             return Ok(done);
         }
     }
@@ -88,6 +88,17 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
         done.unlimited = error.to_string();
     }
     Ok(done)
+}
+
+/// Erases a directory and what the node has recorded of it, and ends the operation that the caller has begun.
+pub(super) fn erase(state: &Path, marked: &Path) -> io::Result<()> {
+    if let Some(volume) = VolumeDir::find(marked)? {
+        volume.erase()?;
+    }
+    super::mirror::fence::remove(state, marked)?;
+    omissions::remove(state, marked)?;
+    quota::release(&marked.components().collect::<PathBuf>(), &Projects::in_dir(state));
+    operations::end(state, marked)
 }
 
 /// The directories in those of `dirs` that exist. Blocks.

@@ -82,6 +82,12 @@ impl VolumeDir {
         self.sync()
     }
 
+    /// Gives the directory another name beside its own.
+    pub fn rename(&self, name: &OsStr) -> io::Result<()> {
+        fs::rename(self.parent.at(&self.name)?, self.parent.at(name)?)?;
+        self.sync()
+    }
+
     pub fn sync(&self) -> io::Result<()> {
         self.parent.as_file().sync_all()
     }

@@ -14,6 +14,10 @@ pub const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// The node is not at the position that the request names.
 pub const OUT_OF_STEP: u16 = 409;
+/// The target is reading the draft back from its disk, and has waited a second for that. The request is to be repeated.
+pub const VERIFYING: u16 = 425;
+/// A kubelet before version 0.4.0 does not know the action.
+pub const UNKNOWN_ACTION: u16 = 400;
 /// Repeating the request does not help.
 pub const REFUSED: u16 = 422;
 
@@ -42,7 +46,8 @@ pub enum Action {
         position: Position,
         bytes: u64,
     },
-    /// Gives the draft its name, if a last pass has ended just before `position`, and sets the quota.
+    /// Gives the draft its name, if it was verified after a last pass that has ended just before `position`, and sets
+    /// the quota. A draft that lacks something must have been reported.
     Commit {
         position: Option<Position>,
         bytes: u64,
@@ -52,6 +57,31 @@ pub enum Action {
     /// Answered with a [`Fence`].
     Fence,
     Unfence,
+    /// Asks what a verified draft, a clone or a snapshot lacks. The answer is a text, which is empty for an exact copy.
+    Report,
+    /// Makes an [`OldDirectory`] of one that a verified copy has replaced in the PersistentVolume `volume`.
+    Retire {
+        volume: String,
+    },
+    /// Asks for the [`OldDirectory`]s on the file system of the path; with an empty path, for all.
+    ListOld,
+    /// The old directory is never to be erased.
+    KeepOld,
+    /// Erases an old directory whose time is over.
+    EraseOld,
+}
+
+/// The directory that a volume had before a move or a restore. It stays for a day, unless its disk runs short.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OldDirectory {
+    /// With its base marked.
+    pub path: String,
+    /// The name of the PersistentVolume.
+    pub volume: String,
+    pub bytes: u64,
+    /// Counts only the time in which its node runs.
+    pub seconds_left: u64,
 }
 
 /// A stream is the sequence of batches that turns an empty directory into the copy, over all passes.
@@ -113,6 +143,20 @@ pub struct DirectoryState {
     pub used_bytes: Option<u64>,
     /// Of the file system in which the directory is or would be.
     pub free_bytes: Option<u64>,
+}
+
+impl Request {
+    /// One that belongs to no stream.
+    pub fn about(path: &str, action: Action) -> Self {
+        Self { id: String::new(), path: path.into(), action }
+    }
+}
+
+impl OldDirectory {
+    /// The path as a PersistentVolume has it.
+    pub fn plain_path(&self) -> String {
+        self.path.replace(super::local::BASE_END, "/")
+    }
 }
 
 impl Position {

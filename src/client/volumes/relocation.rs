@@ -44,10 +44,11 @@ pub struct Record {
     pub keeps_old: bool,
     /// A complete new directory is not erased after a failure.
     pub keeps_new: bool,
-    /// Nothing is left to do for the new directory after a failure.
+    /// Nothing is left to do for the old directory after the switch, or for the new one after a failure.
     pub is_discarded: bool,
     /// The directory that was kept, as `NODE:PATH`.
     pub kept: String,
+    /// Why it is undone. In the other stages, what the new directory lacks.
     pub failure: String,
 }
 

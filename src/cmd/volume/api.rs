@@ -102,7 +102,7 @@ impl Api {
         self.ask::<Vec<String>>(node, LIST_PATH, &Vec::<String>::new()).await.is_ok()
     }
 
-    async fn ask<T: DeserializeOwned>(&self, node: &str, path: &str, request: &impl Serialize) -> Result<T> {
+    pub async fn ask<T: DeserializeOwned>(&self, node: &str, path: &str, request: &impl Serialize) -> Result<T> {
         // The name may be from an annotation, and becomes a part of the URL.
         ensure!(node.parse::<DnsName>().is_ok(), "that is not the name of a node");
         let url = format!("/api/v1/nodes/{node}/proxy{path}");

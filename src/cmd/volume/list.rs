@@ -1,6 +1,6 @@
 //! `skiff volume list` and `skiff volume backups`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -14,21 +14,38 @@ use super::text::{self, age, bytes, plain};
 use crate::cmd::help::print;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{named_node, path_of};
+use skiff_client::volumes::mirror::{self, Action, OldDirectory, Request};
 use skiff_client::volumes::relocation::{kept_directories, records};
 use skiff_cluster::member::table;
 use skiff_config::status::Output;
 use skiff_config::volume::{BackupsFlags, ListFlags};
 use skiff_object::kind::{EVENT, NODE};
-use skiff_object::{Options, Reason, TreePath};
+use skiff_object::time::human_duration;
+use skiff_object::{Options, Reason, Status, TreePath};
 
 const DEFAULT_DIR: &str = "/var/lib/skiff/storage";
+const OLD_DIRECTORY_HELP: &str = "
+To remove an old directory now, run on its node: rm -r PATH
+To get its data back in place of the claim's present data:
+  1. On its node, rename it, so that skiff does not erase it: mv PATH PATH.saved
+  2. Stop the pods of the claim. If the volume is on another node: skiff volume move CLAIM --to NODE
+  3. Find the volume's directory DIR with: skiff volume list -o json
+  4. On the node: mv DIR DIR.replaced && mv PATH.saved DIR
+";
 
 /// A directory that belongs to no volume.
 #[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Orphan {
     node: String,
     path: String,
     note: String,
+    /// Whether a move or a restore has left it.
+    #[serde(skip)]
+    is_old: bool,
+    /// `None` if skiff does not erase it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seconds_left: Option<u64>,
 }
 
 /// The directories that PersistentVolumes name.
@@ -38,6 +55,8 @@ struct Known {
     used: Vec<(String, String)>,
     /// `NODE:PATH`, and the name of the volume that it was the directory of.
     kept: Vec<(String, String)>,
+    /// `NAMESPACE/CLAIM` by the name of the volume.
+    claims: HashMap<String, String>,
 }
 
 pub async fn volumes(flags: ListFlags) -> Result<()> {
@@ -74,6 +93,9 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
             &orphans,
             &[("NODE", |it| it.node.clone()), ("PATH", |it| plain(&it.path)), ("NOTE", |it| plain(&it.note))],
         );
+    }
+    if orphans.iter().any(|orphan| orphan.is_old) {
+        out += OLD_DIRECTORY_HELP;
     }
     print(out + &text::unanswered(unanswered_nodes))
 }
@@ -120,13 +142,16 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
 
     let mut names: Vec<&str> = nodes.iter().map(|node| node.key().name()).collect();
     names.retain(|name| inventory.unanswered_nodes.iter().all(|silent| silent.node != *name));
-    let asking = names.into_iter().map(|node| async move { (node, api.list_directories(node, dirs).await) });
+    let asking = names.into_iter().map(|node| async move { (node, directories(api, node, dirs).await) });
     let mut answers = futures_util::stream::iter(asking).buffered(PARALLEL_NODES_MAX);
 
     let mut orphans = Vec::new();
     while let Some((node, answer)) = answers.next().await {
         match answer {
-            Ok(listed) => orphans.extend(listed.into_iter().filter_map(|path| known.orphan(node, path))),
+            Ok((old, listed)) => {
+                orphans.extend(old.iter().filter_map(|old| known.old(node, old)));
+                orphans.extend(listed.into_iter().filter_map(|path| known.orphan(node, path)));
+            }
             Err(error) => {
                 inventory.unanswered_nodes.push(Unanswered { node: node.into(), error: format!("{error:#}") })
             }
@@ -134,6 +159,19 @@ async fn find_orphans(api: &Api, inventory: &mut Inventory) -> Result<Vec<Orphan
     }
     orphans.sort_by(|a, b| (&a.node, &a.path).cmp(&(&b.node, &b.path)));
     Ok(orphans)
+}
+
+/// The node's old directories, and the other directories in `dirs`.
+async fn directories(api: &Api, node: &str, dirs: &[String]) -> Result<(Vec<OldDirectory>, Vec<String>)> {
+    let mut listed = api.list_directories(node, dirs).await?;
+    let old: Vec<OldDirectory> = match api.ask(node, mirror::PATH, &Request::about("", Action::ListOld)).await {
+        Err(error) if error.downcast_ref::<Status>().is_some_and(|it| it.code() == mirror::UNKNOWN_ACTION) => {
+            Vec::new()
+        }
+        old => old?,
+    };
+    listed.retain(|path| !old.iter().any(|old| Path::new(&old.path).starts_with(path)));
+    Ok((old, listed))
 }
 
 /// The paths in the leader's Events about orphans. They are only hints where to look, so an error leaves none.
@@ -155,27 +193,46 @@ impl Known {
             known
                 .kept
                 .extend(kept_directories(volume.meta()).into_iter().map(|place| (place, volume.name().to_owned())));
+            if let Some(claim) = &volume.spec.claim_ref {
+                known.claims.insert(volume.name().to_owned(), format!("{}/{}", claim.namespace, claim.name));
+            }
         }
         known
     }
 
-    fn orphan(&self, node: &str, path: String) -> Option<Orphan> {
+    fn is_used(&self, node: &str, path: &str) -> bool {
         let mut own = self.used.iter().filter(|(on, _)| on.is_empty() || on == node);
-        if own.any(|(_, used)| Path::new(used).starts_with(&path)) {
+        own.any(|(_, used)| Path::new(used).starts_with(path))
+    }
+
+    fn old(&self, node: &str, old: &OldDirectory) -> Option<Orphan> {
+        let path = Some(old.plain_path()).filter(|path| !self.is_used(node, path))?;
+        let owner = self.claims.get(&old.volume).unwrap_or(&old.volume);
+        let when = match i64::try_from(old.seconds_left) {
+            Ok(seconds @ 1..) => format!("in {}, or when the disk runs short", human_duration(seconds)),
+            _ => "once the volume's node confirms the new one".into(),
+        };
+        let note = format!("old directory of {owner}, {}: erased {when}", bytes(old.bytes));
+        Some(Orphan { node: node.into(), path, note, is_old: true, seconds_left: Some(old.seconds_left) })
+    }
+
+    fn orphan(&self, node: &str, path: String) -> Option<Orphan> {
+        if self.is_used(node, &path) {
             return None;
         }
 
         let place = format!("{node}:{path}");
         let name = path.rsplit('/').next().unwrap_or_default();
         let parts: Vec<&str> = name.split('_').collect();
-        let note = match (self.kept.iter().find(|(kept, _)| *kept == place), parts.as_slice()) {
+        let kept = self.kept.iter().find(|(kept, _)| *kept == place);
+        let note = match (kept, parts.as_slice()) {
             (Some((_, volume)), _) => format!("kept by a move or restore of volume {volume}"),
             // An administrator may keep other things on that disk.
             _ if !name.starts_with("pvc-") => return None,
             (None, [_, .., namespace, claim]) => format!("was made for the claim {namespace}/{claim}"),
             (None, _) => String::new(),
         };
-        Some(Orphan { node: node.into(), path, note })
+        Some(Orphan { node: node.into(), path, note, is_old: kept.is_some(), seconds_left: None })
     }
 }
 
@@ -188,6 +245,7 @@ mod tests {
         let known = Known {
             used: vec![("a".into(), "/s/pvc-1_shop_db".into())],
             kept: vec![("a:/s/old".into(), "pvc-1".into())],
+            ..Known::default()
         };
         let note = |node: &str, path: &str| known.orphan(node, path.into()).map(|orphan| orphan.note);
 

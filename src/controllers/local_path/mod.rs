@@ -5,6 +5,7 @@
 //! selected. This file does the IO; [`volume`], [`reclaim`], [`snapshot`], [`config`] and [`pattern`] decide.
 
 mod config;
+mod old_directories;
 mod orphans;
 mod pattern;
 pub mod placement;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use serde::de::DeserializeOwned;
 
 use self::config::Config;
 use crate::runtime::plan::reference;
@@ -33,6 +35,7 @@ use skiff_base::work_queue::WorkQueue;
 use skiff_client::volumes::backups::VOLUME_BACKUP;
 use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::{self, PROVISIONER, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
+use skiff_client::volumes::mirror;
 use skiff_client::volumes::{Claim, SELECTED_NODE, matching};
 use skiff_client::{Cache, Change, Client, DeleteOptions, EventRecorder, EventType, ObjectEvent, ObjectView, Snapshot};
 use skiff_object::kind::{CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
@@ -54,6 +57,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(
 const COPY_PAUSE: Duration = Duration::from_secs(1);
 /// The status code of a kubelet that cannot provide the volume.
 const REFUSED: u16 = 422;
+/// The reason of the Event that says what a clone or a snapshot lacks.
+const INCOMPLETE_COPY: &str = "IncompleteCopy";
 
 /// A client for kubelets.
 pub trait Nodes: Send + Sync + 'static {
@@ -62,6 +67,15 @@ pub trait Nodes: Send + Sync + 'static {
     /// The directories in `dirs`. Without it, those that have no object are not reported.
     fn list<'a>(&'a self, _node: &'a str, _dirs: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, Status>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns the body of the answer. Without it, no old directory expires, and clones are not asked what they lack.
+    fn ask_mirror<'a>(
+        &'a self,
+        _node: &'a str,
+        _request: &'a mirror::Request,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+        Box::pin(async { Err(Status::new(Reason::NotFound, "not supported")) })
     }
 
     /// One round of filling `volume` from the VolumeBackup that is the claim's data source.
@@ -323,6 +337,14 @@ impl Provisioner {
                 return Err(failure);
             }
         };
+        let mut flaw = None;
+        if new.request.action == Action::Copy && restore::backup_of(claim).is_none() {
+            let asked = self.flaw_of_copy(&new.node, &new.request.path).await;
+            flaw = asked.map_err(|status| failed(&format!("node {}: {}", new.node, status.message)))?;
+        }
+        if let Some(flaw) = flaw {
+            self.recorder.record(ObjectEvent::warning(reference(claim), INCOMPLETE_COPY, flaw));
+        }
         match self.client.create(&PERSISTENT_VOLUME, new.volume).await {
             Ok(_) => (),
             Err(status) if status.is(Reason::AlreadyExists) => (),
@@ -385,6 +407,33 @@ impl Provisioner {
 
         let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
         tokio::time::timeout(NODE_TIMEOUT, self.nodes.ask(node, &request)).await.map_err(late)?
+    }
+
+    /// `None` if the node runs a version before 0.4.0.
+    async fn ask_mirror<T: DeserializeOwned>(
+        &self,
+        node: &str,
+        path: &str,
+        action: mirror::Action,
+    ) -> Result<Option<T>, Status> {
+        let request = mirror::Request::about(path, action);
+        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
+        match tokio::time::timeout(NODE_TIMEOUT, self.nodes.ask_mirror(node, &request)).await.map_err(late)? {
+            Err(status) if status.is(Reason::NotFound) || status.code() == mirror::UNKNOWN_ACTION => Ok(None),
+            answer => Ok(Some(mirror::decode(&answer?).map_err(Status::internal)?.0)),
+        }
+    }
+
+    /// What users have to know about a clone or a snapshot that is not exact.
+    async fn flaw_of_copy(&self, node: &str, path: &str) -> Result<Option<String>, Status> {
+        let path = self.config().mark_base(node, path);
+        Ok(match self.ask_mirror::<String>(node, &path, mirror::Action::Report).await? {
+            None => Some(format!(
+                "node {node} runs an older release, which copies no extended attributes, ACLs or capabilities"
+            )),
+            Some(omissions) if omissions.is_empty() => None,
+            Some(omissions) => Some(format!("not copied: {omissions:.1000}")),
+        })
     }
 
     /// Lets the scheduler select another node for the claim's pod.

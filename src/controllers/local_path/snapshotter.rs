@@ -1,7 +1,7 @@
 //! Executes the steps of [`super::snapshot`].
 
 use super::snapshot::{self, SNAPSHOT_FINALIZER, Step};
-use super::{Failure, Provisioner};
+use super::{Failure, INCOMPLETE_COPY, Provisioner};
 use skiff_client::volumes::local::{self, SNAPSHOT_CONTENT, VOLUME_SNAPSHOT};
 use skiff_client::{DeleteOptions, EventRecorder, EventType, ObjectEvent};
 use skiff_object::local_volume::{Done, LocalVolume};
@@ -33,8 +33,9 @@ impl Provisioner {
             Step::Fail(object, why) => return Err(self.fail(&object, why).await),
             Step::Copy { content, node, request, status, is_live } => {
                 let done = self.ask(&content, &node, &request).await?;
+                let flaw = self.flaw_of_copy(&node, &request.path).await?;
                 self.set_status(&content, status).await?;
-                report_taken(&self.recorder, &content.tree(), snapshot::describe(&done, is_live));
+                report_taken(&self.recorder, &content.tree(), snapshot::describe(&done, is_live), flaw);
             }
             Step::DeleteContent(content) => {
                 let version = Some(content.revision().to_string());
@@ -107,9 +108,12 @@ fn kind_of(object: &ObjectRef) -> &'static Kind {
     if VOLUME_SNAPSHOT.is(object.key().resource()) { &VOLUME_SNAPSHOT } else { &SNAPSHOT_CONTENT }
 }
 
-fn report_taken(recorder: &EventRecorder, content: &Tree, how: &str) {
+fn report_taken(recorder: &EventRecorder, content: &Tree, how: &str, flaw: Option<String>) {
     let reference = content.at("spec.volumeSnapshotRef").map(skiff_object::tree::from_tree::<Reference>);
     if let Some(Ok(snapshot)) = reference {
+        if let Some(flaw) = flaw {
+            recorder.record(ObjectEvent::warning(snapshot.clone(), INCOMPLETE_COPY, flaw));
+        }
         recorder.record(ObjectEvent::normal(snapshot, "SnapshotCreated", format!("Took the snapshot {how}")));
     }
 }

@@ -1,7 +1,7 @@
 //! Evicts pods under node pressure, or when they exceed their ephemeral storage limits.
 //!
-//! Thresholds are checked every ten seconds. Under disk pressure, the logs of deleted containers, unused images and the
-//! containers of ended pods are removed first. Then one pod is evicted at a time.
+//! Thresholds are checked every ten seconds. Under disk pressure, the old directories of volumes, the logs of deleted
+//! containers, unused images and the containers of ended pods are removed first. Then one pod is evicted at a time.
 
 pub mod limits;
 pub mod pressure;
@@ -30,6 +30,7 @@ use super::pods::seen::Seen;
 use super::spec::Pod;
 use super::usage::disk::{Disk, size_of};
 use super::usage::{self, Layers, Used};
+use super::volumes::old_directories;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
 
@@ -56,6 +57,10 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
         let mut met = observe();
+        // Before the node reports pressure, which would keep pods away for minutes.
+        while erase_old_directory(&ctx, &met).await {
+            met = observe();
+        }
         note_pressure(&ctx, &met);
         ctx.config.problems.set(pace::REASON, ctx.pace.has_refused_pods().then(|| pace::PROBLEM.to_owned()));
         let is_settled = ctx.clock.elapsed() >= settled_at;
@@ -107,6 +112,25 @@ fn limits_come_first(short: Shared) -> bool {
 
 fn lacks_disk(met: &[Met]) -> bool {
     met.iter().any(|one| one.is_due && one.observed.shared().is_on_disk())
+}
+
+/// Erases one directory that a move or a restore has left on a disk that is short. Returns whether it has.
+async fn erase_old_directory(ctx: &Context, met: &[Met]) -> bool {
+    // A lack of memory cannot wait for an erasure.
+    if worst(met, true).is_some_and(|one| one.observed.shared() == Shared::Memory) {
+        return false;
+    }
+    for one in met.iter().filter(|one| one.observed.shared().is_on_disk()) {
+        let is_for_images = [&IMAGE_DISK, &IMAGE_INODES].contains(&one.observed.threshold.signal);
+        let dir = if is_for_images { ctx.image_dir.clone() } else { ctx.paths.kubelet.clone() };
+        let state = ctx.paths.kubelet.clone();
+        match Scope::blocking(move || old_directories::erase_oldest_beside(&state, &dir)).await {
+            Ok(true) => return true,
+            Ok(false) => (),
+            Err(error) => tracing::warn!(%error, "cannot erase the old directory of a volume"),
+        }
+    }
+    false
 }
 
 /// Removes what no pod needs, in order of its worth, until there is enough space.

@@ -52,6 +52,10 @@ impl Site {
         self.root.path().join("b/volumes/new")
     }
 
+    fn draft(&self) -> PathBuf {
+        fs::read_dir(self.root.path().join("b/volumes")).unwrap().next().unwrap().unwrap().path()
+    }
+
     fn mirror(&self) -> Mirror {
         let root = self.root.path().display();
         Mirror {
@@ -72,7 +76,9 @@ impl Site {
     async fn finish(&self) -> Result<PassSummary, MirrorError> {
         let mirror = self.mirror();
         assert_eq!(fence(self, "a", &mirror.source_path, "move").await?, Fence::Set);
-        mirror.finish(self, &|_| ()).await
+        let (summary, omissions) = mirror.finish(self, &|_| ()).await?;
+        assert_eq!(omissions, "");
+        Ok(summary)
     }
 
     async fn deliver(&self, name: &str, body: Bytes) -> Result<Bytes, Status> {
@@ -281,6 +287,31 @@ async fn any_number_of_volumes_can_wait_for_their_last_pass() {
         mirror.target_path.push_str(&number.to_string());
         fs::create_dir(&mirror.source_path).unwrap();
         mirror.pass(&site, &|_| ()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_was_damaged_between_the_passes_does_not_get_its_name() {
+    let damages: [fn(&Path); 3] = [
+        |draft| File::options().write(true).open(draft.join("file")).unwrap().write_all_at(b"x", 1 << 20).unwrap(),
+        |draft| fs::write(draft.join("foreign"), "").unwrap(),
+        |draft| {
+            let file = File::options().write(true).open(draft.join("file")).unwrap();
+            file.set_len(100).and_then(|()| file.set_len(2 << 20)).unwrap();
+        },
+    ];
+    for damage in damages {
+        let site = Site::new();
+        fs::write(site.at("file"), vec![7; 2 << 20]).unwrap();
+        site.pass().await.unwrap();
+
+        // The stamp of the file must differ even within one tick of the clock.
+        damage(&site.draft());
+        File::open(site.draft().join("file")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+
+        let error = site.finish().await.unwrap_err();
+        assert!(error.is_permanent() && error.to_string().contains("other contents than the volume"), "{error}");
+        assert!(!site.copy().exists());
     }
 }
 

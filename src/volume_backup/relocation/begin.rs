@@ -8,7 +8,7 @@ use super::admit::{Admission, Directory, Obstacle, Route};
 use super::pods::is_lost;
 use super::request::{Mode, Request, claim_of};
 use super::{Next, Relocator, StepError};
-use crate::pump::{self, DirectoryState};
+use crate::pump::{self, DirectoryState, MirrorError};
 use crate::source::find_backup;
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
@@ -25,6 +25,15 @@ struct Origin {
     backup: Option<Backup>,
     /// 0 if unknown.
     bytes: u64,
+}
+
+/// What a node says of a possible new directory.
+struct Room {
+    is_taken: bool,
+    /// With the space of old directories, which give way. `None` if unknown.
+    bytes: Option<u64>,
+    /// Whether the node verifies a copy or a restore before it gives the directory its name.
+    verifies: bool,
 }
 
 impl From<StepError> for Obstacle {
@@ -84,6 +93,9 @@ impl Relocator {
         admission.check_directory(&source, directory)?;
         // A request that waits for a target does not list a repository each time.
         admission.targets(&source, directory)?;
+        if request.mode == Mode::Live {
+            self.old_bytes(&source).await?.ok_or_else(|| outdated(&source))?;
+        }
 
         let Some(claim) = claim_of(snap, volume).filter(|_| request.mode != Mode::Live) else {
             // Without the size, a full disk ends the copy instead.
@@ -104,26 +116,44 @@ impl Relocator {
     async fn choose_target(&self, admission: &Admission<'_>, origin: Origin) -> Result<Record, Obstacle> {
         let Origin { source, directory, backup, bytes } = origin;
         let targets = admission.targets(&source, directory)?;
-        let states = join_all(targets.iter().map(|place| self.inspect(place))).await;
+        let rooms = join_all(targets.iter().map(|place| self.room(place))).await;
 
         let mut roomy = Vec::new();
         let mut obstacle = None;
-        for (place, state) in targets.into_iter().zip(states) {
-            match state {
-                Ok(state) if state.exists => obstacle = Some(Obstacle::Waiting(format!("{place} exists"))),
-                Ok(state) if state.free_bytes.is_some_and(|free| free < bytes) => {
+        for (place, room) in targets.into_iter().zip(rooms) {
+            match room {
+                Ok(room) if room.is_taken => obstacle = Some(Obstacle::Waiting(format!("{place} exists"))),
+                Ok(room) if !room.verifies && backup.is_none() => obstacle = obstacle.or(Some(outdated(&place))),
+                Ok(room) if room.bytes.is_some_and(|free| free < bytes) => {
                     let why = format!("node {} has no room for {} MiB", place.node, bytes.div_ceil(1 << 20));
                     obstacle = obstacle.or(Some(Obstacle::Refused(why)));
                 }
-                Ok(state) => roomy.push((state.free_bytes, place)),
+                Ok(room) => roomy.push((room, place)),
                 Err(error) => obstacle = Some(error.into()),
             }
         }
 
-        let Some((_, target)) = roomy.into_iter().max_by_key(|(free, _)| *free) else {
+        let Some((room, target)) = roomy.into_iter().max_by_key(|(room, _)| room.bytes) else {
             return Err(obstacle.unwrap_or_else(|| Obstacle::Waiting("no node fits".into())));
         };
-        admission.record(Route { source, directory, target, backup }, &self.term())
+        let record = admission.record(Route { source, directory, target, backup }, &self.term())?;
+        Ok(Record { keeps_old: record.keeps_old || !room.verifies, ..record })
+    }
+
+    async fn room(&self, place: &Place) -> Result<Room, StepError> {
+        let state = self.inspect(place).await?;
+        let old_bytes = self.old_bytes(place).await?;
+        let bytes = state.free_bytes.map(|free| free.saturating_add(old_bytes.unwrap_or(0)));
+        Ok(Room { is_taken: state.exists, bytes, verifies: old_bytes.is_some() })
+    }
+
+    /// The size of the old directories on the disk of `place`. `None` if its node runs a version before 0.4.0.
+    async fn old_bytes(&self, place: &Place) -> Result<Option<u64>, StepError> {
+        let asked = pump::old_directories(&*self.ctx.kubelets, &place.node, &place.path);
+        match tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent(place))? {
+            Err(MirrorError::Outdated { .. }) => Ok(None),
+            listed => Ok(Some(listed?.iter().fold(0, |sum, old| old.bytes.saturating_add(sum)))),
+        }
     }
 
     async fn measure(&self, place: &Place) -> Option<u64> {
@@ -136,9 +166,16 @@ impl Relocator {
     }
 
     pub(super) async fn inspect(&self, place: &Place) -> Result<DirectoryState, StepError> {
-        let silent = || StepError::Temporary(format!("node {} does not answer", place.node));
         let asked = pump::inspect(&*self.ctx.kubelets, &place.node, std::slice::from_ref(&place.path));
-        let states = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent())??;
-        states.first().copied().ok_or_else(silent)
+        let states = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.map_err(|_| silent(place))??;
+        states.first().copied().ok_or_else(|| silent(place))
     }
+}
+
+fn silent(place: &Place) -> StepError {
+    StepError::Temporary(format!("node {} does not answer", place.node))
+}
+
+fn outdated(place: &Place) -> Obstacle {
+    Obstacle::Refused(MirrorError::Outdated { node: place.node.clone() }.to_string())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::request::{Request, claim_of, final_status, status_of};
 use super::step::{self, Step, entering, next_step};
 use super::{HELD_PAUSE, Next, Relocator, StepError, WAIT_PAUSE};
-use crate::pump::{self, Fence, Mirror, PassSummary};
+use crate::pump::{self, Fence, Mirror, MirrorError, PassSummary};
 use crate::record::observe;
 use crate::source::{advance_restore, cancel_job};
 use skiff_client::volumes::backups::Progress;
@@ -219,7 +219,7 @@ impl Execution<'_> {
                 }
                 Ok(Outcome::Done)
             }
-            Step::EraseOld => self.erase_old().await,
+            Step::RetireOld => self.retire_old().await,
             Step::DiscardNew => self.discard_new().await,
             Step::Close => Ok(Outcome::Close),
             Step::Wait(why) => Ok(Outcome::Wait(why)),
@@ -337,20 +337,24 @@ impl Execution<'_> {
         let record = self.record;
         let bytes = self.volume.bytes().unsigned_abs();
 
-        if !record.is_filled {
+        let omissions = if !record.is_filled {
             let report = |progress: Progress| self.set_progress(progress);
-            self.mirror().finish(&*ctx.kubelets, &report).await?;
+            self.mirror().finish(&*ctx.kubelets, &report).await?.1
         } else if !self.relocator.inspect(&record.target).await?.exists {
             return Err(StepError::Permanent(format!("{} is gone", record.target)));
-        }
+        } else if record.backup.is_none() {
+            self.mirror().omissions(&*ctx.kubelets).await?
+        } else {
+            String::new()
+        };
         if bytes != record.bytes {
             let request = LocalVolume { bytes, ..LocalVolume::new(Action::Expand, record.target.path.clone()) };
             self.ask_node(&record.target.node, &request).await?;
         }
-        Ok(write(Record { is_filled: true, bytes, ..entering(record, Stage::Finished, ctx.cache.now()) }))
+        Ok(write(step::finished(record, bytes, omissions, ctx.cache.now())))
     }
 
-    async fn erase_old(&self) -> Result<Outcome, StepError> {
+    async fn retire_old(&self) -> Result<Outcome, StepError> {
         let Self { relocator, snap, volume, record, .. } = *self;
         let placement = Placement::read(snap, &relocator.ctx.default_path).map_err(StepError::Temporary)?;
 
@@ -359,15 +363,25 @@ impl Execution<'_> {
             self.mirror().release_source(&*relocator.ctx.kubelets).await;
         }
 
-        // Without the new directory, the old one is the only copy. Unless the reclaim policy has erased the new one.
-        let is_needless = match placement.place_of(snap, volume) {
-            Some(current) => placement::is_unwanted(snap, volume) || relocator.inspect(&current).await?.exists,
-            None => false,
-        };
-        if !is_needless {
+        let Some(current) = placement.place_of(snap, volume) else { return Ok(write(step::keeping_old(record))) };
+        // The claim was deleted, and its reclaim policy erases the data.
+        if placement::is_unwanted(snap, volume) {
+            return self.erase(&record.source).await;
+        }
+        // Without the new directory, the old one is the only copy.
+        if !relocator.inspect(&current).await?.exists {
             return Ok(write(step::keeping_old(record)));
         }
-        self.erase(&record.source).await
+
+        self.confirm().await?;
+        let Place { node, path } = &record.source;
+        if path_of(volume) != Some(record.source.plain_path()) {
+            match pump::retire(&*relocator.ctx.kubelets, node, path, volume.name()).await {
+                Err(MirrorError::Outdated { .. }) => return Ok(write(step::keeping_old(record))),
+                retired => retired?,
+            }
+        }
+        Ok(write(Record { is_discarded: true, ..record.clone() }))
     }
 
     async fn discard_new(&self) -> Result<Outcome, StepError> {

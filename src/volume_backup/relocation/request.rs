@@ -2,7 +2,7 @@
 
 use skiff_client::Snapshot;
 use skiff_client::volumes::backups::{
-    Progress, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove, VolumeRestore,
+    Consistency, Progress, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove, VolumeRestore,
 };
 use skiff_client::volumes::relocation::{Record, Stage};
 use skiff_client::volumes::{Claim, Volume};
@@ -145,9 +145,17 @@ pub fn final_status(record: &Record, now: Timestamp) -> RelocationStatus {
     let mut message = format!("the volume is on node {}", record.target.node);
     if let Some(backup) = &record.backup {
         message.push_str(&format!(", with the data of {}", backup.start_time));
+        if backup.consistency == Some(Consistency::Live) {
+            message.push_str(" from a Live backup, whose files are not of one moment");
+        }
+    }
+    if !record.failure.is_empty() {
+        message.push_str(&format!("; not copied: {}", record.failure));
     }
     if !record.kept.is_empty() {
         message.push_str(&format!("; the old directory {} is kept", record.kept));
+    } else if !record.is_source_missing {
+        message.push_str(&format!("; the old directory {} stays for a day if its disk has room", record.source));
     }
     RelocationStatus {
         phase: RelocationPhase::Completed,

@@ -59,7 +59,8 @@ pub enum Step {
     Unfence,
     /// Sets the claim's selected node.
     Annotate,
-    EraseOld,
+    /// Leaves the old directory to its node, which keeps it for a day.
+    RetireOld,
     DiscardNew,
     Close,
     Wait(String),
@@ -256,11 +257,11 @@ fn clean_up(snap: &Snapshot, volume: &Volume, record: &Record) -> Step {
         }
         return match placement::pending_snapshot(snap, volume) {
             Some(name) => Step::Wait(format!("waiting for VolumeSnapshot {name}")),
-            None => Step::EraseOld,
+            None => Step::RetireOld,
         };
     }
 
-    // The erasure has removed the fence. A kept directory needs it, since its node may have an old copy of the volume object.
+    // The old directory stays fenced until it is erased, since its node may have an old copy of the volume object.
     Step::Close
 }
 
@@ -308,6 +309,12 @@ pub fn adopted_without_directory(record: &Record, now: Timestamp) -> Record {
     }
     // A live move copies whatever has been written. A restore would lose it.
     Record { keeps_old: record.keeps_old || record.backup.is_some(), ..record.clone() }
+}
+
+/// After the last pass. If the copy lacks something, the old directory is the only place that has it.
+pub fn finished(record: &Record, bytes: u64, omissions: String, now: Timestamp) -> Record {
+    let keeps_old = record.keeps_old || !omissions.is_empty();
+    Record { is_filled: true, bytes, keeps_old, failure: omissions, ..entering(record, Stage::Finished, now) }
 }
 
 pub fn keeping_old(record: &Record) -> Record {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::admit::{Admission, Directory, Obstacle, Route};
 use super::execute::has_converged;
 use super::failover::missing_move;
-use super::request::{HANDLED, Request};
+use super::request::{HANDLED, Request, final_status};
 use super::step::{self, Step, Term, entering, next_step};
 use crate::pump::PassSummary;
 use skiff_client::Snapshot;
@@ -32,6 +32,8 @@ struct World {
     last_write: u32,
     has_draft: bool,
     is_fenced: bool,
+    /// What a copy lacks.
+    omissions: &'static str,
     term: Term,
 }
 
@@ -64,8 +66,15 @@ impl World {
     fn new(more: &str) -> Self {
         let objects = BTreeMap::new();
         let directories = BTreeMap::from([(OLD.to_owned(), 1)]);
-        let mut world =
-            Self { objects, directories, last_write: 1, has_draft: false, is_fenced: false, term: new_term() };
+        let mut world = Self {
+            objects,
+            directories,
+            last_write: 1,
+            has_draft: false,
+            is_fenced: false,
+            omissions: "",
+            term: new_term(),
+        };
         world.apply(&[node("n1", "ready"), node("n2", "ready"), claim_on_n1("db"), pod("node=n1")].concat());
         world.apply(more);
         world
@@ -205,13 +214,13 @@ impl World {
                     self.directories.insert(target, data);
                     self.has_draft = false;
                 }
-                Record { is_filled: true, ..entering(&record, Stage::Finished, now()) }
+                step::finished(&record, record.bytes, self.omissions.into(), now())
             }
             Step::Unfence => {
                 self.is_fenced = false;
                 Record { may_be_fenced: false, ..record }
             }
-            Step::EraseOld => {
+            Step::RetireOld => {
                 self.directories.remove(&source);
                 self.is_fenced = false;
                 Record { is_discarded: true, ..record }
@@ -369,6 +378,18 @@ fn claims_of_one_pod_move_together_or_not_at_all() {
     world.objects.remove(&VOLUME_MOVE.key("default", "other"));
     world.run(STEPS, has_all_writes);
     assert_eq!((world.record(), world.current().as_str()), (None, OLD));
+}
+
+#[test]
+fn a_copy_that_lacks_something_says_so_and_the_old_directory_is_kept() {
+    let mut world = World { omissions: "/null (device file)", ..moving("") };
+    world.begin(Directory::Present).unwrap();
+    assert!((0..STEPS).any(|_| world.step() && world.record().unwrap().stage == Stage::Switched));
+
+    let message = final_status(&world.record().unwrap(), now()).message;
+    assert!(message.ends_with("not copied: /null (device file); the old directory n1:/srv/db is kept"), "{message}");
+    world.run(STEPS, |world| assert!(world.directories.contains_key(OLD)));
+    assert!(world.record().is_none());
 }
 
 #[test]

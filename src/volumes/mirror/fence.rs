@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::context::Context;
 use crate::volume_dir::{id_of, if_exists};
 use crate::wanted::{Source, Wanted};
-use crate::{VolumeError, blocking, local, operations};
+use crate::{VolumeError, blocking, local, old_directories, operations};
 use skiff_client::volumes::PROVISIONED_BY;
 use skiff_client::volumes::backups::HELD;
 use skiff_client::volumes::local::PROVISIONER;
@@ -45,6 +45,11 @@ pub enum GuardError {
 pub(crate) async fn admit(ctx: &Context, pod: &Pod, volume: &Tree, wanted: &mut Wanted) -> Result<(), VolumeError> {
     check_hold(volume)?;
     if annotation(volume, PROVISIONED_BY) != Some(PROVISIONER) {
+        // An administrator may have written this volume to get an old directory back.
+        if let Source::HostPath { path, .. } | Source::Local { path, .. } = &wanted.source {
+            let state = ctx.paths.kubelet.clone();
+            blocking(path, move |path| old_directories::keep_within(&state, path)).await?;
+        }
         return Ok(());
     }
     let path = match &mut wanted.source {
@@ -75,6 +80,8 @@ pub(crate) async fn admit(ctx: &Context, pod: &Pod, volume: &Tree, wanted: &mut 
     let entry = ctx.paths.volume(pod.uid(), local::PLUGIN, &wanted.name);
     let entered = blocking(&path, move |path| {
         let _alone = lock;
+        // After the restore of a snapshot, the volume may name its old directory again.
+        old_directories::keep_within(&state, path)?;
         if is_lost(path, &entry)? {
             return Ok(false);
         }

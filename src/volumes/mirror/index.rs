@@ -15,6 +15,8 @@ use super::change::as_path;
 
 pub type Hash = [u8; 16];
 
+pub const ZEROS: Hash = [0; 16];
+
 /// In place of an offset, ends the blocks of a record; in place of a length, the records.
 const END: u64 = u64::MAX;
 
@@ -31,6 +33,8 @@ pub struct Record {
     pub kind: Type,
     /// Of the metadata, if every later change of the entry changes it.
     pub stamp: Option<Hash>,
+    /// Of its comparable attributes.
+    pub attributes: Hash,
 }
 
 #[derive(Clone, Copy)]
@@ -56,6 +60,11 @@ pub fn hash(bytes: &[u8]) -> Hash {
     hash
 }
 
+/// Zeros of any length have the hash [`ZEROS`], since one file system has a hole where another stores them.
+pub fn hash_block(bytes: &[u8]) -> Hash {
+    if bytes.iter().all(|byte| *byte == 0) { ZEROS } else { hash(bytes) }
+}
+
 impl Writer {
     pub fn create(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
@@ -63,13 +72,14 @@ impl Writer {
         Ok(Self(BufWriter::new(file)))
     }
 
-    pub fn record(&mut self, path: &Path, kind: Type, stamp: Option<Hash>) -> io::Result<()> {
+    pub fn record(&mut self, path: &Path, kind: Type, stamp: Option<Hash>, attributes: Hash) -> io::Result<()> {
         let path = path.as_os_str().as_bytes();
         self.0.write_all(&END.to_le_bytes())?;
         self.0.write_all(&(path.len() as u64).to_le_bytes())?;
         self.0.write_all(path)?;
         self.0.write_all(&[kind as u8, u8::from(stamp.is_some())])?;
-        self.0.write_all(&stamp.unwrap_or_default())
+        self.0.write_all(&stamp.unwrap_or_default())?;
+        self.0.write_all(&attributes)
     }
 
     /// Of the last record, in ascending order. Holes have none.
@@ -129,7 +139,8 @@ impl Reader {
             _ => Type::Other,
         };
         let stamp: Hash = self.bytes()?;
-        self.record = Some(Record { path: as_path(&path).into(), kind, stamp: (has_stamp == 1).then_some(stamp) });
+        let stamp = (has_stamp == 1).then_some(stamp);
+        self.record = Some(Record { path: as_path(&path).into(), kind, stamp, attributes: self.bytes()? });
         Ok(())
     }
 

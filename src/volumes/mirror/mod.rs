@@ -10,6 +10,7 @@ mod inspect;
 mod scan;
 mod source;
 mod target;
+mod verify;
 
 use std::collections::HashMap;
 use std::io;
@@ -19,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use self::source::Source;
 use self::target::Target;
-use crate::operations;
 use crate::provision::{self, ProvisionError};
 use crate::volume_dir::VolumeDir;
+use crate::{old_directories, omissions, operations};
 use skiff_client::volumes::mirror::{self as wire, Action, Draft, Pass, Position, Request, encode};
 
 pub use self::inspect::inspect;
@@ -54,6 +55,8 @@ pub enum MirrorError {
     NotFenced,
     #[error("the node is sending {SOURCES_MAX} other volumes")]
     Busy,
+    #[error("the node is verifying the copy")]
+    Verifying,
     #[error("{0}")]
     Provision(#[from] ProvisionError),
     #[error("{0}")]
@@ -75,6 +78,7 @@ impl MirrorError {
         match self {
             Self::OutOfStep => wire::OUT_OF_STEP,
             Self::Busy => 503,
+            Self::Verifying => wire::VERIFYING,
             // No fence comes back by itself, and the pods are stopped meanwhile.
             Self::NotFenced | Self::Provision(_) | Self::Io(_) => wire::REFUSED,
         }
@@ -84,11 +88,21 @@ impl MirrorError {
 impl Mirrors {
     /// Returns the body of the answer. Blocks. The caller holds [`operations::lock`] for the path.
     pub fn execute(&self, node: &Node, request: &Request, data: &[u8]) -> Result<Vec<u8>, MirrorError> {
-        provision::checked(&request.path, 2)?;
+        if !request.path.is_empty() || !matches!(request.action, Action::ListOld) {
+            provision::checked(&request.path, 2)?;
+        }
         let path = Path::new(&request.path);
         let id = request.id.as_str();
 
+        if matches!(request.action, Action::Locate | Action::Write { .. } | Action::Report | Action::Commit { .. }) {
+            self.await_verification(path, id)?;
+        }
         match request.action {
+            Action::Report => return Ok(encode(&self.report(node, path, id)?, &[])),
+            Action::ListOld => return Ok(encode(&old_directories::list(&node.state, path)?, &[])),
+            Action::Retire { ref volume } => old_directories::retire(&node.state, path, volume)?,
+            Action::KeepOld => old_directories::keep_within(&node.state, path)?,
+            Action::EraseOld => old_directories::erase_expired(&node.state, path)?,
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
             Action::Read { position, pass } => return self.read(node, request, position, pass),
             Action::Fence => return Ok(encode(&fence::set(&node.state, &node.pods, path, id)?, &[])),
@@ -118,6 +132,28 @@ impl Mirrors {
     pub(crate) fn expire(&self) {
         self.sources.expire();
         self.targets.expire();
+    }
+
+    fn await_verification(&self, path: &Path, id: &str) -> Result<(), MirrorError> {
+        let Some(mut target) = self.targets.take(path, id) else { return Ok(()) };
+        let result = target.await_verification();
+        // After a failure the stream is gone, and the sweep removes the draft.
+        if !matches!(result, Err(MirrorError::Io(_))) {
+            self.targets.put(path, id, target);
+        }
+        result
+    }
+
+    /// What the copy at `path` lacks, or its verified draft.
+    fn report(&self, node: &Node, path: &Path, id: &str) -> Result<String, MirrorError> {
+        if exists(path)? {
+            return Ok(omissions::load(&node.state, path)?);
+        }
+        let mut targets = self.targets.lock();
+        let target = &mut targets.get_mut(path).filter(|it| it.id == id).ok_or(MirrorError::OutOfStep)?.end;
+        let text = target.verified.as_ref().ok_or(MirrorError::OutOfStep)?.text();
+        target.is_reported = true;
+        Ok(text)
     }
 
     fn locate(&self, path: &Path, id: &str) -> io::Result<Draft> {
@@ -183,7 +219,7 @@ impl Mirrors {
                 provision::create_parent(&request.path)?;
                 provision::check_space(path.parent().unwrap_or(path), bytes)?;
                 operations::begin(&node.state, path)?;
-                Target::new(VolumeDir::at(path)?.new_draft()?, position)
+                Target::new(VolumeDir::at(path)?.new_draft()?, position, &node.state)
             }
             _ => return Err(MirrorError::OutOfStep),
         };
@@ -204,10 +240,14 @@ impl Mirrors {
         let path = Path::new(&request.path);
         if !exists(path)? {
             let target = self.targets.take(path, &request.id).ok_or(MirrorError::OutOfStep)?;
-            if !target.is_complete || Some(target.next) != position {
+            let Some(omissions) = target.verified.clone().filter(|_| Some(target.next) == position) else {
                 self.targets.put(path, &request.id, target);
                 return Err(MirrorError::OutOfStep);
+            };
+            if !omissions.is_empty() && !target.is_reported {
+                return Err(io::Error::other(format!("cannot copy {}: upgrade the servers", omissions.text())).into());
             }
+            omissions.save(&node.state, path)?;
             VolumeDir::at(path)?.commit(&target.draft)?;
         }
 

@@ -1,21 +1,24 @@
 //! One pass over a volume: compares it with the index of the pass before, and emits the changes. Blocks.
 //!
-//! It follows no link and enters no other file system. Like a clone, it leaves out sockets and devices.
+//! It follows no link and enters no other file system. It leaves out devices, and its summary names them.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{SeekFrom, seek};
-use rustix::io::Errno;
+use sha2::{Digest, Sha256};
 
-use super::change::{Attributes, BLOCK_BYTES, Change, Kind};
-use super::index::{self, Block, Hash, Reader, Record, Type, Writer};
-use crate::copy::{DEPTH_MAX, FileId};
+use super::change::{BLOCK_BYTES, Change, Kind, Summary};
+use super::index::{self, Block, Hash, Reader, Record, Type, Writer, ZEROS};
+use super::verify::Patch;
+use crate::attributes::{Attributes, Inode};
+use crate::compare::{next_data, open_unnoticed, read_block};
+use crate::copy::{DEPTH_MAX, FileId, link_text};
+use crate::omissions::{MOUNTED, Omissions};
 use crate::volume_dir::{if_exists, mount_id};
 use skiff_base::beneath::{Dir, Pinned};
 
@@ -24,15 +27,15 @@ const NAMES_BYTES_MAX: usize = 48 << 20;
 /// What a name takes besides its bytes.
 const NAME_OVERHEAD_BYTES: usize = 48;
 const LINK_OVERHEAD_BYTES: usize = 128;
-/// Covers the clock ticks of file systems, and writes that were under way when the pass began.
-const SETTLED_AFTER_SECONDS: i64 = 3;
-/// ext4, XFS, Btrfs and F2FS. They set the ctime when a clean page is written through a mapping; tmpfs does not.
-const RELIABLE_CTIME: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 
 pub trait Sink {
     fn emit(&mut self, change: &Change) -> io::Result<()>;
     /// Counts data as compared. Fails if the pass is to stop.
     fn advance(&mut self, bytes: u64) -> io::Result<()>;
+    /// Called before a file is read. May say where it was changed, so that the rest is not read again.
+    fn prepare(&mut self, _file: &File, _path: &Path) -> io::Result<Option<Patch>> {
+        Ok(None)
+    }
 }
 
 pub struct Scan<'a> {
@@ -47,32 +50,36 @@ pub struct Scan<'a> {
     linked: HashMap<FileId, PathBuf>,
     names_bytes: usize,
     changes: u64,
-    entries: u64,
-}
-
-/// The ctime from which on entries must be compared by content in the next pass too.
-///
-/// A write to a mapped page that is dirty already sets no time. After the sync, all are clean.
-pub fn settle(root: &Dir, now_seconds: i64) -> io::Result<i64> {
-    let kind = rustix::fs::fstatfs(root)?.f_type;
-    if !RELIABLE_CTIME.contains(&(kind as u32)) {
-        return Ok(i64::MIN);
-    }
-    rustix::fs::syncfs(root)?;
-    Ok(now_seconds - SETTLED_AFTER_SECONDS)
+    contents: Sha256,
+    attributes: Sha256,
+    omissions: Omissions,
 }
 
 impl<'a> Scan<'a> {
     pub fn new(sink: &'a mut dyn Sink, old: Reader, new: Writer, settled_before: i64) -> Self {
-        let linked = HashMap::new();
-        Self { sink, old, new, settled_before, cleared: None, linked, names_bytes: 0, changes: 0, entries: 0 }
+        Self {
+            sink,
+            old,
+            new,
+            settled_before,
+            cleared: None,
+            linked: HashMap::new(),
+            names_bytes: 0,
+            changes: 0,
+            contents: Sha256::new(),
+            attributes: Sha256::new(),
+            omissions: Omissions::default(),
+        }
     }
 
-    /// Returns the new index, and the number of entries below the root.
-    pub fn run(mut self, root: &Dir) -> io::Result<(Reader, u64)> {
+    /// Returns the new index.
+    pub fn run(mut self, root: &Dir) -> io::Result<(Reader, Summary)> {
         let path = Path::new("");
         self.directory(Some(root), &root.as_file().metadata()?, path)?;
-        Ok((self.new.finish()?, self.entries - 1))
+
+        let contents = self.contents.finalize().to_vec();
+        let attributes = self.attributes.finalize().to_vec();
+        Ok((self.new.finish()?, Summary { contents, attributes, omissions: self.omissions }))
     }
 
     /// Without `dir`, it is a mount point, and stays empty.
@@ -81,7 +88,14 @@ impl<'a> Scan<'a> {
         if depth > DEPTH_MAX {
             return Err(io::Error::other(format!("directories are nested more than {DEPTH_MAX} deep")));
         }
-        let old = self.visit(path, Type::Directory, meta)?;
+        let attributes = match dir {
+            Some(dir) => Attributes::read(Inode::Open(dir.as_file()), meta)?,
+            None => Attributes::of(meta),
+        };
+        let old = self.take_old(path, Type::Directory)?;
+        self.record(path, Type::Directory, Some(meta), digest(&attributes))?;
+        self.describe(Kind::Directory, path, &[]);
+
         let changes = self.changes;
         if old.is_none() && depth > 0 {
             self.emit(Change::new(Kind::Directory, path))?;
@@ -101,10 +115,6 @@ impl<'a> Scan<'a> {
 
         // Changes in it have set the times of the copy.
         if self.changes != changes || !is_unchanged(old.as_ref(), meta) {
-            let attributes = match dir {
-                Some(dir) => Attributes::read(dir.as_file(), meta)?,
-                None => Attributes::of(meta),
-            };
             self.emit(Change { attributes: Some(attributes), ..Change::new(Kind::CloseDirectory, path) })?;
         }
         Ok(())
@@ -130,7 +140,7 @@ impl<'a> Scan<'a> {
             let Some(dir) = if_exists(Dir::open(&pinned.path().join(".")))? else { return Ok(()) };
             let is_own = meta.dev() == parent.as_file().metadata()?.dev() || mount_id(&dir)? == mount_id(parent)?;
             if !is_own {
-                tracing::warn!(?path, "the copy of a volume leaves out a file system that is mounted in it");
+                self.omissions.add(path, &[MOUNTED]);
             }
             return self.directory(is_own.then_some(&dir), &meta, path);
         }
@@ -138,76 +148,107 @@ impl<'a> Scan<'a> {
         if let Some(first) = self.linked.get(&FileId::of(&meta)) {
             // In each pass, since the first name may have got a new inode in the draft.
             let change = Change { data: first.as_os_str().as_bytes().to_vec(), ..Change::new(Kind::HardLink, path) };
-            self.visit(path, Type::Other, &meta)?;
+            self.take_old(path, Type::Other)?;
+            self.record(path, Type::Other, None, Hash::default())?;
+            self.describe(Kind::HardLink, path, &change.data);
             return self.emit(change);
         }
-        if meta.is_file() {
-            if meta.nlink() > 1 {
-                self.reserve(path.as_os_str().len() + LINK_OVERHEAD_BYTES)?;
-                self.linked.insert(FileId::of(&meta), path.to_owned());
-            }
-            return self.file(pinned, &meta, path);
-        }
 
-        let change = if meta.is_symlink() {
-            let text = match fs::read_link(parent.at(path.file_name().unwrap_or_default())?) {
-                // The pod has removed or replaced it.
-                Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => {
-                    return Ok(());
-                }
-                text => text?,
-            };
-            Change { data: text.into_os_string().into_vec(), ..Change::new(Kind::Symlink, path) }
-        } else if meta.file_type().is_fifo() {
-            Change::new(Kind::Fifo, path)
+        if meta.is_file() {
+            self.file(pinned, &meta, path)?;
+        } else if let Some(change) = self.creation(parent, &meta, path)? {
+            self.special(change, pinned, &meta, path)?;
         } else {
             return Ok(());
+        }
+        if meta.nlink() > 1 {
+            self.reserve(path.as_os_str().len() + LINK_OVERHEAD_BYTES)?;
+            self.linked.insert(FileId::of(&meta), path.to_owned());
+        }
+        Ok(())
+    }
+
+    /// The change that creates what is neither a file nor a directory. `None` if it is gone, or cannot be sent.
+    fn creation(&mut self, parent: &Dir, meta: &Metadata, path: &Path) -> io::Result<Option<Change>> {
+        let kind = match meta.file_type() {
+            it if it.is_symlink() => {
+                let Some(text) = link_text(parent, path.file_name().unwrap_or_default())? else { return Ok(None) };
+                return Ok(Some(Change { data: text.into_os_string().into_vec(), ..Change::new(Kind::Symlink, path) }));
+            }
+            it if it.is_fifo() => Kind::Fifo,
+            it if it.is_socket() => Kind::Socket,
+            it if it.is_char_device() && meta.rdev() == 0 => Kind::Whiteout,
+            // Its number may be that of a disk of the target.
+            _ => {
+                self.omissions.add(path, &["device file"]);
+                return Ok(None);
+            }
         };
-        if is_unchanged(self.visit(path, Type::Other, &meta)?.as_ref(), &meta) {
+        Ok(Some(Change::new(kind, path)))
+    }
+
+    fn special(&mut self, change: Change, pinned: &Pinned, meta: &Metadata, path: &Path) -> io::Result<()> {
+        let attributes = Attributes::read(Inode::Pinned(pinned), meta)?;
+        let old = self.take_old(path, Type::Other)?;
+        self.record(path, Type::Other, Some(meta), digest(&attributes))?;
+        self.describe(change.kind(), path, &change.data);
+
+        if is_unchanged(old.as_ref(), meta) {
             return Ok(());
         }
-        self.emit(Change { attributes: Some(Attributes::of(&meta)), ..change })
+        self.emit(Change { attributes: Some(attributes), ..change })
     }
 
     fn file(&mut self, pinned: &Pinned, meta: &Metadata, path: &Path) -> io::Result<()> {
-        let old = self.visit(path, Type::File, meta)?;
-        if is_unchanged(old.as_ref(), meta) {
+        let old = self.take_old(path, Type::File)?;
+        self.describe(Kind::NewFile, path, &meta.len().to_le_bytes());
+        if let Some(old) = old.as_ref().filter(|old| is_unchanged(Some(old), meta)) {
+            self.record(path, Type::File, Some(meta), old.attributes)?;
             while let Some(block) = self.old.block_before(u64::MAX)? {
-                self.new.block(block)?;
+                self.record_block(block)?;
             }
             return self.sink.advance(meta.len().min(meta.blocks() * 512));
         }
 
-        // Only up to the length that it had, or a growing file would never end.
-        let length = meta.len();
-        let file = File::open(pinned.path())?;
+        let file = open_unnoticed(pinned)?;
+        let attributes = Attributes::read(Inode::Open(&file), meta)?;
+        self.record(path, Type::File, Some(meta), digest(&attributes))?;
         let kind = if old.is_some() { Kind::OldFile } else { Kind::NewFile };
-        self.emit(Change { number: length, ..Change::new(kind, path) })?;
+        self.emit(Change { number: meta.len(), ..Change::new(kind, path) })?;
 
-        let mut offset = 0;
-        while offset < length {
-            offset = match seek(&file, SeekFrom::Data(offset)) {
-                Err(Errno::NXIO) => break,
-                start => start? / BLOCK_BYTES * BLOCK_BYTES,
-            };
+        let patch = self.sink.prepare(&file, path)?;
+        let patch = patch.filter(|patch| patch.leads(old.and_then(|old| old.stamp), stamp(meta)));
+        // Only up to the length that it had, or a growing file would never end.
+        self.blocks(&file, meta.len(), patch.as_ref())?;
+        self.emit(Change { attributes: Some(attributes), ..Change::without_path(Kind::CloseFile, 0) })
+    }
+
+    fn blocks(&mut self, file: &File, length: u64, patch: Option<&Patch>) -> io::Result<()> {
+        let mut next = 0;
+        while let Some(start) = next_data(file, next)? {
+            let offset = start / BLOCK_BYTES * BLOCK_BYTES;
             if offset >= length {
                 break;
             }
-            let data = read_block(&file, offset, (length - offset).min(BLOCK_BYTES))?;
-            let hash = index::hash(&data);
-            self.new.block(Block { offset, hash })?;
-            self.sink.advance(data.len() as u64)?;
+            next = offset + BLOCK_BYTES;
 
             self.punch_before(offset)?;
-            if self.old.block_before(offset + 1)?.is_none_or(|sent| sent.hash != hash) {
+            let sent = self.old.block_before(offset + 1)?;
+            if let Some(block) = sent.filter(|_| patch.is_some_and(|patch| patch.spares(offset))) {
+                self.record_block(block)?;
+                continue;
+            }
+
+            // Zeros follow if the pod has truncated the file, so that the index describes the draft.
+            let data = read_block(file, offset, (length - offset).min(BLOCK_BYTES))?;
+            let hash = index::hash_block(&data);
+            self.record_block(Block { offset, hash })?;
+            self.sink.advance(data.len() as u64)?;
+            if sent.is_none_or(|sent| sent.hash != hash) {
                 self.emit(Change { data, ..Change::without_path(Kind::Block, offset) })?;
             }
-            offset += BLOCK_BYTES;
         }
-        self.punch_before(length)?;
-
-        let attributes = Some(Attributes::read(&file, meta)?);
-        self.emit(Change { attributes, ..Change::without_path(Kind::CloseFile, 0) })
+        self.punch_before(length)
     }
 
     /// Blocks of the draft that were passed over have become holes.
@@ -218,18 +259,39 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Records an entry. Returns its old record if that has the same type; only a file's has blocks.
-    fn visit(&mut self, path: &Path, kind: Type, meta: &Metadata) -> io::Result<Option<Record>> {
+    /// The record of the pass before, if that has the same type; only a file's has blocks.
+    fn take_old(&mut self, path: &Path, kind: Type) -> io::Result<Option<Record>> {
         // Paths compare by components, which is the order of the walk.
         self.remove_while(|old| old < path)?;
         let old = self.old.record_if(|old| old.path == path)?;
         if kind != Type::Directory && old.as_ref().is_some_and(|old| old.kind == Type::Directory) {
             self.cleared = Some(path.to_owned());
         }
-
-        self.entries += 1;
-        self.new.record(path, kind, (meta.ctime() < self.settled_before).then(|| stamp(meta)))?;
         Ok(old.filter(|old| old.kind == kind))
+    }
+
+    /// Without `meta`, the entry counts as changed in the next pass.
+    fn record(&mut self, path: &Path, kind: Type, meta: Option<&Metadata>, attributes: Hash) -> io::Result<()> {
+        self.attributes.update(attributes);
+        self.new.record(path, kind, meta.filter(|meta| meta.ctime() < self.settled_before).map(stamp), attributes)
+    }
+
+    fn record_block(&mut self, block: Block) -> io::Result<()> {
+        if block.hash != ZEROS {
+            self.contents.update([Kind::Block as u8]);
+            self.contents.update(block.offset.to_le_bytes());
+            self.contents.update(block.hash);
+        }
+        self.new.block(block)
+    }
+
+    /// Adds an entry to the digest of the contents.
+    fn describe(&mut self, kind: Kind, path: &Path, data: &[u8]) {
+        self.contents.update([kind as u8]);
+        for part in [path.as_os_str().as_bytes(), data] {
+            self.contents.update((part.len() as u64).to_le_bytes());
+            self.contents.update(part);
+        }
     }
 
     fn remove_while(&mut self, is_passed: impl Fn(&Path) -> bool) -> io::Result<()> {
@@ -261,27 +323,20 @@ fn is_unchanged(old: Option<&Record>, meta: &Metadata) -> bool {
 }
 
 /// A pod can set the mtime back, but not the ctime.
-fn stamp(meta: &Metadata) -> Hash {
+pub fn stamp(meta: &Metadata) -> Hash {
     let numbers = [meta.dev(), meta.ino(), meta.len(), meta.mode().into()].map(u64::to_le_bytes);
     let times = [meta.ctime(), meta.ctime_nsec(), meta.mtime(), meta.mtime_nsec()].map(i64::to_le_bytes);
     index::hash([numbers, times].as_flattened().as_flattened())
 }
 
-/// Fills up with zeros if the pod has truncated the file, so that the index describes the draft.
-fn read_block(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
-    let mut data = vec![0; length as usize];
-    let mut filled = 0;
-    while filled < data.len() {
-        match file.read_at(&mut data[filled..], offset + filled as u64)? {
-            0 => break,
-            read => filled += read,
-        }
-    }
-    Ok(data)
+fn digest(attributes: &Attributes) -> Hash {
+    index::hash(&attributes.comparable())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use super::*;
 
     impl Sink for Vec<Change> {

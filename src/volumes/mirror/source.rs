@@ -13,7 +13,8 @@ use prost::Message;
 use super::MirrorError;
 use super::change::{Change, Kind};
 use super::index::{Reader, Writer};
-use super::scan::{self, Scan, Sink};
+use super::scan::{Scan, Sink};
+use crate::compare::settle;
 use crate::volume_dir::VolumeDir;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::Scope;
@@ -172,14 +173,17 @@ impl Batcher {
             None => Writer::create(index_path)?.finish()?,
         };
         // No pass is expected after the last, and the pods would wait for the sync.
-        let settled_before = if pass == Pass::Live { scan::settle(&root, now_seconds)? } else { i64::MIN };
+        let settled_before = if pass == Pass::Live { settle(&root, now_seconds)? } else { i64::MIN };
 
-        let (index, entries) = Scan::new(self, old, Writer::create(index_path)?, settled_before).run(&root)?;
+        let (index, summary) = Scan::new(self, old, Writer::create(index_path)?, settled_before).run(&root)?;
         // To the scan, an erasure looks like a pod that removes its files.
         volume.confirm(&root)?;
 
-        let end = if pass == Pass::Live { Kind::EndOfLivePass } else { Kind::EndOfLastPass };
-        Change::without_path(end, entries).encode_length_delimited(&mut self.data).map_err(io::Error::other)?;
+        let end = match pass {
+            Pass::Live => Change::without_path(Kind::EndOfLivePass, 0),
+            Pass::Last => Change { data: summary.encode_to_vec(), ..Change::without_path(Kind::EndOfLastPass, 0) },
+        };
+        end.encode_length_delimited(&mut self.data).map_err(io::Error::other)?;
         Ok(index)
     }
 

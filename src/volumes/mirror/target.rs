@@ -1,21 +1,27 @@
 //! The target's end of a stream: applies each batch to the draft, once and in order. Blocks.
 //!
 //! The source is not trusted. Paths are resolved from the draft's handle without following links, and no change creates
-//! a device.
+//! a device that can be opened.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
-use std::path::Path;
+use std::mem;
+use std::os::unix::fs::{FileExt, symlink};
+use std::path::{Path, PathBuf};
 
 use prost::Message;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, FileType, fallocate};
 use rustix::io::Errno;
 
-use super::change::{BLOCK_BYTES, Change, Kind, as_path};
-use crate::copies::check_room;
-use crate::copy::DEPTH_MAX;
-use skiff_base::beneath::{Dir, Visit};
+use super::MirrorError;
+use super::change::{BLOCK_BYTES, Change, Kind, Summary, as_path};
+use super::verify::{Patch, Patches, Verifier};
+use crate::attributes::Inode;
+use crate::copy::{DEPTH_MAX, FileId, create_node};
+use crate::old_directories::make_room;
+use crate::omissions::Omissions;
+use crate::volume_dir::if_exists;
+use skiff_base::beneath::Dir;
 use skiff_client::volumes::mirror::Position;
 
 const CHANGE_BYTES_MAX: usize = 1 << 20;
@@ -23,25 +29,79 @@ const CHANGE_BYTES_MAX: usize = 1 << 20;
 pub struct Target {
     pub draft: Dir,
     pub next: Position,
-    /// The newest change has ended a last pass, and the draft is on disk.
-    pub is_complete: bool,
-    file: Option<File>,
+    /// What the draft lacks, once it is on disk and verified after a last pass.
+    pub verified: Option<Omissions>,
+    /// Whether the leader has asked for `verified`. One before version 0.4.0 does not, and erases the source.
+    pub is_reported: bool,
+    /// The kubelet's directory.
+    state: PathBuf,
+    file: Option<OpenFile>,
+    verifier: Verifier,
+    /// Since the last verification.
+    patches: Patches,
+    /// The attributes that the draft has not taken, in any pass.
+    refused: Omissions,
+    /// The summary of the source, while the draft is read for the comparison with it.
+    expected: Option<Summary>,
+}
+
+struct OpenFile {
+    file: File,
+    path: PathBuf,
+    patch: Option<Patch>,
 }
 
 impl Target {
-    pub fn new(draft: Dir, next: Position) -> Self {
-        Self { draft, next, is_complete: false, file: None }
+    pub fn new(draft: Dir, next: Position, state: &Path) -> Self {
+        Self {
+            draft,
+            next,
+            verified: None,
+            is_reported: false,
+            state: state.to_owned(),
+            file: None,
+            verifier: Verifier::new(state),
+            patches: Patches::default(),
+            refused: Omissions::default(),
+            expected: None,
+        }
+    }
+
+    /// Waits a moment for the verification that follows each pass. After an I/O error, the stream must be dropped.
+    pub fn await_verification(&mut self) -> Result<(), MirrorError> {
+        let Some(found) = self.verifier.result()? else { return Ok(()) };
+        let Some(expected) = self.expected.take() else { return Ok(()) };
+
+        // A refusal explains other attributes. It is reported, and the source is then not erased.
+        let lacks_attributes = found.attributes != expected.attributes;
+        if found.contents != expected.contents || !found.omissions.is_empty() {
+            return Err(mismatch("contents"));
+        }
+        if lacks_attributes && self.refused.is_empty() {
+            return Err(mismatch("owners, modes, times or extended attributes"));
+        }
+
+        let mut omissions = expected.omissions;
+        if lacks_attributes {
+            omissions.merge(&self.refused);
+        }
+        self.verified = Some(omissions);
+        Ok(())
     }
 
     /// After an error, the draft is in an unknown state.
     pub fn apply(&mut self, mut batch: &[u8]) -> io::Result<()> {
-        check_room(&self.draft, batch.len() as u64)?;
+        make_room(&self.state, &self.draft, batch.len() as u64)?;
         while !batch.is_empty() {
             if prost::decode_length_delimiter(batch).map_err(io::Error::other)? > CHANGE_BYTES_MAX {
                 return Err(invalid("a change is too large"));
             }
             let change = Change::decode_length_delimited(&mut batch).map_err(io::Error::other)?;
-            self.is_complete = false;
+            if self.verifier.is_running() {
+                return Err(invalid("a change follows the end of a pass"));
+            }
+            self.verified = None;
+            self.is_reported = false;
             self.change(&change)?;
         }
         self.next = self.next.next();
@@ -50,62 +110,85 @@ impl Target {
 
     fn change(&mut self, change: &Change) -> io::Result<()> {
         let path = as_path(&change.path);
-        let attributes = || change.attributes.as_ref().ok_or_else(|| invalid("attributes are missing"));
 
         match Kind::try_from(change.kind).map_err(|_| invalid("unknown change"))? {
             Kind::Remove => self.vacate(path).map(drop),
             Kind::Directory => self.vacate(path).and_then(|(dir, name)| fs::create_dir(dir.at(name)?)),
             Kind::NewFile => {
                 let (dir, name) = self.vacate(path)?;
-                self.file.insert(dir.create_file(name)?).set_len(change.number)
+                let open = OpenFile { file: dir.create_file(name)?, path: path.to_owned(), patch: None };
+                self.file.insert(open).file.set_len(change.number)
             }
             Kind::OldFile => {
                 let (dir, name) = self.parent(path)?;
                 let pinned = dir.pin(name)?;
-                if !pinned.metadata()?.is_file() {
+                let meta = pinned.metadata()?;
+                if !meta.is_file() {
                     return Err(invalid("not a regular file"));
                 }
-                self.file.insert(OpenOptions::new().write(true).open(pinned.path())?).set_len(change.number)
+                let file = OpenOptions::new().write(true).open(pinned.path())?;
+                let open = OpenFile { file, path: path.to_owned(), patch: Patch::begin(&meta, change.number) };
+                self.file.insert(open).file.set_len(change.number)
             }
-            Kind::Block => self.open_file()?.write_all_at(&change.data, change.number),
-            Kind::Hole => punch(self.open_file()?, change.number),
-            Kind::CloseFile => attributes()?.apply(&self.file.take().ok_or_else(|| invalid("no file is open"))?),
-            Kind::CloseDirectory => attributes()?.apply(self.draft.enter(path)?.as_file()),
+            Kind::Block => self.file_to_change_at(change.number)?.write_all_at(&change.data, change.number),
+            Kind::Hole => punch(self.file_to_change_at(change.number)?, change.number),
+            Kind::CloseFile => {
+                let OpenFile { file, path, patch } = self.file.take().ok_or_else(|| invalid("no file is open"))?;
+                self.set_attributes(Inode::Open(&file), &path, change)?;
+                if let Some(patch) = patch {
+                    self.patches.add(path, patch, &file.metadata()?);
+                }
+                Ok(())
+            }
+            Kind::CloseDirectory => {
+                let dir = self.draft.enter(path)?;
+                self.set_attributes(Inode::Open(dir.as_file()), path, change)
+            }
             Kind::Symlink => {
                 let (dir, name) = self.vacate(path)?;
                 symlink(as_path(&change.data), dir.at(name)?)?;
-                attributes()?.apply_at(&dir.at(name)?)
+                self.set_attributes(Inode::Pinned(&dir.pin(name)?), path, change)
             }
-            Kind::Fifo => {
-                let (dir, name) = self.vacate(path)?;
-                nix::unistd::mkfifo(&dir.at(name)?, nix::sys::stat::Mode::empty())?;
-                attributes()?.apply_at(&dir.at(name)?)?;
-                let pinned = dir.pin(name)?;
-                fs::set_permissions(pinned.path(), Permissions::from_mode(attributes()?.mode & 0o7777))
+            Kind::Fifo => self.node(FileType::Fifo, path, change),
+            Kind::Socket => self.node(FileType::Socket, path, change),
+            Kind::Whiteout => self.node(FileType::CharacterDevice, path, change),
+            Kind::HardLink => self.link(as_path(&change.data), path),
+            // So that the last pass has little to sync and to read.
+            Kind::EndOfLivePass => self.verifier.start(&self.draft, mem::take(&mut self.patches), |_| true),
+            Kind::EndOfLastPass => {
+                let expected = Summary::decode(&change.data[..]).map_err(io::Error::other)?;
+                self.expected = Some(expected.clone());
+                let has_refusals = !self.refused.is_empty();
+                self.verifier.start(&self.draft, mem::take(&mut self.patches), move |found| {
+                    found.contents == expected.contents && (has_refusals || found.attributes == expected.attributes)
+                })
             }
-            Kind::HardLink => {
-                let (first_dir, first_name) = self.parent(as_path(&change.data))?;
-                let (dir, name) = self.vacate(path)?;
-                fs::hard_link(first_dir.at(first_name)?, dir.at(name)?)
-            }
-            // So that the last pass has little to sync.
-            Kind::EndOfLivePass => Ok(rustix::fs::syncfs(&self.draft)?),
-            Kind::EndOfLastPass => self.complete(change.number),
+            Kind::UnverifiedEnd => Err(io::Error::other("the source cannot make an exact copy: upgrade its node")),
         }
     }
 
-    fn complete(&mut self, entries: u64) -> io::Result<()> {
-        let mut found = 0;
-        self.draft.walk(&mut |_, entry| {
-            found += 1;
-            Ok(if entry.file_type()?.is_dir() { Visit::Descend } else { Visit::Done })
-        })?;
-        if found != entries {
-            return Err(io::Error::other(format!("the copy has {found} entries, but the volume has {entries}")));
-        }
+    fn node(&mut self, kind: FileType, path: &Path, change: &Change) -> io::Result<()> {
+        let (dir, name) = self.vacate(path)?;
+        create_node(&dir, name, kind, 0)?;
+        self.set_attributes(Inode::Pinned(&dir.pin(name)?), path, change)
+    }
 
-        rustix::fs::syncfs(&self.draft)?;
-        self.is_complete = true;
+    fn link(&self, first: &Path, path: &Path) -> io::Result<()> {
+        let (first_dir, first_name) = self.parent(first)?;
+        let (dir, name) = self.parent(path)?;
+
+        // Linking it again would change its ctime, and the verification would read it again while the pods wait.
+        let wanted = FileId::of(&fs::symlink_metadata(first_dir.at(first_name)?)?);
+        if if_exists(fs::symlink_metadata(dir.at(name)?))?.is_some_and(|found| FileId::of(&found) == wanted) {
+            return Ok(());
+        }
+        dir.remove(name)?;
+        fs::hard_link(first_dir.at(first_name)?, dir.at(name)?)
+    }
+
+    fn set_attributes(&mut self, inode: Inode, path: &Path, change: &Change) -> io::Result<()> {
+        let attributes = change.attributes.as_ref().ok_or_else(|| invalid("attributes are missing"))?;
+        self.refused.add(path, &attributes.apply(inode)?);
         Ok(())
     }
 
@@ -123,8 +206,10 @@ impl Target {
         Ok((dir, name))
     }
 
-    fn open_file(&self) -> io::Result<&File> {
-        self.file.as_ref().ok_or_else(|| invalid("no file is open"))
+    fn file_to_change_at(&mut self, offset: u64) -> io::Result<&File> {
+        let open = self.file.as_mut().ok_or_else(|| invalid("no file is open"))?;
+        open.patch = open.patch.take().and_then(|patch| patch.with_block(offset));
+        Ok(&open.file)
     }
 }
 
@@ -138,6 +223,10 @@ fn punch(file: &File, offset: u64) -> io::Result<()> {
     }
 }
 
+fn mismatch(what: &str) -> MirrorError {
+    io::Error::other(format!("the copy has other {what} than the volume: check the disk of this node")).into()
+}
+
 fn invalid(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("invalid batch: {why}"))
 }
@@ -145,7 +234,7 @@ fn invalid(why: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::change::Attributes;
+    use crate::attributes::Attributes;
 
     #[test]
     fn no_change_reaches_anything_outside_of_the_draft() {
@@ -156,7 +245,7 @@ mod tests {
         let draft = Dir::open(root.path()).unwrap().create_dir("draft").unwrap();
         symlink(&outside, draft.at("link").unwrap()).unwrap();
         symlink(outside.join("file"), draft.at("file").unwrap()).unwrap();
-        let mut target = Target::new(draft, Position { stream: 1, batch: 0 });
+        let mut target = Target::new(draft, Position { stream: 1, batch: 0 }, root.path());
 
         let attributes = Some(Attributes::of(&outside.metadata().unwrap()));
         let mut apply = |kind: Kind, path: &Path, data: &Path| {
@@ -165,7 +254,8 @@ mod tests {
         };
         let absolute = outside.join("file");
         for path in [Path::new("../outside/file"), Path::new("link/file"), Path::new(".."), absolute.as_path()] {
-            for kind in [Kind::Remove, Kind::Directory, Kind::NewFile, Kind::OldFile, Kind::Symlink, Kind::Fifo] {
+            let special = [Kind::Symlink, Kind::Fifo, Kind::Socket, Kind::Whiteout];
+            for kind in [Kind::Remove, Kind::Directory, Kind::NewFile, Kind::OldFile].into_iter().chain(special) {
                 assert!(apply(kind, path, Path::new("x")).is_err(), "{kind:?} {path:?}");
             }
             assert!(apply(Kind::CloseDirectory, path, path).is_err(), "{path:?}");
@@ -176,5 +266,13 @@ mod tests {
         apply(Kind::NewFile, Path::new("file"), Path::new("")).unwrap();
 
         assert_eq!(fs::read(&absolute).unwrap(), b"kept");
+    }
+
+    #[test]
+    fn the_last_pass_of_an_older_source_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let mut target = Target::new(Dir::open(root.path()).unwrap(), Position { stream: 1, batch: 0 }, root.path());
+        let error = target.change(&Change::without_path(Kind::UnverifiedEnd, 0)).unwrap_err();
+        assert!(error.to_string().ends_with("upgrade its node") && target.verified.is_none());
     }
 }

@@ -17,7 +17,7 @@ is "the nodes of the volume and the pod" "n3 n3" "$(node_of db) $(field pod/db-0
 is "the claim" $uid "$(field pvc/db .metadata.uid)"
 is "lost lines" 0 "$(lost db)"
 is "other files" "$before" "$(describe $(directory_of db))"
-is "the old directory" gone "$(within 30 test ! -e $old && echo gone)"
+is "the result" ".*$old stays for a day.*" "$(field volumemoves '.items[0].status.message')"
 
 must volume move --all-from n3 --to n1; writes db; mark db
 is "the listed nodes" "n1 n1" "$(volume list -o json | jq -r '[.volumes[].node] | join(" ")')"

@@ -1,0 +1,117 @@
+//! Ends the day for which a node keeps the directory that a move or a restore has replaced.
+//!
+//! The node counts the time, but only the leader knows whether the directory is needed again: a volume may name it, as
+//! after the restore of a snapshot, or the directory that replaced it may be lost.
+
+use std::path::Path;
+
+use super::placement::node_of;
+use super::{Failure, Provisioner, reclaim};
+use skiff_client::volumes::Volume;
+use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
+use skiff_client::volumes::mirror::{Action, OldDirectory};
+use skiff_client::{Change, Snapshot};
+use skiff_object::Key;
+use skiff_object::kind::NODE;
+use skiff_object::view::Node;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// For good.
+    Keep,
+    Wait,
+    /// Depends on whether the volume's present directory exists.
+    Ask {
+        node: String,
+        path: String,
+    },
+    /// The volume was deleted.
+    Expire,
+}
+
+impl Provisioner {
+    /// Returns the paths of those that stay for now.
+    pub(super) async fn settle_old_directories(&self, node: &str) -> Result<Vec<String>, Failure> {
+        let listed: Option<Vec<OldDirectory>> = self.ask_mirror(node, "", Action::ListOld).await?;
+
+        let mut staying = Vec::new();
+        for old in listed.into_iter().flatten() {
+            let is_replaced = match verdict(&self.cache.snapshot(), node, &old) {
+                Verdict::Keep => Some(false),
+                Verdict::Wait => None,
+                Verdict::Ask { node, path } => self.has_directory(&node, &path).await,
+                Verdict::Expire => Some(true),
+            };
+            let action = match is_replaced {
+                Some(false) => Action::KeepOld,
+                Some(true) if old.seconds_left == 0 => Action::EraseOld,
+                _ => {
+                    staying.push(old.plain_path());
+                    continue;
+                }
+            };
+            self.ask_mirror::<()>(node, &old.path, action).await?;
+        }
+        Ok(staying)
+    }
+
+    /// `None` if the node does not say.
+    async fn has_directory(&self, node: &str, path: &str) -> Option<bool> {
+        let parent = Path::new(path).parent()?.display().to_string();
+        let listed = tokio::time::timeout(super::NODE_TIMEOUT, self.nodes.list(node, &[parent])).await.ok()?.ok()?;
+        Some(listed.iter().any(|other| Path::new(other) == Path::new(path)))
+    }
+}
+
+/// The node of a volume that an administrator has just written, perhaps for an old directory.
+pub(super) fn node_to_settle(change: &Change) -> Option<Key> {
+    let volume = change.after.as_ref().filter(|_| change.before.is_none()).and_then(Volume::new)?;
+    let node = named_node(&volume).filter(|_| !is_provisioned(&volume) && path_of(&volume).is_some())?;
+    Some(NODE.key("", &node))
+}
+
+fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {
+    let is_in_it = |other: Volume| path_of(&other).is_some_and(|path| Path::new(&path).starts_with(&old.path));
+    if reclaim::on_node(snap, node).any(is_in_it) {
+        return Verdict::Keep;
+    }
+
+    let volume: Option<Volume> = snap.find("", &old.volume);
+    let Some(volume) = volume.filter(|volume| !reclaim::is_unwanted(snap, volume)) else { return Verdict::Expire };
+    let current = snap.find::<Node>("", &node_of(snap, &volume)).filter(|node| !node.is_out_of_service());
+    match current.zip(path_of(&volume)) {
+        Some((node, path)) if node.is_ready() => Verdict::Ask { node: node.name().into(), path },
+        Some(_) => Verdict::Wait,
+        None => Verdict::Keep,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVED: &str = concat!(
+        "pv db spec.local.path=/srv/new ",
+        r#"spec.nodeAffinity.required.nodeSelectorTerms=[{"matchExpressions":[{"key":"two","operator":"Exists"}]}]"#,
+    );
+
+    fn check(objects: &str) -> Verdict {
+        let old = OldDirectory { path: "/srv/./old".into(), volume: "db".into(), bytes: 1, seconds_left: 0 };
+        verdict(&crate::testing::snapshot(&format!("node n1 ready\n{objects}")), "n1", &old)
+    }
+
+    #[test]
+    fn an_old_directory_is_kept_if_a_volume_names_it() {
+        assert_eq!(check(""), Verdict::Expire);
+        assert_eq!(check("pv db spec.local.path=/srv/old"), Verdict::Keep);
+        assert_eq!(check("pv other spec.local.path=/srv/old/part"), Verdict::Keep);
+    }
+
+    #[test]
+    fn an_old_directory_is_erased_only_if_a_node_vouches_for_the_new_one() {
+        let ask = Verdict::Ask { node: "n2".into(), path: "/srv/new".into() };
+        assert_eq!(check(&format!("{MOVED}\nnode n2 labels=two ready")), ask);
+        assert_eq!(check(&format!("{MOVED}\nnode n2 labels=two")), Verdict::Wait);
+        assert_eq!(check(MOVED), Verdict::Keep);
+    }
+}

@@ -1,0 +1,404 @@
+//! The directories that moves and restores have replaced. Each stays for a day, unless its disk runs short.
+//!
+//! A file in the kubelet's directory is the permission to erase one, and names it by path and inode. Without the file, or
+//! with another directory at the path, nothing is erased. The node acts by itself only on a shortage. At the end of the
+//! day it waits for the leader, which knows whether a volume needs the directory again.
+
+use std::collections::HashSet;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::copies::{check_room, missing_bytes};
+use crate::disk::{Disk, size_of};
+use crate::volume_dir::{VolumeDir, id_of, if_exists};
+use crate::{blocking, mounts, operations, provision};
+use skiff_base::beneath::Dir;
+use skiff_client::volumes::mirror::OldDirectory;
+
+/// In the kubelet's directory.
+const DIR: &str = "old-volume-directories";
+const KEPT_SECONDS: u64 = 24 * 3600;
+/// Of the bytes or the inodes. By default, pods are evicted at 95 %.
+const SHORT_AT_PERCENT: u64 = 90;
+/// While the node has old directories, and while it has none.
+const LOOK_PERIOD: Duration = Duration::from_secs(10);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
+/// How often the time that has passed is written. A restart forgets the rest, so it only lengthens the day.
+const COUNT_PERIOD: Duration = Duration::from_secs(600);
+
+/// Held while a record is changed or acted on, so that no pod gets a directory whose erasure is about to begin.
+static RECORDS_LOCK: Mutex<()> = Mutex::new(());
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    #[serde(flatten)]
+    directory: OldDirectory,
+    identity: Identity,
+    /// Whether time has been counted. The first count includes time from before the record.
+    is_counting: bool,
+}
+
+/// Without the device, whose number may change with a reboot.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Identity {
+    inode: u64,
+    created: Option<Duration>,
+}
+
+impl Identity {
+    fn of(meta: &Metadata) -> Self {
+        let created = meta.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        Self { inode: meta.ino(), created }
+    }
+}
+
+impl Record {
+    fn path(&self) -> &Path {
+        Path::new(&self.directory.path)
+    }
+
+    /// Not in the directory, where the kernel reports its quota.
+    fn parent(&self) -> &Path {
+        self.path().parent().unwrap_or(self.path())
+    }
+
+    /// Whether its path still leads to the directory that was retired. An error says no, which erases nothing.
+    fn is_present(&self) -> bool {
+        identity_at(self.path()).is_ok_and(|found| found == Some(self.identity))
+    }
+}
+
+/// Begins the day of a directory that a verified copy has replaced. Idempotent. Blocks.
+pub(crate) fn retire(state: &Path, path: &Path, volume: &str) -> io::Result<()> {
+    let Some(identity) = identity_at(path)? else { return provision::erase(state, path) };
+    let bytes = size_of(path).bytes;
+    let directory =
+        OldDirectory { path: path.display().to_string(), volume: volume.into(), bytes, seconds_left: KEPT_SECONDS };
+    let record = Record { directory, identity, is_counting: false };
+
+    let alone = lock();
+    if read(&file_of(state, path))?.is_none_or(|known| known.identity != identity) {
+        match write(state, &record) {
+            // A full disk is a reason to move a volume away, and must not keep it there.
+            Err(_) if is_short(record.parent()) => return erase(state, &record),
+            written => written?,
+        }
+    }
+    drop(alone);
+
+    // The next look tries again, and logs a failure.
+    let _ = relieve(state);
+    Ok(())
+}
+
+/// Those on the file system on which `path` is or would be; all for an empty path. Blocks.
+pub(crate) fn list(state: &Path, path: &Path) -> io::Result<Vec<OldDirectory>> {
+    let near = path.ancestors().skip(1).find(|dir| dir.exists());
+    let mut all = records(state)?;
+    all.retain(|record| record.is_present() && near.is_none_or(|near| shares_disk(record.parent(), near)));
+    Ok(all.into_iter().map(|record| record.directory).collect())
+}
+
+/// Withdraws the permission to erase the old directory that is `path` or contains it. Blocks.
+pub(crate) fn keep_within(state: &Path, path: &Path) -> io::Result<()> {
+    // Without the lock at first, so that no other pod waits for an erasure.
+    for record in records(state)?.iter().filter(|record| path.starts_with(record.path())) {
+        let _alone = lock();
+        forget(state, record)?;
+        tracing::info!(path = %record.path().display(), "an old directory is needed again, and will not be erased");
+    }
+    Ok(())
+}
+
+/// Renames the old directory at `path`, where a `pathPattern` puts a new volume that must not get its files. Blocks.
+pub(crate) fn set_aside(state: &Path, path: &Path) -> io::Result<()> {
+    if file_of(state, path).exists() {
+        let _alone = lock();
+        if let Some(record) = read(&file_of(state, path))?.filter(Record::is_present) {
+            let name = format!("pvc-old-{}-{}", id_of(path), record.identity.inode);
+            let (parent, _) = record.directory.path.rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+            let mut renamed = record.clone();
+            renamed.directory.path = format!("{parent}/{name}");
+
+            // After a crash in between, the directory has no record and stays.
+            VolumeDir::at(path)?.rename(name.as_ref())?;
+            write(state, &renamed)?;
+            forget(state, &record)?;
+        }
+    }
+    keep_within(state, path)
+}
+
+/// Does nothing unless `path` is an old directory whose day is over. Blocks.
+pub(crate) fn erase_expired(state: &Path, path: &Path) -> io::Result<()> {
+    let _alone = lock();
+    let record = read(&file_of(state, path))?.filter(|record| record.directory.seconds_left == 0);
+    record.map_or(Ok(()), |record| erase(state, &record))
+}
+
+/// Like [`check_room`], but first erases old directories if that makes enough room. Blocks.
+pub(crate) fn make_room(state: &Path, draft: &Dir, bytes: u64) -> io::Result<()> {
+    let Err(full) = check_room(draft, bytes) else { return Ok(()) };
+    let dir = draft.handle();
+    let missing = || Disk::of(&dir).map_or(0, |disk| missing_bytes(disk, bytes));
+
+    let all = records(state)?;
+    let held: u64 = all.iter().filter(|it| shares_disk(it.parent(), &dir)).map(|it| it.directory.bytes).sum();
+    if held < missing() {
+        return Err(full);
+    }
+    erase_while(state, |record| shares_disk(record.parent(), &dir) && missing() > 0)?;
+    check_room(draft, bytes)
+}
+
+/// Erases the oldest on the file system of `dir`, before pods are evicted for its space. Returns whether it has. Blocks.
+pub fn erase_oldest_beside(state: &Path, dir: &Path) -> io::Result<bool> {
+    let before = records(state)?.len();
+    let has_erased = || records(state).is_ok_and(|left| left.len() < before);
+    erase_while(state, |record| shares_disk(record.parent(), dir) && !has_erased())?;
+    Ok(has_erased())
+}
+
+/// Counts the time of the old directories by the monotonic clock, and erases those whose disk runs short.
+pub(crate) async fn run(ctx: &Context) {
+    let mut counted_at = ctx.clock.elapsed();
+    let mut logged = HashSet::new();
+    loop {
+        let uncounted = Some(ctx.clock.elapsed().saturating_sub(counted_at)).filter(|time| *time >= COUNT_PERIOD);
+        counted_at += uncounted.unwrap_or_default();
+
+        let looked = blocking(&ctx.paths.kubelet, move |state| {
+            let relieved = relieve(state);
+            uncounted.map_or(Ok(()), |time| count(state, time))?;
+            relieved.and_then(|()| Ok(records(state)?.is_empty()))
+        });
+        let is_idle = looked.await.unwrap_or_else(|error| {
+            if logged.insert(error.to_string()) {
+                tracing::warn!(%error, "cannot erase the old directory of a volume, or count its time; retrying");
+            }
+            false
+        });
+        if is_idle {
+            logged.clear();
+        }
+        tokio::time::sleep(if is_idle { IDLE_PERIOD } else { LOOK_PERIOD }).await;
+    }
+}
+
+fn relieve(state: &Path) -> io::Result<()> {
+    erase_while(state, |record| is_short(record.parent()))
+}
+
+/// Also forgets those that were removed or renamed by hand.
+fn count(state: &Path, time: Duration) -> io::Result<()> {
+    let _alone = lock();
+    for mut record in records(state)? {
+        // Without its parent, its disk may be mounted later.
+        if VolumeDir::find(record.path())?.is_none() {
+            continue;
+        }
+        if !record.is_present() {
+            forget(state, &record)?;
+            continue;
+        }
+        if record.is_counting {
+            record.directory.seconds_left = record.directory.seconds_left.saturating_sub(time.as_secs());
+        }
+        write(state, &Record { is_counting: true, ..record })?;
+    }
+    Ok(())
+}
+
+/// The oldest first. One that cannot be erased does not hold up the others.
+fn erase_while(state: &Path, is_in_the_way: impl Fn(&Record) -> bool) -> io::Result<()> {
+    let mut result = Ok(());
+    for record in records(state)? {
+        if !is_in_the_way(&record) {
+            continue;
+        }
+        let _alone = lock();
+        // Meanwhile, it may have been taken back, or another thread may have made room.
+        if file_of(state, record.path()).exists() && record.is_present() && is_in_the_way(&record) {
+            tracing::warn!(path = %record.path().display(), "erasing an old directory early: its disk is short of space");
+            result = result.and(erase(state, &record));
+        }
+    }
+    result
+}
+
+/// The caller holds the lock.
+fn erase(state: &Path, record: &Record) -> io::Result<()> {
+    let path = record.path();
+    if record.is_present() {
+        if mounts::has_mounts_below(path)? {
+            return Err(io::Error::other(format!("something is mounted in {}", path.display())));
+        }
+        // A full disk must not prevent an erasure.
+        let _ = operations::begin(state, path);
+        provision::erase(state, path)?;
+    }
+    forget(state, record)
+}
+
+fn identity_at(path: &Path) -> io::Result<Option<Identity>> {
+    let dir = if_exists(VolumeDir::at(path).and_then(|volume| volume.open()))?;
+    dir.map(|dir| dir.as_file().metadata().map(|meta| Identity::of(&meta))).transpose()
+}
+
+fn is_short(dir: &Path) -> bool {
+    Disk::of(dir).is_some_and(|disk| {
+        // Btrfs reports no inodes.
+        let used_inodes_percent = (disk.inodes.saturating_sub(disk.inodes_free) * 100).checked_div(disk.inodes);
+        disk.used_percent().max(used_inodes_percent.unwrap_or(0)) >= SHORT_AT_PERCENT
+    })
+}
+
+/// Btrfs subvolumes have device numbers of their own, but one block device.
+fn shares_disk(one: &Path, other: &Path) -> bool {
+    let device = |dir: &Path| dir.metadata().ok().map(|meta| meta.dev());
+    let block_device = |dir: &Path| {
+        let table = skiff_base::mounts::read().ok()?;
+        let source = skiff_base::mounts::containing(&table, &dir.canonicalize().ok()?)?.source;
+        source.starts_with('/').then(|| source.to_owned())
+    };
+    device(one).is_some_and(|it| Some(it) == device(other))
+        || block_device(one).is_some_and(|it| Some(it) == block_device(other))
+}
+
+/// The oldest first.
+fn records(state: &Path) -> io::Result<Vec<Record>> {
+    let mut all = Vec::new();
+    for entry in if_exists(fs::read_dir(state.join(DIR)))?.into_iter().flatten() {
+        let file = entry?.path();
+        all.extend(read(&file)?.filter(|record| file_of(state, record.path()) == file));
+    }
+    all.sort_by_key(|record| (record.directory.seconds_left, !record.is_counting, record.identity.created));
+    Ok(all)
+}
+
+/// A damaged record permits nothing.
+fn read(file: &Path) -> io::Result<Option<Record>> {
+    Ok(if_exists(fs::read(file))?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+}
+
+fn write(state: &Path, record: &Record) -> io::Result<()> {
+    let bytes = serde_json::to_vec(record)?;
+    skiff_base::fs::private_dir(&state.join(DIR))
+        .and_then(|()| skiff_base::fs::write_atomic(&file_of(state, record.path()), &bytes, 0o600))
+        .map_err(|error| error.into_parts().2)
+}
+
+/// Durably: a record that came back would erase what pods have written since.
+fn forget(state: &Path, record: &Record) -> io::Result<()> {
+    if_exists(fs::remove_file(file_of(state, record.path())))?;
+    if_exists(fs::File::open(state.join(DIR)))?.map_or(Ok(()), |dir| dir.sync_all())
+}
+
+fn file_of(state: &Path, path: &Path) -> PathBuf {
+    state.join(DIR).join(id_of(path))
+}
+
+fn lock() -> MutexGuard<'static, ()> {
+    RECORDS_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(KEPT_SECONDS);
+
+    struct Site {
+        root: tempfile::TempDir,
+        state: PathBuf,
+        path: PathBuf,
+    }
+
+    /// Without `retire`, which would erase it on a machine whose disk is nearly full.
+    fn with_old_directory() -> Site {
+        let root = tempfile::tempdir().unwrap();
+        let state = root.path().join("state");
+        let path = root.path().join("base/./volume");
+        fs::create_dir_all(path.join("data")).unwrap();
+
+        let shown = path.display().to_string();
+        let directory = OldDirectory { path: shown, volume: "pv".into(), bytes: 1, seconds_left: KEPT_SECONDS };
+        let identity = identity_at(&path).unwrap().unwrap();
+        write(&state, &Record { directory, identity, is_counting: false }).unwrap();
+        Site { root, state, path }
+    }
+
+    impl Site {
+        /// Tries both ways to erase it. Returns whether its data is still there.
+        fn survives(&self) -> bool {
+            erase_oldest_beside(&self.state, self.root.path()).unwrap();
+            for _ in 0..2 {
+                count(&self.state, DAY).unwrap();
+            }
+            erase_expired(&self.state, &self.path).unwrap();
+            self.path.join("data").exists()
+        }
+    }
+
+    #[test]
+    fn an_old_directory_is_erased_only_after_a_whole_day_of_its_own() {
+        let Site { root: _root, state, path } = with_old_directory();
+        for time in [DAY, DAY - COUNT_PERIOD, COUNT_PERIOD] {
+            erase_expired(&state, &path).unwrap();
+            assert!(path.join("data").exists());
+            count(&state, time).unwrap();
+        }
+        erase_expired(&state, &path).unwrap();
+        assert!(!path.exists() && records(&state).unwrap().is_empty());
+    }
+
+    #[test]
+    fn only_a_shortage_of_its_own_disk_erases_it_early() {
+        let site = with_old_directory();
+        assert!(!erase_oldest_beside(&site.state, Path::new("/proc")).unwrap());
+        assert!(make_room(&site.state, &Dir::open(site.root.path()).unwrap(), u64::MAX).is_err());
+        assert!(site.path.exists());
+
+        assert!(erase_oldest_beside(&site.state, site.root.path()).unwrap());
+        assert!(!site.path.exists());
+    }
+
+    #[test]
+    fn a_directory_that_a_pod_has_got_again_is_never_erased() {
+        let site = with_old_directory();
+        keep_within(&site.state, &site.root.path().join("base/volume/data")).unwrap();
+        assert!(site.survives());
+    }
+
+    #[test]
+    fn another_directory_at_its_path_is_not_erased() {
+        let site = with_old_directory();
+        fs::rename(&site.path, site.root.path().join("base/saved")).unwrap();
+        fs::create_dir_all(site.path.join("data")).unwrap();
+        assert!(site.survives() && site.root.path().join("base/saved/data").exists());
+    }
+
+    #[test]
+    fn a_damaged_record_erases_nothing() {
+        let site = with_old_directory();
+        fs::write(file_of(&site.state, &site.path), "{").unwrap();
+        assert!(site.survives());
+    }
+
+    #[test]
+    fn a_new_volume_at_its_path_starts_empty() {
+        let site = with_old_directory();
+        set_aside(&site.state, &site.path).unwrap();
+
+        let listed = list(&site.state, Path::new("")).unwrap();
+        assert!(!site.path.exists() && Path::new(&listed[0].path).join("data").exists());
+    }
+}
