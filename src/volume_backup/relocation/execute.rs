@@ -61,6 +61,7 @@ impl Relocator {
         let step = next_step(snap, volume, record, &self.term());
         let adopts = matches!(step, Step::Adopt);
         let awaited = (record.stage.holds_volume() && step.awaits_objects()).then(|| discriminant(&step));
+        let is_decision = matches!(step, Step::Write(_));
         let execution = Execution { relocator: self, snap, volume, record, progress: Mutex::new(None) };
 
         let outcome = tokio::select! {
@@ -83,12 +84,18 @@ impl Relocator {
 
         match outcome {
             Outcome::Write(new) => {
+                let is_verdict = record.stage == Stage::Finished && !record.companions.is_empty();
+                let verdict = if is_verdict { Some(self.verdicts.lock().await) } else { None };
+                if is_verdict && is_decision {
+                    self.confirm_verdict(volume, record, new.stage).await?;
+                }
                 if let Err(error) = self.replace(volume, all, record, &new).await {
                     if !matches!(error, StepError::Stale) {
                         self.show(record, &format!("cannot update the PersistentVolume: {error}"), None).await;
                     }
                     return Err(error);
                 }
+                drop(verdict);
                 if adopts {
                     self.term().known.insert(new.id.clone());
                 }
@@ -120,6 +127,21 @@ impl Relocator {
                 Ok(Next::Never)
             }
         }
+    }
+
+    /// Fails unless the companions, as the API server has them now, still lead to `stage`.
+    async fn confirm_verdict(&self, volume: &Volume, record: &Record, stage: Stage) -> Result<(), StepError> {
+        let snap = self.ctx.cache.snapshot();
+        for name in &record.companions {
+            // A write whose answer was lost may be missing from the cache.
+            let current = self.ctx.client.find(&PERSISTENT_VOLUME, "", name).await?;
+            let cached = snap.find::<PersistentVolume>("", name);
+            if current.map(|it| it.revision()) != cached.map(|it| it.object().revision()) {
+                return Err(StepError::Stale);
+            }
+        }
+        let next = next_step(&snap, volume, record, &self.term());
+        if matches!(next, Step::Write(new) if new.stage == stage) { Ok(()) } else { Err(StepError::Stale) }
     }
 
     /// Returns as soon as a change of a pod or a companion lets the record go on: its application is down.

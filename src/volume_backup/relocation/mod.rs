@@ -53,6 +53,8 @@ struct Relocator {
     term: Mutex<Term>,
     /// Requests begin one at a time, so that each sees the targets of the others, and the limit holds.
     admission: tokio::sync::Mutex<()>,
+    /// Companions switch or give up one at a time, so that each sees what the others have done.
+    verdicts: tokio::sync::Mutex<()>,
 }
 
 /// When to look at a key again, if nothing changes.
@@ -89,7 +91,7 @@ impl From<MirrorError> for StepError {
 
 pub fn start(scope: &Scope, ctx: Arc<Context>) {
     let term = Mutex::new(Term { start_time: ctx.cache.now(), known: HashSet::new() });
-    let relocator = Arc::new(Relocator { ctx, term, admission: tokio::sync::Mutex::new(()) });
+    let relocator = Arc::new(Relocator { ctx, term, admission: Default::default(), verdicts: Default::default() });
     scope.supervise("volume relocation", move || relocator.clone().run());
 }
 

@@ -89,6 +89,11 @@ pub fn next_step(snap: &Snapshot, volume: &Volume, record: &Record, term: &Term)
     if let Some(why) = failure(snap, volume, record, term) {
         return write(given_up(record, why, term, snap.now()));
     }
+    if must_follow(snap, record) && (is_lost(snap, &record.target.node) || !is_ready(snap, &record.target.node)) {
+        // The node cannot be asked, so a record of an earlier leader counts as one whose directory exists.
+        let record = if term.known.contains(&record.id) { record.clone() } else { adopted_with_directory(record) };
+        return write(switched(&record, snap.now()));
+    }
     if let Some(node) = absent_node(snap, record) {
         return Step::Wait(format!("node {node} is not ready"));
     }
@@ -116,16 +121,19 @@ pub fn next_step(snap: &Snapshot, volume: &Volume, record: &Record, term: &Term)
 /// Why a record before the switch has to be undone.
 pub fn failure(snap: &Snapshot, volume: &Volume, record: &Record, term: &Term) -> Option<String> {
     let Record { source, target, .. } = record;
-    if Request::of(snap, record).is_none() {
-        return Some("the request was deleted".into());
-    }
     if volume.is_deleting() || claim_of(snap, volume).is_none_or(|claim| claim.is_deleting()) {
         return Some("the claim or its volume was deleted".into());
     }
     if path_of(volume) != Some(source.plain_path()) {
         return Some("the volume has another directory".into());
     }
+    if must_follow(snap, record) {
+        return None;
+    }
 
+    if Request::of(snap, record).is_none() {
+        return Some("the request was deleted".into());
+    }
     if is_lost(snap, &target.node) {
         return Some(format!("node {} is gone or out of service", target.node));
     }
@@ -157,6 +165,20 @@ pub fn failure(snap: &Snapshot, volume: &Volume, record: &Record, term: &Term) -
         _ => (FINISH_TIMEOUT, "the last pass has not ended"),
     };
     (waited > timeout).then(|| format!("{what} within {} seconds", timeout.as_secs()))
+}
+
+/// Whether all copies are complete, and a companion is on the target. Giving up would leave a pod's volumes on two nodes.
+fn must_follow(snap: &Snapshot, record: &Record) -> bool {
+    // By name, since the Node may be gone.
+    let has_arrived = |name: &String| {
+        let other = snap.find::<PersistentVolume>("", name);
+        other.is_some_and(|other| placement::node_of(snap, &other) == record.target.node)
+    };
+    let is_complete = |name: &String| matches!(stage_of(snap, name, record), Stage::Finished | Stage::Switched);
+
+    record.stage == Stage::Finished
+        && record.companions.iter().any(has_arrived)
+        && record.companions.iter().all(|name| has_arrived(name) || is_complete(name))
 }
 
 /// After the last pass, the source's death must not undo the move: the target has the only copy that is left.

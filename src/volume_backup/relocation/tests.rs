@@ -13,8 +13,8 @@ use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::backups::{FAILOVER, HELD, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::volumes::local::path_of;
-use skiff_client::volumes::relocation::{Backup, Record, Stage, kept_directories, records};
-use skiff_controllers::local_path::placement::{Placement, node_of};
+use skiff_client::volumes::relocation::{Backup, Place, Record, Stage, kept_directories, records};
+use skiff_controllers::local_path::placement::{Placement, node_of, switch};
 use skiff_controllers::testing::{NOW, situation};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::tree::json;
@@ -378,6 +378,43 @@ fn claims_of_one_pod_move_together_or_not_at_all() {
     world.objects.remove(&VOLUME_MOVE.key("default", "other"));
     world.run(STEPS, has_all_writes);
     assert_eq!((world.record(), world.current().as_str()), (None, OLD));
+}
+
+#[test]
+fn a_complete_copy_follows_a_companion_that_has_switched() {
+    let interruptions: [fn(&mut World); 5] = [
+        |world| world.apply(&node("n2", "")),
+        |world| world.apply(&node("n2", OUT_OF_SERVICE)),
+        |world| drop(world.objects.remove(&NODE.key("", "n2"))),
+        |world| drop(world.objects.remove(&VOLUME_MOVE.key("default", "m"))),
+        |world| {
+            world.apply(&node("n2", ""));
+            world.term = new_term();
+        },
+    ];
+    for interrupt in interruptions {
+        for has_switched in [false, true] {
+            let mut world = moving(&claim_on_n1("log"));
+            world.begin(Directory::Present).unwrap();
+            assert!((0..STEPS).any(|_| world.step() && world.record().unwrap().stage == Stage::Finished));
+            let record = Record { companions: vec!["log".into()], ..world.record().unwrap() };
+            world.write(std::slice::from_ref(&record));
+
+            let snap = world.snap();
+            let log: Volume = snap.find("", "log").unwrap();
+            if has_switched {
+                let target = Place { node: "n2".into(), path: "/srv/new-log".into() };
+                world.edit(log.key(), |tree| switch(&snap, &log, tree, &target));
+            }
+            interrupt(&mut world);
+            world.run(STEPS, has_all_writes);
+
+            assert_eq!(world.current().starts_with("n2:"), has_switched, "{:?}", world.record());
+            assert_eq!(world.volume().meta().annotation(HELD), None);
+            let is_target_ready = super::pods::is_ready(&world.snap(), "n2");
+            assert!(is_target_ready || world.directories.contains_key(OLD));
+        }
+    }
 }
 
 #[test]
