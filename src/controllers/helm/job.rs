@@ -3,6 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha2::{Digest, Sha256};
 
+use super::policy::{self, Policy};
 use super::{CHART, CHART_LABEL, CONFIG_HASH, Chart, DOCKER_CONFIG, JobSettings, registry, values};
 use skiff_base::hex::hex;
 use skiff_client::Snapshot;
@@ -13,6 +14,7 @@ use skiff_object::{Kind, Tree, TreePath};
 const HOME: &str = "/home/klipper-helm";
 const JOB_NAME_MAX: usize = 63;
 const BACKOFF_LIMIT: i64 = 1000;
+const FAILURE_POLICY: &str = "FAILURE_POLICY";
 /// The image writes only its progress to the termination log. If that is empty, the kubelet reports Helm's output.
 const COMMAND: [&str; 4] = ["sh", "-c", r#"entry "$@"; status=$?; true >/dev/termination-log; exit $status"#, "helm"];
 /// With `failurePolicy: retry`, the image exits with 0 even if the upgrade fails again. So the release is asked.
@@ -20,6 +22,7 @@ const RETRY_SCRIPT: &str = concat!(
     r#"entry "$@" && helm status --namespace "$TARGET_NAMESPACE" "$NAME" --output json | jq -r .info.status | "#,
     "grep -qx deployed; status=$?; true >/dev/termination-log; exit $status"
 );
+const DEFAULT_POLICY_SCRIPT: &str = include_str!("default_policy.sh");
 
 /// Variable, field and default. A field of the HelmChartConfig overrides that of the chart.
 const VARIABLES: &[(&str, &str, &str)] = &[
@@ -27,7 +30,7 @@ const VARIABLES: &[(&str, &str, &str)] = &[
     ("TIMEOUT", "spec.timeout", ""),
     ("HELM_DRIVER", "spec.driver", "secret"),
     ("HELM_VERSION", "spec.helmVersion", ""),
-    ("FAILURE_POLICY", "spec.failurePolicy", "reinstall"),
+    (FAILURE_POLICY, "spec.failurePolicy", ""),
     ("SERVER_SIDE", "spec.serverSide", ""),
     ("FORCE_CONFLICTS", "spec.forceConflicts", ""),
     ("AUTH_PASS_CREDENTIALS", "spec.authPassCredentials", ""),
@@ -66,17 +69,21 @@ pub(super) fn objects(snap: &Snapshot, chart: &Chart<'_>, settings: &JobSettings
         }
         volumes.extend(credentials(chart));
     }
-    let spec = |settings| {
+    let spec = |settings, policy| {
+        let pod = pod(chart, &volumes, settings, policy);
         json!({
             "backoffLimit": chart.tree.int("spec.backOffLimit").unwrap_or(BACKOFF_LIMIT),
-            "template": {"metadata": {"labels": {CHART_LABEL: chart.name()}}, "spec": pod(chart, &volumes, settings)},
+            "template": {"metadata": {"labels": {CHART_LABEL: chart.name()}}, "spec": pod},
         })
     };
     // The server's settings are left out, so that an upgrade of skiff or a new leader upgrades no releases.
+    // The default policy is left out for the same reason: finished Jobs from before it must stay current.
     let neutral = JobSettings::default();
-    let hash = hex(&hasher.chain_update(spec(&neutral).to_string()).finalize());
-    let mut job = json!({"metadata": metadata(chart, &job_name(chart)), "spec": spec(settings)});
-    job.set("metadata.annotations", json!({CONFIG_HASH: hash}));
+    let hash = hex(&hasher.chain_update(spec(&neutral, Policy::of_k3s(chart)).to_string()).finalize());
+
+    let chosen = Policy::chosen(snap, chart);
+    let mut job = json!({"metadata": metadata(chart, &job_name(chart)), "spec": spec(settings, chosen)});
+    job.set("metadata.annotations", json!({CONFIG_HASH: hash, policy::ANNOTATION: chosen.name()}));
     Ok(Objects { job, inputs, hash })
 }
 
@@ -128,7 +135,7 @@ fn docker_config(secret: &str) -> (String, Tree) {
     (format!("{HOME}/.docker"), json!({"secret": {"secretName": secret, "items": items}}))
 }
 
-fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
+fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings, policy: Policy<'_>) -> Tree {
     let (mut sources, mut mounts) = (Vec::new(), Vec::new());
     for (index, (path, source)) in volumes.iter().enumerate() {
         let (name, mut source) = (format!("volume-{index}"), source.clone());
@@ -143,9 +150,9 @@ fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
         "name": "helm",
         "image": text(chart, "spec.jobImage").unwrap_or(&settings.image),
         "imagePullPolicy": "IfNotPresent",
-        "command": command(chart),
+        "command": command(chart, policy),
         "args": arguments(chart).iter().map(|it| literal(it)).collect::<Vec<_>>(),
-        "env": environment(chart, settings),
+        "env": environment(chart, settings, policy),
         "volumeMounts": mounts,
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": chart.tree.at("spec.securityContext").unwrap_or(&restricted),
@@ -166,15 +173,17 @@ fn pod(chart: &Chart<'_>, volumes: &Volumes, settings: &JobSettings) -> Tree {
     pod
 }
 
-fn target_namespace<'a>(chart: &'a Chart<'_>) -> &'a str {
+pub(super) fn target_namespace<'a>(chart: &'a Chart<'_>) -> &'a str {
     text(chart, "spec.targetNamespace").unwrap_or(chart.namespace())
 }
 
-fn command(chart: &Chart<'_>) -> [&'static str; 4] {
-    let policy = chart.config.at("spec.failurePolicy").or(chart.tree.at("spec.failurePolicy"));
+fn command(chart: &Chart<'_>, policy: Policy<'_>) -> [&'static str; 4] {
     let mut command = COMMAND;
-    if policy.and_then(Tree::as_str) == Some("retry") && !chart.is_deleting() {
-        command[2] = RETRY_SCRIPT;
+    match policy {
+        _ if chart.is_deleting() => (),
+        Policy::Default => command[2] = DEFAULT_POLICY_SCRIPT,
+        Policy::Named("retry") => command[2] = RETRY_SCRIPT,
+        Policy::Named(_) => (),
     }
     command
 }
@@ -193,7 +202,7 @@ fn arguments(chart: &Chart<'_>) -> Vec<String> {
     words.into_iter().map(str::to_owned).chain(set).collect()
 }
 
-fn environment(chart: &Chart<'_>, settings: &JobSettings) -> Vec<Tree> {
+fn environment(chart: &Chart<'_>, settings: &JobSettings, policy: Policy<'_>) -> Vec<Tree> {
     let (repository, name) = (chart.tree.text("spec.repo"), chart.tree.text("spec.chart"));
     let (repository, name) = match registry::url(chart) {
         Some(url) => ("", url),
@@ -209,6 +218,10 @@ fn environment(chart: &Chart<'_>, settings: &JobSettings) -> Vec<Tree> {
         ("REPO", repository.to_owned()),
     ];
     for (name, field, default) in VARIABLES {
+        if *name == FAILURE_POLICY {
+            variables.push((name, policy.variable().to_owned()));
+            continue;
+        }
         let value = chart.config.at(field).or(chart.tree.at(field));
         let value = value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         variables.push((name, value.unwrap_or_else(|| (*default).to_owned())));

@@ -4,6 +4,7 @@
 //! account is a cluster administrator only while the Job is unfinished.
 
 mod job;
+mod policy;
 mod registry;
 mod status;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use std::time::Duration;
 use super::runtime::plan::Step;
 use super::runtime::{Controller, Plan, Wake};
 use crate::shared::unlisted::is_cached;
-use skiff_client::{Change, DeleteOptions, ObjectEvent, Propagation, Snapshot};
+use skiff_client::{Change, DeleteOptions, ObjectEvent, ObjectView, Propagation, Snapshot};
 use skiff_object::kind::{CLUSTER_ROLE_BINDING, JOB, NAMESPACE, POD, SECRET};
 use skiff_object::tree::json;
 use skiff_object::view::{Job, Reference};
@@ -116,8 +117,31 @@ fn reconcile(snap: &Snapshot, key: &Key, plan: &mut Plan) {
             set_finalizer(&chart, true, plan);
         }
     } else if !(chart.is_deleting() && meta.has_finalizer("foregroundDeletion")) {
-        run(snap, &chart, plan);
+        match heir(snap, &chart) {
+            Some(heir) => leave_release(snap, &chart, heir, plan),
+            None => run(snap, &chart, plan),
+        }
     }
+}
+
+/// For a deleted chart, a HelmChart in another namespace that still declares the same release.
+fn heir<'s>(snap: &'s Snapshot, chart: &Chart<'_>) -> Option<&'s ObjectRef> {
+    if !chart.is_deleting() {
+        return None;
+    }
+    let prefix = CHART.resource().prefix();
+    let namesakes = snap.range(&prefix).filter(|it| it.key().name() == chart.name() && !it.meta().is_deleting());
+    let mut namesakes = namesakes.map(|object| Chart::read(snap, object));
+    let heir = namesakes.find(|other| job::target_namespace(other) == job::target_namespace(chart))?;
+    snap.object(heir.object.key())
+}
+
+fn leave_release(snap: &Snapshot, chart: &Chart<'_>, heir: &ObjectRef, plan: &mut Plan) {
+    revoke(snap, chart.object.key(), plan);
+    set_finalizer(chart, false, plan);
+
+    let message = format!("The HelmChart of this name in {} was deleted; the release stays", chart.namespace());
+    plan.note(ObjectEvent::normal(Reference::to(&CHART, heir), "ReleaseKept", message));
 }
 
 fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
@@ -142,7 +166,7 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
             status::write(chart, None, failure.map(|failure| ("JobNotCreated", failure.message.clone())), plan);
         }
         Some(job) if job.is_deleting() => (),
-        Some(job) if job.meta().annotation(CONFIG_HASH) != Some(&wanted.hash) => {
+        Some(job) if is_outdated(snap, chart, job, &wanted.hash) => {
             let options =
                 DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::of_uid(job.uid()) };
             plan.delete_with(job, options, None);
@@ -159,6 +183,12 @@ fn run(snap: &Snapshot, chart: &Chart<'_>, plan: &mut Plan) {
             status::write(chart, Some(job.name()), status::failure(snap, chart, job), plan);
         }
     }
+}
+
+/// A Job that has completed is not run again only for its policy: that would upgrade a working release.
+fn is_outdated(snap: &Snapshot, chart: &Chart<'_>, job: &ObjectView<Job>, hash: &str) -> bool {
+    let is_complete = job.finished().is_some_and(|end| end.kind == "Complete");
+    job.meta().annotation(CONFIG_HASH) != Some(hash) || (!is_complete && policy::has_changed(snap, chart, job))
 }
 
 fn set_finalizer(chart: &Chart<'_>, is_wanted: bool, plan: &mut Plan) {

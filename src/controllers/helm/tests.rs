@@ -94,3 +94,69 @@ fn the_values_secret_of_an_older_k3s_is_replaced() {
         assert_eq!(matches!(&plan.steps[0], Step::Delete { key, .. } if key == secret.key()), is_replaced, "{file}");
     }
 }
+
+/// What the controller does to a Job of release 0.3 whose chart has no policy.
+fn is_old_job_replaced(conditions: &Tree) -> bool {
+    // The hash that release 0.3 gives this chart.
+    const HASH: &str = "07b926e301dd848801280962a04777edcf728a6f4d013cf6920922a0b39a98e0";
+    let metadata = json!({"uid": "u", "finalizers": [FINALIZER]});
+    let chart = object(&CHART, "web", json!({"metadata": metadata, "spec": {"chart": "c"}}));
+    let owner =
+        json!({"apiVersion": CHART.api_version(), "kind": "HelmChart", "name": "web", "uid": "u", "controller": true});
+    let metadata = json!({"uid": "j", "annotations": {CONFIG_HASH: HASH}, "ownerReferences": [owner]});
+    let job = object(&JOB, "helm-install-web", json!({"metadata": metadata, "status": {"conditions": conditions}}));
+
+    let mut plan = Plan::default();
+    reconcile(&Snapshot::of([chart.clone(), job.clone()], Timestamp::UNIX_EPOCH), chart.key(), &mut plan);
+    plan.steps.iter().any(|step| matches!(step, Step::Delete { key, .. } if key == job.key()))
+}
+
+#[test]
+fn an_upgrade_of_skiff_replaces_only_jobs_that_could_still_uninstall() {
+    assert!(is_old_job_replaced(&json!([])));
+    assert!(!is_old_job_replaced(&json!([{"type": "Complete", "status": "True"}])));
+}
+
+#[test]
+fn a_policy_that_the_definition_filled_in_does_not_uninstall() {
+    let schema = json!({"properties": {"spec": {"properties": {"failurePolicy": {"default": "reinstall"}}}}});
+    let definition = json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": schema}}]}}).to_string();
+    let of_k3s = [&CHART, &CHART_CONFIG].map(|kind| {
+        let key = skiff_object::kind::CUSTOM_RESOURCE_DEFINITION.key("", kind.resource().as_str());
+        Object::new(key, Revision(1), definition.clone().into())
+    });
+    let variable = |metadata: &Tree, policy: &str, others: &[ObjectRef]| {
+        let chart = object(&CHART, "web", json!({"metadata": metadata, "spec": {"failurePolicy": policy}}));
+        let snap = Snapshot::of(others.to_vec(), Timestamp::UNIX_EPOCH);
+        policy::Policy::chosen(&snap, &Chart::read(&snap, &chart)).variable().to_owned()
+    };
+    let owned_by = |operation: &str| json!({"managedFields": [{"operation": operation, "fieldsV1": {"f:spec": {"f:failurePolicy": {}}}}]});
+    let applied = |text: &str| json!({"annotations": {"kubectl.kubernetes.io/last-applied-configuration": text}});
+
+    assert_eq!(variable(&json!({}), "reinstall", &[]), "reinstall");
+    for (metadata, expected) in [
+        (owned_by("Update"), "retry"),
+        (owned_by("Apply"), "reinstall"),
+        (applied(r#"{"spec":{}}"#), "retry"),
+        (applied(r#"{"spec":{"failurePolicy":"reinstall"}}"#), "reinstall"),
+    ] {
+        assert_eq!(variable(&metadata, "reinstall", &of_k3s), expected, "{metadata}");
+    }
+
+    let config = object(&CHART_CONFIG, "web", json!({"spec": {"failurePolicy": "reinstall"}}));
+    assert_eq!(variable(&json!({}), "abort", &[of_k3s[1].clone(), config]), "abort");
+}
+
+#[test]
+fn a_release_that_another_chart_declares_is_not_uninstalled() {
+    let metadata = json!({"deletionTimestamp": "2027-01-01T00:00:00Z", "finalizers": [FINALIZER]});
+    let chart = object(&CHART, "web", json!({"metadata": metadata, "spec": {"chart": "c"}}));
+    for (target, uninstalls) in [("default", false), ("elsewhere", true)] {
+        let other = json!({"spec": {"chart": "c", "targetNamespace": target}});
+        let other = Object::new(CHART.key("kube-system", "web"), Revision(1), other.to_string().into());
+
+        let mut plan = Plan::default();
+        reconcile(&Snapshot::of([chart.clone(), other], Timestamp::UNIX_EPOCH), chart.key(), &mut plan);
+        assert_eq!(plan.steps.iter().any(|step| matches!(step, Step::Create { .. })), uninstalls, "{target}");
+    }
+}
