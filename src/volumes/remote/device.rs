@@ -31,6 +31,12 @@ pub enum DeviceError {
     Type(String),
     #[error("{} is not formatted as {wanted}, because it already contains {found}", device.display())]
     Occupied { device: PathBuf, wanted: String, found: String },
+    #[error(
+        "{} is not formatted, because it has data that blkid does not recognize: if that is a damaged file system, \
+         repair it; if the device is unused, run mkfs on it yourself",
+        .0.display()
+    )]
+    Unrecognized(PathBuf),
     #[error("{} has no file system, and a read-only volume is not formatted", .0.display())]
     ReadOnly(PathBuf),
     #[error("{} is mounted read-only, and other nodes may use it: end the pods that read it on this node", .0.display())]
@@ -57,6 +63,8 @@ pub struct Filesystem {
 #[derive(Debug, PartialEq, Eq)]
 enum Content {
     Nothing,
+    /// No signature, but not blank: a damaged file system, the pages of a database, encryption without a header.
+    Unrecognized,
     Filesystem(String),
     /// A partition table, a member of an array, an encrypted volume, or something unknown.
     Other(String),
@@ -79,6 +87,7 @@ pub fn mount(device: &Path, dir: &Path, wanted: &Filesystem) -> Result<(), Devic
     let kind = if wanted.kind.is_empty() { DEFAULT_TYPE } else { &wanted.kind };
     let kind = match probe(device)? {
         Content::Nothing if wanted.read_only => return Err(DeviceError::ReadOnly(device.to_owned())),
+        Content::Unrecognized => return Err(DeviceError::Unrecognized(device.to_owned())),
         Content::Nothing => format(&programs, device, kind).map(|()| kind.to_owned())?,
         Content::Filesystem(found) if wanted.kind.is_empty() || is_compatible(&found, kind) => {
             if found.starts_with("ext") && !wanted.read_only {
@@ -171,10 +180,16 @@ fn probe(device: &Path) -> Result<Content, DeviceError> {
     match answer {
         Ok(output) => Ok(content_of(&output, &head)),
         Err(ToolError::Failed { status, output, .. }) if status.code() == Some(NOTHING_FOUND) && output.is_empty() => {
-            Ok(Content::Nothing)
+            Ok(without_signature(&head))
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// A missing signature alone does not prove that a device is empty. Erased flash memory reads as ones.
+fn without_signature(head: &[u8]) -> Content {
+    let is_blank = [0x00, 0xff].iter().any(|blank| head.iter().all(|byte| byte == blank));
+    if is_blank { Content::Nothing } else { Content::Unrecognized }
 }
 
 /// What blkid has printed. Success alone never means that there is nothing: BusyBox's version succeeds without looking.
@@ -191,7 +206,7 @@ fn content_of(output: &str, head: &[u8]) -> Content {
         (Some(kind), None) if field("USAGE") == Some("filesystem") => Content::Filesystem(kind.to_owned()),
         (Some(kind), None) => Content::Other(kind.to_owned()),
         // For a partition, blkid always finds its entry in the disk's table.
-        (None, None) if only_says_where && field("PART_ENTRY_NUMBER").is_some() => Content::Nothing,
+        (None, None) if only_says_where && field("PART_ENTRY_NUMBER").is_some() => without_signature(head),
         (None, None) => Content::Other("something that blkid does not name (is it the one of util-linux?)".into()),
     }
 }
@@ -267,9 +282,29 @@ mod tests {
     }
 
     #[test]
+    fn a_device_with_data_but_no_signature_is_not_formatted() {
+        let dir = tempfile::tempdir().unwrap();
+        let image = dir.path().join("image");
+        File::create(&image).unwrap().set_len(4 << 20).unwrap();
+        assert_eq!(probe(&image).unwrap(), Content::Nothing);
+
+        // e2fsck could still repair this from a backup of the superblock.
+        format(&MountLock::acquire(&image).unwrap(), &image, "ext4").unwrap();
+        let mut damaged = fs::read(&image).unwrap();
+        damaged[..4096].fill(0);
+        fs::write(&image, &damaged).unwrap();
+
+        let wanted = Filesystem { kind: String::new(), options: Vec::new(), read_only: false };
+        assert_eq!(probe(&image).unwrap(), Content::Unrecognized);
+        assert!(matches!(mount(&image, &dir.path().join("mount"), &wanted), Err(DeviceError::Unrecognized(_))));
+        assert!(fs::read(&image).unwrap() == damaged);
+    }
+
+    #[test]
     fn a_partition_is_empty_if_only_its_entry_is_found() {
         let entry = "DEVNAME=/dev/a1\nPART_ENTRY_SCHEME=dos\nPART_ENTRY_TYPE=0x83\nPART_ENTRY_NUMBER=1";
         assert_eq!(content_of(entry, &[]), Content::Nothing);
+        assert_eq!(content_of(entry, b"pages of a database"), Content::Unrecognized);
         for more in ["TYPE=swap", "PTTYPE=dos", "LABEL=data"] {
             assert!(matches!(content_of(&format!("{entry}\n{more}"), &[]), Content::Other(_)), "{more}");
         }
