@@ -12,7 +12,7 @@
 #   --images ARCH=DIR     add the image archives in DIR to the bundle
 #   --url URL             address at which the directory will be published; written into install.sh
 #   --key FILE            private key (ECDSA or RSA, PEM) that signs the release; its public key is written into install.sh
-#   --channel NAME        point a channel at this version; may be repeated (default: stable and latest)
+#   --channel NAME        point a channel at this version; may be repeated (default: stable and latest, unless they have a newer one)
 #   --out DIR             output directory (default: target/dist)
 set -euo pipefail
 shopt -s nullglob inherit_errexit
@@ -55,7 +55,6 @@ read_options() {
     shift 2
   done
   [ ${#binaries[@]} -gt 0 ] || binaries=([x86_64]='' [aarch64]='' [armv7]='')
-  [ ${#channels[@]} -gt 0 ] || channels=(stable latest)
   [[ -z $url || $url =~ ^https?://[][A-Za-z0-9._~:/%+-]+$ ]] || fail "--url: expected https://HOST/PATH, not '$url'"
   command -v libdeflate-gzip >/dev/null || fail "libdeflate-gzip is missing; install libdeflate-tools"
   [ -z "$key" ] || openssl dgst -sha256 -sign "$key" /dev/null >/dev/null 2>&1 || fail "--key: $key is not an ECDSA or RSA private key"
@@ -149,6 +148,25 @@ stamp_and_sign() {
   openssl dgst -sha256 -sign "$key" -out "$work/release/sha256sum.txt.sig" "$work/release/sha256sum.txt"
 }
 
+# Whether the channel $1 points to a newer version than this one. For `sort`, `~` marks a pre-release.
+is_ahead() {
+  local current
+  current=$(tr -d ' \r\n' 2>/dev/null <"$out/channels/$1") || return 1
+  ! printf '%s\n' "$current" "$version" | sed 's/-/~/' | sort --check=quiet --version-sort
+}
+
+move_channels() {
+  local channel
+  if [ ${#channels[@]} = 0 ]; then
+    for channel in stable latest; do
+      if is_ahead $channel; then say "$channel stays at a newer version; --channel $channel moves it back"; else channels+=("$channel"); fi
+    done
+  fi
+  for channel in "${channels[@]}"; do echo "$version" >"$out/channels/$channel"; done
+  # The script that everybody pipes into a shell does not go back either.
+  if [ ! -f "$out/install.sh" ] || ! is_ahead stable; then cp "$out/$version/install.sh" "$out/install.sh"; fi
+}
+
 read_options "$@"
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$here" log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
@@ -177,6 +195,5 @@ for arch in "${!binaries[@]}"; do
 done
 stamp_and_sign
 mv "$work/release" "$out/$version"
-cp "$out/$version/install.sh" "$out/install.sh"
-for channel in "${channels[@]}"; do echo "$version" >"$out/channels/$channel"; done
+move_channels
 echo "$out/$version"
