@@ -10,14 +10,15 @@
 #   ./install.sh build                 build the static binary and print its path
 #
 # Run it again to upgrade in place. Without arguments it keeps the installed role, arguments and variables; with arguments
-# it replaces them. Containers keep running. If the new binary does not become ready, the previous one is restored.
+# it replaces them. Containers keep running. Unless the same cluster is ready afterwards, the previous binary and settings
+# are restored.
 #
 # Variables:
 #   SKIFF_INSTALL_BINARY        binary to install (default: ./skiff or a bundle beside this script, else a build from
 #                               source in a checkout, else a download)
 #   SKIFF_INSTALL_BUNDLE        offline bundle to install
 #   SKIFF_INSTALL_URL           address of the releases (default: the one that this script was released with)
-#   SKIFF_INSTALL_VERSION       version to download (default: that of the channel)
+#   SKIFF_INSTALL_VERSION       version to download (default: that of the channel, unless it is older than the installed one)
 #   SKIFF_INSTALL_CHANNEL       channel to download (default: stable)
 #   SKIFF_INSTALL_PUBLIC_KEY    PEM file that verifies releases (default: the key that this script was released with)
 #   SKIFF_INSTALL_SKIP_SIGNATURE "true": verify only the checksum
@@ -34,10 +35,21 @@ release_url=''
 release_key=''
 
 say() { printf '[skiff] %s\n' "$*"; }
-fail() { printf '[skiff] error: %s\n' "$*" >&2; exit 1; }
+fail() { printf '[skiff] error: %s\n' "$(without_password "$*")" >&2; exit 1; }
 is_true() { [ "${1:-}" = true ] || [ "${1:-}" = 1 ]; }
 have() { command -v "$1" >/dev/null 2>&1; }
 is_piped() { case ${0##*/} in sh | ash | dash | bash | zsh | ksh) ;; *) return 1 ;; esac; }
+
+# Prints $1 without the user and password of SKIFF_INSTALL_URL, or of any other address.
+without_password() {
+    text=$1 login=${SKIFF_INSTALL_URL:-}
+    login=${login#*://}
+    case $login in *@*)
+        login=${login%@*}@
+        while [ "${text#*"$login"}" != "$text" ]; do text=${text%%"$login"*}${text#*"$login"}; done ;;
+    esac
+    printf '%s\n' "$text" | sed 's|://[^ /]*@|://|g'
+}
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")" && pwd)
 # Keeps an interrupted download for the next run.
@@ -181,8 +193,36 @@ find_release() {
     release=$url/$(printf %s "$version" | sed 's/+/%2B/g')
 }
 
+# Whether the version $1 is older than $2: by their numbers, and a pre-release before its release.
+is_older() {
+    LC_ALL=C awk -v one="$1" -v other="$2" '
+        function padded(text,    parts, count, at, all) {
+            count = split(text, parts, /[^0-9]+/)
+            for (at = 1; at <= count; at++) if (parts[at] != "") all = all sprintf("%012d", parts[at])
+            return all
+        }
+        function rank(version,    at, kind) {
+            at = index(version, "-")
+            if (!at) return "v" padded(version) "."
+            kind = substr(version, at + 1)
+            sub(/[^A-Za-z].*/, "", kind)
+            return "v" padded(substr(version, 1, at)) "-" kind " " padded(substr(version, at))
+        }
+        BEGIN { exit !(rank(one) < rank(other)) }'
+}
+
+# A channel may be behind this machine, or be moved back. Only who names a version asks for a downgrade.
+refuse_downgrade() {
+    [ -z "${SKIFF_INSTALL_VERSION:-}" ] || return 0
+    installed=$("$bin_dir/skiff" --version 2>/dev/null) || return 0
+    installed=${installed#skiff }
+    is_older "$version" "$installed" || return 0
+    fail "the channel ${SKIFF_INSTALL_CHANNEL:-stable} has $version, which is older than the installed $installed; to downgrade, set SKIFF_INSTALL_VERSION=$version"
+}
+
 download_release() {
     find_release
+    refuse_downgrade
     sums=$staging/sha256sum.txt
     download "$release/sha256sum.txt" "$sums"
     if ! is_true "${SKIFF_INSTALL_SKIP_SIGNATURE:-}"; then
@@ -252,11 +292,24 @@ download() {
 transfer() {
     # curl ignores HTTP_PROXY in upper case, and wget all upper-case names.
     export LC_ALL=C http_proxy="${http_proxy:-${HTTP_PROXY:-}}" https_proxy="${https_proxy:-${HTTPS_PROXY:-}}" no_proxy="${no_proxy:-${NO_PROXY:-}}"
+    # Every user can read the arguments of a process, so an address with a password goes through the input.
+    case $1 in *@*) is_secret=true ;; *) is_secret=false ;; esac
     if have curl; then
-        curl -fsSL --connect-timeout 30 --speed-limit 1 --speed-time 60 -C - -o "$2" --url "$1"
-    else
-        output=$(wget -c -O "$2" -- "$1" 2>&1) || { printf '%s\n' "$output" | grep . | tail -n 1; return 1; }
+        address=$1
+        set -- curl -fsSL --connect-timeout 30 --speed-limit 1 --speed-time 60 -C - -o "$2"
+        $is_secret || { "$@" --url "$address"; return; }
+        printf '%s\n' "$address" | sed 's/[\\"]/\\&/g; s/.*/url = "&"/' | "$@" --config -
+        return
     fi
+
+    # That of BusyBox takes no input.
+    if $is_secret && wget --help 2>&1 | grep -q -e --input-file; then
+        output=$(printf '%s\n' "$1" | wget -c -O "$2" -i - 2>&1) && return
+    else
+        output=$(wget -c -O "$2" -- "$1" 2>&1) && return
+    fi
+    printf '%s\n' "$output" | grep . | tail -n 1
+    return 1
 }
 
 release_key_pem() { printf '%s\n' '-----BEGIN PUBLIC KEY-----' "$release_key" '-----END PUBLIC KEY-----' | fold -w 64; }

@@ -52,6 +52,12 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     let args: Vec<OsString> = args.into_iter().collect();
     let task = config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
 
+    match &task {
+        Task::Server(config) => skiff_host::note_older_files(&config.data_dir)?,
+        Task::Agent(config) => skiff_host::note_older_files(&config.data_dir)?,
+        _ => (),
+    }
+
     let done = match task {
         Task::Server(config) if config.witness => {
             Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(*config))))

@@ -4,31 +4,26 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use nix::unistd::Pid;
 
-use super::backup::{DelayedSignals, Installation, Staging};
+use super::attempt::{Attempt, Change};
+use super::backup::Installation;
 use super::environment::{EnvironmentFile, READY_FILE};
+use super::identity::{Identity, LastProcess};
+use super::init::{InitSystem, detached};
 use super::layout::ServiceFiles;
 use super::options::{Options, Switch};
-use super::processes::wait_until;
+use super::processes::{self, wait_until};
 use super::quoting::quote_for_unit;
-use super::say;
 use super::service::{Role, Service};
+use super::{overrides, say};
 use skiff_base::address::join_host_port;
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
 use skiff_cri::paths::Paths;
-
-/// What has happened to the installation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// It has another binary, and the former one is the previous version.
-    Version,
-    NoVersion,
-}
 
 /// What shows that the service has started.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,41 +33,65 @@ enum Awaited {
     Api,
 }
 
-pub fn activate(installation: &Installation, options: &Options, staging: &Staging, change: Change) -> Result<()> {
+/// Why a start does not count.
+enum Failure {
+    NotReady,
+    /// How it differs from the cluster or node that was expected.
+    NotTheSame(String),
+}
+
+pub fn activate(attempt: &Attempt, options: &Options) -> Result<()> {
+    let Attempt { installation, change, expected, .. } = attempt;
     let Installation { init, name, role, .. } = installation;
+    if *init == InitSystem::None && !init.has_units() {
+        let runner = ServiceFiles::of(name).runner;
+        say(format!("warning: found no init system, so nothing will start skiff at a boot; add {}", runner.display()));
+    }
     if options.skips_start() {
+        attempt.conclude()?;
         say("installed, not started");
         return Ok(());
     }
+
     let wait = options.wait()?;
-    let awaited = installation.awaited_after(change);
-    if installation.start(awaited, wait) {
+    let awaited = installation.awaited_after(*change);
+    let Err(failure) = installation.start_as(expected, awaited, wait) else {
+        attempt.conclude()?;
         if awaited == Awaited::Api {
             say("the node is NotReady until a CNI plugin is installed");
         }
         installation.show_next_steps(options);
         return Ok(());
-    }
+    };
 
     let secs = wait.as_secs();
     let hint = init.log_hint(name);
-    if change == Change::Version && !options.is_on(Switch::SkipRollback) {
-        say(format!("{name} did not become ready within {secs} s; restoring the previous binary and settings"));
-        let delayed = DelayedSignals::begin()?;
-        installation.restore(&installation.layout.previous())?;
-        staging.reinstate_older()?;
-        drop(delayed);
+    let cause = match &failure {
+        Failure::NotReady => format!("not ready within {secs} s"),
+        Failure::NotTheSame(how) => format!("{how} ({}=true accepts that)", Switch::ChangeCluster.variable()),
+    };
+    if *change != Change::NoReturn && !options.is_on(Switch::SkipRollback) {
+        say(format!("{name}: {cause}; restoring the previous binary and settings"));
+        attempt.undo()?;
 
-        let outcome = if installation.start(awaited, wait) { "is ready" } else { "is not ready either" };
-        bail!("not ready within {secs} s: rolled back to {}, which {outcome}; {hint}", installation.version());
+        let outcome = match installation.start_as(expected, awaited, wait) {
+            Ok(()) => "is ready".to_owned(),
+            Err(Failure::NotReady) => "is not ready either".to_owned(),
+            Err(Failure::NotTheSame(how)) => format!("is not as before either: {how}"),
+        };
+        bail!("{cause}: rolled back to {}, which {outcome}; {hint}", installation.version());
     }
 
-    // An agent may be installed before its server or its CNI plugin.
-    if *role == Role::Agent && !init.has_crashed(name) {
-        say(format!("warning: the agent is not Ready after {secs} s and keeps trying; {hint}"));
-        return Ok(());
+    attempt.conclude()?;
+    match failure {
+        Failure::NotTheSame(_) => bail!("{name}: {cause}; {hint}"),
+        // An agent may be installed before its server or its CNI plugin.
+        Failure::NotReady if *role == Role::Agent && !init.has_crashed(name) => {
+            say(format!("warning: the agent is not Ready after {secs} s and keeps trying; {hint}"));
+            Ok(())
+        }
+        Failure::NotReady => bail!("timed out after {secs} s waiting for the node to become Ready; {hint}"),
     }
-    bail!("timed out after {secs} s waiting for the node to become Ready; {hint}")
 }
 
 impl Installation {
@@ -81,10 +100,64 @@ impl Installation {
         self.output_of(&["--version"]).unwrap_or_else(|| "a skiff that does not run".into())
     }
 
+    /// What runs, or would run with the installed settings.
+    pub fn identity(&self) -> Identity {
+        let Some(data_dir) = self.data_dir_in_use().or_else(|| self.data_dir()) else { return Identity::default() };
+        let mut identity = Identity::in_dir(&data_dir, self.role);
+        if self.role == Role::Server && identity.is_known() {
+            let kubeconfig = LastProcess::in_dir(&data_dir).kubeconfig.unwrap_or_else(|| self.kubeconfig());
+            let uid = self.kubectl_with(&kubeconfig, &["get", "namespace/kube-system", "-ojsonpath={.metadata.uid}"]);
+            identity.cluster = uid.filter(|uid| !uid.is_empty());
+        }
+        identity
+    }
+
+    /// With drop-ins and the edits of scripts. Fails if those are not understood.
+    pub fn effective_locations(&self) -> Result<Locations> {
+        overrides::apply(self.init, Service::read(self.init, &self.layout, &self.name)?)?.locations()
+    }
+
+    /// That of the running process. The settings may have changed since its start, or be hidden in a script.
+    fn data_dir_in_use(&self) -> Option<PathBuf> {
+        let ready_file = self.ready_file().unwrap_or_else(|| ServiceFiles::of(&self.name).ready);
+        let service = Service::read(self.init, &self.layout, &self.name).ok();
+        let is_of_service = |pid: Pid| match (processes::variable(pid, READY_FILE), &service) {
+            (Some(file), _) => Path::new(&file) == ready_file,
+            // A unit that was copied has no environment file.
+            (None, Some(service)) => service.is_started_by(&processes::arguments(pid)),
+            (None, None) => false,
+        };
+        processes::all().into_iter().filter(|pid| is_of_service(*pid)).find_map(processes::data_dir_of)
+    }
+
+    /// Restarts the service, and waits until it works as `expected`.
+    fn start_as(&self, expected: &Identity, awaited: Awaited, wait: Duration) -> Result<(), Failure> {
+        if !self.start(awaited, wait) {
+            return Err(Failure::NotReady);
+        }
+
+        let mut expected = expected.clone();
+        if !expected.is_known() {
+            return Ok(());
+        }
+        // Of a version without the command, only the files can be compared.
+        if expected.cluster.is_some() && self.output_of(&["kubectl", "--help"]).is_none() {
+            expected.cluster = None;
+        }
+
+        // Without a ready file, the process may still be starting.
+        let mut found = Identity::default();
+        wait_until(Instant::now() + wait, || {
+            found = self.identity();
+            found.is_known() && (expected.cluster.is_none() || found.cluster.is_some() || !expected.is_kept_in(&found))
+        });
+        expected.difference(&found).map_or(Ok(()), |how| Err(Failure::NotTheSame(how)))
+    }
+
     /// Another version has to show that it runs the node, or it is rolled back.
     fn awaited_after(&self, change: Change) -> Awaited {
         let needs_cni_plugin = self.locations().is_some_and(|found| found.has_node && found.needs_cni_plugin);
-        if needs_cni_plugin && self.role == Role::Server && change == Change::NoVersion {
+        if needs_cni_plugin && self.role == Role::Server && change != Change::Version {
             Awaited::Api
         } else {
             Awaited::Node
@@ -104,25 +177,32 @@ impl Installation {
             self.release_children();
         }
 
-        if let Err(error) = self.init.restart(&self.name, Instant::now() + wait) {
+        // The restored files of an older installer have no unit if systemd was not running then.
+        let mut init = self.init;
+        if init == InitSystem::Systemd && init.find_unit(&self.layout, &self.name).is_none() {
+            init.stop(&self.name);
+            init = InitSystem::None;
+        }
+        if let Err(error) = init.restart(&self.name, Instant::now() + wait) {
             say(format!("{error:#}"));
             return false;
         }
         if awaited == Awaited::Api {
             return wait_until(Instant::now() + wait, || self.kubectl(&["get", "--raw=/readyz"]).is_some());
         }
-        if self.has_node {
+        let has_node = self.has_node();
+        if has_node {
             say("waiting for the node to become Ready");
         }
 
         match ready_file {
             Some(file) => wait_until(Instant::now() + wait, || file.exists()),
-            None if self.role == Role::Server && self.has_node => {
-                let kubeconfig = self.kubeconfig.to_string_lossy();
+            None if self.role == Role::Server && has_node => {
+                let kubeconfig = self.kubeconfig().display().to_string();
                 self.output_of(&["wait", "--kubeconfig", &kubeconfig, "--timeout-secs", &wait.as_secs().to_string()])
                     .is_some()
             }
-            None => self.init.is_active(&self.name),
+            None => init.is_active(&self.name),
         }
     }
 
@@ -139,7 +219,16 @@ impl Installation {
     }
 
     fn locations(&self) -> Option<Locations> {
-        Service::read(self.init, &self.layout, &self.name).ok()?.locations().ok()
+        let of_own_files = || Service::read(self.init, &self.layout, &self.name).ok()?.locations().ok();
+        self.effective_locations().ok().or_else(of_own_files)
+    }
+
+    fn has_node(&self) -> bool {
+        self.locations().map_or(self.has_node, |found| found.has_node)
+    }
+
+    fn kubeconfig(&self) -> PathBuf {
+        self.locations().map_or_else(|| self.kubeconfig.clone(), |found| found.kubeconfig)
     }
 
     fn data_dir(&self) -> Option<PathBuf> {
@@ -167,11 +256,11 @@ impl Installation {
         let flag =
             data_dir.map(|dir| format!(" --data-dir {}", quote_for_unit(&dir.to_string_lossy()))).unwrap_or_default();
 
-        if !self.has_node {
+        if !self.has_node() {
             say("started without a node");
         }
         say("ready. Next:");
-        say(format!("  export KUBECONFIG={}", self.kubeconfig.display()));
+        say(format!("  export KUBECONFIG={}", self.kubeconfig().display()));
         say("  kubectl get nodes");
         say(format!("  skiff status{flag}"));
         say(format!("to add a machine, run there, with the token that 'skiff token{flag}' prints here:"));
@@ -188,13 +277,17 @@ impl Installation {
     }
 
     fn kubectl(&self, args: &[&str]) -> Option<String> {
-        let kubeconfig = format!("--kubeconfig={}", self.kubeconfig.display());
+        self.kubectl_with(&self.kubeconfig(), args)
+    }
+
+    fn kubectl_with(&self, kubeconfig: &Path, args: &[&str]) -> Option<String> {
+        let kubeconfig = format!("--kubeconfig={}", kubeconfig.display());
         self.output_of(&[&["kubectl", &kubeconfig, "--request-timeout=5s"], args].concat())
     }
 
     /// What the installed binary prints, if it succeeds.
     fn output_of(&self, args: &[&str]) -> Option<String> {
-        let output = Command::new(self.layout.binary()).args(args).stdin(Stdio::null()).output().ok()?;
+        let output = detached(self.layout.binary()).args(args).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use sha2::{Digest, Sha256};
 
@@ -76,19 +76,18 @@ impl Installation {
         parsed().with_context(|| format!("{} is damaged; install a version with SKIFF_INSTALL_VERSION", path.display()))
     }
 
-    /// Runs `change` on the installed files. If it fails, they are as before; if not, `staging` has their copies.
-    ///
-    /// Drop the result once those copies are kept, and before starting a service, which would inherit the signal mask.
-    pub fn change(&self, staging: &Staging, change: impl FnOnce() -> Result<()>) -> Result<DelayedSignals> {
-        self.save(&staging.before()).map_err(|error| self.layout.cannot_write(&error))?;
+    /// After the failure of a change: restores `backup`, calls `then`, and adds the outcome to `error`.
+    pub fn undo(&self, backup: &Path, error: anyhow::Error, then: impl FnOnce(()) -> Result<()>) -> anyhow::Error {
+        match self.restore(backup).and_then(then) {
+            Ok(()) => anyhow!("{error:#}; the installation is as it was"),
+            Err(failure) => anyhow!("{error:#}; nor can the previous files be restored: {failure:#}"),
+        }
+    }
 
-        let delayed = DelayedSignals::begin()?;
-        let Err(error) = change() else { return Ok(delayed) };
-        let outcome = match self.restore(&staging.before()) {
-            Ok(()) => "the previous ones are restored".to_owned(),
-            Err(error) => format!("nor restore the previous ones ({error:#})"),
-        };
-        Err(error.context(format!("cannot write the files of the service; {outcome}")))
+    /// Whether the installed files are those of `backup`.
+    pub fn is_as_in(&self, backup: &Path) -> bool {
+        let is_same = |copy: &Path, path: &Path| is_same_file(copy, path) || !(copy.exists() || path.exists());
+        self.files().iter().all(|(name, path)| is_same(&backup.join(name), path))
     }
 
     /// Puts the files of `backup` in place, and removes those that it does not have.
@@ -105,8 +104,12 @@ impl Installation {
         self.init.reload()
     }
 
-    fn save(&self, backup: &Path) -> io::Result<()> {
+    /// `former_binary` is the one that the service has run, for a layout that has none yet.
+    pub fn save(&self, backup: &Path, former_binary: Option<&Path>) -> io::Result<()> {
         fs::create_dir(backup)?;
+        if let Some(binary) = former_binary.filter(|_| !self.layout.binary().is_file()) {
+            duplicate(binary, &backup.join("skiff"))?;
+        }
         for (name, path) in self.files().into_iter().filter(|(_, path)| path.is_file()) {
             duplicate(&path, &backup.join(name))?;
         }
@@ -136,10 +139,11 @@ impl Installation {
             ("install.sh", layout.installer()),
             ("release.pem", layout.release_key()),
         ];
-        match self.init {
-            InitSystem::Systemd => files.push(("unit", layout.unit(&self.name))),
-            InitSystem::OpenRc => files.push(("openrc", service.openrc_script)),
-            InitSystem::None => (),
+        if self.init.has_units() {
+            files.push(("unit", layout.unit(&self.name)));
+        }
+        if self.init == InitSystem::OpenRc {
+            files.push(("openrc", service.openrc_script));
         }
         files
     }
@@ -170,12 +174,17 @@ impl Staging {
         let previous = self.layout.previous();
         // In one step, so that no half of it stays.
         let removed = fs::rename(&previous, self.dir.join("restored"));
-        let moved =
-            removed.and_then(|()| if self.older().exists() { fs::rename(self.older(), previous) } else { Ok(()) });
+        let moved = removed.and_then(|()| if self.has_older() { fs::rename(self.older(), previous) } else { Ok(()) });
         moved.map_err(|error| self.layout.cannot_write(&error))
     }
 
-    fn before(&self) -> PathBuf {
+    /// Whether [`Self::keep_as_previous`] has displaced a version.
+    pub fn has_older(&self) -> bool {
+        self.older().exists()
+    }
+
+    /// For the files from before the change.
+    pub fn before(&self) -> PathBuf {
         self.dir.join("before")
     }
 

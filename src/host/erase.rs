@@ -1,58 +1,33 @@
-//! Erases a data directory. It never enters a mounted file system, and in a directory of the user's choice it takes only
-//! the names that skiff gives: that may be a disk with other uses.
+//! Erases skiff's own files in a data directory, as [`super::ownership`] tells them. It never enters a mounted file system.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::layout::{entries, file_name};
+use super::layout::entries;
+use super::ownership::{Folder, OLDER_LIST, OlderFiles};
 use super::say;
-use skiff_base::fs::{read_if_exists, write_atomic};
+use skiff_base::fs::remove_if_exists;
 use skiff_base::mounts;
-use skiff_config::DATA_DIR;
-use skiff_config::host::PROCESS_LOCK;
-
-/// In `server` and `agent`: the names that were there before the first installation.
-const FOREIGN_LIST: &str = ".before-skiff";
-/// What only a skiff that has run leaves.
-const TRACES: [&str; 5] = [PROCESS_LOCK, "server/tls", "server/token", "agent/kubelet", "agent/node-password"];
-/// Folders that users fill for skiff before they install it.
-const INPUTS: [&str; 3] = ["manifests", "pod-manifests", "images"];
-/// Each directory is skiff's if it has one of these. An agent makes no `server`, and a server without a node no `agent`.
-const PARTS: [(&str, &[&str]); 3] = [
-    ("server", &["db", "tls", "token", "manifests"]),
-    ("agent", &["kubelet", "containerd", "images", "node-password", "runtime/current"]),
-    ("crashes", &["running"]),
-];
-const FILES: [&str; 4] = ["reserve", "process.json", PROCESS_LOCK, "skiff.yaml"];
 
 /// Removes files, but nothing that is mounted. Comparing devices would miss a bind mount.
+#[derive(Default)]
 struct Eraser {
     mount_points: Vec<PathBuf>,
+    kept: BTreeSet<PathBuf>,
 }
 
-/// Before the first installation, lists what the directories with skiff's names already have.
-pub fn note_foreign_files(data_dir: &Path) -> Result<()> {
-    if data_dir == Path::new(DATA_DIR) || TRACES.iter().any(|trace| data_dir.join(trace).exists()) {
-        return Ok(());
-    }
-    for dir in ["server", "agent"].map(|part| data_dir.join(part)) {
-        let names = entries(&dir).into_iter().map(|entry| file_name(&entry).into_owned());
-        let foreign: String = names.filter(|name| !INPUTS.contains(&name.as_str())).map(|name| name + "\n").collect();
-        if !foreign.is_empty() {
-            write_atomic(&dir.join(FOREIGN_LIST), foreign.as_bytes(), 0o644)?;
-        }
-    }
-    Ok(())
-}
-
+/// If `data_dir` is a link, it stays, and so does the directory that it leads to.
 pub fn data_dir(data_dir: &Path) -> Result<()> {
-    if data_dir == Path::new(DATA_DIR) {
-        return remove_tree(data_dir);
-    }
-    let Ok(real) = data_dir.canonicalize() else { return Ok(()) };
-    Eraser { mount_points: mount_points()? }.remove_own_data(&real)?;
+    let Some(real) = data_dir.canonicalize().ok().filter(|real| real.is_dir()) else { return Ok(()) };
+    let older = OlderFiles::of(data_dir)?;
+    // For a repeated run, which no longer sees that skiff has used a folder. Without the list, it only keeps more.
+    let _ = older.write(&real);
+
+    remove_own_data(&real, &older, &mount_points()?)?;
+    remove_if_exists(&real.join(OLDER_LIST))?;
 
     // Only an empty one goes.
     if fs::remove_dir(data_dir).is_err() && !entries(&real).is_empty() {
@@ -65,7 +40,8 @@ pub fn data_dir(data_dir: &Path) -> Result<()> {
 pub fn remove_tree(path: &Path) -> Result<()> {
     // The mount table has no links in its paths.
     let Ok(parent) = path.with_file_name("").canonicalize() else { return Ok(()) };
-    Eraser { mount_points: mount_points()? }.empty_and_remove(&parent.join(path.file_name().unwrap_or_default()))
+    let eraser = Eraser { mount_points: mount_points()?, ..Eraser::default() };
+    eraser.empty_and_remove(&parent.join(path.file_name().unwrap_or_default()))
 }
 
 pub fn mount_points() -> Result<Vec<PathBuf>> {
@@ -73,120 +49,182 @@ pub fn mount_points() -> Result<Vec<PathBuf>> {
     Ok(mounts::parse(&table).map(|mount| mount.point).collect())
 }
 
+fn remove_own_data(data_dir: &Path, older: &OlderFiles, mount_points: &[PathBuf]) -> Result<()> {
+    for folder in Folder::ALL {
+        let place = data_dir.join(folder.path());
+        let Some(dir) = place.canonicalize().ok().filter(|dir| dir.is_dir()) else { continue };
+        let is_part = matches!(folder, Folder::Server | Folder::Agent);
+
+        // Keys must not stay behind a link. Volumes behind one may be those of another machine.
+        let is_foreign = dir != place && !(is_part && folder.is_used(data_dir));
+        if is_foreign {
+            continue;
+        }
+        let mut mounted = mount_points.iter().filter(|point| point.starts_with(data_dir) && *point != data_dir);
+        if let Some(point) = mounted.find(|point| place.starts_with(point)) {
+            say(format!("kept {}: a file system is mounted there", point.display()));
+            continue;
+        }
+
+        let kept =
+            older.paths.iter().filter_map(|path| Some(dir.join(path.strip_prefix(folder.path()).ok()?))).collect();
+        let eraser = Eraser { mount_points: mount_points.to_vec(), kept };
+        for entry in entries(&dir).iter().filter(|entry| folder.has_entry(entry)) {
+            if let Some(target) = entry.canonicalize().ok().filter(|_| entry.is_symlink()) {
+                say(format!("kept {}, to which {} has led", target.display(), entry.display()));
+            }
+            eraser.remove(entry)?;
+        }
+
+        if is_part {
+            remove_if_exists(&dir.join(OLDER_LIST))?;
+        }
+        if dir != place && !entries(&dir).is_empty() {
+            say(format!("kept {}: what is left there may not be skiff's", dir.display()));
+        }
+        if folder != Folder::Top {
+            // Only an empty one goes.
+            let _ = fs::remove_dir(&place);
+        }
+    }
+    Ok(())
+}
+
 impl Eraser {
-    fn remove_own_data(&self, dir: &Path) -> Result<()> {
-        for (part, signs) in PARTS {
-            let part = dir.join(part);
-            if signs.iter().any(|sign| part.join(sign).exists()) {
-                self.remove_part(&part)?;
-            }
-            if self.is_plain_dir(&part) {
-                self.remove(&part.join(FOREIGN_LIST))?;
-                // Only an empty one goes.
-                let _ = fs::remove_dir(&part);
-            }
-        }
-
-        self.remove(&dir.join("server.migrating"))?;
-        for file in entries(dir).iter().filter(|file| is_own_file(&file_name(file)) && !file.is_dir()) {
-            self.remove(file)?;
-        }
-
-        let storage = dir.join("storage");
-        if self.is_plain_dir(&storage) {
-            self.remove_volumes(&storage.join(".snapshots"))?;
-            self.remove_volumes(&storage)?;
-        }
-        Ok(())
-    }
-
-    fn remove_part(&self, part: &Path) -> Result<()> {
-        let Some(foreign) = read_if_exists(&part.join(FOREIGN_LIST))? else { return self.remove(part) };
-        if !self.is_plain_dir(part) {
-            return Ok(());
-        }
-        let is_own = |entry: &&PathBuf| !foreign.lines().chain([FOREIGN_LIST]).any(|name| name == file_name(entry));
-        entries(part).iter().filter(is_own).try_for_each(|entry| self.remove(entry))
-    }
-
-    fn remove_volumes(&self, dir: &Path) -> Result<()> {
-        if !self.is_plain_dir(dir) {
-            return Ok(());
-        }
-        entries(dir).iter().filter(|entry| is_volume(&file_name(entry))).try_for_each(|entry| self.remove(entry))?;
-        // Only an empty one goes.
-        let _ = fs::remove_dir(dir);
-        Ok(())
-    }
-
     fn remove(&self, path: &Path) -> Result<()> {
-        if self.is_mounted(path) {
+        if self.mount_points.iter().any(|point| point == path) {
             say(format!("kept {}: a file system is mounted there", path.display()));
             return Ok(());
         }
-        self.empty_and_remove(path)
+        if self.kept.contains(path) { Ok(()) } else { self.empty_and_remove(path) }
     }
 
     fn empty_and_remove(&self, path: &Path) -> Result<()> {
         let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
         let removed = match metadata.is_dir() {
-            true if self.mount_points.iter().any(|point| point.starts_with(path)) => {
-                return entries(path).iter().try_for_each(|entry| self.remove(entry));
+            true if self.mount_points.iter().chain(&self.kept).any(|spared| spared.starts_with(path)) => {
+                entries(path).iter().try_for_each(|entry| self.remove(entry))?;
+                // It is empty if the user has removed the older files since.
+                let _ = fs::remove_dir(path);
+                return Ok(());
             }
             true => fs::remove_dir_all(path),
             false => fs::remove_file(path),
         };
         removed.with_context(|| format!("cannot remove {}", path.display()))
     }
-
-    fn is_mounted(&self, path: &Path) -> bool {
-        self.mount_points.iter().any(|point| point == path)
-    }
-
-    fn is_plain_dir(&self, path: &Path) -> bool {
-        path.symlink_metadata().is_ok_and(|it| it.is_dir()) && !self.is_mounted(path)
-    }
-}
-
-/// One of [`FILES`], or its draft `NAME.PID.new`.
-fn is_own_file(name: &str) -> bool {
-    let drafted = name.strip_suffix(".new").and_then(|rest| rest.rsplit_once('.')).filter(|(_, pid)| is_number(pid));
-    FILES.contains(&drafted.map_or(name, |(name, _)| name))
-}
-
-/// A volume, a snapshot, or an unfinished copy or erasure.
-fn is_volume(name: &str) -> bool {
-    let has_uid = |rest: &str| rest.split('-').map(str::len).take(2).eq([8, 4]) && rest.len() > 13;
-    name.strip_prefix("pvc-").is_some_and(has_uid)
-        || name.starts_with("snapcontent-")
-        || [".copy-", ".erase-"].iter().any(|prefix| name.strip_prefix(prefix).is_some_and(|id| id.len() == 16))
-        || name.strip_prefix("..removed-").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
-}
-
-fn is_number(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::*;
+    use crate::ownership::{note_before_installing, note_older_files};
+
+    fn create(root: &Path, files: &str) {
+        for file in files.split_whitespace().map(|file| root.join(file)) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, "").unwrap();
+        }
+    }
+
+    fn files_in(root: &Path) -> String {
+        fn walk(path: &Path) -> Vec<PathBuf> {
+            match path.symlink_metadata().unwrap().is_dir() {
+                true => entries(path).iter().flat_map(|entry| walk(entry)).collect(),
+                false => vec![path.to_owned()],
+            }
+        }
+        walk(root)
+            .iter()
+            .map(|file| file.strip_prefix(root).unwrap().display().to_string())
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
 
     #[test]
     fn links_and_mounts_lead_the_eraser_nowhere() {
         let root = tempfile::tempdir().unwrap();
         let at = |name: &str| root.path().join(name);
-        let kept = ["photos/pvc-01234567-89ab-c", "data/agent/kubelet/nas/file", "data/process.json.old.new"];
-        let erased = ["data/agent/kubelet/file", "data/process.json.12.new", "data/server/token"];
-        for file in kept.iter().chain(&erased) {
-            fs::create_dir_all(at(file).parent().unwrap()).unwrap();
-            fs::write(at(file), "").unwrap();
-        }
-        for link in ["data/storage", "data/server/link"] {
-            std::os::unix::fs::symlink(at("photos"), at(link)).unwrap();
+        create(root.path(), "photos/pvc-01234567-89ab-c data/agent/kubelet/nas/file data/process.json.old.new");
+        create(root.path(), "data/agent/kubelet/file data/process.json.12.new data/server/token");
+        for link in ["data/storage", "data/server/manifests"] {
+            symlink(at("photos"), at(link)).unwrap();
         }
 
-        Eraser { mount_points: vec![at("data/agent/kubelet/nas")] }.remove_own_data(&at("data")).unwrap();
-        assert_eq!(kept.map(|file| at(file).exists()), [true; 3]);
-        assert_eq!(erased.map(|file| at(file).exists()), [false; 3]);
+        remove_own_data(&at("data"), &OlderFiles::default(), &[at("data/agent/kubelet/nas")]).unwrap();
+        let kept = "data/agent/kubelet/nas/file data/process.json.old.new data/storage photos/pvc-01234567-89ab-c";
+        assert_eq!(files_in(root.path()), kept);
+    }
+
+    #[test]
+    fn older_files_stay_also_among_those_of_skiff() {
+        let root = tempfile::tempdir().unwrap();
+        let older =
+            "agent/bin/tool crashes/report server/tls/site.pem server/world/level storage/pvc-01234567-89ab-k3s/a";
+        create(root.path(), older);
+
+        note_older_files(root.path()).unwrap();
+        create(root.path(), "process.lock agent/bin/bridge crashes/running server/tls/server-ca.key server/db/member");
+        create(root.path(), "agent/node-password storage/pvc-01234567-89ab-c/a");
+        note_older_files(root.path()).unwrap();
+
+        data_dir(root.path()).unwrap();
+        assert_eq!(files_in(root.path()), older);
+    }
+
+    #[test]
+    fn without_a_list_only_the_folders_that_skiff_has_used_lose_its_names() {
+        let root = tempfile::tempdir().unwrap();
+        create(root.path(), "process.lock agent/node-password agent/log/a agent/notes server/db/mine server/token");
+        data_dir(root.path()).unwrap();
+        assert_eq!(files_in(root.path()), "agent/notes server/db/mine server/token");
+    }
+
+    #[test]
+    fn later_files_stay_in_a_folder_that_skiff_does_not_use() {
+        let root = tempfile::tempdir().unwrap();
+        note_older_files(root.path()).unwrap();
+        create(root.path(), "process.lock agent/node-password reserve/photo restic-cache/mine server/db/app.sqlite");
+        data_dir(root.path()).unwrap();
+        assert_eq!(files_in(root.path()), "reserve/photo restic-cache/mine server/db/app.sqlite");
+    }
+
+    #[test]
+    fn an_interrupted_run_is_finished_by_the_next() {
+        let root = tempfile::tempdir().unwrap();
+        create(root.path(), "server/db/member server/encryption-keys.json");
+        OlderFiles::of(root.path()).unwrap().write(root.path()).unwrap();
+        fs::remove_dir_all(root.path().join("server/db")).unwrap();
+
+        data_dir(root.path()).unwrap();
+        assert!(!root.path().exists());
+    }
+
+    #[test]
+    fn the_archives_of_a_bundle_are_not_taken_for_older_files() {
+        let root = tempfile::tempdir().unwrap();
+        create(root.path(), "agent/images/photo");
+        note_before_installing(root.path()).unwrap();
+        create(root.path(), "agent/images/bundle.tar server/db/mine");
+        note_older_files(root.path()).unwrap();
+
+        data_dir(root.path()).unwrap();
+        assert_eq!(files_in(root.path()), "agent/images/photo server/db/mine");
+    }
+
+    #[test]
+    fn keys_do_not_stay_behind_links() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |name: &str| root.path().join(name);
+        create(root.path(), "disk/process.lock keys/tls/server-ca.key keys/db/member keys/token");
+        let older = "keys/db/app.sqlite keys/mine keys/snapshots/zoo.jpg keys/tls/site.key";
+        create(root.path(), older);
+        symlink(at("disk"), at("data")).unwrap();
+        symlink(at("keys"), at("disk/server")).unwrap();
+
+        data_dir(&at("data")).unwrap();
+        assert_eq!(files_in(root.path()), format!("data disk/server {older}"));
     }
 }

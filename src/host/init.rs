@@ -1,6 +1,9 @@
 //! The init system: systemd, OpenRC, or a shell in the background where there is neither.
 
+use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -44,6 +47,14 @@ impl InitSystem {
         }
     }
 
+    /// Whether systemd runs, or will when this root is booted, as that of an image is.
+    pub fn has_units(self) -> bool {
+        let is_systemd = |init: PathBuf| init.ends_with("systemd");
+        let has_systemd =
+            || ["/usr/lib/systemd/systemd", "/lib/systemd/systemd"].iter().any(|it| Path::new(it).exists());
+        self == Self::Systemd || Path::new("/sbin/init").canonicalize().map_or_else(|_| has_systemd(), is_systemd)
+    }
+
     /// The unit file of a service: in the layout's directory, or wherever systemd has found one.
     pub fn find_unit(self, layout: &Layout, name: &str) -> Option<PathBuf> {
         let of_systemd = || (self == Self::Systemd).then(|| property(name, "FragmentPath").into());
@@ -56,7 +67,13 @@ impl InitSystem {
     }
 
     /// Starts the service at each boot.
-    pub fn enable(self, name: &str) -> Result<()> {
+    pub fn enable(self, layout: &Layout, name: &str) -> Result<()> {
+        let link = layout.unit_link(name);
+        if self != Self::Systemd && self.has_units() && !link.is_symlink() {
+            let made = fs::create_dir_all(link.with_file_name("")).and_then(|()| symlink(layout.unit(name), &link));
+            made.with_context(|| format!("cannot create {}", link.display()))?;
+        }
+
         match self {
             Self::Systemd => run("systemctl", &["enable", "--quiet", &unit(name)]),
             Self::OpenRc => run("rc-update", &["add", name, "default"]),
@@ -68,8 +85,10 @@ impl InitSystem {
     pub fn restart(self, name: &str, deadline: Instant) -> Result<()> {
         match self {
             Self::Systemd => {
-                let mut systemctl = Command::new("systemctl");
-                systemctl.args(["restart", &unit(name)]).stdin(Stdio::null()).stderr(Stdio::null());
+                // An installation from before systemd has run may have left this.
+                stop_in_background(&ServiceFiles::of(name));
+                let mut systemctl = detached("systemctl");
+                systemctl.args(["restart", &unit(name)]).stdout(Stdio::null()).stderr(Stdio::null());
                 let mut systemctl = systemctl.spawn().context("cannot run systemctl")?;
                 // The unit has no start timeout. A failure does not count, since systemd keeps trying.
                 let has_ended = wait_until(deadline, || !matches!(systemctl.try_wait(), Ok(None)));
@@ -108,6 +127,11 @@ impl InitSystem {
             Self::OpenRc => run("rc-update", &["delete", name, "default"]),
             Self::None => Ok(()),
         };
+
+        let link = layout.unit_link(name);
+        if fs::read_link(&link).is_ok_and(|target| target == layout.unit(name)) {
+            remove_if_exists(&link)?;
+        }
 
         let unit = Some(layout.unit(name)).filter(|_| !layout.is_of_package());
         let own = [files.openrc_script, files.environment, files.runner, files.upgrade_command];
@@ -155,20 +179,27 @@ pub fn is_in_path(program: &str) -> bool {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).is_file())
 }
 
+/// A command that the hangup of a terminal does not reach.
+pub fn detached(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.process_group(0).stdin(Stdio::null());
+    command
+}
+
 fn unit(name: &str) -> String {
     format!("{name}.service")
 }
 
 /// Empty if systemd does not answer.
 pub fn property(name: &str, property: &str) -> String {
-    let output = Command::new("systemctl").args(["show", "--value", "-p", property, &unit(name)]).output();
+    let output = detached("systemctl").args(["show", "--value", "-p", property, &unit(name)]).output();
     output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }
 
 fn run(program: &str, args: &[&str]) -> Result<()> {
     // No pipes: a daemon that OpenRC starts would keep them open.
-    let mut command = Command::new(program);
-    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut command = detached(program);
+    command.args(args).stdout(Stdio::null()).stderr(Stdio::null());
     let status = command.status().with_context(|| format!("cannot run {program}"))?;
     ensure!(status.success(), "`{program} {}` failed; run it to see why", args.join(" "));
     Ok(())
@@ -189,7 +220,7 @@ fn start_in_background(name: &str) -> Result<()> {
 
     let pid = shell.spawn().context("cannot run setsid")?.id();
     fs::write(&files.pid, format!("{pid}\n")).with_context(|| format!("cannot write {}", files.pid.display()))?;
-    say(format!("no init system found; running in the background, logging to {}", files.log.display()));
+    say(format!("no init system runs here; running in the background, logging to {}", files.log.display()));
     Ok(())
 }
 

@@ -2,25 +2,29 @@
 //!
 //! Everything is prepared and checked before the installation changes, and a failed change is undone.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Metadata, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow, bail};
 
-use super::activation::{Change, activate};
+use super::activation::activate;
+use super::attempt::{Attempt, Change, established_identity};
 use super::backup::{Installation, Staging, duplicate, is_same_file, sync_parent};
 use super::environment::{Environment, K3S_MARKER, NO_PLANS_MARKER};
+use super::identity::Identity;
 use super::init::{InitSystem, is_in_path};
-use super::layout::{ETC_DIR, Layout, entries};
+use super::layout::{ETC_DIR, Layout, ServiceFiles, entries};
 use super::options::{Options, PlanStep, Switch};
 use super::request::{self, Request};
 use super::service::Service;
-use super::{erase, k3s, links, say, templates};
-use skiff_base::fs::{private_dir, remove_if_exists, write_atomic};
+use super::{edits, k3s, links, overrides, ownership, say, templates};
+use skiff_base::fs::{private_dir, read_if_exists, remove_if_exists, write_atomic};
 use skiff_config::host::Locations;
 use skiff_runtime::embedded::Payload;
+
+const CANNOT_WRITE: &str = "cannot write the files of the service";
 
 pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Result<()> {
     options.wait()?;
@@ -33,35 +37,41 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
     service.layout.refuse_package()?;
     let staging = Staging::begin(&service.layout)?;
     let binary = stage_binary(&options, &service.layout, &staging)?;
+    hide_passwords(&service.layout)?;
 
+    let installed = request::same_name(init, service);
+    let foreseen = overrides::foresee(init, service, installed.as_ref());
+    overrides::refuse_other_command(init, service, installed.as_ref().is_some_and(|it| it.flags != service.flags))?;
     let k3s_files =
-        if k3s::adopts_files(&options, &service.locations()?) { k3s::Copies::make()? } else { Default::default() };
-    check(&options, service, &binary)?;
+        if k3s::adopts_files(&options, &foreseen.locations()?) { k3s::Copies::make()? } else { Default::default() };
+    check(&options, &foreseen, &binary)?;
 
     // The files of k3s may have changed them.
-    let locations = service.locations()?;
+    let locations = foreseen.locations()?;
     let data_dir = locations.data_dir.clone();
-    let installed = service.layout.binary();
-    let is_upgrade = installed.is_file() && service.files().environment.is_file() && !is_same_file(&binary, &installed);
-    erase::note_foreign_files(&data_dir)?;
+    if data_dir.is_dir() || options.path("IMAGES").is_some() {
+        ownership::note_before_installing(&data_dir)?;
+    }
     install_images(&options, &data_dir)?;
 
     let installation = installation_of(init, &options, service, locations);
-    let changed = installation.change(&staging, || {
-        install_programs(&options, &service.layout, &binary)?;
-        write_service(init, &options, &request, &data_dir)
+    let former_binary = former_binary(init, service, installed.as_ref()).filter(|_| request.replaced.is_none());
+    let mut attempt = begin(&installation, &staging, former_binary.as_deref(), &binary);
+    attempt.expected = request.expected(&options, attempt.expected, attempt.change, &data_dir);
+
+    let replaced = attempt.replace_files(&options, former_binary.as_deref(), || {
+        let written = install_programs(&options, &service.layout, &binary)
+            .and_then(|()| write_service(init, &options, &request, &data_dir));
+        written.context(CANNOT_WRITE)
     });
     // Only an empty one is removed.
-    let delayed = changed.inspect_err(|_| drop(fs::remove_dir(ETC_DIR)))?;
+    replaced.inspect_err(|_| drop(fs::remove_dir(ETC_DIR)))?;
     k3s_files.keep();
 
-    let change = match &request.replaced {
-        Some(replaced) => remove_replaced(init, replaced, &service.layout).map(|()| Change::NoVersion)?,
-        None if is_upgrade => staging.keep_as_previous().map(|()| Change::Version)?,
-        None => Change::NoVersion,
-    };
-    drop(delayed);
-    activate(&installation, &options, &staging, change)
+    if let Some(replaced) = &request.replaced {
+        remove_replaced(init, replaced, &service.layout)?;
+    }
+    activate(&attempt, &options)
 }
 
 /// Replaces only the binary and the installer, so that changes to the unit and the environment file remain.
@@ -69,17 +79,61 @@ fn run_plan_step(init: InitSystem, options: &Options, service: &Service, step: P
     service.layout.refuse_package()?;
     let staging = Staging::begin(&service.layout)?;
     let binary = stage_binary(options, &service.layout, &staging)?;
+    overrides::refuse_other_command(init, service, false)?;
     check(options, service, &binary)?;
     if step == PlanStep::Download {
         return Ok(());
     }
+    hide_passwords(&service.layout)?;
 
-    let is_upgrade = !is_same_file(&binary, &service.layout.binary());
     let installation = installation_of(init, options, service, service.locations()?);
-    let delayed = installation.change(&staging, || install_programs(options, &service.layout, &binary))?;
-    let change = if is_upgrade { staging.keep_as_previous().map(|()| Change::Version)? } else { Change::NoVersion };
-    drop(delayed);
-    activate(&installation, options, &staging, change)
+    let mut attempt = begin(&installation, &staging, Some(&service.layout.binary()), &binary);
+    attempt
+        .replace_files(options, None, || install_programs(options, &service.layout, &binary).context(CANNOT_WRITE))?;
+    activate(&attempt, options)
+}
+
+/// What the installed service with this name runs, however it was installed.
+fn former_binary(init: InitSystem, service: &Service, installed: Option<&Service>) -> Option<PathBuf> {
+    let is_installed = Service::installed_names(init, &service.layout).contains(&service.name);
+    let named = installed.and_then(|installed| installed.program.clone()).filter(|program| program.is_absolute());
+    [Some(service.layout.binary()), named].into_iter().flatten().find(|binary| is_installed && binary.is_file())
+}
+
+fn begin<'a>(
+    installation: &'a Installation,
+    staging: &'a Staging,
+    former_binary: Option<&Path>,
+    new_binary: &Path,
+) -> Attempt<'a> {
+    let Some(former_binary) = former_binary else {
+        return Attempt { installation, staging, change: Change::NoReturn, expected: Identity::default() };
+    };
+
+    let expected = established_identity(installation);
+    let has_worked = expected.is_known() || ServiceFiles::of(&installation.name).ready.exists();
+    let change = match is_same_file(new_binary, former_binary) {
+        false => Change::Version,
+        true if has_worked => Change::Settings,
+        true => Change::NoReturn,
+    };
+    Attempt { installation, staging, change, expected }
+}
+
+/// Earlier versions have left the address of a mirror readable for everybody, also if it has a password.
+pub fn hide_passwords(layout: &Layout) -> Result<()> {
+    for script in [layout.script("install"), layout.previous().join("install")] {
+        let text = read_if_exists(&script)?.unwrap_or_default();
+        if text.lines().any(|line| line.strip_prefix("url=").is_some_and(may_have_password)) {
+            let closed = fs::set_permissions(&script, Permissions::from_mode(0o700));
+            closed.with_context(|| format!("cannot hide the password in {}", script.display()))?;
+        }
+    }
+    Ok(())
+}
+
+fn may_have_password(url: &str) -> bool {
+    url.contains('@')
 }
 
 fn installation_of(init: InitSystem, options: &Options, service: &Service, locations: Locations) -> Installation {
@@ -146,7 +200,7 @@ fn check(options: &Options, service: &Service, binary: &Path) -> Result<()> {
 
 /// Moves the image archives of a bundle to the node.
 fn install_images(options: &Options, data_dir: &Path) -> Result<()> {
-    let folder = data_dir.join("agent/images");
+    let folder = data_dir.join(ownership::IMAGES);
     for archive in options.path("IMAGES").iter().flat_map(|dir| entries(dir)) {
         private_dir(&folder)?;
         // The node ignores hidden files, so it reads no half archive.
@@ -185,18 +239,48 @@ fn write_service(init: InitSystem, options: &Options, request: &Request, data_di
     write(&service.layout.script("killall"), &templates::killall_script(service, data_dir), 0o755)?;
     write(&service.layout.script("uninstall"), &templates::uninstall_script(service, data_dir), 0o755)?;
 
-    if init == InitSystem::Systemd {
-        write(&service.layout.unit(&service.name), &templates::unit(service), 0o644)?;
-    } else {
-        write(&files.runner, &templates::runner(service), 0o700)?;
+    if init.has_units() {
+        // An image may not have it yet.
+        let dir = &service.layout.systemd_dir;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        let installed = init.find_unit(&service.layout, &service.name);
+        let unit = service.layout.unit(&service.name);
+        update(installed.as_ref().unwrap_or(&unit), &unit, 0o644, |text| match text {
+            Some(text) => edits::unit(text, service),
+            None => templates::unit(service),
+        })?;
+    }
+    if init != InitSystem::Systemd {
+        update(&files.runner, &files.runner, 0o700, |text| match text {
+            Some(text) => edits::runner(text, service),
+            None => templates::runner(service),
+        })?;
         rotate_log(service)?;
     }
     if init == InitSystem::OpenRc {
-        write(&files.openrc_script, &templates::openrc_script(service), 0o755)?;
+        update(&files.openrc_script, &files.openrc_script, 0o755, |text| match text {
+            Some(text) => edits::openrc_script(text, service),
+            None => templates::openrc_script(service),
+        })?;
     }
 
     init.reload()?;
-    if options.is_on(Switch::SkipEnable) { Ok(()) } else { init.enable(&service.name) }
+    if options.is_on(Switch::SkipEnable) { Ok(()) } else { init.enable(&service.layout, &service.name) }
+}
+
+/// Writes to `path` what `edit` makes of the file `installed`, if there is one. A closed one stays so: it may have secrets.
+fn update(installed: &Path, path: &Path, mode: u32, edit: impl FnOnce(Option<&str>) -> String) -> Result<()> {
+    let Some(metadata) = installed.metadata().ok().filter(Metadata::is_file) else {
+        return write(path, &edit(None), mode);
+    };
+    let before = skiff_base::text::read(installed).with_context(|| format!("cannot read {}", installed.display()))?;
+    let after = edit(Some(&before));
+    // An unchanged one may be a link, and stays one.
+    if after == before && installed == path {
+        Ok(())
+    } else {
+        write(path, &after, mode & (metadata.permissions().mode() | 0o700))
+    }
 }
 
 /// Keeps the address and the key of the releases, for `skiff-install.sh` and for Plans.
@@ -227,11 +311,9 @@ fn write_upgrade_source(options: &Options, request: &Request) -> Result<()> {
         return Ok(());
     }
     let key = command.is_file().then(|| layout.release_key());
-    write(
-        &script,
-        &templates::install_script(service, options.releases_url().unwrap_or_default(), key.as_deref()),
-        0o755,
-    )
+    let url = options.releases_url().unwrap_or_default();
+    let mode = if may_have_password(url) { 0o700 } else { 0o755 };
+    write(&script, &templates::install_script(service, url, key.as_deref()), mode)
 }
 
 fn write_environment(options: &Options, request: &Request) -> Result<()> {

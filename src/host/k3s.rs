@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use super::environment::{EnvironmentFile, K3S_MARKER};
 use super::layout::{ETC_DIR, entries, file_name};
 use super::options::{Options, Switch};
+use super::ownership::OLDER_LIST;
 use super::say;
 use skiff_base::fs::write_atomic;
 use skiff_config::DATA_DIR;
@@ -73,7 +74,7 @@ pub fn adopts_files(options: &Options, locations: &Locations) -> bool {
     // Users fill the folder of images before they install.
     let is_unused = |dir: &Path| {
         let all = [entries(dir), entries(&dir.join("agent"))].concat();
-        all.iter().all(|entry| ["agent", "images"].contains(&&*file_name(entry)))
+        all.iter().all(|entry| ["agent", "images", OLDER_LIST].contains(&&*file_name(entry)))
     };
     let is_new = [Path::new(ETC_DIR), &locations.data_dir, Path::new(DATA_DIR)].into_iter().all(is_unused);
     is_new && !options.is_on(Switch::SkipK3s) && Path::new(K3S_DIR).is_dir() && locations.config_file.is_none()

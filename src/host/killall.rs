@@ -197,7 +197,7 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     let paths = Paths::of(data_dir);
     let names = KernelNames::of(skiff_cri::paths::instance_id(data_dir).as_deref());
 
-    let is_ours = |pid: &Pid| is_of_node(&processes::arguments(*pid), &paths.run, data_dir);
+    let is_ours = |pid: &Pid| is_of_node(&processes::arguments(*pid), &paths);
     let pids = processes::with_descendants(processes::all().into_iter().filter(is_ours));
     let namespaces = network_namespaces_of(&pids);
     for pid in &pids {
@@ -209,7 +209,9 @@ fn stop_node(init: InitSystem, data_dir: &Path) -> Result<()> {
     if let Err(error) = skiff_volumes::unpin_devices(&paths.pods()) {
         say(format!("warning: cannot release the loop devices of raw block volumes: {error}; the next boot does"));
     }
-    unmount_below(&[&paths.run, &data_dir.join("agent")])?;
+    // Elsewhere in the data directory, only the user mounts: a disk for images, for example.
+    let [temporary, probe] = ["tmpmounts", ".overlay-probe"].map(|name| paths.containerd.join(name));
+    unmount_below(&[&paths.run, &paths.pods(), &paths.kubelet.join("plugins"), &temporary, &probe])?;
     for file in namespaces {
         let _ = umount2(&file, MntFlags::MNT_DETACH);
         let _ = fs::remove_file(file);
@@ -239,7 +241,9 @@ fn stop_skiff(data_dir: &Path, respawn_wait: Duration) -> Result<()> {
     }
 
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        let Some(pid) = holder() else { break };
+        // In a directory with other uses, a file of that name may be another program's.
+        let is_skiff = |pid: &i32| processes::arguments(Pid::from_raw(*pid)).iter().any(|it| Role::parse(it).is_some());
+        let Some(pid) = holder().filter(is_skiff) else { break };
         let _ = kill(Pid::from_raw(pid), signal);
         if wait_until(Instant::now() + STOP_LIMIT, || holder() != Some(pid)) {
             break;
@@ -255,15 +259,20 @@ fn stop_skiff(data_dir: &Path, respawn_wait: Duration) -> Result<()> {
 }
 
 /// Whether these are the arguments of the node's containerd, of one of its shims, or of its ingress or DNS server.
-fn is_of_node(arguments: &[String], run_dir: &Path, data_dir: &Path) -> bool {
+fn is_of_node(arguments: &[String], paths: &Paths) -> bool {
     let Some((program, arguments)) = arguments.split_first() else { return false };
-    let names = |dir: PathBuf| arguments.iter().any(|argument| Path::new(argument).starts_with(&dir));
+    let has =
+        |flag: &str, file: PathBuf| arguments.windows(2).any(|pair| pair[0] == flag && Path::new(&pair[1]) == file);
 
-    let is_runtime = file_name(Path::new(program)).starts_with("containerd");
-    // A child gets its settings as JSON.
-    let children = format!("\"{}\"", run_dir.join("children").display());
-    let is_child = program.starts_with("skiff-") && arguments.iter().any(|argument| argument.contains(&children));
-    is_child || (is_runtime && (names(run_dir.join("containerd")) || names(data_dir.join("agent"))))
+    match &*file_name(Path::new(program)) {
+        "containerd" => has("--config", paths.run.join("containerd/config.toml")),
+        name if name.starts_with("containerd-shim") => has("-address", paths.containerd_socket()),
+        _ => {
+            // A child gets its settings as JSON.
+            let children = format!("\"{}\"", paths.run.join("children").display());
+            program.starts_with("skiff-") && arguments.iter().any(|argument| argument.contains(&children))
+        }
+    }
 }
 
 /// The files that keep the network namespaces of these processes alive.
@@ -396,7 +405,7 @@ mod tests {
     fn only_the_runtime_and_the_children_of_this_node_are_killed() {
         let is_killed = |line: &str| {
             let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            is_of_node(&arguments, Path::new("/run/skiff"), Path::new("/var/lib/skiff"))
+            is_of_node(&arguments, &Paths::of(Path::new("/var/lib/skiff")))
         };
         assert!(is_killed("/usr/bin/containerd --config /run/skiff/containerd/config.toml"));
         assert!(is_killed("/a/containerd-shim-runc-v2 -address /run/skiff/containerd/containerd.sock"));
@@ -405,6 +414,8 @@ mod tests {
         assert!(!is_killed(r#"skiff-dns {"options":{"dir":"/run/skiff-0123abcd/children"}}"#));
         assert!(!is_killed("/a/containerd-shim-runc-v2 -address /run/skiff-0123abcd/containerd/containerd.sock"));
         assert!(!is_killed("/usr/bin/containerd-shim-runc-v2 -address /run/k3s/containerd/containerd.sock"));
+        assert!(!is_killed("containerd --root /var/lib/skiff/agent/mine"));
+        assert!(!is_killed("containerd-stress -address /run/skiff/containerd/containerd.sock"));
         assert!(!is_killed("tail -f /var/lib/skiff/agent/containerd/containerd.log"));
     }
 

@@ -82,6 +82,11 @@ impl Layout {
         self.systemd_dir.join(format!("{name}.service"))
     }
 
+    /// What `systemctl enable` makes.
+    pub fn unit_link(&self, name: &str) -> PathBuf {
+        self.systemd_dir.join(format!("multi-user.target.wants/{name}.service"))
+    }
+
     pub fn is_of_package(&self) -> bool {
         self.bin_dir == Path::new(PACKAGE_BIN_DIR) && Path::new(PACKAGE_MARKER).exists()
     }

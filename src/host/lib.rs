@@ -4,9 +4,12 @@
 //! same files by itself, and takes over again after a rollback, so their formats are fixed: see `docs/design/host.md`.
 
 mod activation;
+mod attempt;
 mod backup;
+mod edits;
 mod environment;
 mod erase;
+mod identity;
 mod init;
 mod install;
 mod k3s;
@@ -17,6 +20,7 @@ pub mod machine;
 mod neighbours;
 mod options;
 mod overrides;
+mod ownership;
 mod processes;
 mod quoting;
 mod request;
@@ -32,10 +36,12 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
+use tokio::signal::unix::{SignalKind, signal};
 
 use init::InitSystem;
 use layout::Layout;
 use options::Options;
+pub use ownership::note_older_files;
 pub use quoting::quote;
 pub use server::ServerService;
 use skiff_config::host::HostCommand;
@@ -59,16 +65,29 @@ fn try_run(command: HostCommand) -> Result<()> {
     if matches!(command, HostCommand::Install { .. } | HostCommand::Upgrade { .. }) {
         Layout::default().refuse_package()?;
     }
+    if matches!(command, HostCommand::Install { .. } | HostCommand::Rollback) {
+        outlive_terminal()?;
+    }
 
     match command {
         HostCommand::Install { arguments } => install::run(init, options, arguments),
         HostCommand::Upgrade { file, to, channel } => {
-            upgrade::run(init, options, upgrade::Source::of(file, to, channel))
+            let source = upgrade::Source::of(file, to, channel, &options);
+            upgrade::run(init, options, source)
         }
         HostCommand::Rollback => rollback::run(init, options),
         HostCommand::Killall(target) => killall::run(init, &options, target.data_dir),
         HostCommand::Uninstall { target, yes } => uninstall::run(init, &options, target.data_dir, yes),
     }
+}
+
+/// Restarting the service may well end the ssh session, and the run still has to reach its verdict.
+///
+/// The handler stays for the life of the process. Unlike an ignored signal, a service does not inherit it.
+fn outlive_terminal() -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let _entered = runtime.enter();
+    Ok(signal(SignalKind::hangup()).map(drop)?)
 }
 
 /// A terminal that has gone away is no reason to stop in the middle.

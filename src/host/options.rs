@@ -22,6 +22,7 @@ pub struct Options {
 /// A variable `SKIFF_INSTALL_NAME` with the value `true` or `1`.
 #[derive(Clone, Copy, Debug)]
 pub enum Switch {
+    ChangeCluster,
     ChangeRole,
     SkipCheck,
     SkipEnable,
@@ -77,7 +78,7 @@ impl Options {
     /// Turns the switch on unless this run sets it.
     pub fn default_to_on(&mut self, switch: Switch) {
         if self.text(switch.key()).is_none() {
-            self.variables.insert(format!("{PREFIX}{}", switch.key()), "true".into());
+            self.variables.insert(switch.variable(), "true".into());
         }
     }
 
@@ -138,8 +139,13 @@ impl Options {
 }
 
 impl Switch {
+    pub fn variable(self) -> String {
+        format!("{PREFIX}{}", self.key())
+    }
+
     fn key(self) -> &'static str {
         match self {
+            Self::ChangeCluster => "CHANGE_CLUSTER",
             Self::ChangeRole => "CHANGE_ROLE",
             Self::SkipCheck => "SKIP_CHECK",
             Self::SkipEnable => "SKIP_ENABLE",

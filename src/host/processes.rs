@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 
 use super::layout::{entries, file_name};
 use skiff_base::process_stat::ProcessStat;
+use skiff_config::host::PROCESS_LOCK;
 
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
@@ -25,6 +27,21 @@ pub fn arguments(pid: Pid) -> Vec<String> {
 /// One line for each hierarchy. Empty for a process that has ended.
 pub fn cgroups(pid: Pid) -> String {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default()
+}
+
+/// The directory whose lock the process has open, if this process sees the same file there.
+pub fn data_dir_of(pid: Pid) -> Option<PathBuf> {
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    entries(Path::new(&format!("/proc/{pid}/fd"))).iter().find_map(|descriptor| {
+        let file = fs::read_link(descriptor).ok().filter(|file| file.ends_with(PROCESS_LOCK))?;
+        (identity(&file) == identity(descriptor)).then(|| file.parent().map(PathBuf::from))?
+    })
+}
+
+/// The value with which the process was started.
+pub fn variable(pid: Pid, name: &str) -> Option<String> {
+    let all = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    String::from_utf8_lossy(&all).split('\0').find_map(|it| Some(it.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
 }
 
 /// `roots` and all their descendants.

@@ -4,15 +4,21 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::attempt::Change;
 use super::environment::{EnvironmentFile, K3S_MARKER, NO_PLANS_MARKER};
+use super::identity::Identity;
 use super::init::InitSystem;
 use super::layout::{ETC_DIR, Layout};
 use super::options::{Options, Switch};
 use super::quoting::{refuse_control, split_words};
 use super::service::{Role, Service};
 use super::{k3s, say};
+use skiff_config::DATA_DIR;
+use skiff_config::host::flag_value;
 
 const URL: &str = "SKIFF_URL";
+/// Matches no flag in [`flag_value`].
+const NO_SHORT_FLAG: char = '-';
 
 pub struct Request {
     pub service: Service,
@@ -36,7 +42,11 @@ impl Request {
         let request = match keeps_settings.then(|| find_installed(init, options)).transpose()?.flatten() {
             Some(installed) => keep(installed, options)?,
             None => {
-                let service = from_arguments(options, arguments)?;
+                let mut service = from_arguments(options, arguments)?;
+                // New flags do not move an installation.
+                if let Some(installed) = same_name(init, &service).filter(|it| !it.layout.is_of_package()) {
+                    service.layout = Layout::chosen(options, &installed.layout);
+                }
                 require_token(&service, options)?;
                 Self {
                     replaced: find_replaced(init, options, &service)?,
@@ -49,6 +59,37 @@ impl Request {
 
         refuse_control_characters(&request.service)?;
         Ok(Self { uses_k3s_variables: uses_k3s_variables || request.uses_k3s_variables, ..request })
+    }
+
+    /// What of `running` has to run afterwards. Another version changes none of it. A run that only changes settings
+    /// may change what it names: the data directory, the node's name, or the cluster of an agent.
+    pub fn expected(&self, options: &Options, mut running: Identity, change: Change, data_dir: &Path) -> Identity {
+        if options.is_on(Switch::ChangeCluster) || options.is_on(Switch::ChangeRole) {
+            return Identity::default();
+        }
+        if change == Change::Version {
+            return running;
+        }
+
+        let flags = if self.kept.is_some() { &[][..] } else { &self.service.flags[..] };
+        let names = |known_flags: &[(&str, char)], variables: &[&str]| {
+            known_flags.iter().any(|(long, short)| flag_value(flags, long, *short).is_some())
+                || variables.iter().any(|name| options.variables.contains_key(*name))
+        };
+        // A configuration file may not have the key, and then names nothing.
+        let names_dir = names(&[("data-dir", 'd')], &["SKIFF_DATA_DIR"])
+            || (names(&[("config", 'c')], &["SKIFF_CONFIG_FILE"]) && data_dir != Path::new(DATA_DIR));
+        if names_dir && !running.is_kept_in(&Identity::in_dir(data_dir, self.service.role)) {
+            say(format!("warning: the data in {} stays there, and is no longer used", running.data_dir.display()));
+            return Identity::default();
+        }
+        if names(&[("node-name", NO_SHORT_FLAG)], &["SKIFF_NODE_NAME"]) {
+            running.node = None;
+        }
+        if names(&[("token", 't'), ("token-file", NO_SHORT_FLAG)], &["SKIFF_TOKEN", "SKIFF_TOKEN_FILE"]) {
+            running.authority = None;
+        }
+        running
     }
 }
 
@@ -75,6 +116,11 @@ pub fn find_installed(init: InitSystem, options: &Options) -> Result<Option<Serv
     Ok(found)
 }
 
+/// The installed service that `service` takes the place of, if it can be read.
+pub fn same_name(init: InitSystem, service: &Service) -> Option<Service> {
+    Service::read(init, &service.layout, &service.name).ok()
+}
+
 pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<Service> {
     // The service would print its help and exit, for ever.
     let asks_for_help = arguments.iter().any(|argument| argument == "--help" || argument == "-h");
@@ -94,6 +140,7 @@ pub fn from_arguments(options: &Options, mut arguments: Vec<String>) -> Result<S
     Ok(Service {
         name: options.name()?.unwrap_or(role.default_name()).to_owned(),
         role,
+        program: None,
         flags: arguments,
         unit_arguments: None,
         variables,

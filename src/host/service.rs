@@ -12,6 +12,9 @@ use super::options::{Variables, is_service_name};
 use super::quoting::{quote, quote_for_unit, split_words};
 use skiff_config::host::Locations;
 
+/// The characters before a program in `ExecStart` that say how systemd runs it.
+pub const COMMAND_PREFIXES: [char; 3] = ['-', '+', '!'];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Server,
@@ -22,6 +25,8 @@ pub enum Role {
 pub struct Service {
     pub name: String,
     pub role: Role,
+    /// What an installed one runs. In a unit that was written by hand, it may have any name.
+    pub program: Option<PathBuf>,
     /// The arguments after the role.
     pub flags: Vec<String>,
     /// The role and the flags as an installed unit has them. An edited one may use systemd's specifiers and variables.
@@ -85,8 +90,11 @@ impl Service {
         let unit = init.find_unit(layout, name);
         let exec_start = unit.as_deref().map(text_of).transpose()?.map(|text| exec_start(&text));
         let line = match &exec_start {
-            Some(line) => line.replace("$$", "$").replace("%%", "%"),
-            None if files.runner.is_file() => runner_command(&text_of(&files.runner)?),
+            // A root that is not booted has both.
+            _ if files.runner.is_file() && (init != InitSystem::Systemd || unit.is_none()) => {
+                runner_command(&text_of(&files.runner)?)
+            }
+            Some(line) => line.trim_start_matches(COMMAND_PREFIXES).replace("$$", "$").replace("%%", "%"),
             None => openrc_command(&text_of(&files.openrc_script)?),
         };
 
@@ -98,14 +106,22 @@ impl Service {
         Ok(Self {
             name: name.to_owned(),
             role,
+            program: Some(program.into()),
             flags: words[2..].to_vec(),
-            unit_arguments: exec_start.map(|line| after_first_word(&line).to_owned()),
+            unit_arguments: exec_start
+                .map(|line| after_first_word(line.trim_start_matches(COMMAND_PREFIXES)).to_owned()),
             variables: EnvironmentFile::read(&files.environment)?.given_variables(&files)?,
             layout: Layout {
                 bin_dir: parent(Path::new(program)).unwrap_or_else(|| layout.bin_dir.clone()),
                 systemd_dir: unit.as_deref().and_then(parent).unwrap_or_else(|| layout.systemd_dir.clone()),
             },
         })
+    }
+
+    /// Whether these are the arguments of its process, with the program first.
+    pub fn is_started_by(&self, arguments: &[String]) -> bool {
+        let [program, role, flags @ ..] = arguments else { return false };
+        self.program.as_deref() == Some(Path::new(program)) && role == self.role.as_str() && flags == self.flags
     }
 
     pub fn files(&self) -> ServiceFiles {
@@ -147,12 +163,14 @@ fn after_first_word(line: &str) -> &str {
     rest.unwrap_or_default().1.trim_start()
 }
 
-fn runner_command(script: &str) -> String {
+pub fn runner_command(script: &str) -> String {
     // The first release ran skiff in a loop.
     fn in_loop(line: &str) -> Option<&str> {
         line.strip_prefix("    ")?.strip_suffix(" &").filter(|command| command.contains("/skiff "))
     }
-    script.lines().find_map(|line| line.strip_prefix("exec ").or_else(|| in_loop(line))).unwrap_or_default().to_owned()
+    let joined = script.replace("\\\n", "");
+    let command = joined.lines().rev().find_map(|line| line.strip_prefix("exec ").or_else(|| in_loop(line)));
+    command.unwrap_or_default().to_owned()
 }
 
 /// The first release had the command in the script of the service.

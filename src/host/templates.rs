@@ -197,6 +197,7 @@ mod tests {
             let service = Service {
                 name,
                 role,
+                program: None,
                 flags: Vec::new(),
                 unit_arguments: None,
                 variables: Default::default(),

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::backup::Installation;
 use super::init::InitSystem;
@@ -15,15 +17,21 @@ use super::killall::Target;
 use super::layout::{CACHE_DIR, ETC_DIR, Layout, ServiceFiles, entries, file_name};
 use super::neighbours::{self, KUBELET_DIR};
 use super::options::{Linking, Options};
+use super::ownership::is_number;
 use super::service::Service;
 use super::{erase, links, say, templates};
 use skiff_base::fs::{read_if_exists, remove_if_exists, write_atomic};
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
+use skiff_cri::paths::Paths;
 use skiff_cri::usual_paths;
 
 /// Of the common supervisors, OpenWrt's procd waits longest before a restart: 5 s.
 const RESPAWN_WAIT: Duration = Duration::from_secs(6);
+/// What skiff reads or writes in its directory in `/etc`, besides the files of services.
+const CONFIGURATION: [&str; 4] = ["config.yaml", "config.yaml.d", "registries.yaml", "skiff.yaml"];
+/// Among the logs of pods: those of earlier containers, which only skiff keeps.
+const LOG_HISTORY: &str = ".history";
 
 pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_confirmed: bool) -> Result<()> {
     let names_data_dir = data_dir.is_some();
@@ -38,8 +46,11 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     // While the service's files exist, a repeated run finds the data directory.
     target.locations.iter().try_for_each(remove_data)?;
     for service in &target.services {
+        // Under systemd, skiff writes no log file.
+        if service.files().runner.exists() || service.files().openrc_script.exists() {
+            remove_logs(&service.files())?;
+        }
         init.remove(&service.layout, &service.name)?;
-        remove_logs(&service.files())?;
     }
     init.release_logind();
 
@@ -48,7 +59,7 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     let others: Vec<Service> = others.iter().filter_map(|name| Service::read(init, &layout, name).ok()).collect();
     let others: Vec<&Service> = others.iter().filter(|other| !other.layout.is_of_package()).collect();
     if others.is_empty() && target.locations.iter().any(|it| it.data_dir == Path::new(DATA_DIR)) {
-        erase::remove_tree(Path::new(ETC_DIR))?;
+        remove_configuration()?;
     }
     // Only empty ones go.
     for dir in [ETC_DIR, "/opt/containerd/bin", "/opt/containerd/lib", "/opt/containerd"] {
@@ -85,7 +96,7 @@ fn confirm(target: &Target) -> Result<()> {
 
 fn remove_data(locations: &Locations) -> Result<()> {
     let Locations { data_dir, kubeconfig, .. } = locations;
-    if kubeconfig.is_file() {
+    if is_own_kubeconfig(kubeconfig, data_dir) {
         remove_if_exists(kubeconfig)?;
     }
     if data_dir != Path::new(DATA_DIR) {
@@ -99,15 +110,58 @@ fn remove_data(locations: &Locations) -> Result<()> {
             say(format!("warning: cannot remove the link {}: {error}", link.usual.display()));
         }
     }
+    remove_pod_logs(&Paths::of(data_dir))?;
     erase::data_dir(data_dir)?;
 
-    // Another kubelet, such as that of k3s, has a directory there, and shares the directories of logs.
-    let link = Path::new(KUBELET_DIR);
+    // Another kubelet, such as that of k3s, has a directory there.
     if neighbours::is_kubelet_dir_linked() {
-        remove_if_exists(link)?;
+        remove_if_exists(Path::new(KUBELET_DIR))?;
     }
-    if entries(&link.join("pods")).is_empty() && neighbours::other_kubelet().is_none() {
-        ["/var/log/pods", "/var/log/containers"].iter().try_for_each(|dir| erase::remove_tree(Path::new(dir)))?;
+    Ok(())
+}
+
+/// The user's other files stay: one may be the only key to the backups.
+fn remove_configuration() -> Result<()> {
+    let dir = Path::new(ETC_DIR);
+    CONFIGURATION.iter().try_for_each(|name| erase::remove_tree(&dir.join(name)))?;
+    if !entries(dir).is_empty() {
+        say(format!("kept {ETC_DIR}: what is left there may not be skiff's"));
+    }
+    Ok(())
+}
+
+/// `--write-kubeconfig` may name a file that skiff has never written, or into which the user has merged other clusters.
+fn is_own_kubeconfig(file: &Path, data_dir: &Path) -> bool {
+    let Ok(text) = fs::read_to_string(file) else { return false };
+    let has = |name: &str| {
+        let pem = fs::read(data_dir.join("server/tls").join(name));
+        pem.is_ok_and(|pem| !pem.is_empty() && text.contains(&BASE64.encode(pem)))
+    };
+    let clusters = text.lines().filter(|line| line.trim_start().starts_with("server:")).count();
+    clusters == 1 && (has("server-ca.crt") || has("client-admin.crt"))
+}
+
+/// Every kubelet of the machine has its logs in the same two directories.
+fn remove_pod_logs(paths: &Paths) -> Result<()> {
+    let history = paths.pod_logs.join(LOG_HISTORY);
+    let is_own = |dir: &PathBuf| {
+        let name = file_name(dir);
+        name.rsplit_once('_').is_some_and(|(_, uid)| !uid.is_empty() && paths.pod(uid).exists())
+            || history.join(&*name).exists()
+    };
+    let own: Vec<PathBuf> = entries(&paths.pod_logs).into_iter().filter(is_own).collect();
+
+    for link in entries(&paths.container_logs) {
+        if fs::read_link(&link).is_ok_and(|target| own.iter().any(|dir| target.starts_with(dir))) {
+            remove_if_exists(&link)?;
+        }
+    }
+    own.iter().chain([&history]).try_for_each(|dir| erase::remove_tree(dir))?;
+
+    if neighbours::other_kubelet().is_none() {
+        // Only empty ones go.
+        let _ = fs::remove_dir(&paths.pod_logs);
+        let _ = fs::remove_dir(&paths.container_logs);
     }
     Ok(())
 }
@@ -115,7 +169,7 @@ fn remove_data(locations: &Locations) -> Result<()> {
 fn remove_logs(files: &ServiceFiles) -> Result<()> {
     let rotated = format!("{}.", file_name(&files.log));
     let is_rotated = |file: &PathBuf| {
-        file_name(file).strip_prefix(&rotated).is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+        file_name(file).strip_prefix(&rotated).is_some_and(|rest| is_number(rest.strip_suffix(".gz").unwrap_or(rest)))
     };
 
     let mut logs = entries(&files.log.with_file_name(""));

@@ -476,3 +476,43 @@ fn a_user_without_root_gets_a_control_plane_that_the_clients_find() {
     assert!(printed.contains("configmap/mine created"), "{printed}");
     assert_eq!(printed.matches("pods need root, or an agent").count(), 1, "{printed}");
 }
+
+#[test]
+fn a_channel_goes_back_only_on_request_and_downgrades_nobody() {
+    let m = Machine::start();
+    m.run("release v1.10; bare site/install.sh; release v1.9; release v1.10-rc.1");
+    assert_eq!([m.read("site/channels/stable"), m.read("site/channels/latest")], ["v1.10", "v1.10"]);
+
+    for older in ["v1.9", "v1.10-rc.1"] {
+        m.run(&format!("echo {older} >site/channels/stable"));
+        for command in ["bin/skiff upgrade", "bin/skiff upgrade --channel stable", "bare site/install.sh"] {
+            m.fails(command, &format!("has {older}, which is older than the installed v1.10"));
+        }
+    }
+    assert_eq!(m.read("running"), "v1.10 server");
+
+    m.run("release v1.8 --channel latest; bin/skiff upgrade --to v1.8");
+    assert_eq!([m.read("site/channels/latest"), m.read("running")], ["v1.8", "v1.8 server"]);
+    m.run("bare bin/skiff-install.sh");
+    assert_eq!(m.read("running"), "v1.10-rc.1 server");
+}
+
+#[test]
+fn the_password_of_a_mirror_is_in_no_message_and_no_public_file() {
+    let m = Machine::start();
+    let public_files = "find bin /etc/skiff /var/log /run -type f -perm -o+r | xargs grep -l s3cret || true";
+    let mirror = "SKIFF_INSTALL_URL=http://me:s3cret@127.0.0.1:8000";
+    let printed = m.run(&format!(
+        "release v1; {mirror} bare site/install.sh; release v2; bin/skiff upgrade
+        bin/skiff upgrade --to v9 || bin/skiff upgrade --channel none || {mirror}1 bare site/install.sh || true"
+    ));
+    assert!(printed.contains("http://127.0.0.1:8000/v9/") && !printed.contains("s3cret"), "{printed}");
+    assert_eq!([m.read("running"), m.run(public_files)], ["v2 server", ""]);
+
+    // As earlier versions have left them.
+    let open = "chmod 755 bin/skiff-install.sh bin/.skiff/previous/install";
+    for command in ["program v3; chmod +x v3; bin/skiff upgrade v3", "bin/skiff rollback"] {
+        m.run(&format!("{open}; {command}"));
+        assert_eq!(m.run(public_files), "", "{command}");
+    }
+}
