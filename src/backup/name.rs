@@ -1,5 +1,6 @@
-//! Names of snapshots: `PREFIX-NODE-SECONDS.snapshot`, or `.snapshot.gz` if compressed. If a name is taken, the next
-//! second is used.
+//! Names of snapshots: `PREFIX-NODE-SECONDS.TAG.snapshot`, or `.snapshot.gz` if compressed.
+//!
+//! The tag is random, so that servers with one node name never choose the same file. Earlier versions had none.
 
 use std::collections::BTreeSet;
 
@@ -12,16 +13,37 @@ pub struct Name {
     series: String,
     /// Approximate time of the snapshot, in seconds since the Unix epoch.
     pub secs: i64,
+    tag: Option<String>,
     compressed: bool,
 }
 
 impl Name {
     pub fn new(prefix: &str, node: &str, secs: i64, compressed: bool) -> Self {
-        Self { series: format!("{prefix}-{node}"), secs, compressed }
+        Self { series: format!("{prefix}-{node}"), secs, tag: None, compressed }
+    }
+
+    pub(crate) fn with_tag(self, tag: String) -> Self {
+        Self { tag: Some(tag), ..self }
+    }
+
+    /// Whether no other server can have chosen this name.
+    pub(crate) fn is_unique(&self) -> bool {
+        self.tag.is_some()
+    }
+
+    /// The prefix, if the name fits a snapshot of `node`.
+    pub(crate) fn prefix_before(&self, node: &str) -> Option<&str> {
+        self.series.strip_suffix(node)?.strip_suffix('-')
+    }
+
+    /// Whether only the tag and the compression differ.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.series == other.series && self.secs == other.secs
     }
 
     pub fn file(&self) -> String {
-        format!("{}-{}{}", self.series, self.secs, if self.compressed { COMPRESSED } else { PLAIN })
+        let tag = self.tag.as_ref().map(|tag| format!(".{tag}")).unwrap_or_default();
+        format!("{}-{}{tag}{}", self.series, self.secs, if self.compressed { COMPRESSED } else { PLAIN })
     }
 
     /// Parses the name of a file.
@@ -30,8 +52,9 @@ impl Name {
             Some(stem) => (stem, true),
             None => (file.strip_suffix(PLAIN)?, false),
         };
-        let (series, secs) = stem.rsplit_once('-')?;
-        Some(Self { series: series.to_owned(), secs: secs.parse().ok()?, compressed })
+        let (series, end) = stem.rsplit_once('-')?;
+        let (secs, tag) = end.split_once('.').map_or((end, None), |(secs, tag)| (secs, Some(tag.to_owned())));
+        Some(Self { series: series.to_owned(), secs: secs.parse().ok()?, tag, compressed })
     }
 }
 
@@ -45,7 +68,8 @@ pub fn is_partial_of(file: &str, node: &str) -> bool {
     name.is_some_and(|name| name.series.ends_with(&format!("-{node}")))
 }
 
-/// Retention of the scheduled snapshots of one server.
+/// Retention of the scheduled snapshots of one server. It judges by names, so give it only files that are known to be
+/// that server's own.
 #[derive(Clone, Copy)]
 pub struct Retention<'a> {
     pub prefix: &'a str,
@@ -85,6 +109,8 @@ impl Retention<'_> {
 }
 
 /// Snapshots of any server beyond the newest `keep` with this prefix, oldest first. An empty prefix selects all.
+///
+/// It goes by the names alone. skiff itself deletes by [`crate::Ledger::beyond_newest`].
 pub fn beyond_newest(files: Vec<String>, prefix: &str, keep: usize) -> Vec<String> {
     let start = if prefix.is_empty() { String::new() } else { format!("{prefix}-") };
     let named = files.into_iter().filter_map(|file| Some((Name::parse(&file)?, file)));

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::name::Retention;
-use super::{Backup, BackupError, files_with_sizes, repositories};
+use super::retention::Rule;
+use super::{Backup, BackupError};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
@@ -19,7 +19,7 @@ use skiff_object::ObjectRef;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_store::{KeyRange, WatchEnd, WatchError};
 
-const PREFIX: &str = "volume-change";
+pub(crate) const RULE: Rule<'static> = Rule { prefix: "volume-change", keep: 1, keep_bytes: u64::MAX };
 /// Volumes that change together share a snapshot.
 const GATHERING: Duration = Duration::from_secs(2);
 /// After a snapshot; longer after failures in a row.
@@ -80,35 +80,14 @@ impl Backup {
         }
     }
 
-    /// Keeps one such snapshot. The local files tell which to delete at the destination, where another cluster may have
-    /// a server of the same name.
     async fn take_for_volumes(&self) -> Result<(), BackupError> {
-        let taken = self.take(PREFIX).await;
+        let mut ledger = self.ledger().await;
+        let taken = self.take_into(&mut ledger, RULE.prefix).await;
         if let Err(BackupError::Upload { path, .. } | BackupError::Copy { path, .. }) = &taken {
             self.delete(&path.file_name().unwrap_or_default().to_string_lossy());
         }
-        let path = taken?.path;
-
-        let newest = path.file_name().unwrap_or_default().to_string_lossy();
-        let none = BTreeSet::new();
-        let retention = Retention { prefix: PREFIX, keep: 1, ..self.retention(&none, &newest) };
-        for old in retention.expired(files_with_sizes(&self.config.folder)) {
-            if let Err(error) = self.delete_at_destination(&old).await {
-                tracing::warn!(name = old, error = %ErrorChain(&error), "cannot delete an old snapshot");
-            }
-            // Also then: a bucket that refuses deletions must not fill the disk.
-            self.delete(&old);
-        }
-        Ok(())
-    }
-
-    async fn delete_at_destination(&self, name: &str) -> Result<(), repositories::Error> {
-        if let Some(s3) = &self.s3 {
-            s3.delete(name).await?;
-        }
-        if let Some(directory) = self.copies().await? {
-            directory.delete(name).await?;
-        }
+        taken?;
+        self.prune(&mut ledger, RULE).await;
         Ok(())
     }
 }
@@ -136,7 +115,7 @@ mod tests {
     use skiff_object::{Object, Revision};
 
     use super::*;
-    use crate::files;
+    use crate::{files, repositories};
 
     fn place_of(node: &str, state: &str) -> Option<Place> {
         let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]});
@@ -170,9 +149,7 @@ mod tests {
         for _ in 0..2 {
             backup.take_for_volumes().await.unwrap();
         }
-        let mut there = files(site.dir.path());
-        there.sort();
-        assert_eq!(there, ["tick-n-7.snapshot.gz", "volume-change-n-1.snapshot.gz", "volume-change-n-8.snapshot.gz"]);
+        assert_eq!(crate::tests::stems(site.dir.path()), ["tick-n-7", "volume-change-n-1", "volume-change-n-8"]);
         assert_eq!(files(&backup.config.folder).len(), 2);
     }
 }

@@ -2,19 +2,29 @@
 //!
 //! A cluster is known by the UID of its namespace `kube-system`. Restoring a snapshot copies that UID, and the original
 //! may still be running, so each restore begins a new incarnation. The first incarnation has the cluster's ID.
+//!
+//! A restore leaves every object as it was, so it records the incarnations in a ConfigMap of their own.
 
-use skiff_object::kind::NAMESPACE;
-use skiff_object::{Key, Meta};
+use std::collections::BTreeMap;
+
+use skiff_object::kind::{CONFIG_MAP, LEASE, NAMESPACE, NODE_LEASE_NAMESPACE};
+use skiff_object::tree::json;
+use skiff_object::{Key, Meta, ObjectRef, Revision, Timestamp, Tree};
 
 use crate::Snapshot;
 
-/// Annotation of `kube-system`: the incarnations that restores have begun, oldest first and separated by commas.
+/// Annotation of the record: the incarnations that restores have begun, oldest first and separated by commas.
 pub const INCARNATIONS: &str = "skiff.io/incarnations";
+/// Annotation of the record: the UID of `kube-system`.
+const CLUSTER: &str = "skiff.io/cluster";
+/// Annotation of the record: [`Identity::ancestors`], as `INCARNATION=REVISION` and separated by commas.
+const ANCESTORS: &str = "skiff.io/ancestor-revisions";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     cluster: String,
     restores: Vec<String>,
+    ancestors: BTreeMap<String, Revision>,
 }
 
 /// How an incarnation of the same cluster is related to this one.
@@ -28,23 +38,38 @@ pub enum Kinship {
 }
 
 impl Identity {
-    /// The key of the object that records the identity.
+    /// The key of the namespace whose UID is the cluster's ID.
     pub fn key() -> Key {
         NAMESPACE.key("", "kube-system")
     }
 
-    /// From the metadata of the object at [`Identity::key`].
-    pub fn read(namespace: &Meta) -> Self {
-        let restores = namespace.annotation(INCARNATIONS).unwrap_or_default();
+    /// The key of the record of the incarnations. Only a restore writes it; the API server refuses to.
+    pub fn record_key() -> Key {
+        CONFIG_MAP.key("kube-system", "skiff-incarnations")
+    }
+
+    /// From the metadata of the record, or of the namespace in a cluster that has no record.
+    pub fn read(meta: &Meta) -> Self {
+        let items = |name| meta.annotation(name).unwrap_or_default().split(',').filter(|item| !item.is_empty());
+        let ancestors = items(ANCESTORS).filter_map(|item| {
+            let (id, revision) = item.split_once('=')?;
+            Some((id.to_owned(), Revision(revision.parse().ok()?)))
+        });
         Self {
-            cluster: namespace.uid().to_owned(),
-            restores: restores.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect(),
+            cluster: meta.annotation(CLUSTER).unwrap_or(meta.uid()).to_owned(),
+            restores: items(INCARNATIONS).map(str::to_owned).collect(),
+            ancestors: ancestors.collect(),
         }
     }
 
-    /// `None` until the cluster has its `kube-system`.
+    /// `None` until the cluster has its `kube-system`, and until the cache could know the record.
     pub fn of(snap: &Snapshot) -> Option<Self> {
-        snap.object(&Self::key()).map(|namespace| Self::read(namespace.meta()))
+        Self::find(|key| snap.object(key)).filter(|_| !snap.is_pending(&CONFIG_MAP.resource()))
+    }
+
+    /// From a complete state, in which `get` finds objects.
+    pub fn find<'a>(get: impl Fn(&Key) -> Option<&'a ObjectRef>) -> Option<Self> {
+        get(&Self::record_key()).or_else(|| get(&Self::key())).map(|object| Self::read(object.meta()))
     }
 
     pub fn cluster(&self) -> &str {
@@ -60,6 +85,64 @@ impl Identity {
         &self.restores
     }
 
+    /// For each ancestor, the last of its revisions that a restore took over or knowingly gave up. An ancestor with a
+    /// later revision has lived on beside this incarnation.
+    pub fn ancestors(&self) -> &BTreeMap<String, Revision> {
+        &self.ancestors
+    }
+
+    /// Objects up to this revision may come from a snapshot. `None` if the cluster was never restored.
+    pub fn restored_revision(&self) -> Option<Revision> {
+        self.ancestors.values().max().copied()
+    }
+
+    /// Takes this incarnation, up to `revision`, among the ancestors of the next one.
+    #[must_use]
+    pub fn ended_at(mut self, revision: Revision) -> Self {
+        self.ancestors.insert(self.incarnation().to_owned(), revision);
+        self
+    }
+
+    /// Adds the history of `other`, whose state a restore replaces, if it is of this cluster.
+    pub fn inherit(&mut self, other: Self) {
+        if other.cluster != self.cluster {
+            return;
+        }
+        for id in other.restores {
+            if !self.restores.contains(&id) {
+                self.restores.push(id);
+            }
+        }
+        for (id, revision) in other.ancestors {
+            let known = self.ancestors.entry(id).or_default();
+            *known = revision.max(*known);
+        }
+    }
+
+    /// The record with which the incarnation `id` begins. It has an empty resource version.
+    pub fn record_of_next(&self, id: &str, now: Timestamp) -> Tree {
+        let key = Self::record_key();
+        let restores = [self.restores.as_slice(), &[id.to_owned()]].concat();
+        let ancestors: Vec<String> = self.ancestors.iter().map(|(id, revision)| format!("{id}={revision}")).collect();
+
+        json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {
+                "namespace": key.namespace(),
+                "name": key.name(),
+                "uid": id,
+                "resourceVersion": "",
+                "creationTimestamp": now.to_string(),
+                "annotations": {
+                    CLUSTER: self.cluster.as_str(),
+                    INCARNATIONS: restores.join(","),
+                    ANCESTORS: ancestors.join(","),
+                },
+            },
+        })
+    }
+
     pub fn kinship(&self, incarnation: &str) -> Kinship {
         if incarnation == self.incarnation() {
             Kinship::Same
@@ -71,10 +154,23 @@ impl Identity {
     }
 }
 
+/// Whether the cache has listed what [`is_absent_since_restore`] reads, or never will.
+pub fn can_tell_absence(snap: &Snapshot) -> bool {
+    [&CONFIG_MAP, &LEASE].iter().all(|kind| !snap.is_pending(&kind.resource()))
+}
+
+/// Whether `node` is known only from a snapshot. Its machine may belong to the incarnation that saved the snapshot.
+///
+/// Only the caches of servers have the record and the leases. For an agent, this is always false.
+pub fn is_absent_since_restore(snap: &Snapshot, node: &str) -> bool {
+    let Some(record) = snap.object(&Identity::record_key()).filter(|_| can_tell_absence(snap)) else { return false };
+    let lease = snap.object(&LEASE.key(NODE_LEASE_NAMESPACE, node));
+    lease.map(|lease| lease.revision()) <= Identity::read(record.meta()).restored_revision()
+}
+
 #[cfg(test)]
 mod tests {
-    use skiff_object::tree::json;
-    use skiff_object::{Object, Revision};
+    use skiff_object::Object;
 
     use super::*;
 
@@ -92,5 +188,33 @@ mod tests {
         let copy = identity("r1,r2");
         let kinships = ["c1", "r1", "r2", "r3"].map(|id| copy.kinship(id));
         assert_eq!(kinships, [Kinship::Ancestor, Kinship::Ancestor, Kinship::Same, Kinship::Other]);
+    }
+
+    fn record(before: Identity, id: &str) -> ObjectRef {
+        let tree = before.record_of_next(id, Timestamp::UNIX_EPOCH);
+        Object::new(Identity::record_key(), Revision(1), tree.to_string().into())
+    }
+
+    #[test]
+    fn going_back_keeps_the_incarnations_that_it_replaces_as_ancestors() {
+        let first = Identity::read(record(identity("").ended_at(Revision(50)), "r1").meta());
+        let mut older = identity("").ended_at(Revision(20));
+        older.inherit(first.ended_at(Revision(90)));
+        let second = Identity::read(record(older, "r2").meta());
+
+        assert_eq!((second.cluster(), second.incarnation()), ("c1", "r2"));
+        assert_eq!(second.kinship("r1"), Kinship::Ancestor);
+        assert_eq!(*second.ancestors(), [("c1".into(), Revision(50)), ("r1".into(), Revision(90))].into());
+    }
+
+    #[test]
+    fn a_node_is_absent_until_it_renews_its_lease_in_the_restored_cluster() {
+        let lease =
+            |node, revision| Object::new(LEASE.key(NODE_LEASE_NAMESPACE, node), Revision(revision), "{}".into());
+        let objects = [record(identity("").ended_at(Revision(50)), "r1"), lease("old", 50), lease("back", 51)];
+        let snap = Snapshot::of(objects, Timestamp::UNIX_EPOCH);
+
+        assert_eq!(["old", "back", "none"].map(|node| is_absent_since_restore(&snap, node)), [true, false, true]);
+        assert!(!is_absent_since_restore(&Snapshot::of([], Timestamp::UNIX_EPOCH), "old"));
     }
 }

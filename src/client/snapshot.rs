@@ -349,6 +349,11 @@ impl Snapshot {
         self.state.followed.get(resource).is_some_and(|watched| watched.served)
     }
 
+    /// Whether `resource` is watched, but has not been listed yet.
+    pub(crate) fn is_pending(&self, resource: &GroupResource) -> bool {
+        self.state.followed.get(resource).is_some_and(|watched| !watched.synced)
+    }
+
     /// Whether every built-in resource has been listed.
     pub fn is_synced(&self) -> bool {
         self.state.all_synced()

@@ -1,7 +1,8 @@
 //! How the API reaches kubelets, pods and services of this cluster.
 //!
 //! Connections use the node's tunnel, to this server or to a peer. Nodes without one, such as older versions, are
-//! dialed directly. Servers reach each other's nodes in the same way, so machines need only one open port.
+//! dialed directly once they have shown that they belong to this cluster and not to a copy. Servers reach each other's
+//! nodes in the same way, so machines need only one open port.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,8 +13,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, select, select_ok};
 use http::{Request, StatusCode};
 use rustls::ClientConfig;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use super::authority::{Authority, Target};
 use super::cluster::{Member, PeerClient};
 use skiff_apiserver::subresources::connect::{BoxWire, Dialer};
 use skiff_base::address;
@@ -22,6 +24,7 @@ use skiff_config::NodeConfig;
 use skiff_object::Status;
 use skiff_security::pki::{Pki, node_server};
 use skiff_security::{SecurityError, tls, x509};
+use skiff_store::Store;
 use skiff_transport::{self as transport, Connector, Route, Scheme, resolver};
 use skiff_tunnel::{CONNECT, HAS_NODE, KUBELET, NODE_NAME, Sessions, TARGET, body_of, bytes_of, connection, writer};
 
@@ -30,8 +33,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// Timeout for asking a peer whether it can reach a node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a restart of this server, a node that is about to call gets this long.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(8);
+const CONTACT_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct ClusterDialer {
+    store: Store,
+    authority: Authority,
     kubelets: Arc<ClientConfig>,
     unverified: Arc<ClientConfig>,
     /// The tunnel sessions of nodes with this server.
@@ -48,10 +56,17 @@ struct OwnNode {
 
 impl ClusterDialer {
     /// `node` is the one in this process, if there is one.
-    pub fn new(pki: &Pki, peer_client: PeerClient, node: Option<&NodeConfig>) -> Result<Self, SecurityError> {
+    pub fn new(
+        pki: &Pki,
+        store: Store,
+        peer_client: PeerClient,
+        node: Option<&NodeConfig>,
+    ) -> Result<Self, SecurityError> {
         let kubelets = tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?;
         let own = node.map(|node| OwnNode { name: node.name.clone(), kubelet: own_kubelet(node) });
         Ok(Self {
+            authority: Authority::new(store.clone()),
+            store,
             kubelets: Arc::new(kubelets),
             unverified: Arc::new(tls::unverified_client_config(None)?),
             sessions: Arc::default(),
@@ -87,11 +102,28 @@ impl ClusterDialer {
         Some(connected.map(|connection| Box::new(connection) as BoxWire))
     }
 
-    /// A connection to `target` through the tunnel of a node; `None` if it has none or runs in this process.
-    async fn through_tunnel(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
+    /// As [`Self::through_tunnel`], but `None` only if the node may be dialed directly.
+    async fn unless_direct(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
         if node.is_empty() || self.is_own(node) {
             return None;
         }
+        let kind = if target == KUBELET { Target::Kubelet } else { Target::Address };
+        let deadline = Instant::now() + CONTACT_TIMEOUT;
+        loop {
+            let wire = self.through_tunnel(node, target).await;
+            if wire.is_some() || self.authority.covers(node, kind) {
+                return wire;
+            }
+            if Instant::now() >= deadline {
+                let why = format!("node {node} has not connected to this server since its start or restore");
+                return Some(Err(io::Error::other(why)));
+            }
+            sleep(CONTACT_INTERVAL).await;
+        }
+    }
+
+    /// A connection to `target` through the tunnel of another machine's node; `None` if it has none.
+    async fn through_tunnel(&self, node: &str, target: &str) -> Option<io::Result<BoxWire>> {
         if !self.sessions.has(node) {
             return self.through_peer(node, target).await;
         }
@@ -135,7 +167,9 @@ impl ClusterDialer {
     /// The address of a peer that can reach a node: the one that runs it, or one that reports a session with it.
     async fn server_of(&self, node: &str) -> Option<String> {
         let own = self.peer_client.own()?.id.clone();
-        let is_other = |it: &Member| it.id != own && !it.is_witness && !it.is_removed;
+        // The directory may also know the servers of the cluster that this one was restored from, or a copy of it.
+        let members = self.store.members().borrow().clone();
+        let is_other = |it: &Member| it.id != own && !it.is_witness && !it.is_removed && members.contains(it.number());
         let others: Vec<Member> = self.peer_client.directory().all().into_iter().filter(is_other).collect();
         if let Some(server) = others.iter().find(|it| it.name == node) {
             return Some(server.address.clone());
@@ -157,7 +191,7 @@ impl Dialer for ClusterDialer {
     fn kubelet<'a>(&'a self, node: &'a str, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxWire>> {
         Box::pin(with_connect_timeout(async move {
             // The node's address may have changed since its certificate was issued; its name has not.
-            let (wire, name) = match self.through_tunnel(node, KUBELET).await {
+            let (wire, name) = match self.unless_direct(node, KUBELET).await {
                 Some(wire) => (wire?, node),
                 None => match self.own.as_ref().filter(|own| own.name == node) {
                     Some(own) => (connect_address(own.kubelet).await?, node),
@@ -170,7 +204,7 @@ impl Dialer for ClusterDialer {
 
     fn address<'a>(&'a self, node: &'a str, host: &'a str, port: u16, tls: bool) -> BoxFuture<'a, io::Result<BoxWire>> {
         Box::pin(with_connect_timeout(async move {
-            let wire = match self.through_tunnel(node, &address::join_host_port(host, port)).await {
+            let wire = match self.unless_direct(node, &address::join_host_port(host, port)).await {
                 Some(wire) => wire?,
                 // Endpoints are addresses. A name is that of a webhook's URL or of an ExternalName Service.
                 None if node.is_empty() && host.parse::<IpAddr>().is_err() => {

@@ -1,6 +1,7 @@
 //! What makes machines a cluster: membership, joining, certificates, encryption at rest and snapshots.
 
 pub mod admin;
+mod authority;
 pub mod certificate;
 pub mod certificate_manager;
 pub mod cluster;

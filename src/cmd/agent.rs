@@ -107,6 +107,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
         network: joined.network,
         components: joined.components,
         control_plane: false,
+        holds_addresses: true,
         serving: joined.credentials.serving,
         to_kubelets: skiff_security::tls::client_config_as(&joined.server_ca, joined.credentials.kubelet.clone())?,
         shown: Some(joined.credentials.kubelet),

@@ -48,6 +48,8 @@ pub struct Setup {
     pub network: NetworkConfig,
     pub components: Components,
     pub control_plane: bool,
+    /// Whether it is a candidate for the addresses of load balancers. In a restore drill, they belong to the original.
+    pub holds_addresses: bool,
     /// Serving certificate of the kubelet, and the CA of its clients.
     pub serving: Arc<DynamicCertificate>,
     /// Client certificate of the kubelet; `None` if the API server runs in this process.
@@ -132,7 +134,9 @@ impl Setup {
             proxy_events,
             Some(plan.problems.clone()),
         );
-        network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
+        if self.holds_addresses {
+            network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
+        }
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {
                 user_id: ingress::process::KIND.id,

@@ -268,7 +268,7 @@ pub enum SnapshotCommand {
     Save(SaveFlags),
     /// List snapshots, in the bucket if --s3 is set
     List(SnapshotSourceFlags),
-    /// Delete old snapshots, in the bucket if --s3 is set
+    /// Delete this server's old snapshots, in the bucket if --s3 is set
     Prune(PruneFlags),
     /// Verify the checksums of a snapshot
     Verify(SnapshotFile),
@@ -374,6 +374,9 @@ pub struct RestoreFlags {
     /// Allow a snapshot of another cluster, and keep the CAs and tokens of the data directory
     #[arg(long)]
     pub other_cluster: bool,
+    /// Restore a copy for a test beside the running cluster: it never writes to the bucket or directory of backups
+    #[arg(long)]
+    pub drill: bool,
     /// Encrypt the restored Secrets with generated keys
     #[arg(long, env = "SKIFF_SECRETS_ENCRYPTION")]
     pub secrets_encryption: bool,

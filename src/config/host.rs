@@ -31,10 +31,11 @@ Variables, of which the SKIP and CHANGE ones take `true`:
   SKIFF_INSTALL_SKIP_START     Do not start the service
   SKIFF_INSTALL_SKIP_ENABLE    Neither enable nor start the service
   SKIFF_INSTALL_SKIP_CHECK     Do not run `skiff check` first
-  SKIFF_INSTALL_SKIP_ROLLBACK  Keep a new binary that does not become ready
+  SKIFF_INSTALL_SKIP_ROLLBACK  Keep a new binary or new settings that do not become ready
   SKIFF_INSTALL_SKIP_PLANS     Do not let Plans upgrade this machine
   SKIFF_INSTALL_SKIP_K3S       Ignore the variables and configuration files of k3s
   SKIFF_INSTALL_CHANGE_ROLE    Replace an installed agent with a server, or a server with an agent
+  SKIFF_INSTALL_CHANGE_CLUSTER Accept that another cluster or node runs here afterwards
 
 The service keeps the other SKIFF_* variables, the proxy variables, and CONTAINERD_*, which containerd gets without the prefix.";
 

@@ -32,7 +32,7 @@ mod resources;
 pub mod restored;
 mod scheduler;
 pub mod site;
-mod snapshots;
+pub mod snapshots;
 pub mod status;
 pub mod user;
 pub mod values;

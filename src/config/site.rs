@@ -32,6 +32,9 @@ pub struct SiteFlags {
     /// Replace every node that has volumes and does not answer
     #[arg(long)]
     pub replace_all_nodes: bool,
+    /// Restore a copy for a test beside the running cluster: it never writes to the bucket or directory of backups
+    #[arg(long)]
+    pub drill: bool,
     /// Run one step, for a server that is not a service
     #[arg(long, value_name = "STEP")]
     pub step: Option<Step>,

@@ -119,12 +119,17 @@ impl FromStr for Cron {
     }
 }
 
+/// The value of [`Config::ledger`].
+pub fn ledger(data_dir: &Path) -> PathBuf {
+    data_dir.join("server/snapshot-ledger")
+}
+
 pub fn backup(flags: BackupFlags, data_dir: &Path) -> Result<Config> {
     Ok(Config {
         schedule: (!flags.disable_snapshots).then_some(flags.snapshot_schedule_cron.0),
         name: flags.snapshot_name.0,
         folder: flags.folder.folder(data_dir)?,
-        ledger: data_dir.join("server/snapshot-ledger"),
+        ledger: ledger(data_dir),
         keep: flags.snapshot_retention as usize,
         keep_bytes: u64::from(flags.snapshot_retention_size) << 20,
         compress: flags.snapshot_compress,

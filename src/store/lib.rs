@@ -198,6 +198,11 @@ pub fn read_snapshot_keys(path: &Path) -> Result<Option<Vec<u8>>, SnapshotError>
     snapshot::keys(&*SystemDisk::shared(), path)
 }
 
+/// The members of the cluster when a snapshot file was saved. Verifies the file, and needs no keys.
+pub fn read_snapshot_members(path: &Path) -> Result<Members, SnapshotError> {
+    snapshot::check(&*SystemDisk::shared(), path).map(|summary| summary.members)
+}
+
 /// The state at one revision, with the encryption settings of that moment.
 pub struct Export {
     base: snapshot_state::SnapshotState,
@@ -205,6 +210,10 @@ pub struct Export {
 }
 
 impl Export {
+    pub fn state(&self) -> &State {
+        &self.base.state
+    }
+
     /// Writes a snapshot to a file of its own and returns the revision. The store does not interpret `keys`.
     pub async fn write(self, path: PathBuf, compress: bool, keys: Vec<u8>) -> Result<Revision, SnapshotError> {
         let revision = self.base.state.revision();

@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use super::command::Payload;
 use super::datadir::{DataDir, DataDirError};
 use super::files::DiskRef;
 use super::raft::{Members, OpenError, replay, restart_log};
@@ -15,7 +16,7 @@ use super::state::{Position, State};
 use skiff_base::clock::ClockRef;
 use skiff_base::rand::Rand;
 use skiff_base::seal::SealRef;
-use skiff_object::{Key, ObjectRef, Revision};
+use skiff_object::{Key, Object, ObjectRef, Revision};
 
 /// The revision bump, which exceeds any realistic number of writes between a snapshot and its restore.
 const JUMP: u64 = 1_000_000_000;
@@ -45,6 +46,7 @@ pub struct PendingReset {
     data: DataDir,
     disk: DiskRef,
     existing: Result<SnapshotState, OpenError>,
+    added: Vec<(Key, Payload)>,
 }
 
 impl PendingReset {
@@ -58,7 +60,7 @@ impl PendingReset {
     ) -> Result<Self, ResetError> {
         let data = DataDir::open(dir, rand, false, false)?;
         let existing = replay(&data, disk, seal, clock);
-        Ok(Self { data, disk: disk.clone(), existing })
+        Ok(Self { data, disk: disk.clone(), existing, added: Vec::new() })
     }
 
     /// The state in the directory; `None` if it cannot be read.
@@ -66,10 +68,15 @@ impl PendingReset {
         self.existing.as_ref().ok().map(|base| &base.state)
     }
 
+    /// Writes this object together with the new state, at its first revision.
+    pub fn add(&mut self, key: Key, payload: Payload) {
+        self.added.push((key, payload));
+    }
+
     /// Turns the store into a single-member cluster with its own state.
     pub fn keep_state(self, seal: &SealRef, rand: &dyn Rand) -> Result<Reset, ResetError> {
         let existing = self.existing?.state;
-        write(self.data, &self.disk, &existing, existing.clone(), seal, rand)
+        write(self.data, &self.disk, &existing, existing.clone(), self.added, seal, rand)
     }
 
     /// Turns the store into a single-member cluster with the state `given`. The objects `kept` stay as they are in the
@@ -94,7 +101,7 @@ impl PendingReset {
         for object in kept.iter().filter_map(|key| existing.get(key)) {
             given.put(object.clone());
         }
-        write(self.data, &self.disk, &existing, given, seal, rand)
+        write(self.data, &self.disk, &existing, given, self.added, seal, rand)
     }
 }
 
@@ -126,6 +133,7 @@ fn write(
     disk: &DiskRef,
     old: &State,
     mut state: State,
+    added: Vec<(Key, Payload)>,
     seal: &SealRef,
     rand: &dyn Rand,
 ) -> Result<Reset, ResetError> {
@@ -137,6 +145,9 @@ fn write(
     state.revision = Revision(newest.0 + JUMP);
     state.reserved = state.revision;
     state.position = position;
+    for (key, payload) in added {
+        state.put(Object::spliced(key, state.revision, &payload.bytes, payload.revision_at));
+    }
 
     if seal.generation() != 0 {
         data.seals()?;

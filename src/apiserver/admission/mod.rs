@@ -14,6 +14,7 @@ pub mod device_access;
 mod dns_selectors;
 mod external_ips;
 mod image_policy;
+mod incarnations;
 mod limit_ranger;
 mod mountable_secrets;
 pub mod mutation;
@@ -293,6 +294,7 @@ static PLUGINS: &[PluginEntry] = {
             on(&[Create, Update], ALL),
             on(&[Delete], &["namespaces"]),
         ),
+        row("", &incarnations::Incarnations, NEVER, on(&[Create, Update, Delete], &["configmaps"])),
         row(
             "LimitRanger",
             &limit_ranger::LimitRanger,

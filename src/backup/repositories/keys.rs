@@ -119,6 +119,12 @@ pub(super) async fn synchronize(
     // The Secret comes first, so that snapshots have it with the new token while the destination is unreachable.
     let mut stored = state.stored.clone().unwrap_or_default();
     let opened = MasterKey::open(&stored.sealed, &tokens).await;
+    if storage.is_read_only() {
+        return match opened {
+            Some((key, _)) => Ok(Some(key)),
+            None => read_copy(storage, &state, &tokens).await,
+        };
+    }
     if let Some((key, 1..)) = &opened {
         seal_into_secret(store, &mut stored, key, &state.token).await?;
     }
@@ -172,6 +178,15 @@ pub(super) async fn synchronize(
         store.delete_offered_token().await.map_err(Error::Cluster)?;
     }
     Ok(Some(key))
+}
+
+/// The key from the destination alone, for a snapshot that is older than the Secret.
+async fn read_copy(storage: &Storage, state: &KeyState, tokens: &[String]) -> Result<Option<MasterKey>, Error> {
+    let copies = copies(storage, &state.cluster).await?;
+    match open_copies(storage, &state.cluster, &copies, tokens).await? {
+        None if state.stored.is_some() || !copies.is_empty() => Err(Error::OtherToken),
+        found => Ok(found),
+    }
 }
 
 /// The names of the copies in the destination.

@@ -7,6 +7,7 @@ mod config;
 mod directory;
 mod error;
 mod keys;
+mod locks;
 mod rest;
 mod storage;
 mod ticket;
@@ -74,8 +75,21 @@ struct LocalBackend {
 impl Repositories {
     /// Touches neither the destination nor the cluster yet.
     pub fn new(destination: Destination, key_store: Box<dyn KeyStore>, clock: ClockRef) -> Result<Arc<Self>, Error> {
-        Ok(Arc::new(Self {
-            storage: Storage::new(destination, clock.clone())?,
+        Ok(Self::of(Storage::new(destination, clock.clone())?, key_store, clock))
+    }
+
+    /// For a restore drill: reads the repositories, and refuses to change anything at the destination.
+    pub fn read_only(
+        destination: Destination,
+        key_store: Box<dyn KeyStore>,
+        clock: ClockRef,
+    ) -> Result<Arc<Self>, Error> {
+        Ok(Self::of(Storage::new(destination, clock.clone())?.read_only(), key_store, clock))
+    }
+
+    fn of(storage: Storage, key_store: Box<dyn KeyStore>, clock: ClockRef) -> Arc<Self> {
+        Arc::new(Self {
+            storage,
             key_store,
             clock,
             key: Mutex::default(),
@@ -83,11 +97,19 @@ impl Repositories {
             upload_memory: Semaphore::new(rest::UPLOAD_BYTES_MAX as usize),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             requests_by_repository: Mutex::default(),
-        }))
+        })
+    }
+
+    /// Whether backups, retention and prunes would be refused.
+    pub fn is_read_only(&self) -> bool {
+        self.storage.is_read_only()
     }
 
     /// Lets `node` use a repository for an hour. Creates the master key on first use.
     pub async fn access(&self, node: &str, id: &RepositoryId, rights: Rights) -> Result<Access, Error> {
+        if self.is_read_only() && rights != Rights::Read {
+            return Err(Error::Forbidden(storage::READ_ONLY));
+        }
         let key = self.checked_key().await?;
         let ticket = ticket::issue(&key, node, id, rights, self.now_secs());
         Ok(Access { repository: id.clone(), password: key.password(id), ticket })
@@ -144,7 +166,7 @@ impl Repositories {
         }
     }
 
-    /// The destination, if it is a directory. It is ready for use.
+    /// The destination, if it is a directory that may be written. It is ready for use.
     pub(crate) async fn directory(&self) -> Result<Option<&Directory>, Error> {
         self.prepare_directory().await?;
         Ok(self.storage.directory())

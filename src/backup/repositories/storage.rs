@@ -17,6 +17,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::directory::Directory;
+use super::locks::MemoryLocks;
 use super::{Destination, Error, SMALL_BYTES_MAX, keys};
 use crate::s3::{Depth, Listing, S3, S3Error};
 use skiff_base::clock::ClockRef;
@@ -26,7 +27,13 @@ use skiff_security::join::JoinToken;
 pub(super) const VOLUMES: &str = "volumes";
 const CHUNK_BYTES: u64 = 256 << 10;
 
-pub struct Storage(Place);
+pub(super) const READ_ONLY: &str = "this cluster is a restore drill, which writes nothing to the destination";
+
+pub struct Storage {
+    place: Place,
+    /// Only if the destination must not be written.
+    locks: Option<MemoryLocks>,
+}
 
 enum Place {
     S3(Box<S3>),
@@ -48,10 +55,23 @@ pub(super) struct Download {
 impl Storage {
     /// Does not touch the destination yet.
     pub fn new(destination: Destination, clock: ClockRef) -> Result<Self, Error> {
-        Ok(Self(match destination {
+        let place = match destination {
             Destination::S3(config) => Place::S3(Box::new(S3::new(config, clock)?)),
             Destination::Directory(root) => Place::Directory(Directory::new(root)),
-        }))
+        };
+        Ok(Self { place, locks: None })
+    }
+
+    pub(super) fn read_only(self) -> Self {
+        Self { locks: Some(MemoryLocks::default()), ..self }
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.locks.is_some()
+    }
+
+    fn locks_at(&self, path: &str) -> Option<&MemoryLocks> {
+        self.locks.as_ref().filter(|_| MemoryLocks::covers(path))
     }
 
     pub async fn clusters(&self) -> Result<Vec<String>, Error> {
@@ -90,29 +110,36 @@ impl Storage {
     }
 
     pub(super) fn locate(&self, name: &str) -> String {
-        match &self.0 {
+        match &self.place {
             Place::S3(s3) => format!("{}/{name}", s3.restic_location()),
             Place::Directory(directory) => directory.root.join(name).display().to_string(),
         }
     }
 
+    /// The destination, if it is a directory that may be written.
     pub(super) fn directory(&self) -> Option<&Directory> {
-        match &self.0 {
-            Place::S3(_) => None,
-            Place::Directory(directory) => Some(directory),
+        match &self.place {
+            Place::Directory(directory) if !self.is_read_only() => Some(directory),
+            Place::Directory(_) | Place::S3(_) => None,
         }
     }
 
     /// `None` if there is no such file.
     pub(super) async fn size(&self, name: &str) -> Result<Option<u64>, Error> {
-        match &self.0 {
+        if let Some(locks) = self.locks_at(name) {
+            return Ok(locks.get(name).map(|content| content.len() as u64));
+        }
+        match &self.place {
             Place::S3(s3) => s3.open_object(Method::HEAD, name, None).await?.as_ref().map(length).transpose(),
             Place::Directory(directory) => Ok(directory.open(name).await?.map(|(_, bytes)| bytes)),
         }
     }
 
     pub(super) async fn get(&self, name: &str, range: Option<Range>) -> Result<Download, Error> {
-        match &self.0 {
+        if let Some(locks) = self.locks_at(name) {
+            return download_lock(locks.get(name).ok_or(Error::NotFound)?, range);
+        }
+        match &self.place {
             Place::S3(s3) => {
                 let response = s3.open_object(Method::GET, name, range.and_then(Range::header)).await?;
                 download_object(response.ok_or(Error::NotFound)?, range, s3.timeout())
@@ -140,7 +167,12 @@ impl Storage {
 
     /// `sha256` is that of `body`, in hexadecimal.
     pub(super) async fn put(&self, name: &str, body: Bytes, sha256: String) -> Result<(), Error> {
-        match &self.0 {
+        if let Some(locks) = self.locks_at(name) {
+            locks.put(name, body);
+            return Ok(());
+        }
+        match &self.place {
+            _ if self.is_read_only() => Err(Error::Forbidden(READ_ONLY)),
             Place::S3(s3) => Ok(s3.put_object(name, body, sha256).await?),
             Place::Directory(directory) => directory.put(name, body).await,
         }
@@ -148,14 +180,22 @@ impl Storage {
 
     /// Also succeeds if there is no such file.
     pub(super) async fn delete(&self, name: &str) -> Result<(), Error> {
-        match &self.0 {
+        if let Some(locks) = self.locks_at(name) {
+            locks.delete(name);
+            return Ok(());
+        }
+        match &self.place {
+            _ if self.is_read_only() => Err(Error::Forbidden(READ_ONLY)),
             Place::S3(s3) => Ok(s3.delete_object(name).await?),
             Place::Directory(directory) => directory.delete(name).await,
         }
     }
 
     pub(super) async fn list(&self, folder: &str, depth: Depth) -> Result<Listing, Error> {
-        match &self.0 {
+        if let Some(locks) = self.locks_at(folder) {
+            return Ok(Listing { files: locks.list(folder), folders: Vec::new() });
+        }
+        match &self.place {
             Place::S3(s3) => Ok(s3.list_objects(folder, depth).await?),
             Place::Directory(directory) => directory.list(folder, depth).await,
         }
@@ -209,13 +249,24 @@ fn download_object(response: Response<Incoming>, range: Option<Range>, timeout: 
     Ok(Download { bytes, chunks: chunks.boxed() })
 }
 
-fn download_file(directory: Directory, file: Arc<File>, size: u64, range: Option<Range>) -> Result<Download, Error> {
+/// The first byte of `range` in a file of this size, and the one after its last.
+fn bounds(size: u64, range: Option<Range>) -> Result<(u64, u64), Error> {
     let first = range.map_or(0, |range| range.first);
     let end = range.and_then(|range| range.last).map_or(size, |last| last.saturating_add(1).min(size));
     if range.is_some() && first >= size {
         return Err(Error::Range);
     }
+    Ok((first, end))
+}
 
+fn download_lock(content: Bytes, range: Option<Range>) -> Result<Download, Error> {
+    let (first, end) = bounds(content.len() as u64, range)?;
+    let part = content.slice(first as usize..end as usize);
+    Ok(Download { bytes: end - first, chunks: stream::iter([Ok(part)]).boxed() })
+}
+
+fn download_file(directory: Directory, file: Arc<File>, size: u64, range: Option<Range>) -> Result<Download, Error> {
+    let (first, end) = bounds(size, range)?;
     let chunks = stream::iter((first..end).step_by(CHUNK_BYTES as usize)).then(move |offset| {
         let directory = directory.clone();
         let file = file.clone();

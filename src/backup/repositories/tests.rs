@@ -260,3 +260,48 @@ async fn no_key_is_created_unasked_or_beside_repositories() {
     assert!(matches!(site.server().password(&id()).await, Err(Error::KeyLost(_))));
     assert!(site.state().stored.is_none());
 }
+
+/// Paths and times of modification of all that is below `folder`.
+fn tree_of(folder: &Path) -> Vec<(PathBuf, std::time::SystemTime)> {
+    let mut found = vec![(folder.to_owned(), folder.metadata().unwrap().modified().unwrap())];
+    found.extend(std::fs::read_dir(folder).into_iter().flatten().flat_map(|entry| tree_of(&entry.unwrap().path())));
+    found.sort();
+    found
+}
+
+#[tokio::test]
+async fn a_drill_reads_and_locks_but_changes_nothing() {
+    let site = Site::new();
+    let live = site.server();
+    let append = live.access("n1", &id(), Rights::Append).await.unwrap();
+    let (snapshot, lock) = (format!("/snapshots/{}", hash("a")), format!("/locks/{}", hash("b")));
+    assert_eq!(status(&live, &append, &format!("POST {snapshot}"), "a").await, 200);
+    assert_eq!(status(&live, &append, &format!("POST /locks/{}", hash("c")), "c").await, 200);
+    let before = tree_of(site.dir.path());
+
+    // Its snapshot lacks the Secret, and it has rotated its token.
+    *site.state() = KeyState {
+        cluster: "c1".into(),
+        token: "new".into(),
+        retired_tokens: vec!["old".into()],
+        ..KeyState::default()
+    };
+    let destination = Destination::Directory(site.dir.path().to_owned());
+    let drill = Repositories::read_only(destination, Box::new(site.cluster.clone()), site.clock.clone()).unwrap();
+    drill.reseal().await.unwrap();
+    let read = drill.access("n1", &id(), Rights::Read).await.unwrap();
+    assert_eq!(read.password, append.password);
+
+    assert_eq!(status(&drill, &read, &format!("GET {snapshot}"), "").await, 200);
+    assert_eq!(status(&drill, &read, &format!("POST {lock}"), "b").await, 200);
+    assert_eq!(text(drill.serve("n1", request(&read, &format!("GET {lock}"), "")).await).await, "b");
+    assert!(text(drill.serve("n1", request(&read, "GET /locks/", "")).await).await.contains(&hash("b")));
+    drill.remove_locks(&id()).await.unwrap();
+    assert_eq!(status(&drill, &read, &format!("GET {lock}"), "").await, 404);
+
+    assert!(drill.access("n1", &id(), Rights::Append).await.is_err());
+    assert_eq!(status(&drill, &append, &format!("POST /data/{}", hash("d")), "d").await, 403);
+    assert!(drill.forget(&id(), &[hash("a")]).await.is_err());
+    assert!(drill.directory().await.unwrap().is_none());
+    assert_eq!(tree_of(site.dir.path()), before);
+}

@@ -10,13 +10,16 @@ mod upload;
 mod xml;
 
 use std::fmt;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ::http::uri::Authority;
-use ::http::{Method, Request, StatusCode, header};
+use ::http::{HeaderValue, Method, Request, StatusCode, header};
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 
 use self::http::{REQUEST_TIMEOUT, S3Response, SignedRequest, Transport};
 use self::sign::{Credentials, Payload};
@@ -196,6 +199,31 @@ impl S3 {
     /// Downloads `name` to `path`.
     pub async fn get(&self, name: &str, path: &Path) -> Result<(), S3Error> {
         self.with_timeout(self.download(&self.key(name), path)).await
+    }
+
+    /// Downloads at most the first `bytes` of `name` to `path`.
+    pub async fn get_start(&self, name: &str, path: &Path, bytes: usize) -> Result<(), S3Error> {
+        let range = HeaderValue::try_from(format!("bytes=0-{}", bytes.saturating_sub(1))).ok();
+        let response = self.open_object(Method::GET, name, range).await?;
+        let response = response.ok_or_else(|| refusal("download the snapshot", StatusCode::NOT_FOUND, ""))?;
+
+        // A server may ignore the range.
+        let mut body = response.into_body();
+        let mut start = Vec::new();
+        self.with_timeout(async {
+            while start.len() < bytes
+                && let Some(frame) = body.frame().await
+            {
+                let frame = frame.map_err(|error| self.transport.unreachable(error))?;
+                start.extend_from_slice(frame.data_ref().map_or(&[][..], |part| &part[..]));
+            }
+            Ok(())
+        })
+        .await?;
+
+        let failed = |source| S3Error::File { action: "write", path: path.to_owned(), source };
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
+        file.and_then(|mut file| file.write_all(&start)).map_err(failed)
     }
 
     pub async fn delete(&self, name: &str) -> Result<(), S3Error> {

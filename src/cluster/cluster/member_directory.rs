@@ -63,6 +63,9 @@ impl MemberDirectory {
         let stored = self.all_stored().into_iter().filter(|it| !it.is_removed).map(|it| (it.number(), it));
         let mut all: BTreeMap<u64, Member> = stored.collect();
         for (id, member) in learned {
+            if self.stored(id).is_some_and(|stored| stored.is_removed) {
+                continue;
+            }
             all.entry(id).or_default().address = member.address;
             all.entry(id).and_modify(|it| it.id = hex(id));
         }

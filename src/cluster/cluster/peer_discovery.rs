@@ -69,6 +69,8 @@ async fn run(peer_client: &PeerClient, store: &Store, seed: Option<String>) {
     loop {
         let now = *role.borrow_and_update();
         let again = match now {
+            // After a reset, the known addresses are those of the former cluster.
+            Role::Follower { leader: None, .. } if store.is_alone() => None,
             Role::Follower { leader: None, .. } => {
                 call_all(peer_client, seed.as_deref()).await;
                 Some(CALL_INTERVAL)

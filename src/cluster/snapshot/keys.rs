@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use super::lineage::Lineage;
 use crate::join::tokens::JoinTokens;
 use skiff_backup::{KeyError, KeySource};
 use skiff_base::service::Scope;
@@ -20,6 +21,7 @@ use skiff_security::encryption::Keyring;
 use skiff_security::join::{self, JoinToken};
 use skiff_security::pki::{Pki, SharedFiles};
 use skiff_security::{rotation, sealed};
+use skiff_store::State;
 
 /// The identity of a cluster.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +45,9 @@ pub struct ClusterKeys {
 pub struct SealedKeys {
     /// Hash of the server CA. It tells without the token whether a data directory has these keys.
     pub authority_hash: String,
+    /// Earlier versions saved none.
+    #[serde(default)]
+    pub lineage: Option<Lineage>,
     /// In base64.
     sealed: String,
 }
@@ -83,7 +88,7 @@ impl ServerKeys {
         })
     }
 
-    async fn seal(&self) -> Result<Vec<u8>> {
+    async fn seal(&self, lineage: Option<Lineage>) -> Result<Vec<u8>> {
         let keys = ClusterKeys {
             files: self.files.clone(),
             staged: rotation::staged(&self.tls_dir)?,
@@ -96,13 +101,18 @@ impl ServerKeys {
 
         let secret = self.tokens.current_secret().await?;
         let sealed = Scope::blocking(move || sealed::seal(&secret, &text)).await?;
-        let sealed = SealedKeys { authority_hash: self.authority_hash.clone(), sealed: BASE64.encode(sealed) };
+        let sealed = SealedKeys { authority_hash: self.authority_hash.clone(), lineage, sealed: BASE64.encode(sealed) };
         Ok(serde_json::to_vec(&sealed)?)
     }
 }
 
 impl KeySource for ServerKeys {
     fn sealed(&self) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
-        Box::pin(async { self.seal().await.map_err(KeyError::from) })
+        Box::pin(async { self.seal(None).await.map_err(KeyError::from) })
+    }
+
+    fn sealed_for(&self, state: &State) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
+        let lineage = Lineage::of(state);
+        Box::pin(async move { self.seal(lineage).await.map_err(KeyError::from) })
     }
 }

@@ -1,8 +1,11 @@
 //! `skiff snapshot`: saves, lists, inspects and restores snapshots.
 
 mod choice;
+pub mod drill;
 mod keys;
+mod lineage;
 mod restore;
+mod selection;
 mod site;
 mod source;
 
@@ -15,11 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use super::admin;
 use choice::Mode;
-use skiff_backup::name::beyond_newest;
-use skiff_backup::{self as backup, Backup, BackupError};
+use lineage::Lineage;
+use restore::Purpose;
+use skiff_backup::{self as backup, Backup, BackupError, Ledger, Place};
 use skiff_base::error::ErrorChain;
 use skiff_config::flags::{SaveFlags, SnapshotCommand};
-use skiff_config::{Reset, ServerConfig};
+use skiff_config::{Reset, ServerConfig, snapshots};
 use skiff_object::{Key, Reason, Status};
 use skiff_store::KeyRange;
 use source::{Bucket, Keys, Source};
@@ -56,6 +60,9 @@ pub async fn run(command: SnapshotCommand) -> Result<()> {
             let snapshot = Source::of(&flags.from)?.read(&flags.file).await?;
             let state = &snapshot.state;
             println!("{} is valid: {} objects at revision {}", flags.file.display(), state.len(), state.revision());
+            if let Some(Lineage { cluster, incarnation, .. }) = Lineage::of(state) {
+                println!("it is of cluster {cluster}, incarnation {incarnation}");
+            }
             match snapshot.keys {
                 Keys::Open(_) => println!("the token decrypts its keys: it restores the cluster on a new machine"),
                 Keys::Locked => println!("its keys were not checked: that needs the --token from when it was saved"),
@@ -82,7 +89,7 @@ pub async fn run(command: SnapshotCommand) -> Result<()> {
             let mut source = Source::of(&flags.from)?;
             source.encryption.secrets = flags.secrets_encryption;
             let mode = if flags.other_cluster { Mode::OtherCluster } else { Mode::OwnCluster };
-            restore::restore(&source, &flags.file, mode).await
+            restore::restore(&source, &flags.file, mode, Purpose::of(flags.drill)).await
         }
     }
 }
@@ -91,7 +98,7 @@ pub async fn run(command: SnapshotCommand) -> Result<()> {
 pub async fn reset(config: &ServerConfig, reset: &Reset) -> Result<()> {
     let Some(file) = &reset.from else { return restore::reset(&config.data_dir, &config.encryption).await };
     let mode = if reset.other_cluster { Mode::OtherCluster } else { Mode::OwnCluster };
-    restore::restore(&Source::of_server(config)?, file, mode).await
+    restore::restore(&Source::of_server(config)?, file, mode, Purpose::Recovery).await
 }
 
 /// Handles a request to save a snapshot.
@@ -141,20 +148,30 @@ async fn list(source: &Source) -> Result<()> {
 }
 
 async fn prune(source: &Source, prefix: &str, keep: usize) -> Result<()> {
-    // Only on request: the bucket also has the snapshots of the other servers.
-    if let Bucket::Requested(s3) = &source.bucket {
-        let there = s3.list().await?.into_iter().map(|item| item.name).collect();
-        for name in beyond_newest(there, prefix, keep) {
+    let ledger = Ledger::read(&snapshots::ledger(&source.data_dir))?;
+    // Only on request: the bucket may have the last copies.
+    let (there, place) = match &source.bucket {
+        Bucket::Requested(s3) => (s3.list().await?.into_iter().map(|item| item.name).collect(), Place::Destination),
+        Bucket::Configured(_) | Bucket::None => (backup::files(&source.folder), Place::Folder),
+    };
+
+    for name in ledger.beyond_newest(&there, place, prefix, keep) {
+        if let Bucket::Requested(s3) = &source.bucket {
             s3.delete(&name).await?;
             println!("deleted {name} from the bucket");
+        } else {
+            let path = source.folder.join(name);
+            std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
+            println!("deleted {}", path.display());
         }
-        return Ok(());
     }
 
-    for name in beyond_newest(backup::files(&source.folder), prefix, keep) {
-        let path = source.folder.join(name);
-        std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
-        println!("deleted {}", path.display());
+    let others = there.iter().filter(|name| name.starts_with(prefix) && !ledger.owns(name, place)).count();
+    if others > 0 {
+        println!(
+            "kept {others} more that the server of {} is not known to have saved since its last restore: delete those by hand",
+            source.data_dir.display()
+        );
     }
     Ok(())
 }

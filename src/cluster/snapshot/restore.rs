@@ -10,19 +10,23 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::choice::{Access, Authorities, Choice, Existing, Mode, choose};
+use super::drill;
 use super::source::{Keys, OpenKeys, Snapshot, Source};
 use crate::join::tokens;
 use crate::{datastore, encryption};
+use skiff_backup::Ledger;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
-use skiff_base::rand::SystemRand;
+use skiff_base::rand::{self, SystemRand};
 use skiff_base::seal::SealRef;
-use skiff_config::{EncryptionConfig, restored};
+use skiff_client::identity::Identity;
+use skiff_config::{EncryptionConfig, restored, snapshots};
+use skiff_object::Timestamp;
 use skiff_security::join::{JoinToken, SERVER};
 use skiff_security::pki::{self, Pki};
 use skiff_security::rotation;
 use skiff_store::files::SystemDisk;
-use skiff_store::{PendingReset, Reset};
+use skiff_store::{Payload, PendingReset, Reset, State};
 
 /// Exists while a restore is incomplete, and contains the name of the snapshot.
 const MARKER: &str = "restore-incomplete";
@@ -30,6 +34,19 @@ const MARKER: &str = "restore-incomplete";
 const RULES: &str = "restored-encryption-config.yaml";
 /// What a server knows of its cluster, besides the state, the token and encryption keys.
 const IDENTITY: [&str; 5] = ["tls", "agent-token", "joined.json", "joined-ca.crt", "peers.json"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Recovery,
+    /// `--drill`
+    Drill,
+}
+
+impl Purpose {
+    pub fn of(is_drill: bool) -> Self {
+        if is_drill { Self::Drill } else { Self::Recovery }
+    }
+}
 
 /// Fails if a restore into `server_dir` was cut off.
 pub fn refuse_incomplete(server_dir: &Path) -> Result<()> {
@@ -49,27 +66,40 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
     );
 
     let seal = encryption::open(&server_dir, config).await?.seal();
-    let done = lock(&server_dir, &seal)?.keep_state(&seal, &*SystemRand::shared());
+    let mut pending = lock(&server_dir, &seal)?;
+    // The disk may be a clone, and the other servers may still be running.
+    let identity = pending.existing().and_then(ended);
+    begin_incarnation(&mut pending, identity, data_dir)?;
+
+    let done = pending.keep_state(&seal, &*SystemRand::shared());
     report(done.context("cannot reset the cluster")?);
     print_next_step(data_dir);
     Ok(())
 }
 
 /// Makes the server the only member of a cluster with the state of the snapshot `file`.
-pub async fn restore(source: &Source, file: &Path, mode: Mode) -> Result<()> {
-    let note = replace_state(source, file, mode).await?;
+pub async fn restore(source: &Source, file: &Path, mode: Mode, purpose: Purpose) -> Result<()> {
+    datastore::refuse_external(&source.server_dir())?;
+    eprintln!("[1/3] reading and verifying {}", file.display());
+    let snapshot = source.read(file).await?;
+
+    let note = replace_state(source, file, &snapshot, mode, purpose).await?;
     print_next_step(&source.data_dir);
     println!("{note}");
     Ok(())
 }
 
-/// As [`restore`], without saying how to start the server. Returns a note on its CAs and tokens.
-pub async fn replace_state(source: &Source, file: &Path, mode: Mode) -> Result<String> {
+/// As [`restore`], with the content of `file`, and without saying how to start the server. Returns a note for the user.
+pub async fn replace_state(
+    source: &Source,
+    file: &Path,
+    snapshot: &Snapshot,
+    mode: Mode,
+    purpose: Purpose,
+) -> Result<String> {
     let server_dir = source.server_dir();
     datastore::refuse_external(&server_dir)?;
-    eprintln!("[1/3] reading and verifying {}", file.display());
-    let snapshot = source.read(file).await?;
-    let authorities = authorities(&server_dir, &snapshot);
+    let authorities = authorities(&server_dir, snapshot);
     let access = access(source, &snapshot.keys);
 
     // Locking creates a store, after which a server would no longer join another one. So what is refused even for an
@@ -79,7 +109,7 @@ pub async fn replace_state(source: &Source, file: &Path, mode: Mode) -> Result<S
     }
     eprintln!("[2/3] opening the store in {}", server_dir.display());
     let rules = source.rules()?.or(snapshot.keys.rules()?);
-    let pending = lock(&server_dir, &source.seal(&snapshot.keys, rules).await?)?;
+    let mut pending = lock(&server_dir, &source.seal(&snapshot.keys, rules).await?)?;
     let choice = choose(mode, Existing::of(pending.existing(), &snapshot.state), authorities, access);
     refuse(choice, source)?;
 
@@ -88,7 +118,10 @@ pub async fn replace_state(source: &Source, file: &Path, mode: Mode) -> Result<S
 
     let marker = server_dir.join(MARKER);
     fs::write_atomic(&marker, format!("{}\n", file.display()).as_bytes(), 0o600)?;
-    let (kept, note) = match (&snapshot.keys, choice) {
+    if purpose == Purpose::Drill {
+        drill::begin(&source.data_dir)?;
+    }
+    let (kept, mut note) = match (&snapshot.keys, choice) {
         (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys)?),
         // A token that was retired after the snapshot stays retired.
         _ => (vec![tokens::key()], note_on_kept_keys(authorities).to_owned()),
@@ -99,14 +132,40 @@ pub async fn replace_state(source: &Source, file: &Path, mode: Mode) -> Result<S
         restored::write(&source.data_dir, &settings)?;
     }
 
+    let mut identity = ended(&snapshot.state);
+    if let Some((identity, replaced)) = identity.as_mut().zip(pending.existing().and_then(ended)) {
+        identity.inherit(replaced);
+    }
+    begin_incarnation(&mut pending, identity, &source.data_dir)?;
+
     eprintln!("[3/3] writing {} objects", snapshot.state.len());
-    let done = pending.replace_state(snapshot.state, &kept, &seal, &*SystemRand::shared());
+    let done = pending.replace_state(snapshot.state.clone(), &kept, &seal, &*SystemRand::shared());
     let done = done.context("cannot restore the snapshot; the server does not start until a restore succeeds")?;
     fs::remove_if_exists(&marker)?;
     sync(&server_dir)?;
 
     report(done);
+    if drill::is_drill(&source.data_dir)? {
+        note += "\nthis server is a restore drill: it writes no snapshots or backups to the destination";
+    }
     Ok(note)
+}
+
+/// The identity of `state`, whose incarnation ends here.
+fn ended(state: &State) -> Option<Identity> {
+    Some(Identity::find(|key| state.get(key))?.ended_at(state.revision()))
+}
+
+/// Makes the new state the successor of `identity`. A state without one becomes a new cluster at its first start.
+fn begin_incarnation(pending: &mut PendingReset, identity: Option<Identity>, data_dir: &Path) -> Result<()> {
+    let Some(identity) = identity else { return Ok(()) };
+    Ledger::discard(&snapshots::ledger(data_dir))?;
+
+    let id = rand::uuid(&*SystemRand::shared());
+    let record = identity.record_of_next(&id, Timestamp::from_secs(encryption::now_secs()));
+    let payload = Payload::find(record.to_string()).context("the record of the incarnation has no resource version")?;
+    pending.add(Identity::record_key(), payload);
+    Ok(())
 }
 
 fn lock(server_dir: &Path, seal: &SealRef) -> Result<PendingReset> {

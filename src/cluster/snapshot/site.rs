@@ -4,26 +4,36 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::choice::{Access, Authorities, Mode};
-use super::restore::{self, refuse_incomplete};
-use super::source::{Bucket, Source};
+use super::drill;
+use super::lineage::Lineage;
+use super::restore::{self, Purpose, refuse_incomplete};
+use super::selection::{Candidate, Content, choose};
+use super::source::{Bucket, Location, Snapshot, Source};
 use skiff_apiserver::admission::node_restriction::SERVER_LABEL;
 use skiff_backup::name::Name;
 use skiff_backup::repositories::Destination;
 use skiff_config::site::SiteFlags;
-use skiff_object::kind::{NAMESPACE, NODE};
+use skiff_object::kind::NODE;
+use skiff_security::join::JoinToken;
 use skiff_store::KeyRange;
 
-/// Each one is downloaded and verified, because only its content tells its cluster.
-const EXAMINED_MAX: usize = 20;
+/// Of an earlier version's snapshot with other CAs and another token, only the whole content tells the cluster. So many
+/// of the newest are read, in case both were rotated.
+const STRANGERS_READ_MAX: usize = 20;
 
-/// A verified snapshot that the token decrypts.
+/// A verified snapshot that the token decrypts. It is kept in memory: its file may be deleted before it is restored.
 pub struct SiteSnapshot {
     source: Source,
-    found: Found,
+    location: Location,
+    snapshot: Snapshot,
+    origin: Origin,
+    purpose: Purpose,
+    /// The data directory had its CAs or their successors before the restore.
+    has_own_authorities: bool,
 }
 
 /// The server that saved a snapshot.
@@ -37,16 +47,11 @@ pub struct Origin {
     pub servers: Vec<String>,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Found {
-    file: PathBuf,
-    /// Why it cannot be read. Nothing else is known then.
-    error: Option<String>,
-    cluster: String,
+/// What the first block of a snapshot tells.
+struct Header {
+    lineage: Option<Lineage>,
+    authority_hash: String,
     is_unlocked: bool,
-    /// The data directory has its CAs, or their successors.
-    has_own_authorities: bool,
-    origin: Origin,
 }
 
 impl SiteSnapshot {
@@ -54,7 +59,8 @@ impl SiteSnapshot {
     pub async fn find(flags: &SiteFlags) -> Result<Self> {
         let from = &flags.site.from;
         let mut source = Source::of(from)?;
-        ensure!(source.token.is_some(), "set --token to the server token of the lost cluster");
+        let token = source.token.as_ref().context("set --token to the server token of the lost cluster")?;
+        let secret = JoinToken::parse(&token.0).secret().to_owned();
         // A local file comes first, and `--s3-bucket` needs no `--s3`.
         source.bucket = super::source::client(from.s3.bucket()?)?.map_or(Bucket::None, Bucket::Configured);
 
@@ -62,44 +68,88 @@ impl SiteSnapshot {
         if let Destination::Directory(dir) = flags.site.destination()? {
             folders.push(dir);
         }
-        let files = match &flags.snapshot {
+        let locations = match &flags.snapshot {
             Some(name) => {
                 let local = folders.iter().map(|dir| dir.join(name)).find(|path| path.exists());
-                vec![local.unwrap_or_else(|| name.clone())]
+                vec![source.locate(local.as_deref().unwrap_or(name))]
             }
-            None => newest_files(&source, &folders).await?,
+            None => list(&source, &folders).await?,
         };
 
-        let mut all = Vec::new();
-        for file in files {
-            let unreadable = |error: anyhow::Error| Found {
-                file: file.clone(),
-                error: Some(format!("{error:#}")),
-                ..Found::default()
-            };
-            all.push(examine(&source, &file).await.unwrap_or_else(unreadable));
+        let mut candidates = examine(&source, &locations, &secret).await;
+        let at = choose(&candidates)?;
+        let location = locations[at].clone();
+        let snapshot = source.read_at(&location).await.map_err(|error| {
+            let damaged = candidates.remove(at).name;
+            candidates.retain(|other| other.name != damaged);
+            match choose(&candidates) {
+                Ok(next) => {
+                    anyhow::anyhow!("{error:#}. To restore an older snapshot, set --snapshot {}", candidates[next].name)
+                }
+                Err(_) => error,
+            }
+        })?;
+
+        let found = Self {
+            origin: origin_of(&snapshot, name_of(location.path())),
+            has_own_authorities: restore::authorities(&source.server_dir(), &snapshot) == Authorities::Own,
+            purpose: Purpose::of(flags.drill),
+            source,
+            location,
+            snapshot,
+        };
+        found.check(&candidates[at])?;
+        for other in &candidates {
+            if let Content::Unknown(error) = &other.content {
+                eprintln!("warning: {error}; by its name, it is an older one");
+            }
         }
-        Ok(Self { found: choose(&all)?.clone(), source })
+        Ok(found)
+    }
+
+    fn check(&self, chosen: &Candidate) -> Result<()> {
+        let lineage = Lineage::of(&self.snapshot.state);
+        ensure!(
+            matches!(&chosen.content, Content::Unlocked(expected) if lineage.as_ref() == Some(expected)),
+            "{} has changed while it was read: run the command again",
+            chosen.name
+        );
+
+        let data_dir = &self.source.data_dir;
+        let is_drill = drill::is_drill(data_dir)?;
+        match self.purpose {
+            Purpose::Drill => ensure!(
+                is_drill || !self.is_restored(),
+                "this machine has the cluster itself: run the drill on a spare machine"
+            ),
+            Purpose::Recovery => ensure!(
+                !is_drill,
+                "this machine has a restore drill: add --drill to continue it. For a real restore, stop the server and move {} away",
+                self.source.server_dir().display()
+            ),
+        }
+        Ok(())
     }
 
     pub fn file(&self) -> &Path {
-        &self.found.file
+        self.location.path()
     }
 
     pub fn origin(&self) -> &Origin {
-        &self.found.origin
+        &self.origin
     }
 
     /// Whether the data directory has this cluster already. Its state may be newer than any snapshot then.
     pub fn is_restored(&self) -> bool {
         let dir = self.source.server_dir();
-        self.found.has_own_authorities && dir.join("db").exists() && refuse_incomplete(&dir).is_ok()
+        self.has_own_authorities && dir.join("db").exists() && refuse_incomplete(&dir).is_ok()
     }
 
     /// The server must be stopped.
     pub async fn restore(&self) -> Result<()> {
-        let note = restore::replace_state(&self.source, &self.found.file, Mode::OwnCluster).await?;
-        if self.found.origin.servers.len() > 1 {
+        let Self { source, snapshot, purpose, .. } = self;
+        let note = restore::replace_state(source, self.file(), snapshot, Mode::OwnCluster, *purpose).await?;
+        if self.origin.servers.len() > 1 && *purpose == Purpose::Recovery {
             println!("other servers have to join again with an empty --data-dir");
         }
         println!("{note}");
@@ -107,41 +157,67 @@ impl SiteSnapshot {
     }
 }
 
-/// The newest first.
-async fn newest_files(source: &Source, folders: &[PathBuf]) -> Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
+/// All snapshots, those with the latest time in their names first.
+async fn list(source: &Source, folders: &[PathBuf]) -> Result<Vec<Location>> {
+    let mut all = Vec::new();
     for dir in folders {
-        files.extend(skiff_backup::files(dir).into_iter().map(|name| dir.join(name)));
+        all.extend(skiff_backup::files(dir).into_iter().map(|name| Location::File(dir.join(name))));
     }
     if let Bucket::Configured(s3) = &source.bucket {
         let listed = s3.list().await.context("cannot list the bucket")?;
-        files.extend(listed.into_iter().map(|item| PathBuf::from(item.name)));
+        all.extend(listed.into_iter().map(|item| Location::Bucket(item.name.into())));
     }
 
-    files.sort_by_cached_key(|file| {
-        (Reverse(Name::parse(name_of(file)).map(|name| name.secs)), file.file_name().map(ToOwned::to_owned))
-    });
-    files.dedup_by(|a, b| name_of(a) == name_of(b));
-    files.truncate(EXAMINED_MAX);
-    Ok(files)
+    all.sort_by_cached_key(|location| Reverse(Name::parse(name_of(location.path())).map(|name| name.secs)));
+    Ok(all)
 }
 
-async fn examine(source: &Source, file: &Path) -> Result<Found> {
-    let snapshot = source.read(file).await?;
-    let system = snapshot.state.get(&NAMESPACE.key("", "kube-system")).context("it has no namespace kube-system")?;
+/// One candidate for each location.
+async fn examine(source: &Source, locations: &[Location], secret: &str) -> Vec<Candidate> {
+    let mut headers = Vec::new();
+    for location in locations {
+        headers.push(header(source, location, secret).await);
+    }
+    let unlocked = headers.iter().flatten().flatten().filter(|header| header.is_unlocked);
+    let own_authorities: BTreeSet<String> = unlocked.map(|header| header.authority_hash.clone()).collect();
 
+    let mut candidates = Vec::new();
+    for (at, (location, header)) in locations.iter().zip(headers).enumerate() {
+        let content = match header {
+            Err(error) => Err(error),
+            Ok(Some(Header { lineage: Some(lineage), is_unlocked: true, .. })) => Ok(Content::Unlocked(lineage)),
+            Ok(Some(Header { lineage: Some(lineage), .. })) => Ok(Content::Locked(lineage)),
+            Ok(Some(header)) if own_authorities.contains(&header.authority_hash) => read_whole(source, location).await,
+            // Another cluster's encryption at rest makes it unreadable.
+            Ok(_) if at < STRANGERS_READ_MAX => Ok(read_whole(source, location).await.unwrap_or(Content::Foreign)),
+            Ok(_) => Ok(Content::Foreign),
+        };
+        let content = content.unwrap_or_else(|error| Content::Unknown(format!("{error:#}")));
+        candidates.push(Candidate { name: name_of(location.path()).to_owned(), content });
+    }
+    candidates
+}
+
+async fn header(source: &Source, location: &Location, secret: &str) -> Result<Option<Header>> {
+    let Some(sealed) = source.read_header(location).await? else { return Ok(None) };
+    let is_unlocked = sealed.open(secret)?.is_some();
+    Ok(Some(Header { lineage: sealed.lineage, authority_hash: sealed.authority_hash, is_unlocked }))
+}
+
+/// For the snapshots of earlier versions, whose first block has no lineage.
+async fn read_whole(source: &Source, location: &Location) -> Result<Content> {
+    let snapshot = source.read_at(location).await?;
+    let lineage = Lineage::of(&snapshot.state);
+    let lineage = lineage.with_context(|| format!("{} has no namespace kube-system", location.path().display()))?;
+    let is_unlocked = restore::access(source, &snapshot.keys) == Access::GivenToken;
+    Ok(if is_unlocked { Content::Unlocked(lineage) } else { Content::Locked(lineage) })
+}
+
+fn origin_of(snapshot: &Snapshot, file: &str) -> Origin {
     let nodes = KeyRange::resource(&NODE.resource());
     let servers = snapshot.state.range(&nodes).filter(|node| node.meta().label(SERVER_LABEL).is_some());
     let servers: Vec<(&str, &str)> = servers.map(|node| (node.key().name(), node.meta().uid())).collect();
-
-    Ok(Found {
-        file: file.to_owned(),
-        error: None,
-        cluster: system.meta().uid().to_owned(),
-        is_unlocked: restore::access(source, &snapshot.keys) == Access::GivenToken,
-        has_own_authorities: restore::authorities(&source.server_dir(), &snapshot) == Authorities::Own,
-        origin: origin(name_of(file), &servers),
-    })
+    origin(file, &servers)
 }
 
 /// `servers` are names and UIDs. Both the prefix and the node in a snapshot's name may contain hyphens.
@@ -156,33 +232,6 @@ fn origin(file: &str, servers: &[(&str, &str)]) -> Origin {
     }
 }
 
-/// `all` has the newest first.
-fn choose(all: &[Found]) -> Result<&Found> {
-    let Some(at) = all.iter().position(|found| found.is_unlocked) else {
-        let Some(newest) = all.first() else {
-            bail!("found no snapshot: check the bucket and folder, or the directory")
-        };
-        match &newest.error {
-            Some(error) => bail!("{error}"),
-            None => bail!("the token does not decrypt {}, nor any other snapshot that was read", newest.file.display()),
-        }
-    };
-    let chosen = &all[at];
-
-    let mut clusters = BTreeSet::new();
-    let newest = all.iter().filter(|found| found.is_unlocked && clusters.insert(found.cluster.clone()));
-    let choices: Vec<String> =
-        newest.map(|found| format!("{} (cluster {})", name_of(&found.file), found.cluster)).collect();
-    ensure!(choices.len() == 1, "the token fits several clusters: set --snapshot to one of {}", choices.join(", "));
-
-    // Going back further than necessary loses objects, so it has to be asked for.
-    if let Some(newer) = all[..at].iter().find(|found| found.error.is_some() || found.cluster == chosen.cluster) {
-        let why = newer.error.clone().unwrap_or_else(|| format!("{} needs another token", newer.file.display()));
-        bail!("{why}. To restore an older snapshot, set --snapshot {}", name_of(&chosen.file));
-    }
-    Ok(chosen)
-}
-
 fn name_of(file: &Path) -> &str {
     file.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
@@ -191,32 +240,10 @@ fn name_of(file: &Path) -> &str {
 mod tests {
     use super::*;
 
-    /// Each word is a file: its cluster, and `+` if the token decrypts it or `!` if it is damaged.
-    fn chosen(files: &str) -> String {
-        let found = |word: &str| Found {
-            file: word.into(),
-            error: word.ends_with('!').then(|| "damaged".into()),
-            cluster: word[..1].into(),
-            is_unlocked: word.ends_with('+'),
-            ..Found::default()
-        };
-        let all: Vec<Found> = files.split_whitespace().map(found).collect();
-        choose(&all).map_or_else(|error| error.to_string(), |found| name_of(&found.file).into())
-    }
-
-    #[test]
-    fn the_newest_snapshot_of_the_tokens_cluster_is_chosen_and_nothing_is_guessed() {
-        assert_eq!(chosen("b3 a2+ a1+ a0!"), "a2+");
-        assert!(chosen("b3+ a2+").contains("several clusters"));
-        assert!(chosen("a3 a2+").contains("a3 needs another token"));
-        assert!(chosen("a3! a2+").ends_with("--snapshot a2+"));
-        assert!(chosen("a1").contains("does not decrypt") && chosen("").contains("no snapshot"));
-    }
-
     #[test]
     fn the_name_of_a_snapshot_tells_its_server() {
         let servers = [("1", "u1"), ("edge-1", "u2")];
-        assert_eq!(origin("on-demand-edge-1-1790000000.snapshot.gz", &servers).node_uid, "u2");
+        assert_eq!(origin("on-demand-edge-1-1790000000.0123456789ab.snapshot.gz", &servers).node_uid, "u2");
         assert_eq!(origin("scheduled-other-1790000000.snapshot.gz", &servers).node, "");
     }
 }

@@ -17,6 +17,9 @@ use skiff_security::encryption::config::Config;
 use skiff_security::join::JoinToken;
 use skiff_store::{self as store, SnapshotError, State};
 
+/// The keys of most clusters end well before this.
+const START_BYTES: usize = 64 << 10;
+
 /// Where snapshots are, and what decrypts them.
 pub struct Source {
     pub data_dir: PathBuf,
@@ -32,6 +35,21 @@ pub enum Bucket {
     Configured(S3),
     /// The command is about the bucket alone.
     Requested(S3),
+}
+
+/// Where one snapshot is.
+#[derive(Clone, Debug)]
+pub enum Location {
+    File(PathBuf),
+    /// Its name in the bucket.
+    Bucket(PathBuf),
+}
+
+impl Location {
+    pub fn path(&self) -> &Path {
+        let (Self::File(path) | Self::Bucket(path)) = self;
+        path
+    }
 }
 
 /// A verified snapshot.
@@ -106,8 +124,36 @@ impl Source {
 
     /// Reads and verifies the snapshot `file`.
     pub async fn read(&self, file: &Path) -> Result<Snapshot> {
-        let local = self.fetch(file).await?;
-        self.decrypt(&local.path).await.with_context(|| format!("cannot read the snapshot {}", file.display()))
+        self.read_at(&self.locate(file)).await
+    }
+
+    pub async fn read_at(&self, location: &Location) -> Result<Snapshot> {
+        let local = self.fetch(location, None).await?;
+        let snapshot = self.decrypt(&local.path).await;
+        snapshot.with_context(|| format!("cannot read the snapshot {}", location.path().display()))
+    }
+
+    /// The first block of a snapshot, without downloading the rest. `None` for the snapshots of early versions.
+    pub async fn read_header(&self, location: &Location) -> Result<Option<SealedKeys>> {
+        let start = self.fetch(location, Some(START_BYTES)).await?;
+        let mut header = store::read_snapshot_keys(&start.path);
+        if header.is_err() && start.is_download {
+            drop(start);
+            header = store::read_snapshot_keys(&self.fetch(location, None).await?.path);
+        }
+
+        let header = header.with_context(|| format!("cannot read the snapshot {}", location.path().display()))?;
+        header.map(|bytes| SealedKeys::parse(&bytes)).transpose()
+    }
+
+    /// What a user means by `file`.
+    pub fn locate(&self, file: &Path) -> Location {
+        let found = [file.to_owned(), self.folder.join(file)].into_iter().find(|path| path.exists());
+        match (&self.bucket, found) {
+            (Bucket::Requested(_), _) => Location::Bucket(file.to_owned()),
+            (Bucket::Configured(_), None) if file.is_relative() => Location::Bucket(file.to_owned()),
+            (_, found) => Location::File(found.unwrap_or_else(|| file.to_owned())),
+        }
     }
 
     /// `--encryption-provider-config`, unless the file is missing, as on a new machine.
@@ -156,20 +202,24 @@ impl Source {
         Ok(Keys::Locked)
     }
 
-    async fn fetch(&self, file: &Path) -> Result<LocalFile> {
-        let found = [file.to_owned(), self.folder.join(file)].into_iter().find(|path| path.exists());
-        let s3 = match (&self.bucket, found) {
-            (Bucket::Requested(s3), _) => s3,
-            (Bucket::Configured(s3), None) if file.is_relative() => s3,
-            (_, found) => return Ok(LocalFile { path: found.unwrap_or_else(|| file.to_owned()), is_download: false }),
+    /// With `bytes`, only the start is downloaded.
+    async fn fetch(&self, location: &Location, bytes: Option<usize>) -> Result<LocalFile> {
+        let (Location::Bucket(name), Bucket::Requested(s3) | Bucket::Configured(s3)) = (location, &self.bucket) else {
+            return Ok(LocalFile { path: location.path().to_owned(), is_download: false });
         };
 
         fs::private_dir(&self.folder)?;
-        let name = file.to_string_lossy();
+        let name = name.to_string_lossy();
         let path = self.folder.join(format!("{}.download", name.replace('/', "_")));
         let local = LocalFile { path, is_download: true };
-        eprintln!("downloading {name} from the bucket");
-        s3.get(&name, &local.path).await.with_context(|| format!("cannot download {name}"))?;
+        let downloaded = match bytes {
+            Some(bytes) => s3.get_start(&name, &local.path, bytes).await,
+            None => {
+                eprintln!("downloading {name} from the bucket");
+                s3.get(&name, &local.path).await
+            }
+        };
+        downloaded.with_context(|| format!("cannot download {name}"))?;
         Ok(local)
     }
 }

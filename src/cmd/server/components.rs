@@ -111,6 +111,7 @@ fn start_node(scope: &Scope, server: &Server, cache: Arc<Cache>, children: Arc<C
         network: config.network.clone(),
         components: config.components.clone(),
         control_plane: true,
+        holds_addresses: !server.is_drill,
         serving,
         shown: None,
         to_kubelets: skiff_security::tls::client_config_as(pki.server_ca.pem(), pki.kubelet_client.current().clone())?,

@@ -35,7 +35,7 @@ use skiff_cluster::cluster::{Member, PeerClient};
 use skiff_cluster::datastore;
 use skiff_cluster::identities::sans;
 use skiff_cluster::join::tokens::JoinTokens;
-use skiff_cluster::snapshot;
+use skiff_cluster::snapshot::{self, drill};
 use skiff_config::ServerConfig;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_sandbox::Children;
@@ -46,8 +46,14 @@ use skiff_store::Store;
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs until SIGTERM or SIGINT.
-pub async fn run(config: ServerConfig) -> Result<()> {
+pub async fn run(mut config: ServerConfig) -> Result<()> {
     telemetry::start(&config.log);
+    let is_drill = drill::is_drill(&config.data_dir)?;
+    if is_drill {
+        tracing::warn!("this server is a restore drill: it writes no snapshots or backups to the destination");
+        drill::restrict(&mut config);
+    }
+
     let clock = SystemClock::shared();
     let started = clock.elapsed();
     let root = Scope::root("skiff");
@@ -55,7 +61,7 @@ pub async fn run(config: ServerConfig) -> Result<()> {
     let port = config.port;
     let ready_file = config.node.ready_file.clone().filter(|_| !config.run_node);
     let welcome = welcome::Welcome::of(&config);
-    let starting = start(&root, config, clock.clone());
+    let starting = start(&root, config, is_drill, clock.clone());
     let (stages, api) = tokio::select! {
         running = starting => running?,
         () = signals.next() => return Ok(()),
@@ -130,9 +136,11 @@ pub struct Server {
     /// `None` without `--volume-backups`.
     pub repositories: Option<Arc<Repositories>>,
     tokens: Arc<JoinTokens>,
+    /// It is a copy that runs beside its original.
+    pub is_drill: bool,
 }
 
-async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<(Stages, Arc<Api>)> {
+async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockRef) -> Result<(Stages, Arc<Api>)> {
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = bind(&config)?;
     snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
@@ -146,7 +154,7 @@ async fn start(root: &Scope, config: ServerConfig, clock: ClockRef) -> Result<(S
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
     let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
-    let server = serving::start(root, &mut stages, config, state, listener, clock).await?;
+    let server = serving::start(root, &mut stages, config, state, listener, is_drill, clock).await?;
     bootstrapping::ensure(&server).await?;
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;

@@ -50,6 +50,7 @@ pub async fn start(
     mut config: ServerConfig,
     state: State,
     listener: TcpListener,
+    is_drill: bool,
     clock: ClockRef,
 ) -> Result<Server> {
     let State { store, pki, token, peer_client, datastore } = state;
@@ -66,7 +67,8 @@ pub async fn start(
     let tokens = JoinTokens::open(token, agent_token, &config.data_dir.join("server"), &pki, (store.clone(), etcd))?;
     tokens.start(&http);
 
-    let dialer = Arc::new(ClusterDialer::new(&pki, peer_client.clone(), config.run_node.then_some(&config.node))?);
+    let own_node = config.run_node.then_some(&config.node);
+    let dialer = Arc::new(ClusterDialer::new(&pki, store.clone(), peer_client.clone(), own_node)?);
     let api = api(&config, &pki, store.clone(), dialer.clone(), &http, clock.clone(), rand.clone())?;
     // A new member has no state to answer from yet.
     let is_new = store.is_outside();
@@ -87,7 +89,8 @@ pub async fn start(
     let certificates = ServerCertificates::new(pki.clone(), peer_client.clone(), Some(Kubeconfig::of(&config)));
     let repositories = config.volume_backups.as_ref().map(|wanted| {
         let secret = KeySecret { client: client.clone(), tokens: tokens.clone() };
-        Repositories::new(wanted.destination.clone(), Box::new(secret), clock.clone())
+        let open = if is_drill { Repositories::read_only } else { Repositories::new };
+        open(wanted.destination.clone(), Box::new(secret), clock.clone())
     });
     let repositories = repositories.transpose()?;
     let server = Server {
@@ -103,6 +106,7 @@ pub async fn start(
         rand,
         repositories,
         tokens,
+        is_drill,
     };
 
     let seed = server.config.server.as_ref().map(|url| Endpoint { host: url.host.clone(), port: url.port }.authority());

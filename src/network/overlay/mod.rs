@@ -14,14 +14,14 @@ mod underlay;
 mod vxlan;
 mod wireguard;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub use self::apply::LinkNames;
 pub use self::backend::Backend;
@@ -38,6 +38,7 @@ use super::netlink::monitor;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::cache::Cache;
+use skiff_client::identity::{can_tell_absence, is_absent_since_restore};
 use skiff_client::{Change, Client, EventRecorder, ObjectView};
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
@@ -50,6 +51,9 @@ const PAUSE_PER_NODE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Retry interval after a failure.
 const RETRY: Duration = Duration::from_secs(5);
+/// How long a start waits to learn of a restore. A server without a quorum cannot list all that tells of one.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+const ABSENCE_INTERVAL: Duration = Duration::from_millis(500);
 /// Resync interval.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(3_600);
 
@@ -112,6 +116,7 @@ pub fn start(scope: &Scope, api: Api, config: Config, pods: PodNetwork, node_ips
         config,
         pods,
         peers: BTreeMap::new(),
+        absent: BTreeSet::new(),
         own: None,
         targets,
         mtu,
@@ -148,6 +153,8 @@ struct Overlay {
     pods: PodNetwork,
     /// All nodes of the cluster, this one too.
     peers: BTreeMap<String, Peer>,
+    /// The peers that only a restored snapshot tells of. Their pods may be those of the original cluster.
+    absent: BTreeSet<String>,
     own: Option<ObjectView<Node>>,
     /// The nodes to probe.
     targets: watch::Sender<Vec<Target>>,
@@ -178,9 +185,11 @@ impl Overlay {
         self.peers.clear();
         let mut nodes = self.cache.subscribe(&[&NODE]);
         self.update_peers(nodes.next().await);
+        let _ = timeout(LIST_TIMEOUT, self.cache.until(|snap| can_tell_absence(snap).then_some(()))).await;
         loop {
             sleep(DEBOUNCE).await;
             self.update_peers(nodes.take());
+            self.absent = self.absent_peers();
             kernel_changes.mark_unchanged();
             let (ips, blocked) = (node_ips.borrow_and_update().clone(), unreachable.borrow_and_update().clone());
             let is_done = self.reconcile(&ips, blocked).await;
@@ -190,6 +199,7 @@ impl Overlay {
             while !has_changed {
                 has_changed = tokio::select! {
                     changes = nodes.next() => self.update_peers(changes),
+                    () = until_one_returns(&self.cache, &self.absent), if !self.absent.is_empty() => true,
                     Ok(()) = kernel_changes.changed() => true,
                     Ok(()) = node_ips.changed() => true,
                     Ok(()) = unreachable.changed() => true,
@@ -197,6 +207,12 @@ impl Overlay {
                 };
             }
         }
+    }
+
+    fn absent_peers(&self) -> BTreeSet<String> {
+        let snap = self.cache.snapshot();
+        let others = self.peers.keys().filter(|name| **name != self.config.node);
+        others.filter(|name| is_absent_since_restore(&snap, name)).cloned().collect()
     }
 
     /// Updates the peers. Returns whether a relevant field changed; most changes are heartbeats.
@@ -263,10 +279,11 @@ impl Overlay {
         };
         let tunnel = Tunnel { cidrs: &own.pod_cidrs, mtu, machine: main, now_secs: self.cache.now().as_secs() };
         let identity = self.kernel.identity(tunnel).await?;
-        let plan = plan::plan(&own, self.peers.values());
+        let peers: Vec<&Peer> = self.peers.values().filter(|peer| !self.absent.contains(&peer.name)).collect();
+        let plan = plan::plan(&own, peers.iter().copied());
         problems.extend(plan.problems.iter().cloned());
         problems.extend(self.kernel.apply(&plan, tunnel).await?);
-        let targets = check::targets(&own.name, self.peers.values());
+        let targets = check::targets(&own.name, peers.into_iter());
         self.targets.send_if_modified(|known| std::mem::replace(known, targets) != *known);
         self.publish(&own.endpoints, identity).await
     }
@@ -276,5 +293,17 @@ impl Overlay {
         let Some(own) = &self.own else { return Ok(()) };
         let wanted = peer::annotations(self.config.backend, endpoints, identity);
         self.reporter.annotate(own, &wanted).await.map_err(OverlayError::Publish)
+    }
+}
+
+/// Looks at intervals: the heartbeat that ends an absence changes no Node, and most changes of a cache are other ones.
+async fn until_one_returns(cache: &Cache, absent: &BTreeSet<String>) {
+    loop {
+        let snap = cache.snapshot();
+        if absent.iter().any(|name| !is_absent_since_restore(&snap, name)) {
+            return;
+        }
+        drop(snap);
+        sleep(ABSENCE_INTERVAL).await;
     }
 }

@@ -20,6 +20,7 @@ use super::naming;
 use super::reference::Reference;
 use crate::containerd::oci::Descriptor;
 use crate::containerd::store::{self, Chunks, ImageError, Store};
+use skiff_client::identity::is_absent_since_restore;
 use skiff_object::TreePath;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
@@ -81,7 +82,9 @@ fn candidates(ctx: &Context, holders: &[String]) -> Option<Vec<Peer>> {
     let snap = ctx.cache.snapshot();
     let own = snap.find::<Node>("", &ctx.node_name)?.object().tree();
     let mut peers = Vec::new();
-    for node in snap.list::<Node>("").iter().filter(|node| node.is_ready()) {
+    for node in
+        snap.list::<Node>("").iter().filter(|node| node.is_ready() && !is_absent_since_restore(&snap, node.name()))
+    {
         let tree = node.object().tree();
         let is_same = |path: &str| tree.text(path) == own.text(path);
         let ip = node.address("InternalIP").and_then(|ip| ip.parse::<IpAddr>().ok());

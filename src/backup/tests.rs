@@ -1,0 +1,194 @@
+//! Snapshots of temporary stores, and their retention in shared directories.
+
+use super::*;
+use skiff_base::clock::ManualClock;
+use skiff_client::identity::Identity;
+use skiff_object::tree::json;
+use skiff_store::{Command, Payload};
+
+struct FixedKeys;
+
+impl KeySource for FixedKeys {
+    fn sealed(&self) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
+        Box::pin(async { Ok(b"keys".to_vec()) })
+    }
+}
+
+/// A backup whose clock is at second 7.
+pub(crate) async fn backup(folder: &Path, keep: usize, keep_bytes: u64) -> (Arc<Backup>, Arc<ManualClock>) {
+    backup_of("n", folder, keep, keep_bytes).await
+}
+
+async fn backup_of(node: &str, dir: &Path, keep: usize, keep_bytes: u64) -> (Arc<Backup>, Arc<ManualClock>) {
+    let (folder, ledger) = (dir.join("snapshots"), dir.join("ledger"));
+    let name = "tick".to_owned();
+    let config = Config { schedule: None, name, folder, ledger, keep, keep_bytes, compress: true, s3: None };
+    let clock = ManualClock::starting_at(7_000_000_000);
+
+    let store = Store::temporary().await;
+    let namespace = json!({"metadata": {"resourceVersion": "", "uid": hex(&random_bytes::<4>())}});
+    store.propose(Command::create(Identity::key(), Payload::find(namespace.to_string()).unwrap())).await.unwrap();
+    (Backup::new(store, Box::new(FixedKeys), clock.clone(), node.to_owned(), config).unwrap(), clock)
+}
+
+/// The same server after a restart.
+fn restarted(backup: &Backup, node: &str) -> Arc<Backup> {
+    let (store, clock, config) = (backup.store.clone(), backup.clock.clone(), backup.config.clone());
+    Backup::new(store, Box::new(FixedKeys), clock, node.to_owned(), config).unwrap()
+}
+
+/// The snapshots in `folder`, sorted and without tags and endings.
+pub(crate) fn stems(folder: &Path) -> Vec<String> {
+    let mut names: Vec<String> = files(folder).iter().map(|file| file.split('.').next().unwrap().to_owned()).collect();
+    names.sort();
+    names
+}
+
+fn there(backup: &Backup) -> Vec<String> {
+    stems(&backup.config.folder)
+}
+
+#[tokio::test]
+async fn snapshots_within_one_second_have_distinct_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backup, _) = backup(folder.path(), 1, 1 << 30).await;
+    for _ in 0..3 {
+        backup.take("by-hand").await.unwrap();
+    }
+    let names = ["by-hand-n-7", "by-hand-n-8", "by-hand-n-9"];
+    assert_eq!(there(&backup), names);
+}
+
+#[tokio::test]
+async fn retention_size_limits_scheduled_snapshots() {
+    let folder = tempfile::tempdir().unwrap();
+    let (measured, _) = backup(folder.path(), 9, 1 << 30).await;
+    let bytes = measured.take("by-hand").await.unwrap().bytes;
+    // Member IDs differ, which changes the compressed size by a few bytes.
+    for (keep_bytes, stay) in [(bytes * 5 / 2, 2), (bytes * 3 / 2, 1), (bytes / 2, 1)] {
+        let folder = tempfile::tempdir().unwrap();
+        let (backup, clock) = backup(folder.path(), 9, keep_bytes).await;
+        backup.take("by-hand").await.unwrap();
+        for _ in 0..4 {
+            clock.advance(std::time::Duration::from_secs(1));
+            backup.take_scheduled().await;
+        }
+        let names = there(&backup);
+        let ticks: Vec<&String> = names.iter().filter(|name| name.starts_with("tick-n-")).collect();
+        assert_eq!(ticks.len(), stay, "{names:?} of {bytes} each in {keep_bytes}");
+        assert_eq!(names[0], "by-hand-n-7", "manual snapshots are kept");
+    }
+}
+
+#[tokio::test]
+async fn of_an_earlier_version_only_the_snapshots_with_this_member_are_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (first, _) = backup_of("first", dir.path(), 1, 1 << 30).await;
+    first.take_scheduled().await;
+
+    let stranger = Store::temporary().await;
+    let own = &first.store;
+    for (store, stem) in [(own, "tick-second-1"), (own, "tick-other-2"), (&stranger, "tick-third-3")] {
+        let file = format!("{stem}.snapshot.gz");
+        store.export().write(first.config.folder.join(&file), true, Vec::new()).await.unwrap();
+        std::fs::write(site.dir.path().join(file), "perhaps of another cluster").unwrap();
+    }
+
+    let third = restarted(&first, "third");
+    third.adopt_snapshots_of("second");
+    third.copy_beside(site.server());
+    third.take_scheduled().await;
+    assert_eq!(there(&third), ["tick-other-2", "tick-third-3", "tick-third-7"]);
+    assert_eq!(stems(site.dir.path()), ["tick-other-2", "tick-second-1", "tick-third-3", "tick-third-7"]);
+}
+
+#[tokio::test]
+async fn clusters_with_one_node_name_neither_overwrite_nor_delete_each_others_snapshots() {
+    let site = repositories::tests::Site::new();
+    let mut sites = Vec::new();
+    for _ in 0..2 {
+        let dir = tempfile::tempdir().unwrap();
+        let (backup, _) = backup(dir.path(), 1, 1 << 30).await;
+        backup.copy_beside(site.server());
+        backup.take_scheduled().await;
+        sites.push((dir, backup));
+    }
+    assert_eq!(stems(site.dir.path()), ["tick-n-7", "tick-n-7"]);
+
+    sites[0].1.take_scheduled().await;
+    assert_eq!(stems(site.dir.path()), ["tick-n-7", "tick-n-8"]);
+}
+
+#[tokio::test]
+async fn a_new_incarnation_keeps_the_snapshots_of_its_ancestor() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backup, clock) = backup(dir.path(), 1, 1 << 30).await;
+    backup.take_scheduled().await;
+
+    let state = backup.store.state();
+    let record = Identity::find(|key| state.get(key)).unwrap().record_of_next("r1", Timestamp::UNIX_EPOCH);
+    let create = Command::create(Identity::record_key(), Payload::find(record.to_string()).unwrap());
+    backup.store.propose(create).await.unwrap();
+
+    let restored = restarted(&backup, "n");
+    for _ in 0..2 {
+        clock.advance(std::time::Duration::from_secs(1));
+        restored.take_scheduled().await;
+    }
+    assert_eq!(there(&restored), ["tick-n-7", "tick-n-9"]);
+}
+
+#[test]
+fn a_prune_goes_by_the_order_of_saving_and_not_by_the_clock() {
+    let there = ["a-n-900.x.snapshot", "a-n-5.y.snapshot", "a-n-1.z.snapshot"].map(str::to_owned);
+    let mut ledger = Ledger::new("c1");
+    there[..2].iter().for_each(|file| ledger.add("a", file.clone()));
+    assert_eq!(ledger.beyond_newest(&there, Place::Destination, "", 1), ["a-n-900.x.snapshot"]);
+}
+
+#[tokio::test]
+async fn the_directory_of_volume_backups_gets_the_snapshots_with_their_retention() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = repositories::tests::Site::new();
+    let (backup, clock) = backup(dir.path(), 1, 1 << 30).await;
+    backup.copy_beside(site.server());
+    for _ in 0..2 {
+        clock.advance(std::time::Duration::from_secs(1));
+        backup.take_scheduled().await;
+    }
+    assert_eq!(stems(site.dir.path()), ["tick-n-9"]);
+}
+
+#[tokio::test]
+async fn incomplete_snapshots_of_this_server_are_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backup, _) = backup(folder.path(), 1, 1 << 30).await;
+    let paths =
+        ["tick-n-1.snapshot.gz.partial", "tick-m-1.snapshot.gz.partial"].map(|name| backup.config.folder.join(name));
+    fs::private_dir(&backup.config.folder).unwrap();
+    paths.iter().for_each(|path| std::fs::write(path, "").unwrap());
+    backup.free_space().await;
+    assert_eq!(paths.map(|path| path.exists()), [false, true]);
+}
+
+#[tokio::test]
+async fn a_failure_is_reported_until_a_snapshot_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backup, _) = backup(dir.path(), 1, 1 << 30).await;
+    std::fs::write(&backup.config.folder, "a file in place of the directory").unwrap();
+    backup.take_scheduled().await;
+    assert!(backup.failure().is_some_and(|why| why.contains("snapshots")));
+
+    std::fs::remove_file(&backup.config.folder).unwrap();
+    backup.take("by-hand").await.unwrap();
+    assert_eq!(backup.failure(), None);
+}
+
+#[test]
+fn low_disk_space_is_reported() {
+    assert!(warnings(10, 10, Some(10)).is_empty());
+    assert!(warnings(10, 10, None).is_empty());
+    let messages = warnings(11, 10, Some(10));
+    assert!(messages[0].contains("--snapshot-retention-size") && messages[1].contains("10 bytes free"), "{messages:?}");
+}
