@@ -22,6 +22,7 @@ from system import FAILURES, cpu_seconds, parents, read, require, run, timestamp
 MKIMAGE = Path(__file__).resolve().parents[3] / "tools/lab/mkimage"
 # Shorter waits than the defaults, so that a round takes less than a minute.
 NODE_FLAGS = ["--max-container-restart-period=5s", "--eviction-pressure-transition-period=5s"]
+TOKEN_FLAG = "--token=lab-token-lab-token"
 SERVER_FLAGS = ["--default-local-storage-path=/var/lib/storage"]
 DUAL_STACK_FLAGS = ["--cluster-cidr=10.42.0.0/16,fd00:42::/56", "--service-cidr=10.43.0.0/16,fd00:43::/112"]
 EVIDENCE_PAUSE_SECONDS = 20
@@ -141,7 +142,7 @@ class Cluster:
         return Path(shutil.copy(binary, self.scratch / name))
 
     def flags_of(self, host: Host) -> list[str]:
-        flags = ["--token=lab-token-lab-token", f"--node-name={host.name}"]
+        flags = [TOKEN_FLAG, f"--node-name={host.name}"]
         if host is not self.servers[0]:
             flags.append(f"--server=https://{self.servers[0].ip}:6443")
         if host.role is Role.WITNESS:

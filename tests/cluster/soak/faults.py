@@ -110,12 +110,12 @@ class Faults:
         """As in docs/backup.md."""
         first, *others = self.cluster.voters
         kept = self.writes.acknowledged.copy()
-        first.skiff("snapshot", "save")
+        snapshot = first.skiff("snapshot", "save").split()[1]
         yield "save a snapshot, to be restored"
 
         for voter in self.cluster.voters:
             voter.stop()
-        first.skiff("snapshot", "restore", max(first.data.glob("server/snapshots/on-demand-*")).name)
+        first.skiff("snapshot", "restore", snapshot)
         self.writes.acknowledged = kept
         self.ledger.was_restored = True
         # A volume that is newer than the snapshot loses its objects. Its data must stay, so it is no leak.

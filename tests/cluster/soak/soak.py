@@ -5,6 +5,7 @@ The seed fixes the topology and the faults of each round, though not what they i
 """
 
 import argparse
+import contextlib
 import dataclasses
 import itertools
 import math
@@ -21,6 +22,7 @@ from health import unsettled
 from host import Host
 from leaks import Leaks
 from safety import Jail, Ledger, Writes
+from spare import Spare
 from system import FAILURES, isolated, read, require, within
 from traffic import Traffic
 from volumes import Volumes
@@ -42,6 +44,7 @@ class Soak:
     def __init__(self, cluster: Cluster, seed: int, volumes: Volumes | None) -> None:
         self.cluster = cluster
         self.volumes = volumes
+        self.spare = Spare(cluster, volumes) if volumes else None
         self.seed = seed
         self.workload = Workload(cluster, seed)
         self.traffic = Traffic(cluster)
@@ -84,6 +87,8 @@ class Soak:
         faults = Faults(self.cluster, self.writes, self.ledger, f"{self.seed}/{number}")
         random = faults.random
         first = first or random.choices(names, [1 if name in SOLITARY else 2 for name in names])[0]
+        if self.spare:
+            self.spare.begin(number)
         # A snapshot takes back the requests that are newer, and names the directories from before a move.
         if self.volumes and first != "restore":
             self.volumes.begin(f"{self.seed}/{number}/volumes")
@@ -163,6 +168,8 @@ class Soak:
         self.ledger.audit()
         if self.volumes:
             self.volumes.audit()
+        if self.spare:
+            self.spare.audit()
         self.leaks.audit()
         self.cluster.check_logs()
         return True
@@ -176,7 +183,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--first-round", type=int, default=1, help="to repeat a round of an earlier run")
     parser.add_argument("--faults", nargs="+", choices=ALL, default=ALL, metavar="FAULT", help=", ".join(ALL))
     parser.add_argument("--each", action="store_true", help="begin one round with each of the faults")
-    parser.add_argument("--backups", action="store_true", help="back up, restore and move a volume in each round; needs restic")
+    parser.add_argument("--backups", action="store_true", help="back up, restore and move volumes, beside a restored copy; needs restic")
     for name in "--servers", "--witnesses", "--agents":
         parser.add_argument(name, type=int, help="default: by the seed")
     parser.add_argument("--dual-stack", action=argparse.BooleanOptionalAction, help="default: with odd seeds")
@@ -210,10 +217,12 @@ def main(options: argparse.Namespace, scratch: Path) -> int:
     soak = Soak(cluster, options.seed, Volumes(cluster) if options.backups else None)
     rounds = 0
 
-    with cluster.recording():
+    with cluster.recording(), contextlib.ExitStack() as cleanup:
         binary = cluster.keep(options.binary, "new")
         cluster.create(cluster.keep(options.old_binary, "old") if options.old_binary else binary)
         soak.start()
+        if soak.spare:
+            cleanup.enter_context(soak.spare.running(binary))
         if options.old_binary:
             for host in cluster.hosts:
                 soak.play(f"the upgrade of {host.name}", partial(soak.upgrade, host, binary))

@@ -35,9 +35,9 @@ class Volumes:
         self.cluster = cluster
         self.api = cluster.api
         # All servers share it, like a NAS that no fault touches.
-        store = cluster.scratch / "backups"
-        store.mkdir()
-        cluster.server_flags += [f"--volume-backups={store}", "--volume-backup-schedule-cron=never"]
+        self.store = cluster.scratch / "backups"
+        self.store.mkdir()
+        cluster.server_flags += [f"--volume-backups={self.store}", "--volume-backup-schedule-cron=never"]
 
         self.numbers = itertools.count(1)
         self.backup: Backup | None = None
@@ -119,6 +119,10 @@ class Volumes:
                 self.cluster.kept_volumes.update(node.volume(path) for node in self.cluster.nodes if node.name == name)
 
         for node in self.cluster.nodes:
+            # The old directory of a move or a restore stays for a day.
+            records = (read(file) for file in node.data.glob("agent/kubelet/old-volume-directories/*") if "." not in file.name)
+            self.cluster.kept_volumes.update(node.volume(json.loads(text)["path"]) for text in records if text)
+
             files = [*CGROUPS.glob(f"freezer/{node.cgroup.name}/**/pod*/freezer.state"), *node.cgroup.glob("**/pod*/cgroup.freeze")]
             yield from (f"{file.parent.name} is frozen on {node.name}" for file in files if read(file).strip() in ("FROZEN", "1"))
 
