@@ -18,7 +18,7 @@ use crate::cmd::help::print;
 use skiff_base::fs;
 use skiff_client::volumes::backups::{MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::volumes::coverage::Exclusion;
-use skiff_cluster::snapshot::{Origin, SiteSnapshot};
+use skiff_cluster::snapshot::{Origin, SiteSnapshot, drill};
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
 use skiff_config::volume::Named;
 use skiff_host::ServerService;
@@ -117,6 +117,12 @@ async fn restore_snapshot(flags: &SiteFlags, snapshot: &SiteSnapshot) -> Result<
 }
 
 async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &str) -> Result<()> {
+    // On the original, the steps below would delete the nodes that do not answer.
+    ensure!(
+        !flags.drill || drill::is_drill(&flags.data_dir()?)?,
+        "this server is no restore drill: run both steps with --drill, on a spare machine"
+    );
+
     let own = settings.node_name(flags.node_name.as_ref())?;
     // Without a node here, the leader chooses where the volumes go.
     let target = settings.locations.has_node.then_some(own.as_str());

@@ -10,6 +10,7 @@ must k create service loadbalancer web --tcp 8080
 backup one kept; must volume backup two; must on 1 skiff snapshot save --kubeconfig $D/kc
 await "the load balancer's address" '[ "$(field service/web ".status.loadBalancer.ingress[0].ip")" = 198.18.0.101 ]'
 is "a drill on the server itself" fails "$(outcome on 1 skiff restore --drill --step snapshot --token $TOKEN --data-dir $D/1 "${DESTINATION[@]}")"
+is "its second step there" fails "$(outcome on 1 skiff restore --drill --step volumes --data-dir $D/1 --node-name n1 --kubeconfig $D/kc)"
 
 # Without the original, every change is the copy's, and its addresses are free. The time of a folder shows a file that came and went.
 power_off 1; power_off 2
