@@ -1,13 +1,16 @@
 //! Transport for S3: one connection for each request, with retries.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, Either, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use tokio::sync::Notify;
 
 use super::{S3Config, S3Error, xml};
 use skiff_base::backoff::Backoff;
@@ -31,6 +34,27 @@ pub(super) struct Transport {
 
 /// A signed request.
 pub(super) type SignedRequest = Request<Full<Bytes>>;
+
+/// As an extension of a request, it is notified whenever the connection takes a piece of the body.
+#[derive(Clone, Default)]
+pub(super) struct Pulse(Arc<Notify>);
+
+impl Pulse {
+    const PIECE_BYTES: usize = 64 << 10;
+
+    /// Returns when no piece has been taken for `time`.
+    pub async fn stalled(&self, time: Duration) {
+        while tokio::time::timeout(time, self.0.notified()).await.is_ok() {}
+    }
+
+    fn watch(self, body: Full<Bytes>) -> StreamBody<stream::BoxStream<'static, Result<Frame<Bytes>, Infallible>>> {
+        let pieces = body.into_data_stream().map_ok(|data| {
+            let starts = (0..data.len()).step_by(Self::PIECE_BYTES);
+            stream::iter(starts.map(move |at| Ok(Frame::data(data.slice(at..data.len().min(at + Self::PIECE_BYTES))))))
+        });
+        StreamBody::new(pieces.try_flatten().inspect(move |_| self.0.notify_one()).boxed())
+    }
+}
 
 /// Error codes to retry, whatever the status is: some are returned with 200 or 400.
 const TRANSIENT_CODES: &[&str] = &[
@@ -135,6 +159,10 @@ impl Transport {
 
     /// Sends a request once. The caller reads the body.
     async fn send_once(&self, request: SignedRequest) -> Result<Response<Incoming>, S3Error> {
+        let request = match request.extensions().get::<Pulse>().cloned() {
+            Some(pulse) => request.map(|body| Either::Left(pulse.watch(body))),
+            None => request.map(Either::Right),
+        };
         let stream = self.connector.clone().connect().await.map_err(|error| self.unreachable(error))?;
         let mut sender = http1::client(&self.scope, stream).await.map_err(|error| self.unreachable(error))?;
         sender.send_request(request).await.map_err(|error| self.unreachable(error))

@@ -7,6 +7,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
+use super::http::Pulse;
 use super::sign::Payload;
 use super::{PAGES_MAX, S3, S3Error, S3Request, TEXT_BYTES_MAX, refusal, tag, xml};
 use skiff_base::service::Scope;
@@ -37,14 +38,27 @@ impl S3 {
     }
 
     /// `sha256` is that of `body`, in hexadecimal.
+    ///
+    /// The timeout counts from the last progress: the uploads of all nodes may share one slow link.
     pub(crate) async fn put_object(&self, name: &str, body: Bytes, sha256: String) -> Result<(), S3Error> {
         let hashed = body.clone();
         let payload = Scope::blocking(move || Payload::with_sha256(&hashed, sha256)).await;
 
         let key = self.key(name);
         let request = S3Request { body, ..S3Request::new(Method::PUT, &key) };
-        let sign = || self.sign_payload(&request, &payload);
-        let response = self.with_timeout(self.transport.send(sign, self.config.timeout, TEXT_BYTES_MAX)).await?;
+        let pulse = Pulse::default();
+        let sign = || {
+            let mut signed = self.sign_payload(&request, &payload)?;
+            signed.extensions_mut().insert(pulse.clone());
+            Ok(signed)
+        };
+        let response = tokio::select! {
+            response = self.transport.send(sign, Duration::MAX, TEXT_BYTES_MAX) => response?,
+            () = pulse.stalled(self.config.timeout) => {
+                let seconds = self.config.timeout.as_secs();
+                return Err(S3Error::Timeout { endpoint: self.config.endpoint.clone(), seconds });
+            }
+        };
         if response.status.is_success() {
             return Ok(());
         }
