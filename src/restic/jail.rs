@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -17,6 +18,8 @@ use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
 use crate::DATA;
+use crate::shared::Origin;
+use skiff_base::beneath::Pinned;
 
 /// The name by which the executable is called for this.
 pub const PROGRAM: &str = "skiff-restic";
@@ -44,6 +47,8 @@ pub(crate) struct Plan {
     pub temporary: PathBuf,
     /// Of the directory that is the standard input.
     pub volume: Option<Access>,
+    /// Set if that directory is a staging copy with placeholders.
+    pub shared: Option<Origin>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +127,9 @@ fn build_root(plan: &Plan) -> io::Result<Root> {
         Some(Access::Write) => bind(Path::new("."), &root, DATA, INERT | NOSYMFOLLOW)?,
         None => (),
     }
+    if let Some(origin) = &plan.shared {
+        mount_shared(origin, &plan.temporary, &root)?;
+    }
     bind(plan.cache.as_ref().unwrap_or(&files), &root, "/cache", INERT)?;
     bind(&files, &root, "/tmp", INERT)?;
     for device in ["/dev/null", "/dev/urandom"] {
@@ -139,6 +147,25 @@ fn build_root(plan: &Plan) -> io::Result<Root> {
     // The loader's cache and configuration are not there.
     let folders = libraries.iter().filter_map(|library| Path::new(library).parent());
     Ok(Root { library_path: std::env::join_paths(folders).map_err(io::Error::other)?, path: root })
+}
+
+/// Mounts the originals on the placeholders in the new root's `/data`.
+fn mount_shared(origin: &Origin, temporary: &Path, root: &Path) -> io::Result<()> {
+    // This view of the volume has no mounts below it, and each mount of a part of it inherits its flags.
+    bind(&origin.open()?.handle(), temporary, "/volume", INERT | NOSYMFOLLOW | MsFlags::MS_RDONLY)?;
+    let volume = temporary.join("volume");
+    let copy = root.join(DATA.trim_start_matches('/'));
+
+    for (path, inode) in Origin::entries(temporary)? {
+        let original = Pinned::below(&volume, &path).map_err(failed("find", &path))?;
+        if original.metadata()?.ino() != inode {
+            return Err(io::Error::other(format!("{} was replaced", path.display())));
+        }
+        let placeholder = Pinned::below(&copy, &path)?;
+        mount(Some(&original.path()), &placeholder.path(), NONE, MsFlags::MS_BIND, NONE)
+            .map_err(failed("mount", &path))?;
+    }
+    Ok(())
 }
 
 /// Mounts `source`, without the mounts below it, at the absolute path `inside` of the new root.

@@ -11,7 +11,9 @@ mod output;
 mod process;
 mod relay;
 mod scratch;
+mod shared;
 mod sizing;
+mod version;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -23,6 +25,9 @@ use http::Method;
 
 pub use error::Error;
 pub use gateway::Gateway;
+pub use relay::upload;
+pub use shared::Shared;
+pub use version::Version;
 
 use self::process::{Finished, Invocation, Operation};
 use self::relay::Presence;
@@ -69,6 +74,8 @@ pub struct BackupOptions {
     pub parent: Option<String>,
     /// The snapshot's time, in whole seconds; `None` is the start of restic.
     pub time: Option<Timestamp>,
+    /// What restic sees in place of the placeholders of a staging copy.
+    pub shared: Option<Arc<Shared>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,8 +135,10 @@ impl Repository {
             }
         }
 
-        let arguments = backup_arguments(&options);
-        let finished = self.run_on(Operation::Backup, arguments, Some(dir), progress).await?;
+        let mut arguments = backup_arguments(&options);
+        arguments.extend(words(&self.version().await?.backup_flags()));
+        let invocation = Invocation { shared: options.shared, ..Invocation::on(dir, Operation::Backup, arguments)? };
+        let finished = self.invoke(invocation, progress).await?;
         match (finished.saved_snapshot, finished.output.totals) {
             (Some(snapshot_id), Some(totals)) => {
                 Ok(Summary { snapshot_id, bytes: totals.bytes, added_bytes: finished.uploaded_bytes })
@@ -138,23 +147,28 @@ impl Repository {
         }
     }
 
-    /// Gives `into` the content, owner and mode of the snapshot's `/data`. Only reads the repository, and takes no lock.
+    /// Gives `into` the content, owner and mode of the snapshot's `/data`, and then compares each file with the hashes
+    /// in the snapshot. Only reads the repository, and takes no lock.
     pub async fn restore(
         &self,
-        snapshot_id: &str,
+        snapshot: &Snapshot,
         into: &Dir,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<(), Error> {
-        // Of a snapshot without /data, restic would restore nothing and succeed.
-        let id = checked_id(snapshot_id)?;
-        if self.list(&[id]).await?.is_empty() {
-            return Err(Error::NoSnapshot(id.into()));
-        }
+        let id = checked_id(&snapshot.id)?;
+        let mut arguments = words(&["restore", "--json", "--no-lock", "--verify", "--target=/", "--include", DATA, id]);
+        arguments.extend(words(&self.version().await?.restore_flags()));
+        self.invoke(Invocation::on(into, Operation::Restore, arguments)?, progress).await.map(drop)
+    }
 
-        let version = self.run(Operation::Manage, words(&["version"])).await?;
-        let mut arguments = words(&["restore", "--json", "--no-lock", "--target=/", "--include", DATA, id]);
-        arguments.extend(words(&output::restore_flags(&version.output.text())));
-        self.run_on(Operation::Restore, arguments, Some(into), progress).await.map(drop)
+    /// Fails for a snapshot without `/data`, of which restic would restore nothing and succeed.
+    pub async fn snapshot(&self, id: &str) -> Result<Snapshot, Error> {
+        self.list(&[checked_id(id)?]).await?.pop().ok_or_else(|| Error::NoSnapshot(id.into()))
+    }
+
+    /// Of the program.
+    pub async fn version(&self) -> Result<Version, Error> {
+        Ok(Version::parse(&self.run(Operation::Manage, words(&["version"])).await?.output.text()))
     }
 
     /// The snapshots of `/data`, oldest first. Takes no lock.
@@ -174,7 +188,7 @@ impl Repository {
 
     /// Removes the locks that nobody has renewed for 30 minutes. An operation that meets a lock does this by itself.
     pub async fn unlock(&self) -> Result<(), Error> {
-        let invocation = Invocation { operation: Operation::Manage, arguments: words(&["unlock"]), dir: None };
+        let invocation = Invocation::new(Operation::Manage, words(&["unlock"]));
         process::run(self, invocation, &|_| ()).await.map(drop)
     }
 
@@ -185,19 +199,10 @@ impl Repository {
     }
 
     async fn run(&self, operation: Operation, arguments: Vec<String>) -> Result<Finished, Error> {
-        self.run_on(operation, arguments, None, &|_| ()).await
+        self.invoke(Invocation::new(operation, arguments), &|_| ()).await
     }
 
-    async fn run_on(
-        &self,
-        operation: Operation,
-        arguments: Vec<String>,
-        dir: Option<&Dir>,
-        progress: &(dyn Fn(Progress) + Sync),
-    ) -> Result<Finished, Error> {
-        let dir = dir.map(|dir| dir.enter("").map(Arc::new)).transpose().map_err(Error::io("open the volume"))?;
-        let invocation = Invocation { operation, arguments, dir };
-
+    async fn invoke(&self, invocation: Invocation, progress: &(dyn Fn(Progress) + Sync)) -> Result<Finished, Error> {
         // restic respects even a stale lock.
         let result = process::run(self, invocation.clone(), progress).await;
         if !matches!(result, Err(Error::Locked)) {
@@ -247,8 +252,12 @@ mod tests {
 
     #[test]
     fn a_tag_cannot_become_a_flag_and_the_time_has_restics_form() {
-        let options =
-            BackupOptions { tags: words(&["--help"]), parent: Some("ab".into()), time: Some(Timestamp::from_secs(61)) };
+        let options = BackupOptions {
+            tags: words(&["--help"]),
+            parent: Some("ab".into()),
+            time: Some(Timestamp::from_secs(61)),
+            shared: None,
+        };
         assert_eq!(
             backup_arguments(&options).join("|"),
             "backup|--json|--host=skiff|--tag=--help|--parent=ab|--time=1970-01-01 00:01:01|/data"

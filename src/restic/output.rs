@@ -188,22 +188,6 @@ impl Output {
     }
 }
 
-/// The flags of `restore` that are not for all versions, given the output of `restic version`.
-pub fn restore_flags(version: &str) -> Vec<&'static str> {
-    let minor = version.split_once("restic 0.").and_then(|(_, rest)| rest.split('.').next()?.parse::<u32>().ok());
-    let is_at_least = |wanted: u32| minor.is_none_or(|minor| minor >= wanted);
-
-    let mut flags = Vec::new();
-    if is_at_least(15) {
-        flags.push("--sparse");
-    }
-    // Labels of security modules belong to their machine. Another may refuse them, which would fail the restore.
-    if is_at_least(18) {
-        flags.extend(["--exclude-xattr=security.*", "--exclude-xattr=!security.capability"]);
-    }
-    flags
-}
-
 /// Only the end counts: a pod chooses the file name before it.
 fn says_vanished(error: &str) -> bool {
     // In Go's words and in Rust's. The jail follows no link, so a loop is a link that has replaced a file or directory.
@@ -281,12 +265,6 @@ mod tests {
 
         assert!(read("[]").snapshots().unwrap().is_empty());
         assert!(read("").snapshots().is_err());
-    }
-
-    #[test]
-    fn a_restore_gets_only_the_flags_that_its_version_knows() {
-        let versions = ["0.14.0", "0.17.3", "0.18.1", "1.0.0"];
-        assert_eq!(versions.map(|it| restore_flags(&format!("restic {it} compiled with go1.25")).len()), [0, 1, 3, 3]);
     }
 
     #[test]

@@ -20,10 +20,10 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::cgroup::Cgroup;
 use crate::jail::{self, Access, Plan};
 use crate::output::{Lines, Output};
-use crate::relay::{self, Relay};
+use crate::relay::{self, Relay, Traffic};
 use crate::scratch::Scratch;
 use crate::sizing::Sizing;
-use crate::{Error, Repository};
+use crate::{Error, Repository, Shared};
 use skiff_base::beneath::Dir;
 use skiff_base::clock::SystemClock;
 use skiff_base::hex::hex;
@@ -51,6 +51,7 @@ pub struct Invocation {
     pub operation: Operation,
     pub arguments: Vec<String>,
     pub dir: Option<Arc<Dir>>,
+    pub shared: Option<Arc<Shared>>,
 }
 
 pub struct Finished {
@@ -92,6 +93,17 @@ struct Stream {
     is_open: bool,
 }
 
+impl Invocation {
+    pub fn new(operation: Operation, arguments: Vec<String>) -> Self {
+        Self { operation, arguments, dir: None, shared: None }
+    }
+
+    pub fn on(dir: &Dir, operation: Operation, arguments: Vec<String>) -> Result<Self, Error> {
+        let dir = dir.enter("").map_err(Error::io("open the volume"))?;
+        Ok(Self { dir: Some(Arc::new(dir)), ..Self::new(operation, arguments) })
+    }
+}
+
 pub async fn run(
     repository: &Repository,
     invocation: Invocation,
@@ -128,7 +140,7 @@ async fn supervise(
     let (mut stdout, stdout_writer) = Stream::open().map_err(Error::io("make a pipe"))?;
     let (mut stderr, stderr_writer) = Stream::open().map_err(Error::io("make a pipe"))?;
     let mut command = Command::new("/proc/self/exe");
-    command.arg0(jail::PROGRAM).args(&invocation.arguments).args(sizing.arguments());
+    command.arg0(jail::PROGRAM).args(&invocation.arguments).args(sizing.arguments(invocation.operation));
     command.env_clear().envs(sizing.environment()).env("TZ", "UTC").env("RESTIC_PROGRESS_FPS", "1");
     command.env("RESTIC_REPOSITORY", url).env("RESTIC_PASSWORD", &repository.password);
     // A ^C in skiff's terminal is for skiff.
@@ -160,10 +172,7 @@ async fn supervise(
                 biased;
                 () = reporter.closed(), if interrupted_at.is_none() => true,
                 _ = ticks.tick() => {
-                    let bytes_done = relay.traffic().downloaded_bytes;
-                    // restic 0.14 tells nothing during a restore.
-                    let downloaded = (operation == Operation::Restore).then_some(Progress { bytes_done, bytes_total: 0 });
-                    if let Some(progress) = output.progress.or(downloaded) {
+                    if let Some(progress) = progress_of(operation, output.progress, &mut relay.traffic()) {
                         reporter.send_replace(progress);
                     }
                     false
@@ -203,6 +212,15 @@ async fn supervise(
     Ok(Finished { output, saved_snapshot: traffic.saved_snapshot.clone(), uploaded_bytes: traffic.uploaded_bytes })
 }
 
+fn progress_of(operation: Operation, reported: Option<Progress>, traffic: &mut Traffic) -> Option<Progress> {
+    match operation {
+        Operation::Backup => reported.map(|read| Progress { bytes_done: traffic.stored_of(read.bytes_done), ..read }),
+        // restic 0.14 tells nothing during a restore.
+        Operation::Restore => reported.or(Some(Progress { bytes_done: traffic.downloaded_bytes, bytes_total: 0 })),
+        Operation::List | Operation::Check | Operation::Manage => reported,
+    }
+}
+
 fn verdict(operation: Operation, exit: &Exit, output: &Output, backend_cause: Option<String>) -> Result<(), Error> {
     let code = exit.status.code();
     let only_lacks_vanished = operation == Operation::Backup && code == Some(INCOMPLETE) && output.has_vanished_files;
@@ -238,7 +256,9 @@ impl Launch {
         let scratch = scratch.map_err(Error::io("prepare the cache of restic"))?;
         let cgroup = Cgroup::create(&name, &sizing, invocation.dir.as_deref());
 
+        let shared = invocation.shared.as_ref().map(|shared| shared.save(&scratch.temporary)).transpose();
         let plan = Plan {
+            shared: shared.map_err(Error::io("list the shared files"))?,
             parent_pid: std::process::id(),
             program,
             host_name: format!("skiff-{name}"),

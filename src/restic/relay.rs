@@ -31,8 +31,14 @@ use skiff_transport::listener::{Budget, Class, Limits, Place, Source, WhenFull};
 
 /// restic itself would retry for up to 15 minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// How long requests may be open without a byte in either direction.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same while one of them is an upload. A server takes that at once, and answers when the destination has it, which
+/// may be behind a slow link. The server notices if that link stalls.
+const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// What restic may have read without having begun to send it: the packs and chunks that it is working on.
+const BUFFERED_BYTES_MAX: u64 = 48 << 20;
 /// Of the requests that skiff makes itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECTIONS_MAX: usize = 64;
@@ -51,9 +57,14 @@ pub struct Relay {
 
 pub struct Traffic {
     pub saved_snapshot: Option<String>,
-    /// Of packs, and so is the next.
+    /// Of packs whose upload has succeeded.
     pub uploaded_bytes: u64,
+    /// Of packs.
     pub downloaded_bytes: u64,
+    /// The sizes of the uploads that have begun and not succeeded, by their path.
+    uploads: HashMap<String, u64>,
+    /// The last result of `stored_of`.
+    stored_bytes: u64,
     /// A node could not take back a snapshot that lacks files.
     pub refuses_snapshots: bool,
     /// The first that restic wanted to read. Some versions would ask for each again for minutes.
@@ -104,6 +115,27 @@ pub async fn ask(backend: &dyn Backend, method: Method, path: &str) -> Result<Pr
     timeout(ASK_TIMEOUT, answer).await.unwrap_or_else(|_| Err(Error::Backend("timed out".into())))
 }
 
+/// Stores a file that restic has handed over earlier. Retries as long as the relay lets restic do that.
+pub async fn upload(
+    backend: &dyn Backend,
+    request: &(dyn Fn() -> io::Result<Request<Body>> + Sync),
+) -> Result<(), Error> {
+    let mut failed_at = None;
+    loop {
+        let sent = backend.send(request().map_err(Error::io("read a file for the repository"))?);
+        let (status, cause) = match timeout(UPLOAD_STALL_TIMEOUT, sent).await {
+            Ok(Ok(response)) if response.status().is_success() => return Ok(()),
+            Ok(Ok(response)) => (response.status(), cause_of(response).await),
+            Ok(Err(error)) => (StatusCode::BAD_GATEWAY, chain(&error)),
+            Err(_) => return Err(Error::Backend("timed out".into())),
+        };
+        if is_permanent(status) || failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
+            return Err(Error::Backend(cause));
+        }
+        tokio::time::sleep(RETRY_PERIOD).await;
+    }
+}
+
 impl Relay {
     pub fn new(backend: Arc<dyn Backend>, secret: &str) -> Arc<Self> {
         let authorization = format!("Basic {}", STANDARD.encode(format!("skiff:{secret}")));
@@ -117,8 +149,9 @@ impl Relay {
     /// Whether waiting for restic's retries is in vain.
     pub fn has_given_up(&self) -> bool {
         let mut traffic = self.traffic();
-        if Arc::strong_count(&self.open) > 1 && traffic.active_at.elapsed() > STALL_TIMEOUT {
-            traffic.fatal.get_or_insert_with(|| format!("no answer for {} seconds", STALL_TIMEOUT.as_secs()));
+        let limit = if traffic.uploads.is_empty() { STALL_TIMEOUT } else { UPLOAD_STALL_TIMEOUT };
+        if Arc::strong_count(&self.open) > 1 && traffic.active_at.elapsed() > limit {
+            traffic.fatal.get_or_insert_with(|| format!("no answer for {} seconds", limit.as_secs()));
         }
         traffic.fatal.is_some() || traffic.missing_pack.is_some()
     }
@@ -181,7 +214,8 @@ impl Relay {
 
     async fn forward(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let call = Call { method: request.method().clone(), path: request.uri().path().to_owned() };
-        if !self.traffic().begin(&call, Instant::now()) {
+        let bytes = request.body().size_hint().lower();
+        if !self.traffic().begin(&call, bytes, Instant::now()) {
             return bare(StatusCode::FORBIDDEN);
         }
         let _open = self.open.clone();
@@ -190,7 +224,7 @@ impl Relay {
         for name in [header::AUTHORIZATION, header::HOST, header::CONNECTION, header::ACCEPT_ENCODING] {
             head.headers.remove(name);
         }
-        let body = self.metered(body.map_err(io::Error::other).boxed_unsync(), &call, |it| &mut it.uploaded_bytes);
+        let body = self.metered(body.map_err(io::Error::other).boxed_unsync(), false);
 
         let response = match self.backend.send(Request::from_parts(head, body)).await {
             Ok(response) => response,
@@ -217,7 +251,7 @@ impl Relay {
             self.traffic().not_found(&call);
         }
         self.traffic().succeeded(&call);
-        let body = self.metered(body, &call, |it| &mut it.downloaded_bytes);
+        let body = self.metered(body, call.is_pack());
         let noted = body.map_err(move |error| {
             self.traffic().failed(call.clone(), StatusCode::BAD_GATEWAY, chain(&error), Instant::now());
             error
@@ -225,20 +259,25 @@ impl Relay {
         Response::from_parts(head, noted.boxed_unsync())
     }
 
-    fn metered(self: &Arc<Self>, body: Body, call: &Call, counter: fn(&mut Traffic) -> &mut u64) -> Body {
+    fn metered(self: &Arc<Self>, body: Body, is_pack_download: bool) -> Body {
         let relay = self.clone();
         let open = self.open.clone();
-        let is_pack = call.path.starts_with("/data/");
         let metered = body.map_frame(move |frame| {
             let _open = &open;
             let mut traffic = relay.traffic();
             traffic.active_at = Instant::now();
-            if let Some(data) = frame.data_ref().filter(|_| is_pack) {
-                *counter(&mut traffic) += data.len() as u64;
+            if let Some(data) = frame.data_ref().filter(|_| is_pack_download) {
+                traffic.downloaded_bytes += data.len() as u64;
             }
             frame
         });
         metered.boxed_unsync()
+    }
+}
+
+impl Call {
+    fn is_pack(&self) -> bool {
+        self.path.starts_with("/data/")
     }
 }
 
@@ -248,6 +287,8 @@ impl Traffic {
             saved_snapshot: None,
             uploaded_bytes: 0,
             downloaded_bytes: 0,
+            uploads: HashMap::new(),
+            stored_bytes: 0,
             refuses_snapshots: false,
             missing_pack: None,
             locks: HashSet::new(),
@@ -263,12 +304,23 @@ impl Traffic {
         self.fatal.clone().or_else(|| oldest.map(|failure| failure.cause.clone()))
     }
 
-    /// Whether the request may go on.
-    fn begin(&mut self, call: &Call, now: Instant) -> bool {
+    /// How much of the `read_bytes` of a backup the repository has. Never less than before.
+    ///
+    /// restic does not tell what it has skipped or compressed. So that counts only once it cannot be in its buffers.
+    pub fn stored_of(&mut self, read_bytes: u64) -> u64 {
+        let unconfirmed_bytes = self.uploads.values().sum::<u64>() + BUFFERED_BYTES_MAX;
+        let stored_bytes = self.uploaded_bytes.max(read_bytes.saturating_sub(unconfirmed_bytes)).min(read_bytes);
+        self.stored_bytes = self.stored_bytes.max(stored_bytes);
+        self.stored_bytes
+    }
+
+    /// Whether the request, whose body has `bytes`, may go on.
+    fn begin(&mut self, call: &Call, bytes: u64, now: Instant) -> bool {
         self.active_at = now;
         if call.method != Method::POST {
             return true;
         }
+        self.uploads.insert(call.path.clone(), bytes);
         // A lock may get stored although no answer arrives.
         if call.path.starts_with("/locks/") && self.locks.len() < FAILURES_MAX {
             self.locks.insert(call.path.clone());
@@ -278,6 +330,14 @@ impl Traffic {
 
     fn succeeded(&mut self, call: &Call) {
         self.failures.remove(call);
+        if call.method == Method::POST
+            && let Some(bytes) = self.uploads.remove(&call.path)
+            && call.is_pack()
+        {
+            self.uploaded_bytes += bytes;
+            // The link works. On a slow one, two interruptions of one upload are minutes apart.
+            self.failures.values_mut().for_each(|failure| failure.since = self.active_at);
+        }
         if call.method == Method::DELETE {
             self.locks.remove(&call.path);
         }
@@ -302,13 +362,16 @@ impl Traffic {
         }
 
         let since = self.failures.get(&call).map_or(now, |failure| failure.since);
-        let is_permanent = matches!(status.as_u16(), 400 | 401 | 403 | 404 | 405 | 413 | 507);
-        if is_permanent || now - since >= RETRY_TIMEOUT || self.failures.len() >= FAILURES_MAX {
+        if is_permanent(status) || now - since >= RETRY_TIMEOUT || self.failures.len() >= FAILURES_MAX {
             self.fatal.get_or_insert(cause);
         } else {
             self.failures.insert(call, Failure { since, cause });
         }
     }
+}
+
+fn is_permanent(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 401 | 403 | 404 | 405 | 413 | 507)
 }
 
 async fn cause_of(response: Response<Body>) -> String {
@@ -376,6 +439,23 @@ mod tests {
     }
 
     #[test]
+    fn progress_counts_a_pack_once_and_only_when_it_is_stored() {
+        const MIB: u64 = 1 << 20;
+        let now = Instant::now();
+        let mut traffic = Traffic::new(now);
+        let upload = call(Method::POST, "/data/a");
+        traffic.begin(&upload, 8 * MIB, now);
+        traffic.failed(upload.clone(), StatusCode::BAD_GATEWAY, "unreachable".into(), now);
+        traffic.begin(&upload, 8 * MIB, now);
+        assert_eq!(traffic.stored_of(50 * MIB), 0);
+
+        traffic.succeeded(&upload);
+        assert_eq!([traffic.stored_of(50 * MIB), traffic.uploaded_bytes], [8 * MIB; 2]);
+        // The repository had the rest already.
+        assert_eq!(traffic.stored_of(1000 * MIB), 1000 * MIB - BUFFERED_BYTES_MAX);
+    }
+
+    #[test]
     fn only_a_pack_that_cannot_be_read_is_missing() {
         let mut traffic = Traffic::new(Instant::now());
         for harmless in [call(Method::HEAD, "/data/a"), call(Method::GET, "/data/"), call(Method::GET, "/locks/a")] {
@@ -392,10 +472,10 @@ mod tests {
         let now = Instant::now();
         let mut traffic = Traffic::new(now);
         traffic.refuses_snapshots = true;
-        assert!(!traffic.begin(&call(Method::POST, "/snapshots/a"), now));
+        assert!(!traffic.begin(&call(Method::POST, "/snapshots/a"), 0, now));
 
-        assert!(traffic.begin(&call(Method::POST, "/locks/a"), now));
-        assert!(traffic.begin(&call(Method::POST, "/locks/b"), now));
+        assert!(traffic.begin(&call(Method::POST, "/locks/a"), 0, now));
+        assert!(traffic.begin(&call(Method::POST, "/locks/b"), 0, now));
         traffic.succeeded(&call(Method::DELETE, "/locks/a"));
         assert_eq!(Vec::from_iter(traffic.locks), ["/locks/b"]);
     }

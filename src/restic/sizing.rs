@@ -1,5 +1,6 @@
 //! Fits restic to its limits, so that it slows down instead of being killed.
 
+use crate::process::Operation;
 use skiff_client::volumes::jobs::Limits;
 
 const MIB: u64 = 1 << 20;
@@ -9,6 +10,9 @@ const DEFAULT_MEMORY_BYTES_MAX: u64 = 4096 * MIB;
 /// Each thread has a compressor, and buffers for chunks of up to 8 MiB.
 const MEMORY_PER_THREAD_BYTES: u64 = 96 * MIB;
 const SMALL_MEMORY_BYTES: u64 = 512 * MIB;
+/// With two connections, a pack is stored about every minute at 1 Mbit/s. restic's five packs of 16 MiB would all be on
+/// their way for 11 minutes, and all be sent again after an interruption.
+const PACK_MIB: &str = "8";
 
 #[derive(Clone, Copy, Debug)]
 pub struct Sizing {
@@ -32,20 +36,17 @@ impl Sizing {
         // The rest is for the program's code and the page cache.
         let heap_bytes = self.memory_bytes / 3 * 2;
         let mut variables = vec![("GOMAXPROCS", self.threads.to_string()), ("GOMEMLIMIT", heap_bytes.to_string())];
+        variables.push(("RESTIC_PACK_SIZE", PACK_MIB.into()));
         if self.is_small() {
             let readers = self.threads.min(2).to_string();
-            variables.extend([
-                ("GOGC", "50".into()),
-                ("RESTIC_PACK_SIZE", "8".into()),
-                ("RESTIC_READ_CONCURRENCY", readers),
-            ]);
+            variables.extend([("GOGC", "50".into()), ("RESTIC_READ_CONCURRENCY", readers)]);
         }
         variables
     }
 
-    pub fn arguments(&self) -> Vec<String> {
+    pub fn arguments(&self, operation: Operation) -> Vec<String> {
         let mut arguments = Vec::new();
-        if self.is_small() {
+        if self.is_small() || matches!(operation, Operation::Backup | Operation::Manage) {
             // The least that `prune` accepts.
             arguments.push("--option=rest.connections=2".to_owned());
         }
@@ -70,11 +71,11 @@ mod tests {
     fn a_small_machine_gets_fewer_threads_and_a_large_one_restics_defaults() {
         let small = Sizing::new(Limits::default(), 512 * MIB, 4);
         assert_eq!([small.memory_bytes, small.threads], [256 * MIB, 2]);
-        assert_eq!(small.arguments(), ["--option=rest.connections=2"]);
+        assert_eq!(small.arguments(Operation::Restore), ["--option=rest.connections=2"]);
 
         let large = Sizing::new(Limits::default(), 16_384 * MIB, 8);
         assert_eq!([large.memory_bytes, large.threads], [4096 * MIB, 8]);
-        assert!(large.arguments().is_empty());
+        assert!(large.arguments(Operation::Restore).is_empty());
     }
 
     #[test]
@@ -82,6 +83,6 @@ mod tests {
         let limits = Limits { cpu_millis: Some(100), network_bytes_per_second: Some(10), ..Limits::default() };
         let sizing = Sizing::new(limits, 4096 * MIB, 8);
         assert_eq!(sizing.threads, 1);
-        assert_eq!(sizing.arguments(), ["--limit-upload=1", "--limit-download=1"]);
+        assert_eq!(sizing.arguments(Operation::Restore), ["--limit-upload=1", "--limit-download=1"]);
     }
 }

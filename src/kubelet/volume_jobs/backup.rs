@@ -6,102 +6,89 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
-
+use super::moment::Workspace;
+use super::slots::{Slot, Slots};
+use super::spool::Spool;
 use super::writers::Writers;
-use super::{Gate, JobError, Run, blocking, hooks};
-use crate::cgroups::freezer::{self, FreezeError, Frozen};
-use crate::cgroups::qos::QosClass;
-use crate::volumes::backup::{Draft, Source, Survey};
+use super::{Gate, HOLES_TAG, JobError, Run, blocking, hooks};
+use crate::cgroups::freezer::FreezeError;
+use crate::volumes::backup::{Omissions, Source, Staging};
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::Consistency;
-use skiff_client::volumes::jobs::{BackupJob, BackupResult};
+use skiff_client::volumes::backups::{Consistency, Progress};
+use skiff_client::volumes::jobs::{BackupJob, BackupResult, JobState};
 use skiff_object::Timestamp;
-use skiff_restic::{BackupOptions, DRAFT_TAG, Summary};
+use skiff_restic::{BackupOptions, Summary};
 
 /// Shorter than the life of any pod.
 const PODS_CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// A volume without a change for this long probably has none during a pass.
-const QUIET_SECONDS: i64 = 60;
 /// The times of files come from a coarse clock, and some file systems round them.
 const CLOCK_MARGIN_SECONDS: i64 = 2;
-/// restic reads all of a reflink copy, whose inodes are new. So one is made only of a small volume,
-const REFLINK_BYTES_MAX: u64 = 256 << 20;
-/// or if a last pass would keep the pods frozen while it reads this much.
-const LAST_PASS_BYTES_MAX: u64 = 64 << 20;
 
 /// Why a guarantee cannot be given.
 #[derive(Debug, thiserror::Error)]
-enum Spoiled {
+pub(super) enum Spoiled {
     #[error("a pod or container has started or stopped")]
     PodsChanged,
-    #[error("a file has changed")]
+    #[error("files have changed that there was no room to copy")]
     FilesChanged,
+    #[error("the volume's disk has no room for a copy of the files that are being written")]
+    NoRoomForCopy,
     #[error("it takes longer than the freeze timeout of {0}s")]
     Timeout(u32),
     #[error("{0}")]
     Freeze(#[from] FreezeError),
     #[error("{0}")]
     Io(#[from] std::io::Error),
+    #[error("{0}; and without a copy, {1}")]
+    Both(Box<Spoiled>, Box<Spoiled>),
 }
 
 /// A stored snapshot, or why there is none.
-type Attempt = Result<Summary, Spoiled>;
+pub(super) type Attempt = Result<Summary, Spoiled>;
 
-struct Backup<'a> {
-    run: &'a Run<'a>,
-    job: &'a BackupJob,
-    source: Arc<Source>,
-    start_time: Timestamp,
+pub(super) struct Backup<'a> {
+    pub run: &'a Run<'a>,
+    pub job: &'a BackupJob,
+    pub source: Arc<Source>,
+    pub start_time: Timestamp,
+    hole_bytes: u64,
 }
 
 /// What a backup has done, also if it is stopped.
 #[derive(Default)]
-struct Notes {
+pub(super) struct Notes {
     warnings: Vec<String>,
-    reflinks: Option<Arc<Draft>>,
+    pub workspace: Option<Workspace>,
     /// Of a first pass.
-    draft: Option<Summary>,
+    pub draft: Option<Summary>,
 }
 
 /// What a pass reads.
 #[derive(Clone, Copy)]
-enum Input<'a> {
+pub(super) enum Input<'a> {
     /// The volume, while its guard rules out writes or hooks deal with them.
     Still,
-    /// The volume, which pods write to during the pass or right after it.
+    /// The volume, which pods write to during the pass.
     Changing,
-    Reflinks(&'a Draft),
+    /// The volume, whose pods are frozen until restic has read it.
+    Spooled(&'a Arc<Spool>),
+    Staged(&'a Staging),
 }
 
-/// Frozen writers.
-struct Freeze {
-    writers: Writers,
-    /// `None` if none of them has a cgroup yet.
-    frozen: Option<Frozen>,
-    /// The freezers of those without one.
-    missing: Vec<std::path::PathBuf>,
-}
+pub(super) async fn run(run: &Run<'_>, job: &BackupJob, slots: &Slots) -> Result<BackupResult, JobError> {
+    let _namespace = hooks::take_turn(run.ctx, &job.namespace, &run.job.stop).await.ok_or(JobError::Stopped)?;
+    let slot = run.unless_stopped(slots.take_for_backup()).await?;
+    run.report(Progress::default());
 
-pub(super) async fn run(run: &Run<'_>, job: &BackupJob) -> Result<BackupResult, JobError> {
-    let path = job.path.clone();
-    let copies = run.ctx.volumes.volume_copies.clone();
-    let source = blocking("open the volume", &job.path, move || Source::open(&path, &copies)).await?;
-    let repository = run.repository(&job.access, job.limits, Gate::default());
-    run.unless_stopped(repository.init()).await??;
-
-    let backup = Backup { run, job, source: Arc::new(source), start_time: run.ctx.now() };
     let mut notes = Notes::default();
-    let result = backup.after_pre_hooks(&mut notes).await;
+    let backup = run.unless_stopped(Backup::open(run, job, &mut notes)).await??;
+    // It gives up the slot at its end, so that the post hooks delay no other job.
+    let result = backup.after_pre_hooks(slots, slot, &mut notes).await;
 
-    for error in hooks::run_post(run.ctx).await {
+    for error in hooks::run_post(run.ctx, &job.namespace).await {
         // A failed backup has no place for warnings.
         tracing::warn!(%error, namespace = job.namespace, claim = job.claim_name, "a post-backup hook has failed");
         notes.warnings.push(error.to_string());
-    }
-    if let Some(reflinks) = notes.reflinks.take() {
-        // After a failure, its record stays and the sweep tries again.
-        let _ = Scope::blocking(move || reflinks.erase()).await;
     }
 
     let (summary, consistency) = result?;
@@ -121,17 +108,64 @@ pub(super) async fn run(run: &Run<'_>, job: &BackupJob) -> Result<BackupResult, 
     })
 }
 
-impl Backup<'_> {
-    async fn after_pre_hooks(&self, notes: &mut Notes) -> Result<(Summary, Consistency), JobError> {
-        // Before the hooks, so that it does not prolong what they hold.
-        let source = self.source.clone();
-        blocking("sync", &self.job.path, move || source.sync()).await?;
+impl Notes {
+    pub async fn erase_workspace(&mut self) {
+        if let Some(workspace) = self.workspace.take() {
+            workspace.erase().await;
+        }
+    }
+}
 
+impl<'a> Backup<'a> {
+    /// Does all that can be done before the hooks, so that it does not prolong what they hold.
+    async fn open(run: &'a Run<'a>, job: &'a BackupJob, notes: &mut Notes) -> Result<Self, JobError> {
+        let path = job.path.clone();
+        let copies = run.ctx.volumes.volume_copies.clone();
+        let source = Arc::new(blocking("open the volume", &job.path, move || Source::open(&path, &copies)).await?);
+        let repository = run.repository(&job.access, job.limits);
+        repository.init().await?;
+        let version = repository.version().await?;
+
+        let inspected = source.clone();
+        let mut hole_bytes = 0;
+        match Scope::blocking(move || Omissions::of(&inspected)).await {
+            Ok(omissions) => {
+                notes.warnings.extend(omissions.warnings(version.keeps_holes(), version.keeps_raw_links()));
+                hole_bytes = omissions.hole_bytes();
+            }
+            Err(error) => notes.warnings.push(format!("cannot tell whether the backup lacks something: {error}")),
+        }
+
+        let start_time = run.ctx.now();
+        let synced = source.clone();
+        blocking("sync", &job.path, move || synced.sync()).await?;
+        Ok(Self { run, job, source, start_time, hole_bytes })
+    }
+
+    async fn after_pre_hooks(
+        &self,
+        slots: &Slots,
+        slot: Slot<'_>,
+        notes: &mut Notes,
+    ) -> Result<(Summary, Consistency), JobError> {
         // A hook is not interrupted: it would go on in its container, and might end after the post hook.
         let writers = self.writers();
-        let are_prepared = hooks::run_pre(self.run.ctx, &writers, &self.run.job.stop, &mut notes.warnings).await?;
-        let prepared = are_prepared.then_some(writers);
-        self.run.unless_stopped(Box::pin(self.best(prepared, notes))).await?
+        let hooks = hooks::run_pre(self.run.ctx, &writers, &self.run.job.stop, &mut notes.warnings);
+        let (are_prepared, slot) = slot.keep_briefly(hooks).await;
+        let prepared = are_prepared?.then_some(writers);
+
+        let _slot = match slot {
+            Some(slot) => slot,
+            None => {
+                self.run.state.send_replace(JobState::Waiting);
+                self.run.unless_stopped(slots.take_next()).await?
+            }
+        };
+        self.run.report(Progress::default());
+
+        let result = self.run.unless_stopped(Box::pin(self.best(prepared, notes))).await;
+        notes.erase_workspace().await;
+        result?
     }
 
     /// `prepared` are the writers if all have run a pre hook, which is so if there are none.
@@ -148,8 +182,10 @@ impl Backup<'_> {
         if self.job.freeze_timeout_seconds > 0 {
             match self.of_one_moment(notes).await? {
                 Ok(summary) => return Ok((summary, Consistency::Frozen)),
-                Err(why) => notes.warnings.push(format!("cannot back up with frozen pods: {why}")),
+                // First, since a long warning is cut off.
+                Err(why) => notes.warnings.insert(0, format!("cannot back up with frozen pods: {why}")),
             }
+            notes.erase_workspace().await;
         }
 
         let options = self.options(Consistency::Live, notes.draft.as_ref().map(|draft| draft.snapshot_id.as_str()));
@@ -175,155 +211,39 @@ impl Backup<'_> {
         guarded(self.restic(Input::Still, &options, &gate), &gate, guard).await
     }
 
-    async fn of_one_moment(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
-        let survey = match self.survey().await {
-            Ok(survey) => survey,
-            Err(error) => return Ok(Err(error.into())),
-        };
-        if survey.recent_entries == 0
-            && let Ok(summary) = self.while_quiet(survey).await?
-        {
-            return Ok(Ok(summary));
-        }
-
-        if prefers_reflinks(&survey) {
-            match self.reflink_copy(notes).await {
-                Ok(Some(copy)) => {
-                    let options = self.options(Consistency::Frozen, None);
-                    return self.unguarded_pass(Input::Reflinks(&copy), &options).await.map(Ok);
-                }
-                Ok(None) => (),
-                Err(error) => {
-                    tracing::info!(%error, "no reflink copy for a backup: making two passes")
-                }
-            }
-        }
-
-        let options = BackupOptions { tags: vec![DRAFT_TAG.to_owned()], ..self.options(Consistency::Live, None) };
-        let draft = self.unguarded_pass(Input::Changing, &options).await?;
-        self.last_pass(&notes.draft.insert(draft).snapshot_id).await
-    }
-
-    /// One pass without a freeze: files that do not change are of one moment.
-    async fn while_quiet(&self, before: Survey) -> Result<Attempt, JobError> {
-        let gate = Gate::default();
-        let guard = async {
-            gate.reached.cancelled().await;
-            if self.survey().await?.digest == before.digest { Ok(()) } else { Err(Spoiled::FilesChanged) }
-        };
-        let options = self.options(Consistency::Frozen, None);
-        guarded(self.restic(Input::Still, &options, &gate), &gate, guard).await
-    }
-
-    /// `None` if the file system has no reflinks.
-    async fn reflink_copy(&self, notes: &mut Notes) -> Result<Option<Arc<Draft>>, Spoiled> {
-        let path = self.job.path.clone();
-        let state = self.run.ctx.paths.kubelet.clone();
-        let copies = self.run.ctx.volumes.volume_copies.clone();
-        let Some(draft) = Scope::blocking(move || Draft::for_reflinks(&path, &state, &copies)).await? else {
-            return Ok(None);
-        };
-        let draft = Arc::new(draft);
-        notes.reflinks = Some(draft.clone());
-
-        let cancel = CancellationToken::new();
-        let _stop_thread = cancel.clone().drop_guard();
-        let source = self.source.clone();
-        let copy = draft.clone();
-        let frozen_copy = async {
-            let freeze = self.freeze().await?;
-            Scope::blocking(move || copy.reflink(&source, &|| cancel.is_cancelled())).await?;
-            self.confirm(&freeze)
-        };
-        self.within_freeze_timeout(frozen_copy).await?;
-        Ok(Some(draft))
-    }
-
-    /// Reads what has changed since the first pass began. The pods are thawed as soon as it is read.
-    async fn last_pass(&self, draft_id: &str) -> Result<Attempt, JobError> {
-        let is_frozen = CancellationToken::new();
-        let gate = Gate { may_read: Some(is_frozen.clone()), ..Gate::default() };
-        let frozen_read = async {
-            let freeze = self.freeze().await?;
-            is_frozen.cancel();
-
-            gate.reached.cancelled().await;
-            self.confirm(&freeze)
-        };
-        // The pods run while restic starts and derives its key, which is slow on purpose.
-        let guard = async {
-            gate.locking.cancelled().await;
-            self.within_freeze_timeout(frozen_read).await
-        };
-
-        let options = self.options(Consistency::Frozen, Some(draft_id));
-        guarded(self.restic(Input::Changing, &options, &gate), &gate, guard).await
-    }
-
-    async fn within_freeze_timeout(&self, work: impl Future<Output = Result<(), Spoiled>>) -> Result<(), Spoiled> {
-        let seconds = self.job.freeze_timeout_seconds;
-        tokio::time::timeout(Duration::from_secs(seconds.into()), work).await.unwrap_or(Err(Spoiled::Timeout(seconds)))
-    }
-
-    async fn freeze(&self) -> Result<Freeze, Spoiled> {
-        let ctx = self.run.ctx;
-        let cgroups = ctx.cgroups.as_ref().ok_or(FreezeError::Unsupported)?;
-        let writers = self.writers();
-
-        let mut pods = Vec::new();
-        let mut missing = Vec::new();
-        for (pod, seen) in &writers.0 {
-            let path = cgroups.pod_path(pod.uid(), QosClass::of_pod(pod));
-            let file = freezer::file_of(cgroups.hierarchy(), &path).ok_or(FreezeError::Unsupported)?;
-            if file.exists() {
-                pods.push((pod.uid().to_owned(), file));
-            } else if seen.is_quiet() {
-                missing.push(file);
-            } else {
-                return Err(FreezeError::Unsupported.into());
-            }
-        }
-
-        let limit = Duration::from_secs(self.job.freeze_timeout_seconds.into());
-        let frozen = match pods.is_empty() {
-            true => None,
-            false => Some(cgroups.freezer().freeze(pods, &ctx.paths.kubelet, limit).await?),
-        };
-        Ok(Freeze { writers, frozen, missing })
-    }
-
-    /// Fails if a writer may have run since the freeze began.
-    fn confirm(&self, freeze: &Freeze) -> Result<(), Spoiled> {
-        if self.writers().has_other_pods_than(&freeze.writers) || freeze.missing.iter().any(|file| file.exists()) {
-            return Err(Spoiled::PodsChanged);
-        }
-        Ok(freeze.frozen.as_ref().map_or(Ok(()), Frozen::confirm)?)
-    }
-
-    async fn unguarded_pass(&self, input: Input<'_>, options: &BackupOptions) -> Result<Summary, JobError> {
+    pub async fn unguarded_pass(&self, input: Input<'_>, options: &BackupOptions) -> Result<Summary, JobError> {
         let gate = Gate::default();
         gate.opened.cancel();
         self.restic(input, options, &gate).await
     }
 
     /// Runs restic. Its snapshot is stored once `gate` is opened, if the volume is still there.
-    async fn restic(&self, input: Input<'_>, options: &BackupOptions, gate: &Gate) -> Result<Summary, JobError> {
+    pub async fn restic(&self, input: Input<'_>, options: &BackupOptions, gate: &Gate) -> Result<Summary, JobError> {
         let dir = match input {
-            Input::Still | Input::Changing => self.source.dir(),
-            Input::Reflinks(copy) => copy.dir(),
+            Input::Still | Input::Changing | Input::Spooled(_) => self.source.dir(),
+            Input::Staged(staging) => staging.dir(),
         };
-        let inner = Gate { opened: CancellationToken::new(), ..gate.clone() };
-        let repository = self.run.repository(&self.job.access, self.job.limits, inner.clone());
-        let report = |progress| self.run.report(progress);
+        let mut repository = self.run.repository(&self.job.access, self.job.limits);
+        if let Input::Spooled(spool) = input {
+            // The spool applies this limit after the thaw.
+            repository.limits.network_bytes_per_second = None;
+            repository.backend = Arc::<Spool>::clone(spool);
+        }
+        let inner = Gate { reached: gate.reached.clone(), ..Gate::default() };
+        repository.backend = inner.before(repository.backend);
+
+        let report = |progress: Progress| {
+            let held_bytes = if let Input::Spooled(spool) = input { spool.held_bytes() } else { 0 };
+            self.run.report(Progress { bytes_done: progress.bytes_done.saturating_sub(held_bytes), ..progress });
+        };
 
         let still_there = async {
             gate.reached.cancelled().await;
             gate.opened.cancelled().await;
 
             // Before the snapshot exists: from then on it can be the parent of a pass, also after a crash.
-            if matches!(input, Input::Changing) {
-                let marked = self.mark_changed().await;
-                marked.map_err(|source| JobError::Io { what: "sync", path: self.job.path.clone(), source })?;
+            if matches!(input, Input::Changing | Input::Spooled(_)) {
+                self.mark_changed().await.map_err(|source| self.io_error("sync", source))?;
             }
             let source = self.source.clone();
             blocking("find the volume at", &self.job.path, move || source.confirm()).await
@@ -333,24 +253,26 @@ impl Backup<'_> {
     }
 
     /// The parent is the last backup, unless there is a draft.
-    fn options(&self, consistency: Consistency, draft_id: Option<&str>) -> BackupOptions {
+    pub fn options(&self, consistency: Consistency, draft_id: Option<&str>) -> BackupOptions {
         let mut tags = self.job.tags.clone();
         tags.push(format!("consistency={consistency:?}"));
+        if self.hole_bytes > 0 {
+            tags.push(format!("{HOLES_TAG}{}", self.hole_bytes));
+        }
         BackupOptions {
             tags,
+            shared: None,
             parent: draft_id.or(self.job.parent.as_deref()).map(str::to_owned),
             time: Some(self.start_time),
         }
     }
 
-    fn writers(&self) -> Writers {
+    pub fn writers(&self) -> Writers {
         Writers::among(self.run.pods.all(), &self.job.namespace, &self.job.claim_name)
     }
 
-    async fn survey(&self) -> std::io::Result<Survey> {
-        let source = self.source.clone();
-        let recent_from = Timestamp::from_secs(self.start_time.as_secs() - QUIET_SECONDS);
-        Scope::blocking(move || source.survey(recent_from)).await
+    pub fn io_error(&self, what: &'static str, source: std::io::Error) -> JobError {
+        JobError::Io { what, path: self.job.path.clone(), source }
     }
 
     async fn mark_changed(&self) -> std::io::Result<()> {
@@ -361,7 +283,7 @@ impl Backup<'_> {
 }
 
 /// Runs `work`, and opens the gate when `guard` succeeds. Drops `work` if `guard` fails.
-async fn guarded<T, E>(
+pub(super) async fn guarded<T, E>(
     work: impl Future<Output = Result<T, JobError>>,
     gate: &Gate,
     guard: impl Future<Output = Result<(), E>>,
@@ -377,10 +299,6 @@ async fn guarded<T, E>(
     }
     gate.opened.cancel();
     work.await.map(Ok)
-}
-
-fn prefers_reflinks(survey: &Survey) -> bool {
-    survey.bytes <= REFLINK_BYTES_MAX || survey.recent_bytes > LAST_PASS_BYTES_MAX
 }
 
 #[cfg(test)]
@@ -404,12 +322,5 @@ mod tests {
             assert_eq!(guarded(restic, &gate, guard).await.unwrap(), verdict);
             assert_eq!(gate.opened.is_cancelled(), verdict.is_ok());
         }
-    }
-
-    #[test]
-    fn a_large_volume_with_few_changes_is_not_read_again_from_reflinks() {
-        let survey = |bytes, recent_bytes| Survey { bytes, recent_bytes, ..Survey::default() };
-        assert!(!prefers_reflinks(&survey(10 << 30, 1 << 20)));
-        assert!(prefers_reflinks(&survey(10 << 30, 1 << 30)) && prefers_reflinks(&survey(1 << 20, 1 << 10)));
     }
 }

@@ -1,19 +1,24 @@
 //! Runs the commands that pods want before and after a backup.
 //!
 //! A post hook is recorded on disk before the pre hook of its pod begins, and run from there, so also after a restart.
+//! The hooks of one namespace run one after the other, and those of different ones beside each other.
 //! Errors never have a command's output: those who read them may have no right to exec.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use k8s_cri::v1::ContainerState;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 
 use super::writers::Writers;
 use crate::context::Context;
 use crate::cri::CriError;
+use crate::lock;
 use crate::pods::make::names::{CONTAINER_NAME, POD_UID};
 use crate::spec::Pod;
 use skiff_base::service::Scope;
@@ -22,8 +27,11 @@ use skiff_object::backup_hooks::{Hook, UNTRUSTED};
 
 /// In the kubelet's directory.
 const RECORD: &str = "post-backup-hooks";
-/// A hook delays all other jobs of the node.
+/// A hook delays the other backups of its namespace.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
+
+/// Held while the record is rewritten.
+static RECORD_LOCK: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HookError {
@@ -45,6 +53,9 @@ pub(super) enum HookError {
 struct Command {
     /// For messages.
     title: String,
+    /// Empty in a record of version 0.3.
+    #[serde(default)]
+    namespace: String,
     pod_uid: String,
     container: String,
     arguments: Vec<String>,
@@ -57,6 +68,7 @@ impl Command {
         let container = hook.container.or_else(first).unwrap_or_default();
         Self {
             title: format!("{phase}-backup hook in container {container:?} of pod {}", pod.name()),
+            namespace: pod.namespace().to_owned(),
             pod_uid: pod.uid().to_owned(),
             container,
             arguments: hook.command,
@@ -146,8 +158,35 @@ pub(super) fn are_owed(ctx: &Context) -> bool {
     ctx.paths.kubelet.join(RECORD).exists()
 }
 
-/// Runs the recorded hooks, the last one first. Those that the runtime was not there for stay recorded.
-pub(super) async fn run_post(ctx: &Context) -> Vec<HookError> {
+/// Runs the post hooks of the backups that the last process did not finish.
+pub(super) async fn recover(ctx: &Context) {
+    let record = ctx.paths.kubelet.join(RECORD);
+    // The next backup reports a record that cannot be read.
+    let owed = Scope::blocking(move || read(&record)).await.unwrap_or_default();
+    let namespaces = BTreeSet::from_iter(owed.into_iter().map(|command| command.namespace));
+
+    let never = CancellationToken::new();
+    futures_util::future::join_all(namespaces.iter().map(|namespace| settle(ctx, namespace, &never))).await;
+}
+
+/// Waits until no hook of the namespace runs or is owed, which might undo a new pre hook. `None` if `stop` comes first.
+pub(super) async fn take_turn(ctx: &Context, namespace: &str, stop: &CancellationToken) -> Option<OwnedMutexGuard<()>> {
+    // A hook without a namespace may be of this one.
+    drop(settle(ctx, "", stop).await?);
+    settle(ctx, namespace, stop).await
+}
+
+async fn settle(ctx: &Context, namespace: &str, stop: &CancellationToken) -> Option<OwnedMutexGuard<()>> {
+    let key = format!("{RECORD}/{namespace}");
+    let turn = stop.run_until_cancelled(ctx.volumes.volume_locks.lock(&key)).await?;
+    for error in run_post(ctx, namespace).await {
+        tracing::warn!(%error, "cannot finish the hooks of an interrupted backup; check the pod");
+    }
+    Some(turn)
+}
+
+/// Runs the recorded hooks of a namespace, the last one first. Those that the runtime was not there for stay recorded.
+pub(super) async fn run_post(ctx: &Context, namespace: &str) -> Vec<HookError> {
     let record = ctx.paths.kubelet.join(RECORD);
     let path = record.clone();
     let owed = match Scope::blocking(move || read(&path)).await {
@@ -156,21 +195,28 @@ pub(super) async fn run_post(ctx: &Context) -> Vec<HookError> {
     };
 
     let mut errors = Vec::new();
-    let mut left = Vec::new();
-    for command in owed.into_iter().rev() {
+    for command in owed.into_iter().rev().filter(|command| command.namespace == namespace) {
         let result = command.run(ctx).await;
-        if matches!(result, Err(HookError::Runtime { .. })) {
-            left.insert(0, command);
+        if !matches!(result, Err(HookError::Runtime { .. })) {
+            let record = record.clone();
+            errors.extend(Scope::blocking(move || strike(&record, &command)).await.err().map(HookError::Record));
         }
         errors.extend(result.err());
     }
-    errors.extend(Scope::blocking(move || write(&record, &left)).await.err().map(HookError::Record));
     errors
 }
 
 fn add(record: &Path, command: Command) -> io::Result<()> {
+    let _alone = lock(&RECORD_LOCK);
     let mut owed = read(record)?;
     owed.push(command);
+    write(record, &owed)
+}
+
+fn strike(record: &Path, command: &Command) -> io::Result<()> {
+    let _alone = lock(&RECORD_LOCK);
+    let mut owed = read(record)?;
+    owed.retain(|other| other != command);
     write(record, &owed)
 }
 
@@ -217,9 +263,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let record = dir.path().join(RECORD);
         add(&record, command.clone()).unwrap();
-        assert_eq!(read(&record).unwrap(), [command]);
+        let foreign = Command { namespace: "other".into(), ..command.clone() };
+        add(&record, foreign.clone()).unwrap();
+        strike(&record, &foreign).unwrap();
+        assert_eq!(read(&record).unwrap(), std::slice::from_ref(&command));
 
-        write(&record, &[]).unwrap();
+        strike(&record, &command).unwrap();
         assert!(!record.exists());
     }
 }

@@ -4,8 +4,11 @@
 
 mod backup;
 mod hooks;
+mod moment;
 mod relay;
 mod restore;
+mod slots;
+mod spool;
 mod table;
 mod writers;
 
@@ -13,11 +16,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, watch};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
 
 use self::hooks::HookError;
-use self::relay::Relay;
+use self::relay::{Gate, Relay};
+use self::slots::Slots;
 use self::table::{Job, Table};
 use crate::context::ContextRef;
 use crate::pods::manager::Pods;
@@ -25,12 +28,14 @@ use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::volumes::backups::Progress;
 use skiff_client::volumes::jobs::{Access, JobRequest, JobState, Limits};
-use skiff_restic::{Gateway, Repository};
+use skiff_restic::{Backend, Gateway, Repository};
 
 /// A request waits this long, so that a short job needs only one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// In the kubelet's directory.
 const CACHE_DIR: &str = "restic-cache";
+/// With a number: how much less room the files of a snapshot took than their sizes add up to.
+const HOLES_TAG: &str = "hole-bytes=";
 
 pub(crate) struct Jobs {
     ctx: ContextRef,
@@ -38,9 +43,7 @@ pub(crate) struct Jobs {
     gateway: Option<Arc<dyn Gateway>>,
     scope: Scope,
     table: Table,
-    turn: Mutex<()>,
-    /// A backup takes this before it waits for its turn, so that no restore waits behind a second one.
-    backup_lane: Mutex<()>,
+    slots: Slots,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,11 +79,10 @@ impl Jobs {
             gateway,
             scope: scope.child("volume jobs"),
             table: Table::default(),
-            turn: Mutex::new(()),
-            backup_lane: Mutex::new(()),
+            slots: Slots::default(),
         });
         if hooks::are_owed(&jobs.ctx) {
-            scope.supervise_with("backup hooks", jobs.clone(), |jobs| Box::pin(jobs.recover()));
+            scope.supervise_with("backup hooks", jobs.clone(), |jobs| Box::pin(hooks::recover(&jobs.ctx)));
         }
         jobs
     }
@@ -99,14 +101,6 @@ impl Jobs {
             self.scope.spawn("volume job", self.clone().run(id.clone(), request, job.clone(), state));
         }
         self.table.answer(&id, &job, ANSWER_WITHIN).await
-    }
-
-    /// Runs the post hooks of a backup that the last process did not finish.
-    async fn recover(&self) {
-        let _turn = self.turn.lock().await;
-        for error in hooks::run_post(&self.ctx).await {
-            tracing::warn!(%error, "cannot finish the hooks of an interrupted backup; check the pod");
-        }
     }
 
     async fn run(self: Arc<Self>, id: String, request: JobRequest, job: Arc<Job>, state: watch::Sender<JobState>) {
@@ -151,16 +145,13 @@ impl Jobs {
         Scope::blocking(skiff_restic::find).await.ok_or(JobError::NoRestic)?;
         let run = Run { ctx: &self.ctx, pods: &self.pods, gateway, job, state };
 
-        let _lane = match request {
-            JobRequest::Backup(_) => Some(run.unless_stopped(self.backup_lane.lock()).await?),
-            JobRequest::Restore(_) | JobRequest::Cancel { .. } => None,
-        };
-        let _turn = run.unless_stopped(self.turn.lock()).await?;
-        run.report(Progress::default());
-
         match request {
-            JobRequest::Backup(backup) => backup::run(&run, backup).await.map(JobState::BackedUp),
-            JobRequest::Restore(restore) => restore::run(&run, restore).await.map(|()| JobState::Done),
+            JobRequest::Backup(backup) => backup::run(&run, backup, &self.slots).await.map(JobState::BackedUp),
+            JobRequest::Restore(restore) => {
+                let _slot = run.unless_stopped(self.slots.take_next()).await?;
+                run.report(Progress::default());
+                restore::run(&run, restore).await.map(|()| JobState::Done)
+            }
             JobRequest::Cancel { .. } => Ok(JobState::Done),
         }
     }
@@ -179,29 +170,19 @@ impl Run<'_> {
         self.state.send_replace(JobState::Running(progress));
     }
 
-    /// The repository, in which restic cannot store a snapshot before `gate` allows it.
-    fn repository(&self, access: &Access, limits: Limits, gate: Gate) -> Repository {
-        let relay = Relay { gateway: self.gateway.clone(), id: access.repository.clone(), job: self.job.clone(), gate };
+    fn backend(&self, access: &Access) -> Arc<dyn Backend> {
+        Arc::new(Relay { gateway: self.gateway.clone(), id: access.repository.clone(), job: self.job.clone() })
+    }
+
+    fn repository(&self, access: &Access, limits: Limits) -> Repository {
         Repository {
             id: access.repository.clone(),
             password: access.password.clone(),
-            backend: Arc::new(relay),
+            backend: self.backend(access),
             limits,
             cache_dir: self.ctx.paths.kubelet.join(CACHE_DIR),
         }
     }
-}
-
-/// Holds back the last step of a pass. A node cannot retag or delete a snapshot, so one must be true before it is stored.
-#[derive(Clone, Default)]
-struct Gate {
-    /// Cancelled when restic has derived its key and sends its lock. It has not read the volume yet.
-    locking: CancellationToken,
-    /// If there is one, the lock waits for it.
-    may_read: Option<CancellationToken>,
-    /// Cancelled when restic has read everything and sends its snapshot.
-    reached: CancellationToken,
-    opened: CancellationToken,
 }
 
 /// Runs file operations on a thread.

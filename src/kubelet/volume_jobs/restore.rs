@@ -1,14 +1,15 @@
-//! Restores a backup into a new directory, which has its name only when it is complete.
+//! Restores a backup into a new directory, which has its name only when it is complete and verified.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Gate, JobError, Run, blocking};
+use super::{HOLES_TAG, JobError, Run, blocking};
 use crate::context::Context;
 use crate::volumes::backup::Draft;
 use crate::volumes::operations;
 use skiff_client::volumes::jobs::RestoreJob;
+use skiff_restic::{Repository, Snapshot};
 
 const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
@@ -24,9 +25,19 @@ pub(super) async fn run(run: &Run<'_>, job: &RestoreJob) -> Result<(), JobError>
     if is_complete(run.ctx, job).await? {
         return Ok(());
     }
-    let draft = Arc::new(new_draft(run.ctx, job).await?);
+    let repository = run.repository(&job.access, job.limits);
+    let snapshot = run.unless_stopped(repository.snapshot(&job.snapshot_id)).await??;
+    let version = run.unless_stopped(repository.version()).await??;
+    let hole_bytes = if version.keeps_holes() { hole_bytes(&snapshot) } else { 0 };
+    let draft = Arc::new(new_draft(run.ctx, job, job.backup_bytes.saturating_sub(hole_bytes)).await?);
 
-    let result = fill_and_commit(run, job, &draft).await;
+    let result = async {
+        run.unless_stopped(fill(run, job, &repository, &snapshot, &draft)).await??;
+        let draft = draft.clone();
+        let bytes = job.bytes;
+        blocking("restore to", &job.path, move || draft.commit(bytes)).await
+    }
+    .await;
     if result.is_err() {
         // After a failure, its record stays and the sweep tries again.
         let _ = blocking("erase the draft of", &job.path, move || draft.erase()).await;
@@ -34,9 +45,12 @@ pub(super) async fn run(run: &Run<'_>, job: &RestoreJob) -> Result<(), JobError>
     result
 }
 
-async fn new_draft(ctx: &Context, job: &RestoreJob) -> Result<Draft, JobError> {
+fn hole_bytes(snapshot: &Snapshot) -> u64 {
+    snapshot.tags.iter().find_map(|tag| tag.strip_prefix(HOLES_TAG)?.parse().ok()).unwrap_or(0)
+}
+
+async fn new_draft(ctx: &Context, job: &RestoreJob, bytes: u64) -> Result<Draft, JobError> {
     let path = job.path.clone();
-    let bytes = job.backup_bytes;
     let state = ctx.paths.kubelet.clone();
     let copies = ctx.volumes.volume_copies.clone();
 
@@ -44,16 +58,13 @@ async fn new_draft(ctx: &Context, job: &RestoreJob) -> Result<Draft, JobError> {
     blocking("restore to", &job.path, move || Draft::for_restore(&path, bytes, &state, &copies)).await
 }
 
-async fn fill_and_commit(run: &Run<'_>, job: &RestoreJob, draft: &Arc<Draft>) -> Result<(), JobError> {
-    run.unless_stopped(fill(run, job, draft)).await??;
-
-    let draft = draft.clone();
-    let bytes = job.bytes;
-    blocking("restore to", &job.path, move || draft.commit(bytes)).await
-}
-
-async fn fill(run: &Run<'_>, job: &RestoreJob, draft: &Arc<Draft>) -> Result<(), JobError> {
-    let repository = run.repository(&job.access, job.limits, Gate::default());
+async fn fill(
+    run: &Run<'_>,
+    job: &RestoreJob,
+    repository: &Repository,
+    snapshot: &Snapshot,
+    draft: &Arc<Draft>,
+) -> Result<(), JobError> {
     let report = |progress| run.report(progress);
 
     // The size of a backup may be unknown, and others write to the disk too.
@@ -67,7 +78,7 @@ async fn fill(run: &Run<'_>, job: &RestoreJob, draft: &Arc<Draft>) -> Result<(),
         }
     };
     tokio::select! {
-        restored = repository.restore(&job.snapshot_id, draft.dir(), &report) => Ok(restored?),
+        restored = repository.restore(snapshot, draft.dir(), &report) => Ok(restored?),
         error = disk_full => Err(error),
     }
 }

@@ -1,4 +1,4 @@
-//! A directory that a job fills: a restored volume before it has its name, or the reflink copy for a backup.
+//! A directory that a job fills: a restored volume before it has its name, or the temporary files of a backup.
 //!
 //! It has a record in [`operations`], whose sweep erases it once it is dropped, also after a crash.
 
@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Source;
-use crate::copies::{Copies, InUse, check_room};
+use crate::copies::{Copies, InUse};
 use crate::copy::copy_tree_unsynced;
+use crate::disk::Disk;
+use crate::old_directories::make_room;
 use crate::operations;
 use crate::provision::{checked, create_parent, set_quota};
 use crate::volume_dir::VolumeDir;
@@ -45,18 +47,24 @@ impl Draft {
         Ok(draft)
     }
 
-    /// An empty draft beside the volume at `path`; `None` if its file system has no reflinks.
-    pub fn for_reflinks(path: &str, state: &Path, copies: &Arc<Copies>) -> io::Result<Option<Self>> {
-        let draft = Self::new(format!("{}.backup", path.trim_end_matches('/')).into(), state, copies)?;
+    /// An empty draft beside the volume at `path`.
+    pub fn for_backup(path: &str, state: &Path, copies: &Arc<Copies>) -> io::Result<Self> {
+        Self::new(format!("{}.backup", path.trim_end_matches('/')).into(), state, copies)
+    }
 
-        let original = draft.dir.create_file("original")?;
-        original.set_len(1)?;
-        if rustix::fs::ioctl_ficlone(draft.dir.create_file("clone")?, draft.dir.open_file("original")?).is_err() {
-            return draft.erase().map(|()| None);
-        }
-        draft.dir.remove("original")?;
-        draft.dir.remove("clone")?;
-        Ok(Some(draft))
+    /// Like [`Self::for_backup`]; `None` if the file system has no reflinks.
+    pub fn for_reflinks(path: &str, state: &Path, copies: &Arc<Copies>) -> io::Result<Option<Self>> {
+        let draft = Self::for_backup(path, state, copies)?;
+        if draft.has_reflinks()? { Ok(Some(draft)) } else { draft.erase().map(|()| None) }
+    }
+
+    /// Whether its file system has reflinks.
+    pub fn has_reflinks(&self) -> io::Result<bool> {
+        self.dir.create_file("original")?.set_len(1)?;
+        let cloned = rustix::fs::ioctl_ficlone(self.dir.create_file("clone")?, self.dir.open_file("original")?);
+        self.dir.remove("original")?;
+        self.dir.remove("clone")?;
+        Ok(cloned.is_ok())
     }
 
     pub fn dir(&self) -> &Dir {
@@ -66,7 +74,11 @@ impl Draft {
     /// Fails if `bytes` more would leave so little space that pods are evicted.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
         // For 0 bytes, it would not look at the disk.
-        check_room(&self.dir, bytes.max(1))
+        make_room(&self.state, &self.dir, bytes.max(1)).map_err(|error| {
+            let Some(disk) = Disk::of(&self.dir.handle()).filter(|_| bytes > 0) else { return error };
+            let (needed, free) = (bytes.div_ceil(1 << 20), disk.available_bytes >> 20);
+            io::Error::new(error.kind(), format!("the files need {needed} MiB, and {free} MiB are free: {error}"))
+        })
     }
 
     /// Fills it with reflinks. Fails rather than copy data, or when `is_cancelled`.

@@ -4,13 +4,14 @@ use std::fs::{FileTimes, Metadata};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::copies::{Copies, InUse};
 use crate::provision::checked;
 use crate::volume_dir::{VolumeDir, mount_id};
 use skiff_base::beneath::{Dir, Visit};
+use skiff_base::mounts;
 use skiff_object::Timestamp;
 
 /// An open volume, whose erasure waits until this is dropped.
@@ -54,6 +55,14 @@ impl Source {
         Ok(rustix::fs::syncfs(&self.dir)?)
     }
 
+    /// Where something is mounted in the volume, relative to it.
+    pub(super) fn mount_points(&self) -> io::Result<Vec<PathBuf>> {
+        let root = std::fs::read_link(self.dir.handle())?;
+        let table = mounts::read()?;
+        let below = mounts::parse(&table).filter_map(|mount| Some(mount.point.strip_prefix(&root).ok()?.to_owned()));
+        Ok(below.filter(|path| !path.as_os_str().is_empty()).collect())
+    }
+
     pub fn survey(&self, recent_from: Timestamp) -> io::Result<Survey> {
         let mut survey = Survey::default();
         survey.add(&self.dir.as_file().metadata()?, recent_from);
@@ -89,9 +98,7 @@ impl Source {
 
 impl Survey {
     fn add(&mut self, meta: &Metadata, recent_from: Timestamp) {
-        let mut hasher = DefaultHasher::new();
-        (meta.ino(), meta.ctime(), meta.ctime_nsec(), meta.len()).hash(&mut hasher);
-        self.digest = self.digest.wrapping_add(hasher.finish());
+        self.digest = self.digest.wrapping_add(stamp_of(meta));
 
         let bytes = if meta.is_file() { meta.len() } else { 0 };
         self.bytes = self.bytes.saturating_add(bytes);
@@ -102,8 +109,15 @@ impl Survey {
     }
 }
 
+/// Differs after a change of the inode, unless that is in the same tick of the clock as the one before.
+pub(super) fn stamp_of(meta: &Metadata) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    [meta.dev(), meta.ino(), meta.ctime() as u64, meta.ctime_nsec() as u64, meta.len()].hash(&mut hasher);
+    hasher.finish()
+}
+
 /// Enters Btrfs subvolumes, but no other file system.
-fn visit_of(dir: &Dir, entry: &std::fs::DirEntry, meta: &Metadata) -> io::Result<Visit> {
+pub(super) fn visit_of(dir: &Dir, entry: &std::fs::DirEntry, meta: &Metadata) -> io::Result<Visit> {
     let descends = meta.is_dir()
         && (meta.dev() == dir.as_file().metadata()?.dev()
             || mount_id(&dir.enter(entry.file_name())?)? == mount_id(dir)?);

@@ -1,0 +1,300 @@
+//! The ways to a backup of one moment while pods write. None of them uses the network while the pods are frozen.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::backup::{Attempt, Backup, Input, Notes, Spoiled, guarded};
+use super::spool::Spool;
+use super::writers::Writers;
+use super::{Gate, JobError};
+use crate::cgroups::freezer::{self, FreezeError, Frozen};
+use crate::cgroups::qos::QosClass;
+use crate::volumes::backup::{Draft, Extent, Room, Source, Staging, Survey};
+use skiff_base::service::Scope;
+use skiff_client::volumes::backups::Consistency;
+use skiff_object::Timestamp;
+use skiff_restic::{BackupOptions, DRAFT_TAG, Shared};
+
+/// A volume without a change for this long probably has none during a pass.
+const QUIET_SECONDS: i64 = 60;
+const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// The temporary files of an attempt, beside the volume.
+#[derive(Clone)]
+pub(super) struct Workspace {
+    draft: Arc<Draft>,
+    room: Room,
+    /// A thread that works in it has this, also after its attempt was dropped.
+    turn: Arc<Mutex<()>>,
+}
+
+/// Frozen writers.
+struct Freeze {
+    writers: Writers,
+    /// `None` if none of them has a cgroup yet.
+    frozen: Option<Frozen>,
+    /// The freezers of those without one.
+    missing: Vec<PathBuf>,
+    began: Instant,
+}
+
+type StagingPass = fn(&mut Staging, &Source, &dyn Fn() -> bool) -> io::Result<()>;
+
+impl Workspace {
+    pub async fn erase(self) {
+        let Self { draft, turn, .. } = self;
+        let _turn = turn.lock().await;
+        // After a failure, its record stays and the sweep tries again.
+        let _ = Scope::blocking(move || draft.erase()).await;
+    }
+
+    /// Returns when pods or others need the space that it takes.
+    async fn crowded(&self) -> Spoiled {
+        loop {
+            tokio::time::sleep(SPACE_CHECK_PERIOD).await;
+            let workspace = self.clone();
+            if let Err(error) = Scope::blocking(move || workspace.room.check_unneeded(workspace.draft.dir())).await {
+                return error.into();
+            }
+        }
+    }
+}
+
+impl Backup<'_> {
+    pub(super) async fn of_one_moment(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
+        let survey = match self.survey().await {
+            Ok(survey) => survey,
+            Err(error) => return Ok(Err(error.into())),
+        };
+        if survey.recent_entries == 0
+            && let Ok(summary) = self.while_quiet(survey).await?
+        {
+            return Ok(Ok(summary));
+        }
+
+        let copy_failure = match self.by_staging(notes).await? {
+            Err(why @ (Spoiled::FilesChanged | Spoiled::NoRoomForCopy | Spoiled::Io(_))) => why,
+            // restic would need a longer freeze than the copy, and of the same pods.
+            ended => return Ok(ended),
+        };
+        tracing::info!(%copy_failure, claim = self.job.claim_name, "no staging copy for a backup: making two passes");
+        let attempt = self.by_two_passes(notes).await?;
+        Ok(attempt.map_err(|why| Spoiled::Both(Box::new(copy_failure), Box::new(why))))
+    }
+
+    /// One pass without a freeze: files that do not change are of one moment.
+    async fn while_quiet(&self, before: Survey) -> Result<Attempt, JobError> {
+        let gate = Gate::default();
+        let guard = async {
+            gate.reached.cancelled().await;
+            if self.survey().await?.digest == before.digest { Ok(()) } else { Err(Spoiled::FilesChanged) }
+        };
+        let options = self.options(Consistency::Frozen, None);
+        guarded(self.restic(Input::Still, &options, &gate), &gate, guard).await
+    }
+
+    async fn by_staging(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
+        let extents = match self.extents(notes).await {
+            Ok(extents) => extents,
+            Err(error) => return Ok(Err(error.into())),
+        };
+
+        let mut attempt = Err(Spoiled::NoRoomForCopy);
+        for extent in extents {
+            attempt = match self.stage(extent, notes).await {
+                Ok((workspace, staging)) => self.read_staged(&workspace, staging).await?,
+                Err(why) => Err(why),
+            };
+            if !matches!(attempt, Err(Spoiled::FilesChanged)) {
+                break;
+            }
+            tracing::info!(claim = self.job.claim_name, "a file that a backup has not copied has changed");
+        }
+        Ok(attempt)
+    }
+
+    async fn extents(&self, notes: &mut Notes) -> io::Result<Vec<Extent>> {
+        let Workspace { draft, room, .. } = self.new_workspace(notes).await?;
+        let source = self.source.clone();
+        let now = self.run.ctx.now();
+        Scope::blocking(move || Extent::attempts(&source, now, &room, draft.has_reflinks()?)).await
+    }
+
+    /// Makes a copy of one moment.
+    async fn stage(&self, extent: Extent, notes: &mut Notes) -> Result<(Workspace, Staging), Spoiled> {
+        let workspace = self.new_workspace(notes).await?;
+        let (draft, room) = (workspace.draft.clone(), workspace.room);
+        let staging = Scope::blocking(move || Staging::new(&draft, room, extent)).await?;
+        let staging = self.staging_pass(&workspace, staging, Staging::prepare).await?;
+
+        let frozen_copy = async {
+            let freeze = self.freeze().await?;
+            let staging = self.staging_pass(&workspace, staging, Staging::finish).await?;
+            self.confirm(&freeze).map(|()| staging)
+        };
+        let staging = self.within_freeze_timeout(frozen_copy).await?;
+        Ok((workspace, staging))
+    }
+
+    async fn staging_pass(
+        &self,
+        workspace: &Workspace,
+        mut staging: Staging,
+        pass: StagingPass,
+    ) -> io::Result<Staging> {
+        let cancel = CancellationToken::new();
+        let _stop_thread = cancel.clone().drop_guard();
+        let turn = workspace.turn.clone().lock_owned().await;
+        let source = self.source.clone();
+        Scope::blocking(move || {
+            let _turn = turn;
+            pass(&mut staging, &source, &|| cancel.is_cancelled()).map(|()| staging)
+        })
+        .await
+    }
+
+    async fn read_staged(&self, workspace: &Workspace, staging: Staging) -> Result<Attempt, JobError> {
+        let staging = Arc::new(staging);
+        let mut options = self.options(Consistency::Frozen, None);
+        let entries = staging.shared();
+        if !entries.is_empty() {
+            let volume = self.source.dir().enter("").map_err(|source| self.io_error("open the volume", source))?;
+            options.shared = Some(Arc::new(Shared { volume, entries }));
+        }
+
+        let gate = Gate::default();
+        let guard = async {
+            tokio::select! {
+                () = gate.reached.cancelled() => self.confirm_intact(&staging).await,
+                why = workspace.crowded() => Err(why),
+            }
+        };
+        match guarded(self.restic(Input::Staged(&staging), &options, &gate), &gate, guard).await {
+            // A shared file that has been removed or replaced cannot be mounted or read.
+            Err(error @ JobError::Restic(skiff_restic::Error::Jail(_) | skiff_restic::Error::Unreadable(_))) => {
+                self.confirm_intact(&staging).await.map_or_else(|why| Ok(Err(why)), |()| Err(error))
+            }
+            ended => ended,
+        }
+    }
+
+    async fn confirm_intact(&self, staging: &Arc<Staging>) -> Result<(), Spoiled> {
+        let (staging, source) = (staging.clone(), self.source.clone());
+        if Scope::blocking(move || staging.is_intact(&source)).await? { Ok(()) } else { Err(Spoiled::FilesChanged) }
+    }
+
+    /// A live pass, and a frozen one whose uploads wait on the disk. That needs room only for the changed chunks, but
+    /// the pods wait for restic, which is slow to look at many files.
+    async fn by_two_passes(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
+        notes.erase_workspace().await;
+        let options = BackupOptions { tags: vec![DRAFT_TAG.to_owned()], ..self.options(Consistency::Live, None) };
+        let draft = self.unguarded_pass(Input::Changing, &options).await?;
+        let options = self.options(Consistency::Frozen, Some(&notes.draft.insert(draft).snapshot_id));
+
+        let workspace = match self.new_workspace(notes).await {
+            Ok(workspace) => workspace,
+            Err(error) => return Ok(Err(error.into())),
+        };
+        let spool = Arc::new(Spool::new(self.run.backend(&self.job.access), workspace.draft.clone(), workspace.room));
+        // However this ends, restic must be able to remove its lock.
+        let _thawed = spool.is_thawed.clone().drop_guard();
+
+        let gate = Gate::default();
+        let frozen_read = async {
+            let freeze = self.freeze().await?;
+            spool.is_frozen.cancel();
+            tokio::select! {
+                () = gate.reached.cancelled() => self.confirm(&freeze),
+                error = spool.failure() => Err(error.into()),
+            }
+        };
+        // The pods run while restic starts, derives its key and talks to the repository.
+        let guard = async {
+            tokio::select! {
+                () = spool.is_ready.cancelled() => (),
+                () = gate.reached.cancelled() => return Err(Ok(io::Error::other("restic has read without waiting").into())),
+            }
+            self.within_freeze_timeout(frozen_read).await.map_err(Ok)?;
+            spool.is_thawed.cancel();
+            tokio::select! {
+                sent = spool.send_held(self.job.limits.network_bytes_per_second) => sent.map_err(Err),
+                why = workspace.crowded() => Err(Ok(why)),
+            }
+        };
+        match guarded(self.restic(Input::Spooled(&spool), &options, &gate), &gate, guard).await? {
+            Ok(summary) => Ok(Ok(summary)),
+            // A failed upload fails the backup, as in any other pass.
+            Err(spoiled_or_failed) => Ok(Err(spoiled_or_failed?)),
+        }
+    }
+
+    /// Replaces that of the attempt before.
+    async fn new_workspace(&self, notes: &mut Notes) -> io::Result<Workspace> {
+        notes.erase_workspace().await;
+        let path = self.job.path.clone();
+        let state = self.run.ctx.paths.kubelet.clone();
+        let copies = self.run.ctx.volumes.volume_copies.clone();
+        let workspace = Scope::blocking(move || {
+            let draft = Draft::for_backup(&path, &state, &copies)?;
+            Ok::<_, io::Error>(Workspace { room: Room::of(draft.dir())?, draft: Arc::new(draft), turn: Arc::default() })
+        });
+        Ok(notes.workspace.insert(workspace.await?).clone())
+    }
+
+    async fn within_freeze_timeout<T>(&self, work: impl Future<Output = Result<T, Spoiled>>) -> Result<T, Spoiled> {
+        let seconds = self.job.freeze_timeout_seconds;
+        tokio::time::timeout(Duration::from_secs(seconds.into()), work).await.unwrap_or(Err(Spoiled::Timeout(seconds)))
+    }
+
+    async fn freeze(&self) -> Result<Freeze, Spoiled> {
+        let ctx = self.run.ctx;
+        let cgroups = ctx.cgroups.as_ref().ok_or(FreezeError::Unsupported)?;
+        let writers = self.writers();
+
+        let mut pods = Vec::new();
+        let mut missing = Vec::new();
+        for (pod, seen) in &writers.0 {
+            let path = cgroups.pod_path(pod.uid(), QosClass::of_pod(pod));
+            let file = freezer::file_of(cgroups.hierarchy(), &path).ok_or(FreezeError::Unsupported)?;
+            if file.exists() {
+                pods.push((pod.uid().to_owned(), file));
+            } else if seen.is_quiet() {
+                missing.push(file);
+            } else {
+                return Err(FreezeError::Unsupported.into());
+            }
+        }
+
+        let limit = Duration::from_secs(self.job.freeze_timeout_seconds.into());
+        let began = Instant::now();
+        let frozen = match pods.is_empty() {
+            true => None,
+            false => Some(cgroups.freezer().freeze(pods, &ctx.paths.kubelet, limit).await?),
+        };
+        Ok(Freeze { writers, frozen, missing, began })
+    }
+
+    /// Fails if a writer may have run since the freeze began.
+    fn confirm(&self, freeze: &Freeze) -> Result<(), Spoiled> {
+        if self.writers().has_other_pods_than(&freeze.writers) || freeze.missing.iter().any(|file| file.exists()) {
+            return Err(Spoiled::PodsChanged);
+        }
+        let Some(frozen) = &freeze.frozen else { return Ok(()) };
+        frozen.confirm()?;
+
+        let (namespace, claim) = (&self.job.namespace, &self.job.claim_name);
+        tracing::info!(namespace, claim, millis = freeze.began.elapsed().as_millis(), "pods were frozen for a backup");
+        Ok(())
+    }
+
+    async fn survey(&self) -> io::Result<Survey> {
+        let source = self.source.clone();
+        let recent_from = Timestamp::from_secs(self.start_time.as_secs() - QUIET_SECONDS);
+        Scope::blocking(move || source.survey(recent_from)).await
+    }
+}

@@ -1,0 +1,190 @@
+//! Finds what a restic snapshot of a volume lacks, or a restore would not bring back as it is.
+//!
+//! Sockets are not among the findings: they hold no data, and many databases keep one in their volume.
+
+use std::fs::{self, DirEntry, Metadata};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{SeekFrom, llistxattr, seek};
+use rustix::io::Errno;
+
+use super::Source;
+use super::source::visit_of;
+use skiff_base::beneath::Dir;
+use skiff_base::text::abbreviate;
+
+/// The kernel's limit for the names of a file's attributes.
+const NAMES_BYTES_MAX: usize = 64 << 10;
+const PATH_BYTES_MAX: usize = 120;
+/// Smaller holes make no difference to a restore.
+const HOLE_BYTES_MIN: u64 = 1 << 20;
+/// restic reads attributes without `CAP_SYS_ADMIN`, so it does not see these.
+const TRUSTED: &[u8] = b"trusted.";
+
+#[derive(Debug, Default)]
+pub struct Omissions {
+    mounts: Finding,
+    attributes: Finding,
+    /// Links, pipes and devices with several names, each of which restic restores by itself.
+    hard_links: Finding,
+    /// Links whose text is not UTF-8.
+    raw_links: Finding,
+    sparse: Finding,
+    hole_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Finding {
+    count: u64,
+    /// Relative to the volume.
+    first: PathBuf,
+}
+
+impl Omissions {
+    pub fn of(source: &Source) -> io::Result<Self> {
+        let mut found = Self::default();
+        for path in source.mount_points()? {
+            found.mounts.note(|| path);
+        }
+
+        let root = fs::read_link(source.dir().handle())?;
+        let mut names = vec![0; NAMES_BYTES_MAX];
+        if has_lost_attribute(&source.dir().handle().join("."), &mut names)? {
+            found.attributes.note(|| ".".into());
+        }
+        source.dir().walk(&mut |dir, entry| {
+            let meta = entry.metadata()?;
+            found.inspect(&root, dir, entry, &meta, &mut names)?;
+            visit_of(dir, entry, &meta)
+        })?;
+        Ok(found)
+    }
+
+    /// How much less room the files take than their sizes add up to.
+    pub fn hole_bytes(&self) -> u64 {
+        self.hole_bytes
+    }
+
+    /// One sentence for each kind. The last two depend on the version of restic.
+    pub fn warnings(&self, keeps_holes: bool, keeps_raw_links: bool) -> Vec<String> {
+        let holes = format!(
+            "a restore with restic before 0.15 fills {} MiB of holes, and needs room for that: sparse files",
+            self.hole_bytes >> 20
+        );
+        let findings = [
+            (&self.mounts, true, "the backup lacks what is mounted in the volume: mount points"),
+            (
+                &self.attributes,
+                true,
+                "the backup lacks extended attributes in trusted.* or with names that are not UTF-8: files",
+            ),
+            (&self.hard_links, true, "the backup lacks the hard links between links, pipes or devices: names"),
+            (&self.raw_links, !keeps_raw_links, "restic before 0.16 damages link targets that are not UTF-8: links"),
+            (&self.sparse, !keeps_holes, holes.as_str()),
+        ];
+
+        let mut warnings = Vec::new();
+        for (Finding { count, first }, applies, text) in findings {
+            if applies && *count > 0 {
+                let first = format!("{first:?}");
+                warnings.push(format!("{text}: {count}, such as {}", abbreviate(&first, PATH_BYTES_MAX)));
+            }
+        }
+        warnings
+    }
+
+    fn inspect(
+        &mut self,
+        root: &Path,
+        dir: &Dir,
+        entry: &DirEntry,
+        meta: &Metadata,
+        names: &mut [u8],
+    ) -> io::Result<()> {
+        // The kernel tells no path that is too long; the name has to do then.
+        let path = || {
+            let parent = fs::read_link(dir.handle()).unwrap_or_default();
+            parent.strip_prefix(root).unwrap_or(Path::new("")).join(entry.file_name())
+        };
+        if meta.file_type().is_socket() {
+            return Ok(());
+        }
+
+        if has_lost_attribute(&entry.path(), names)? {
+            self.attributes.note(path);
+        }
+        if meta.nlink() > 1 && !meta.is_file() && !meta.is_dir() {
+            self.hard_links.note(path);
+        }
+        // If it cannot be read, the pod has replaced it.
+        if meta.is_symlink() && fs::read_link(entry.path()).is_ok_and(|text| text.to_str().is_none()) {
+            self.raw_links.note(path);
+        }
+
+        let hole_bytes = meta.len().saturating_sub(meta.blocks() * 512);
+        if meta.is_file() && hole_bytes >= HOLE_BYTES_MIN && has_hole(dir, entry, meta) {
+            self.sparse.note(path);
+            self.hole_bytes = self.hole_bytes.saturating_add(hole_bytes);
+        }
+        Ok(())
+    }
+}
+
+impl Finding {
+    fn note(&mut self, path: impl FnOnce() -> PathBuf) {
+        if self.count == 0 {
+            self.first = path();
+        }
+        self.count += 1;
+    }
+}
+
+fn has_lost_attribute(path: &Path, names: &mut [u8]) -> io::Result<bool> {
+    let length = match llistxattr(path, &mut *names) {
+        Err(Errno::OPNOTSUPP) => 0,
+        length => length?,
+    };
+    Ok(names[..length].split(|byte| *byte == 0).any(is_lost))
+}
+
+/// XFS lists each ACL a second time, in its own format.
+fn is_lost(name: &[u8]) -> bool {
+    (name.starts_with(TRUSTED) && !name.starts_with(b"trusted.SGI_ACL_")) || str::from_utf8(name).is_err()
+}
+
+/// A compressed file has few blocks too. One that cannot be opened has been removed or replaced.
+fn has_hole(dir: &Dir, entry: &DirEntry, meta: &Metadata) -> bool {
+    dir.open_file(entry.file_name()).is_ok_and(|file| seek(&file, SeekFrom::Hole(0)).is_ok_and(|at| at < meta.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::symlink;
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn only_what_this_restic_would_lose_is_named() {
+        let base = tempfile::tempdir().unwrap();
+        let path = base.path().join("volume");
+        fs::create_dir_all(path.join("below")).unwrap();
+        fs::write(path.join("plain"), "a").unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(path.join("socket")).unwrap();
+        let source = Source::open(path.to_str().unwrap(), &Arc::default()).unwrap();
+        assert!(Omissions::of(&source).unwrap().warnings(false, false).is_empty());
+
+        fs::File::create(path.join("below/image")).unwrap().set_len(64 << 20).unwrap();
+        symlink(OsStr::from_bytes(b"\xff"), path.join("link")).unwrap();
+        let found = Omissions::of(&source).unwrap();
+        assert!(found.warnings(true, true).is_empty());
+
+        let warnings = found.warnings(false, false);
+        assert!(warnings[0].ends_with(r#"links: 1, such as "link""#), "{warnings:?}");
+        assert!(warnings[1].contains("64 MiB") && warnings[1].ends_with(r#""below/image""#), "{warnings:?}");
+    }
+}

@@ -1,0 +1,103 @@
+//! The share of a disk that the temporary files of a backup may take: half of what is free above the eviction threshold.
+
+use std::io;
+
+use crate::disk::{Disk, Size};
+use skiff_base::beneath::Dir;
+
+/// The default of `nodefs.available` and `nodefs.inodesFree`.
+const EVICTION_PERCENT: u64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    pub size: Size,
+    /// What was free when the backup began.
+    free: Size,
+}
+
+impl Room {
+    pub fn of(dir: &Dir) -> io::Result<Self> {
+        Ok(Self::on(&disk_of(dir)?))
+    }
+
+    /// Fails unless one more file or `bytes` more fit. What others have written since counts too.
+    pub fn check(&self, dir: &Dir, bytes: u64) -> io::Result<()> {
+        self.verdict(self.admits(&disk_of(dir)?, bytes))
+    }
+
+    /// Fails if others need the space: they have taken half of what was left to them.
+    pub fn check_unneeded(&self, dir: &Dir) -> io::Result<()> {
+        self.verdict(self.is_unneeded(&disk_of(dir)?))
+    }
+
+    fn on(disk: &Disk) -> Self {
+        let free = free_on(disk);
+        let size = Size { bytes: share(free.bytes, disk.capacity_bytes), inodes: share(free.inodes, disk.inodes) };
+        Self { size, free }
+    }
+
+    fn admits(&self, disk: &Disk, bytes: u64) -> bool {
+        let taken = self.taken_on(disk);
+        taken.bytes.saturating_add(bytes) <= self.size.bytes && taken.inodes < self.size.inodes
+    }
+
+    fn is_unneeded(&self, disk: &Disk) -> bool {
+        let taken = self.taken_on(disk);
+        taken.bytes / 3 <= self.size.bytes / 2 && taken.inodes / 3 <= self.size.inodes / 2
+    }
+
+    fn taken_on(&self, disk: &Disk) -> Size {
+        let free = free_on(disk);
+        Size { bytes: self.free.bytes.saturating_sub(free.bytes), inodes: self.free.inodes.saturating_sub(free.inodes) }
+    }
+
+    fn verdict(&self, fits: bool) -> io::Result<()> {
+        if fits {
+            return Ok(());
+        }
+        let files =
+            if self.free.inodes == u64::MAX { String::new() } else { format!(" in {} files", self.size.inodes) };
+        let why =
+            format!("the volume's disk has no room for the changes: it can spare {} MiB{files}", self.size.bytes >> 20);
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
+    }
+}
+
+fn disk_of(dir: &Dir) -> io::Result<Disk> {
+    Disk::of(&dir.handle()).ok_or_else(|| io::Error::other("cannot measure the volume's disk"))
+}
+
+/// Btrfs does not count inodes.
+fn free_on(disk: &Disk) -> Size {
+    Size { bytes: disk.available_bytes, inodes: if disk.inodes == 0 { u64::MAX } else { disk.inodes_free } }
+}
+
+/// A disk that is below the threshold already is one for which no pod is evicted, or it is too late to prevent that.
+fn share(free: u64, capacity: u64) -> u64 {
+    free.checked_sub(capacity / 100 * EVICTION_PERCENT).unwrap_or(free) / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(available_bytes: u64, inodes_free: u64) -> Disk {
+        Disk { capacity_bytes: 1000, available_bytes, inodes: 1000, inodes_free, ..Disk::default() }
+    }
+
+    #[test]
+    fn half_of_the_space_above_the_eviction_threshold_is_used_and_given_up_before_that() {
+        let room = Room::on(&disk(450, 250));
+        assert_eq!(room.size, Size { bytes: 200, inodes: 100 });
+
+        assert!(room.admits(&disk(300, 250), 50) && !room.admits(&disk(300, 250), 51));
+        assert!(!room.admits(&disk(450, 150), 0));
+        assert!(room.is_unneeded(&disk(150, 250)) && !room.is_unneeded(&disk(140, 250)));
+    }
+
+    #[test]
+    fn a_disk_below_the_threshold_or_without_a_count_of_inodes_has_room_too() {
+        let full = Disk { inodes: 0, ..disk(40, 0) };
+        assert!(Room::on(&full).admits(&full, 20) && !Room::on(&full).admits(&full, 21));
+    }
+}
