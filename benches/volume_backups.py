@@ -4,6 +4,9 @@
 Files have 10,000 random bytes. skiff and restic alone both write to a new repository in a directory, and both times include its
 creation. Files are in the page cache. Memory is the peak resident size. The run needs about four times the volume's size in /tmp.
 
+With --pause it only measures how long backups stop a writing pod on an agent: on the LAN, and behind a link of 2 Mbit/s with a
+delay of 100 ms each way.
+
 With --machine-mb it only shows that a backup completes while the server, its runtime, its pods and restic share one memory
 cgroup. That needs cgroup v1. Pages of programs that the host has cached before are not charged to it.
 """
@@ -36,6 +39,8 @@ FILE_BYTES = 10_000
 SYSTEM_MB = 112
 # A move reads files again that have changed less than 3 s before its last live pass.
 SETTLE_SECS = 4
+# A backup copies the files that have changed this recently.
+RECENT_SECS = 60
 TIMEOUT_SECS = 3600
 Json = dict[str, Any]
 
@@ -86,9 +91,9 @@ def directory_of(claim: str) -> Path:
     return Path((spec.get("hostPath") or spec["local"])["path"])
 
 
-def new_claim(name: str) -> Path:
+def new_claim(name: str, node: str = "n1") -> Path:
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "20Gi"}}}
-    create("v1", "PersistentVolumeClaim", {"name": name, "annotations": {"volume.kubernetes.io/selected-node": "n1"}}, spec=spec)
+    create("v1", "PersistentVolumeClaim", {"name": name, "annotations": {"volume.kubernetes.io/selected-node": node}}, spec=spec)
     wait(f"the volume of {name}", lambda: get(f"pvc/{name}")["status"]["phase"] == "Bound")
     return directory_of(name)
 
@@ -252,6 +257,36 @@ def measure(files: int) -> None:
     kubectl("delete", "pvc", idle, busy)
 
 
+@contextlib.contextmanager
+def slow_link(node: int) -> Iterator[None]:
+    command = [str(LAB), "on", NAME, "0", str(LAB.parent / "slow_link.py"), str(node), "2000", "100"]
+    with subprocess.Popen(command, text=True, stdout=subprocess.PIPE, start_new_session=True) as link:
+        assert link.stdout and link.stdout.readline(), "no slow link"
+        try:
+            yield
+        finally:
+            os.killpg(link.pid, signal.SIGTERM)
+
+
+def measure_pause(files: int) -> None:
+    def measure_one(name: str, what: str) -> None:
+        first_beat = len(beats())
+        figures = backup("data", name, node=2)
+        report(files, what, figures | {"longest pause, s": longest_pause(first_beat), "target": 3})
+
+    volume = new_claim("data", "n2")
+    write_files(volume, range(files))
+    start_writer("data")
+    measure_one("first", "first backup on the LAN")
+
+    # The first backup may have copied files that were new. The next one sends the metadata of those again.
+    time.sleep(RECENT_SECS)
+    measure_one("second", "second backup on the LAN")
+    write_files(volume, range(files // 100))
+    with slow_link(2):
+        measure_one("slow", "backup after 1 % changed, at 2 Mbit/s")
+
+
 def measure_small_machine(files: int, group: Path) -> None:
     write_files(new_claim("data"), range(files))
     # Cached files are charged to this script. Read from the disk, they take the machine's memory.
@@ -316,6 +351,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--files", type=int, default=100_000)
     parser.add_argument("--machine-mb", type=int, help=f"a machine with this much memory, of which {SYSTEM_MB} MB are the system's")
+    parser.add_argument("--pause", action="store_true", help="only the pause of a pod, also behind a slow link")
     options = parser.parse_args()
     os.environ["SKIFF_BIN"] = str(options.binary.resolve())
 
@@ -326,6 +362,9 @@ def main() -> None:
         flags = [f"--volume-backup-memory-limit={options.machine_mb // 2}Mi"]
         with memory_cgroup(options.machine_mb - SYSTEM_MB) as group, cluster(1, flags, group):
             measure_small_machine(options.files, group)
+    elif options.pause:
+        with cluster(2, [], None):
+            measure_pause(options.files)
     else:
         with cluster(2, [], None):
             measure(options.files // 10)

@@ -1,15 +1,9 @@
 # Sourced by the trials: a lab as for a check, and PostgreSQL and SQLite under writes.
-CHECKS=$(realpath "$(dirname "$0")/../../cluster/checks")
-SOURCES=$(realpath "$CHECKS/../../..")
-SKIFF_BIN=$(realpath -e "${SKIFF_BINARY:?set SKIFF_BINARY}") || exit 2
-export SKIFF_BIN PATH=$SOURCES/tools/lab:$PATH
-. "$CHECKS/lib.sh"
-. "$CHECKS/backups/backups.bash"
+. "$(dirname "$0")/trial.bash"
 
 DATABASES=(postgres sqlite)
 PG=$(find /usr/lib/postgresql -mindepth 1 -maxdepth 1 | sort -V | tail -n 1)
 [ -x "$PG/bin/postgres" ] && command -v sqlite3 >/dev/null || broken "install postgresql and sqlite3"
-say() { echo "$(date +%T) $*"; }
 
 make_image() {
   echo 'postgres:x:999:999::/tmp:/bin/sh' >$D/passwd
@@ -18,12 +12,13 @@ make_image() {
 }
 
 # start_databases NODE: each commits rows "INSTANCE NUMBER", and then acknowledges them in the ledger.
+# With FROM_BACKUPS, each starts from the backup of its name.
 start_databases() {
   local user='securityContext: {runAsUser: 999, runAsGroup: 999}' name
   local table='create table if not exists rows (id text primary key)'
   local loop='read me </proc/sys/kernel/random/uuid; n=0
     while n=$((n + 1)); do sql "insert into rows values ('"'\$me \$n'"')" && echo $me $n >>/ledger/${HOSTNAME%-0}; sleep 0.2; done'
-  for name in "${DATABASES[@]}"; do claim $name $1; done
+  for name in "${DATABASES[@]}"; do claim $name $1 "${FROM_BACKUPS:+$(from_backup $name)}"; done
 
   # The server is process 1, so that it gets the signal to stop. Its PID file then names itself, which it accepts after a crash.
   stateful postgres databases:lab "export PATH=$PG/bin:\$PATH PGHOST=/tmp
@@ -33,7 +28,7 @@ start_databases() {
     exec postgres -D /data/pg -k /tmp -c listen_addresses= -c shared_buffers=4MB -c jit=off" "$user"
   stateful sqlite databases:lab "sql() { sqlite3 -cmd '.timeout 20000' /data/db \"pragma synchronous = full; \$1\"; }
     sql 'pragma journal_mode = wal; $table' || exit; $loop" "$user"
-  for name in "${DATABASES[@]}"; do writes $name 300; done
+  for name in "${DATABASES[@]}"; do writes $name ${START_SECS:-300}; done
 }
 
 query() {   # query DATABASE SQL

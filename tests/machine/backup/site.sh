@@ -9,15 +9,6 @@
 WEED=$(command -v "${WEED:-weed}") || broken "no weed: install conda-forge's seaweedfs, or set WEED"
 ACCESS_KEY=trial-access-key
 SECRET_KEY=trial-secret-key
-image_dir=${SKIFF_VM_DIR:-/var/tmp/skiff-vm}
-vm() { SKIFF_VM_DIR=$D/vm "$SOURCES/tools/vm.sh" "$@"; }
-# A busy emulated machine can miss the timeout of ssh's handshake. Everything that is run there can be repeated.
-on_vm() {
-  local status
-  for _ in {1..10}; do vm sh 1 "$1" </dev/null; status=$?; [ $status = 255 ] || break; sleep 3; done
-  return $status
-}
-to_vm() { within 120 vm put 1 "$@"; }
 
 # start_s3 NAMESPACE: the network namespace has no way out.
 start_s3() {
@@ -62,8 +53,7 @@ end_trial() {
 }
 
 restore_on_emulated_machine() {
-  # A folder of its own, and the check's private names of namespaces, keep it apart from other machines of tools/vm.sh.
-  mkdir $D/vm; ln -s "$image_dir"/{base.img,kernel,initrd,key} $D/vm/
+  prepare_vm
   trap 'end_trial; stop_s3; vm down; clean_up' EXIT
   stop_s3; vm up 1 || broken "the machine does not boot"; start_s3 skiffvm
 
