@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::api::{self, Api, Detail};
-use super::inventory::{self, Backup, Inventory, LocalVolume, PARALLEL_NODES_MAX, Unanswered};
+use super::inventory::{self, Backup, Excluded, Inventory, LocalVolume, PARALLEL_NODES_MAX, Unanswered};
 use super::text::{self, age, bytes, plain};
 use crate::cmd::help::print;
 use skiff_client::volumes::Volume;
@@ -68,9 +68,13 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
         Some(_) => Vec::new(),
     };
 
-    let Inventory { volumes, unanswered_nodes, .. } = &inventory;
+    let Inventory { volumes, excluded, unanswered_nodes, .. } = &inventory;
     if matches!(flags.output, Output::Json) {
-        let all = json!({"volumes": volumes, "orphans": orphans, "unansweredNodes": unanswered_nodes});
+        let describe = |it: &Excluded| json!({"namespace": it.claim.namespace, "claim": it.claim.name, "reason": it.why.to_string()});
+        let excluded: Vec<_> = excluded.iter().map(describe).collect();
+        let all = json!({
+            "volumes": volumes, "notBackedUp": excluded, "orphans": orphans, "unansweredNodes": unanswered_nodes,
+        });
         return print(format!("{all:#}\n"));
     }
 
@@ -87,6 +91,10 @@ pub async fn volumes(flags: ListFlags) -> Result<()> {
             }),
         ],
     );
+    if !excluded.is_empty() {
+        out += "\n";
+        out += &text::excluded(excluded);
+    }
     if !orphans.is_empty() {
         out += "\nDirectories that belong to no volume:\n";
         out += &table::<Orphan>(
