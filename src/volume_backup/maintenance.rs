@@ -198,7 +198,8 @@ impl Maintenance<'_> {
             }
             Err(MaintenanceError::Restic(error @ ResticError::Damaged(_))) => format!("{DAMAGED}{error}"),
             Err(error) => error.to_string(),
-            Ok(_) if situation.is_shared => SHARED.to_owned(),
+            // A drill expects its original to go on.
+            Ok(_) if situation.is_shared && !self.backups.is_read_only() => SHARED.to_owned(),
             Ok(_) => String::new(),
         };
         self.set_error(&situation, &error).await?;
@@ -206,7 +207,7 @@ impl Maintenance<'_> {
     }
 
     async fn maintain(&self, id: &RepositoryId, memory: &mut Memory) -> Turn {
-        if !self.update_objects(id, memory).await? {
+        if !self.update_objects(id, memory).await? || self.backups.is_read_only() {
             return Ok(None);
         }
 

@@ -41,7 +41,13 @@ impl Backups {
     }
 
     pub(crate) fn policy(&self, claim: &Claim) -> Policy {
-        Policy::of(claim.meta(), self.config.schedule.as_ref(), &self.config.retention)
+        let policy = Policy::of(claim.meta(), self.config.schedule.as_ref(), &self.config.retention);
+        if self.is_read_only() { Policy { schedule: None, ..policy } } else { policy }
+    }
+
+    /// Whether this is a restore drill, which only reads the destination.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.repositories.is_read_only()
     }
 
     pub(crate) async fn access(

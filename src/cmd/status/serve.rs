@@ -1,5 +1,6 @@
 //! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use skiff_client::volumes::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE}
 use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
 use skiff_cluster::join::server::JoinServer;
 use skiff_cluster::member::AWAY_MS;
+use skiff_cluster::snapshot::drill;
 use skiff_config::ServerConfig;
 use skiff_object::kind::{EVENT, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::{Kind, ObjectRef, Status, User};
@@ -42,6 +44,8 @@ pub struct StatusServer {
     has_node: bool,
     issues_certificates: bool,
     is_safe_mode: bool,
+    /// The file that has made this server a restore drill.
+    drill_marker: Option<PathBuf>,
     /// For a server that has no member object yet.
     address: String,
     diagnoses: Turns,
@@ -87,6 +91,7 @@ impl StatusServer {
             has_node: config.run_node,
             issues_certificates: config.certificates.is_some(),
             is_safe_mode: config.is_safe_mode,
+            drill_marker: Some(drill::marker(&config.data_dir)).filter(|marker| marker.exists()),
             address: address::join_host_port(&config.advertise_address.to_string(), config.port),
             diagnoses: Turns::new(DIAGNOSES_MAX, 1),
         }
@@ -181,6 +186,14 @@ impl StatusServer {
         }
         for damage in api.store.damages().borrow().iter() {
             found.push(Problem::warning("StoreDamaged", damage.to_string(), "Check the disk; it may be failing."));
+        }
+        if let Some(marker) = &self.drill_marker {
+            let message = "this server is a restore drill: it saves no snapshots or backups to the destination";
+            let remedy = format!(
+                "To make it the real cluster, stop the original for good, delete {} and restart this server.",
+                marker.display()
+            );
+            found.push(Problem::warning("RestoreDrill", message, remedy));
         }
         if self.is_safe_mode {
             let message = "this server is in safe mode: it runs no controllers, scheduler or node";
