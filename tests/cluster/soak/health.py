@@ -32,7 +32,9 @@ def check_status(cluster: Cluster) -> Iterator[str]:
     is_upgrading = not all(host.binary.samefile(cluster.hosts[0].binary) for host in cluster.hosts)
     for host in cluster.hosts:
         for problem in json.loads(host.skiff("status", "-o", "json", check=False))["problems"]:
-            if not (is_upgrading and problem["reason"] == "VersionSkew"):
+            # The copy on the spare host does back up this claim.
+            is_expected = all(words in problem["message"] for words in ("default/probe-restored", "another copy of this cluster"))
+            if not is_expected and not (is_upgrading and problem["reason"] == "VersionSkew"):
                 yield f"status on {host.name}: {problem['reason']} {problem['message']}"
 
 
