@@ -7,7 +7,8 @@
   build_packages=(gcc:cc libc6-dev:cc make protobuf-compiler:protoc jq python3)
   test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
     kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git
-    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic)
+    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync)
+  copies_packages=(attr:setfattr acl:setfacl xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs)
   acme_packages=(pebble bind9:/usr/sbin/named bind9-dnsutils:dig)
   lint_packages=(nodejs:node npm python3-venv)
 }
@@ -66,6 +67,17 @@ install_current_kubectl() {
     curl -fsSL --create-dirs -o "$dir/download" "https://dl.k8s.io/release/v1.36.0/bin/linux/$(dpkg --print-architecture)/kubectl" &&
       install -D "$dir/download" "$dir/bin/kubectl"
   fi
+}
+
+# Debian has no helm.
+install_helm() {
+  local dir=$PWD/target/helm
+  export PATH=$dir/bin:$PATH
+  ! command -v helm >/dev/null || return 0
+
+  command -v micromamba >/dev/null || { echo "the checks of charts need helm in PATH, or micromamba to install it" >&2; return 1; }
+  echo "installing helm"
+  micromamba create --quiet --yes --prefix "$dir" --channel conda-forge kubernetes-helm
 }
 
 # Sets SKIFF_OLD_BINARY, unless it is set, to the last release without child processes.

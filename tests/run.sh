@@ -135,11 +135,11 @@ shim() {
   count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh
 }
 
-# The two checks of volume backups and moves that cover most.
+# The checks of volume backups and moves that cover most.
 volume_backups() {
   must install_current_kubectl
   count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run -j 1 backups/bucket-and-token-restore-a-site.sh \
-    backups/volumes-move-between-agents-behind-nat.sh
+    backups/volumes-move-between-agents-behind-nat.sh copies/move-and-clone-keep-extended-attributes.sh
 }
 
 # The two checks of automatic certificates that cover most.
@@ -216,6 +216,10 @@ checks() {
   must install_moto
   if [ $# = 0 ] || [[ $* = *dashboard* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages chromium; fi
   if [ $# = 0 ] || [[ $* = *acme* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages "${acme_packages[@]}"; fi
+  if [ $# = 0 ] || [[ $* = *copies* || $* =~ ^-j\ [0-9]+$ ]]; then
+    must install_packages "${copies_packages[@]}"
+    must install_helm
+  fi
   count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
 }
 
