@@ -22,6 +22,11 @@ impl Version {
         self >= Self(16, 0)
     }
 
+    /// Whether a restore can leave out the attributes in `security.*`, which it may not set.
+    pub fn skips_labels(self) -> bool {
+        self >= Self(18, 0)
+    }
+
     pub(crate) fn backup_flags(self) -> Vec<&'static str> {
         // After 5 minutes without an answer, it would send a pack again. The relay has its own timeouts.
         if self >= Self(17, 1) { vec!["--stuck-request-timeout=720h"] } else { Vec::new() }
@@ -33,7 +38,7 @@ impl Version {
             flags.push("--sparse");
         }
         // Labels of security modules belong to their machine. Another may refuse them, which would fail the restore.
-        if self >= Self(18, 0) {
+        if self.skips_labels() {
             flags.extend(["--exclude-xattr=security.*", "--exclude-xattr=!security.capability"]);
         }
         flags

@@ -12,7 +12,7 @@ use super::spool::Spool;
 use super::writers::Writers;
 use super::{Gate, HOLES_TAG, JobError, Run, blocking, hooks};
 use crate::cgroups::freezer::FreezeError;
-use crate::volumes::backup::{Omissions, Source, Staging};
+use crate::volumes::backup::{Abilities, Omissions, Source, Staging};
 use skiff_base::service::Scope;
 use skiff_client::volumes::backups::{Consistency, Progress};
 use skiff_client::volumes::jobs::{BackupJob, BackupResult, JobState};
@@ -125,12 +125,17 @@ impl<'a> Backup<'a> {
         let repository = run.repository(&job.access, job.limits);
         repository.init().await?;
         let version = repository.version().await?;
+        let abilities = Abilities {
+            keeps_holes: version.keeps_holes(),
+            keeps_raw_links: version.keeps_raw_links(),
+            skips_labels: version.skips_labels(),
+        };
 
         let inspected = source.clone();
         let mut hole_bytes = 0;
         match Scope::blocking(move || Omissions::of(&inspected)).await {
             Ok(omissions) => {
-                notes.warnings.extend(omissions.warnings(version.keeps_holes(), version.keeps_raw_links()));
+                notes.warnings.extend(omissions.warnings(abilities));
                 hole_bytes = omissions.hole_bytes();
             }
             Err(error) => notes.warnings.push(format!("cannot tell whether the backup lacks something: {error}")),

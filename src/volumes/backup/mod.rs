@@ -7,7 +7,7 @@ mod source;
 mod staging;
 
 pub use draft::Draft;
-pub use omissions::Omissions;
+pub use omissions::{Abilities, Omissions};
 pub use room::Room;
 pub use source::{Source, Survey};
 pub use staging::{Extent, Staging};

@@ -20,13 +20,36 @@ const NAMES_BYTES_MAX: usize = 64 << 10;
 const PATH_BYTES_MAX: usize = 120;
 /// Smaller holes make no difference to a restore.
 const HOLE_BYTES_MIN: u64 = 1 << 20;
-/// restic reads attributes without `CAP_SYS_ADMIN`, so it does not see these.
-const TRUSTED: &[u8] = b"trusted.";
+/// A machine's kernel gives these to all files by its own policy.
+const HOST_LABELS: [&[u8]; 4] = [b"security.selinux", b"security.SMACK64", b"security.ima", b"security.evm"];
+
+/// What the node's version of restic can do.
+#[derive(Clone, Copy)]
+pub struct Abilities {
+    pub keeps_holes: bool,
+    pub keeps_raw_links: bool,
+    /// Otherwise, a restore gives up all attributes of a file at a label that it may not set.
+    pub skips_labels: bool,
+}
+
+/// What becomes of an extended attribute. restic runs without `CAP_SYS_ADMIN`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Kept,
+    /// restic does not see it, or cannot store its name.
+    NotSaved,
+    NotRestored,
+    /// The restored file gets that of its machine.
+    HostLabel,
+}
 
 #[derive(Debug, Default)]
 pub struct Omissions {
     mounts: Finding,
-    attributes: Finding,
+    unsaved_attributes: Finding,
+    unrestored_attributes: Finding,
+    /// Files that have attributes beside one in `security.*`.
+    labelled: Finding,
     /// Links, pipes and devices with several names, each of which restic restores by itself.
     hard_links: Finding,
     /// Links whose text is not UTF-8.
@@ -51,9 +74,7 @@ impl Omissions {
 
         let root = fs::read_link(source.dir().handle())?;
         let mut names = vec![0; NAMES_BYTES_MAX];
-        if has_lost_attribute(&source.dir().handle().join("."), &mut names)? {
-            found.attributes.note(|| ".".into());
-        }
+        found.inspect_attributes(&source.dir().handle().join("."), &mut names, &|| ".".into())?;
         source.dir().walk(&mut |dir, entry| {
             let meta = entry.metadata()?;
             found.inspect(&root, dir, entry, &meta, &mut names)?;
@@ -67,8 +88,8 @@ impl Omissions {
         self.hole_bytes
     }
 
-    /// One sentence for each kind. The last two depend on the version of restic.
-    pub fn warnings(&self, keeps_holes: bool, keeps_raw_links: bool) -> Vec<String> {
+    /// One sentence for each kind.
+    pub fn warnings(&self, restic: Abilities) -> Vec<String> {
         let holes = format!(
             "a restore with restic before 0.15 fills {} MiB of holes, and needs room for that: sparse files",
             self.hole_bytes >> 20
@@ -76,13 +97,27 @@ impl Omissions {
         let findings = [
             (&self.mounts, true, "the backup lacks what is mounted in the volume: mount points"),
             (
-                &self.attributes,
+                &self.unsaved_attributes,
                 true,
                 "the backup lacks extended attributes in trusted.* or with names that are not UTF-8: files",
             ),
+            (
+                &self.unrestored_attributes,
+                true,
+                "a restore leaves out attributes in security.* other than capabilities: files",
+            ),
+            (
+                &self.labelled,
+                !restic.skips_labels,
+                "a restore with restic before 0.18 can lose the ACLs, capabilities and other attributes of a file that has one in security.*: files",
+            ),
             (&self.hard_links, true, "the backup lacks the hard links between links, pipes or devices: names"),
-            (&self.raw_links, !keeps_raw_links, "restic before 0.16 damages link targets that are not UTF-8: links"),
-            (&self.sparse, !keeps_holes, holes.as_str()),
+            (
+                &self.raw_links,
+                !restic.keeps_raw_links,
+                "restic before 0.16 damages link targets that are not UTF-8: links",
+            ),
+            (&self.sparse, !restic.keeps_holes, holes.as_str()),
         ];
 
         let mut warnings = Vec::new();
@@ -112,9 +147,7 @@ impl Omissions {
             return Ok(());
         }
 
-        if has_lost_attribute(&entry.path(), names)? {
-            self.attributes.note(path);
-        }
+        self.inspect_attributes(&entry.path(), names, &path)?;
         if meta.nlink() > 1 && !meta.is_file() && !meta.is_dir() {
             self.hard_links.note(path);
         }
@@ -130,6 +163,29 @@ impl Omissions {
         }
         Ok(())
     }
+
+    fn inspect_attributes(&mut self, file: &Path, names: &mut [u8], path: &dyn Fn() -> PathBuf) -> io::Result<()> {
+        let length = match llistxattr(file, &mut *names) {
+            Err(Errno::OPNOTSUPP) => 0,
+            length => length?,
+        };
+        self.judge_attributes(&names[..length], path);
+        Ok(())
+    }
+
+    /// Each of the `names` ends with a zero.
+    fn judge_attributes(&mut self, names: &[u8], path: &dyn Fn() -> PathBuf) {
+        let fates = Vec::from_iter(names.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(fate_of));
+        if fates.contains(&Fate::NotSaved) {
+            self.unsaved_attributes.note(path);
+        }
+        if fates.contains(&Fate::NotRestored) {
+            self.unrestored_attributes.note(path);
+        }
+        if fates.contains(&Fate::Kept) && (fates.contains(&Fate::NotRestored) || fates.contains(&Fate::HostLabel)) {
+            self.labelled.note(path);
+        }
+    }
 }
 
 impl Finding {
@@ -141,17 +197,15 @@ impl Finding {
     }
 }
 
-fn has_lost_attribute(path: &Path, names: &mut [u8]) -> io::Result<bool> {
-    let length = match llistxattr(path, &mut *names) {
-        Err(Errno::OPNOTSUPP) => 0,
-        length => length?,
-    };
-    Ok(names[..length].split(|byte| *byte == 0).any(is_lost))
-}
-
-/// XFS lists each ACL a second time, in its own format.
-fn is_lost(name: &[u8]) -> bool {
-    (name.starts_with(TRUSTED) && !name.starts_with(b"trusted.SGI_ACL_")) || str::from_utf8(name).is_err()
+fn fate_of(name: &[u8]) -> Fate {
+    match name {
+        // XFS lists each ACL a second time, in its own format.
+        b"security.capability" | b"trusted.SGI_ACL_FILE" | b"trusted.SGI_ACL_DEFAULT" => Fate::Kept,
+        _ if name.starts_with(b"trusted.") || str::from_utf8(name).is_err() => Fate::NotSaved,
+        _ if HOST_LABELS.contains(&name) => Fate::HostLabel,
+        _ if name.starts_with(b"security.") => Fate::NotRestored,
+        _ => Fate::Kept,
+    }
 }
 
 /// A compressed file has few blocks too. One that cannot be opened has been removed or replaced.
@@ -168,6 +222,22 @@ mod tests {
 
     use super::*;
 
+    const OLD: Abilities = Abilities { keeps_holes: false, keeps_raw_links: false, skips_labels: false };
+    const NEW: Abilities = Abilities { keeps_holes: true, keeps_raw_links: true, skips_labels: true };
+
+    #[test]
+    fn a_label_of_the_machine_matters_only_beside_other_attributes() {
+        let counts = |names: &str| {
+            let mut found = Omissions::default();
+            found.judge_attributes(names.replace(' ', "\0").as_bytes(), &PathBuf::new);
+            [OLD, NEW].map(|restic| found.warnings(restic).len())
+        };
+        assert_eq!(counts("security.selinux"), [0, 0]);
+        assert_eq!(counts("security.capability system.posix_acl_access trusted.SGI_ACL_FILE"), [0, 0]);
+        assert_eq!(counts("security.selinux system.posix_acl_access"), [1, 0]);
+        assert_eq!(counts("security.own user.a trusted.a"), [3, 2]);
+    }
+
     #[test]
     fn only_what_this_restic_would_lose_is_named() {
         let base = tempfile::tempdir().unwrap();
@@ -176,14 +246,14 @@ mod tests {
         fs::write(path.join("plain"), "a").unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(path.join("socket")).unwrap();
         let source = Source::open(path.to_str().unwrap(), &Arc::default()).unwrap();
-        assert!(Omissions::of(&source).unwrap().warnings(false, false).is_empty());
+        assert!(Omissions::of(&source).unwrap().warnings(OLD).is_empty());
 
         fs::File::create(path.join("below/image")).unwrap().set_len(64 << 20).unwrap();
         symlink(OsStr::from_bytes(b"\xff"), path.join("link")).unwrap();
         let found = Omissions::of(&source).unwrap();
-        assert!(found.warnings(true, true).is_empty());
+        assert!(found.warnings(NEW).is_empty());
 
-        let warnings = found.warnings(false, false);
+        let warnings = found.warnings(OLD);
         assert!(warnings[0].ends_with(r#"links: 1, such as "link""#), "{warnings:?}");
         assert!(warnings[1].contains("64 MiB") && warnings[1].ends_with(r#""below/image""#), "{warnings:?}");
     }

@@ -13,11 +13,13 @@ is "the warning of a plain volume" "" "$(message plain)"
 
 mkdir $dir/mounted $D/foreign; echo foreign >$D/foreign/file
 nsenter -t $(pid) -m mount --bind $D/foreign $dir/mounted || broken "cannot mount"
-setfattr -n trusted.a -v 1 $dir/note; setfattr -n user.a -v 1 $dir/note; setfacl -d -m u:7:rx $dir; truncate -s 100M $dir/image
+setfattr -n trusted.a -v 1 $dir/note; setfattr -n user.a -v 1 $dir/note; setfattr -n security.a -v 1 $dir/note
+setfacl -d -m u:7:rx $dir; truncate -s 100M $dir/image
 mknod $dir/null c 1 3; mkfifo $dir/pipe; ln -s missing $dir/link
 user app data 'while :; do date >>/data/log; usleep 100000; done'; running pod/app; backup data odd; unpack odd
 is "the mount" '.*lacks what is mounted.*"mounted".*' "$(message odd)"
 is "the attribute" '.*trusted.*"note".*' "$(message odd)"
+is "the label" '.*leaves out attributes in security.*' "$(message odd)"
 setfattr -x trusted.a $dir/note
 is "other differences" "" "$(rsync -niaHAXc --delete --exclude /log --exclude /mounted $dir/ $D/out/data/ 2>&1)"
 is "files of the mount" "" "$(ls $D/out/data/mounted)"
