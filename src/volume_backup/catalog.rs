@@ -119,10 +119,14 @@ impl Listing {
         match entry.kinship(identity) {
             None | Some(Kinship::Same) => false,
             Some(Kinship::Other) => true,
-            // The original has gone on running beside this copy.
-            Some(Kinship::Ancestor) => self.entries.iter().any(|own| {
-                own.kinship(identity) == Some(Kinship::Same) && own.provenance.sequence <= entry.provenance.sequence
-            }),
+            // It has gone on running beside a copy from which this cluster descends.
+            Some(Kinship::Ancestor) => {
+                let generation = |entry: &Entry| {
+                    identity.restores().iter().position(|restore| *restore == entry.provenance.incarnation)
+                };
+                let mut descendants = self.entries.iter().filter(|other| generation(other) > generation(entry));
+                descendants.any(|other| other.provenance.sequence <= entry.provenance.sequence)
+            }
         }
     }
 
@@ -258,6 +262,7 @@ mod tests {
         assert_eq!(foreign(""), "3");
         assert_eq!(foreign("r1"), "4");
         assert_eq!(foreign("r2"), "3");
+        assert_eq!(foreign("r1,r2"), "4");
     }
 
     #[test]
