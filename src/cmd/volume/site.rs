@@ -11,12 +11,12 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 
 use super::api::{Api, Detail, POLL_INTERVAL};
-use super::inventory::{Excluded, Inventory, LocalVolume};
+use super::inventory::{self, Excluded, Inventory, LocalVolume};
 use super::operation::{self, Request};
 use super::{ephemeral, text};
 use crate::cmd::help::print;
 use skiff_base::fs;
-use skiff_client::volumes::backups::{MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_client::volumes::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::volumes::coverage::Exclusion;
 use skiff_cluster::snapshot::{Origin, SiteSnapshot, drill};
 use skiff_config::site::{ServerSettings, SiteFlags, Step};
@@ -156,7 +156,12 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     // No run can restore these, so they are no failure.
     let uncovered: Vec<&Excluded> = inventory.excluded.iter().filter(|it| it.why.is_surprising()).collect();
     print(text::excluded(uncovered.iter().copied()))?;
-    let is_left_out = |claim: &Named| inventory.exclusion(claim) == Some(Exclusion::OptedOut);
+    let backups = inventory::backups(&api, "").await?;
+    let has_backup = |claim: &Named| {
+        let mut completed = backups.iter().filter(|backup| backup.status.phase == BackupPhase::Completed);
+        completed.any(|backup| backup.namespace == claim.namespace && backup.claim == claim.name)
+    };
+    let is_left_out = |claim: &Named| inventory.exclusion(claim) == Some(Exclusion::OptedOut) && !has_backup(claim);
     let (left_out, failed): (Vec<Named>, Vec<Named>) = failed.into_iter().partition(is_left_out);
     let remedy = "Their pods wait; to start one with an empty volume, delete its claim and create it again";
     if !left_out.is_empty() {
