@@ -1,6 +1,9 @@
 //! The rules of the house, checked from the sources: where libraries may be used, what stays pure, that every
 //! file says what it is for and is part of the program. Cargo enforces the layers.
 
+#[path = "tidy/erasure.rs"]
+mod erasure;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -97,6 +100,8 @@ const PURE: &[&str] = &[
     "src/resources/",
     "src/backup/name.rs",
     "src/cluster/snapshot/choice.rs",
+    "src/cluster/snapshot/lineage.rs",
+    "src/cluster/snapshot/selection.rs",
     "src/cmd/status/problems.rs",
     "src/cmd/status/redact.rs",
     "src/cmd/status/text.rs",
