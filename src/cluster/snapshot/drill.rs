@@ -4,11 +4,17 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use skiff_base::fs;
+use skiff_client::volumes::Volume;
+use skiff_client::volumes::coverage::Exclusion;
+use skiff_client::volumes::local::path_of;
 use skiff_config::ServerConfig;
+use skiff_object::kind::PERSISTENT_VOLUME;
+use skiff_store::{KeyRange, State};
 
+pub(super) const NO_SPARE_MACHINE: &str = "this machine has the cluster itself: run the drill on a spare machine";
 const TEXT: &str = "This server is a restore drill, and writes no snapshots or backups to the destination.\n\
                     To make it the real cluster, delete this file and restart it.\n";
 
@@ -23,6 +29,24 @@ pub fn is_drill(data_dir: &Path) -> Result<bool> {
 
 pub(super) fn begin(data_dir: &Path) -> Result<()> {
     Ok(fs::write_atomic(&marker(data_dir), TEXT.as_bytes(), 0o600)?)
+}
+
+/// Fails if this machine has the directory of a volume on a `sharedFileSystemPath`. The copy's pods would write to the
+/// original's data, and its provisioner could erase it.
+pub(super) fn refuse_shared_volumes(state: &State) -> Result<()> {
+    let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
+    let volumes = state.range(&all).filter_map(Volume::new);
+    let shared = volumes.filter(|volume| Exclusion::of_volume(volume) == Some(Exclusion::Shared));
+
+    for path in shared.filter_map(|volume| path_of(&volume)) {
+        let exists = Path::new(&path).try_exists().with_context(|| format!("cannot look for the volume {path}"))?;
+        ensure!(
+            !exists,
+            "this machine can reach {path}, a volume of the running cluster that the drill would write to. Unmount that \
+             share, or mount only its folder of backups"
+        );
+    }
+    Ok(())
 }
 
 /// Takes out of the settings, which may be those of the original, all that reaches beyond this machine.

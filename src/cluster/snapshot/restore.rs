@@ -102,6 +102,12 @@ pub async fn replace_state(
     let authorities = authorities(&server_dir, snapshot);
     let access = access(source, &snapshot.keys);
 
+    if purpose == Purpose::Drill {
+        let has_cluster = authorities == Authorities::Own && server_dir.join("db").exists();
+        ensure!(!has_cluster || drill::is_drill(&source.data_dir)?, drill::NO_SPARE_MACHINE);
+        drill::refuse_shared_volumes(&snapshot.state)?;
+    }
+
     // Locking creates a store, after which a server would no longer join another one. So what is refused even for an
     // empty store is refused first.
     if !server_dir.join("db").exists() {

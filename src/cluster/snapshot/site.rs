@@ -118,10 +118,7 @@ impl SiteSnapshot {
         let data_dir = &self.source.data_dir;
         let is_drill = drill::is_drill(data_dir)?;
         match self.purpose {
-            Purpose::Drill => ensure!(
-                is_drill || !self.is_restored(),
-                "this machine has the cluster itself: run the drill on a spare machine"
-            ),
+            Purpose::Drill => ensure!(is_drill || !self.is_restored(), drill::NO_SPARE_MACHINE),
             Purpose::Recovery => ensure!(
                 !is_drill,
                 "this machine has a restore drill: add --drill to continue it. For a real restore, stop the server and move {} away",

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# A drill is refused on a machine that can reach the original's volumes on a sharedFileSystemPath, and in the original's data directory.
+# Without the share, `skiff snapshot restore --drill` gives a server whose status says what it is.
+. "$CHECKS/lib.sh"
+. "$CHECKS/backups/backups.bash"
+up 1 "${DESTINATION[@]}" --volume-backup-schedule-cron never; lab hosts $L 2; mkdir $D/nas
+must k -n kube-system create configmap local-path-config --from-literal "config.json={\"sharedFileSystemPath\": \"$D/nas\"}"
+apply <<<"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: nas, annotations: {defaultVolumeType: hostPath}},
+  provisioner: rancher.io/local-path}"
+claim db "" "storageClassName: nas"
+await "the volume" '[ "$(phase pvc/db)" = Bound ]'
+must on 1 skiff snapshot save --kubeconfig $D/kc
+file=$(find $STORE -name 'on-demand-*'); lab stop $L 1
+drill() { on $1 skiff snapshot restore --drill $file --token $TOKEN --data-dir $D/$1 2>&1 && echo accepted; }
+
+is "a drill beside the share" ".*Unmount that share.*" "$(drill 2)"
+mv $D/nas $D/unmounted
+is "a drill in the original's data directory" ".*spare machine" "$(drill 1)"
+is "a drill without the share" ".*accepted" "$(drill 2)"
+
+lab start $L 2 server --write-kubeconfig $D/kc2 --token $TOKEN "${DESTINATION[@]}"
+is "its status" yes "$(works 'second problems | grep RestoreDrill')"
+tally
