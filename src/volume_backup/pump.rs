@@ -211,6 +211,11 @@ pub async fn retire(kubelets: &dyn Kubelets, node: &str, path: &str, volume: &st
     ask(kubelets, node, wire::PATH, body("", path, Action::Retire { volume: volume.into() }, &[])).await.map(drop)
 }
 
+/// Withdraws the node's permission to erase an old directory.
+pub async fn keep_old(kubelets: &dyn Kubelets, node: &str, path: &str) -> Result<(), MirrorError> {
+    ask(kubelets, node, wire::PATH, body("", path, Action::KeepOld, &[])).await.map(drop)
+}
+
 /// Those on the file system of `path`. A node that is not [`MirrorError::Outdated`] for this verifies its copies too.
 pub async fn old_directories(
     kubelets: &dyn Kubelets,

@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::copies::{check_room, missing_bytes};
 use crate::disk::{Disk, size_of};
+use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
-use crate::{blocking, mounts, operations, provision};
+use crate::{blocking, mounts, operations, provision, quota};
 use skiff_base::beneath::Dir;
 use skiff_client::volumes::mirror::OldDirectory;
 
@@ -79,6 +80,11 @@ impl Record {
 /// Begins the day of a directory that a verified copy has replaced. Idempotent. Blocks.
 pub(crate) fn retire(state: &Path, path: &Path, volume: &str) -> io::Result<()> {
     let Some(identity) = identity_at(path)? else { return provision::erase(state, path) };
+    // It could not be erased, and the directory that replaces it lacks what is mounted there.
+    if mounts::has_mounts_below(path)? {
+        return Err(io::Error::other(format!("something is mounted in {}", path.display())));
+    }
+
     let bytes = size_of(path).bytes;
     let directory =
         OldDirectory { path: path.display().to_string(), volume: volume.into(), bytes, seconds_left: KEPT_SECONDS };
@@ -109,8 +115,13 @@ pub(crate) fn list(state: &Path, path: &Path) -> io::Result<Vec<OldDirectory>> {
 
 /// Withdraws the permission to erase the old directory that is `path` or contains it. Blocks.
 pub(crate) fn keep_within(state: &Path, path: &Path) -> io::Result<()> {
+    // Links give a directory several paths.
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let contains_path =
+        |record: &&Record| path.starts_with(record.path()) || real(path).starts_with(real(record.path()));
+
     // Without the lock at first, so that no other pod waits for an erasure.
-    for record in records(state)?.iter().filter(|record| path.starts_with(record.path())) {
+    for record in records(state)?.iter().filter(contains_path) {
         let _alone = lock();
         forget(state, record)?;
         tracing::info!(path = %record.path().display(), "an old directory is needed again, and will not be erased");
@@ -130,6 +141,9 @@ pub(crate) fn set_aside(state: &Path, path: &Path) -> io::Result<()> {
 
             // After a crash in between, the directory has no record and stays.
             VolumeDir::at(path)?.rename(name.as_ref())?;
+            // Or the new volume would be charged for the old files.
+            let plain = |record: &Record| PathBuf::from(record.directory.plain_path());
+            quota::rename(&plain(&record), &plain(&renamed), &Projects::in_dir(state)).map_err(io::Error::other)?;
             write(state, &renamed)?;
             forget(state, &record)?;
         }
@@ -379,6 +393,14 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_that_a_pod_has_got_through_a_link_is_never_erased() {
+        let site = with_old_directory();
+        std::os::unix::fs::symlink("base", site.root.path().join("alias")).unwrap();
+        keep_within(&site.state, &site.root.path().join("alias/volume")).unwrap();
+        assert!(site.survives());
+    }
+
+    #[test]
     fn another_directory_at_its_path_is_not_erased() {
         let site = with_old_directory();
         fs::rename(&site.path, site.root.path().join("base/saved")).unwrap();
@@ -396,7 +418,14 @@ mod tests {
     #[test]
     fn a_new_volume_at_its_path_starts_empty() {
         let site = with_old_directory();
+        let projects = site.state.join("volume-projects.json");
+        fs::write(
+            &projects,
+            serde_json::json!({site.root.path().join("base/volume").to_str().unwrap(): 7}).to_string(),
+        )
+        .unwrap();
         set_aside(&site.state, &site.path).unwrap();
+        assert!(fs::read_to_string(&projects).unwrap().contains("/base/pvc-old-"), "its quota follows it");
 
         let listed = list(&site.state, Path::new("")).unwrap();
         assert!(!site.path.exists() && Path::new(&listed[0].path).join("data").exists());

@@ -87,6 +87,15 @@ pub fn resize(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaE
     set_limit(&mount, project, bytes)
 }
 
+/// Lets the quota follow a directory that was renamed.
+pub fn rename(from: &Path, to: &Path, projects: &Projects) -> Result<(), QuotaError> {
+    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = projects.read()?;
+    let Some(project) = known.remove(&from.display().to_string()) else { return Ok(()) };
+    known.insert(to.display().to_string(), project);
+    Ok(projects.write(&known)?)
+}
+
 /// Releases the quota of a removed directory.
 pub fn release(path: &Path, projects: &Projects) {
     let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);

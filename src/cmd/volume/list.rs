@@ -29,6 +29,7 @@ To remove an old directory now, run on its node: rm -r PATH
 To get its data back in place of the claim's present data:
   1. On its node, rename it, so that skiff does not erase it: mv PATH PATH.saved
   2. Stop the pods of the claim. If the volume is on another node: skiff volume move CLAIM --to NODE
+     If that other node is gone, add --from-backup.
   3. Find the volume's directory DIR with: skiff volume list -o json
   4. On the node: mv DIR DIR.replaced && mv PATH.saved DIR
 ";

@@ -11,9 +11,9 @@ use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::mirror::{Action, OldDirectory};
 use skiff_client::{Change, Snapshot};
-use skiff_object::Key;
 use skiff_object::kind::NODE;
-use skiff_object::view::Node;
+use skiff_object::view::{Node, PersistentVolume};
+use skiff_object::{Key, ObjectRef};
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
@@ -50,7 +50,21 @@ impl Provisioner {
                     continue;
                 }
             };
-            self.ask_mirror::<()>(node, &old.path, action).await?;
+
+            // One that cannot be erased does not hold up the others.
+            let is_erasure = matches!(action, Action::EraseOld);
+            match self.ask_mirror::<()>(node, &old.path, action).await {
+                Err(status) if is_erasure => {
+                    tracing::warn!(
+                        node,
+                        path = old.plain_path(),
+                        %status,
+                        "cannot erase an old directory; retrying hourly"
+                    );
+                    staying.push(old.plain_path());
+                }
+                result => result.map(drop)?,
+            }
         }
         Ok(staying)
     }
@@ -68,6 +82,13 @@ pub(super) fn node_to_settle(change: &Change) -> Option<Key> {
     let volume = change.after.as_ref().filter(|_| change.before.is_none()).and_then(Volume::new)?;
     let node = named_node(&volume).filter(|_| !is_provisioned(&volume) && path_of(&volume).is_some())?;
     Some(NODE.key("", &node))
+}
+
+/// Whether a node with volumes was deleted or taken out of service, so that their old directories are needed again.
+pub(super) fn has_lost_volumes(snap: &Snapshot, node: &Key, change: &Change) -> bool {
+    let serves = |state: &Option<ObjectRef>| state.as_ref().is_some_and(|it| !it.view::<Node>().is_out_of_service());
+    let is_on_it = |volume: &Volume| named_node(volume).as_deref() == Some(node.name());
+    serves(&change.before) && !serves(&change.after) && snap.list::<PersistentVolume>("").iter().any(is_on_it)
 }
 
 fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {

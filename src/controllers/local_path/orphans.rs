@@ -1,7 +1,8 @@
 //! Reports the directories of volumes and snapshots that have no object, as the newest ones after a restore.
 //!
 //! It erases none of them. A node is examined when it becomes ready, by each new leader, and hourly, as Events expire.
-//! Its [old directories](super::old_directories) are settled at the same times, and when a volume is written by hand.
+//! Its [old directories](super::old_directories) are settled at the same times, when a volume is written by hand, and
+//! when another node is lost.
 
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -69,6 +70,8 @@ impl Provisioner {
                         old_directories::node_to_settle(change).into_iter().for_each(|node| queue.add(node));
                     } else if super::has_become_ready(change) {
                         queue.add_at(key.clone(), self.cache.elapsed() + DELAY);
+                    } else if old_directories::has_lost_volumes(&self.cache.snapshot(), key, change) {
+                        self.cache.snapshot().list::<Node>("").iter().for_each(|node| queue.add(node.key().clone()));
                     }
                 }
             }

@@ -120,7 +120,7 @@ async fn erase_old_directory(ctx: &Context, met: &[Met]) -> bool {
     if worst(met, true).is_some_and(|one| one.observed.shared() == Shared::Memory) {
         return false;
     }
-    for one in met.iter().filter(|one| one.observed.shared().is_on_disk()) {
+    for one in met.iter().filter(|one| one.is_due && one.observed.shared().is_on_disk()) {
         let is_for_images = [&IMAGE_DISK, &IMAGE_INODES].contains(&one.observed.threshold.signal);
         let dir = if is_for_images { ctx.image_dir.clone() } else { ctx.paths.kubelet.clone() };
         let state = ctx.paths.kubelet.clone();

@@ -10,13 +10,15 @@ use super::request::{Mode, Request, claim_of};
 use super::{Next, Relocator, StepError};
 use crate::pump::{self, DirectoryState, MirrorError};
 use crate::source::find_backup;
-use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::mirror::{self as wire, Inspect};
 use skiff_client::volumes::relocation::{Backup, Place, Record, records};
+use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
+use skiff_object::view::{Node, Reference};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
+const PARALLEL_NODES_MAX: usize = 16;
 
 /// What takes long to find out, and is therefore found out before the turn to begin.
 struct Origin {
@@ -93,6 +95,9 @@ impl Relocator {
         admission.check_directory(&source, directory)?;
         // A request that waits for a target does not list a repository each time.
         admission.targets(&source, directory)?;
+        if directory != Directory::Present {
+            self.keep_old_directories(snap, volume, request).await;
+        }
         if request.mode == Mode::Live {
             self.old_bytes(&source).await?.ok_or_else(|| outdated(&source))?;
         }
@@ -110,6 +115,37 @@ impl Relocator {
             }
         })?;
         Ok(Origin { source, directory, bytes: backup.bytes, backup: Some(backup) })
+    }
+
+    /// The old directories of a lost volume may be newer than its backup. Once that is restored, they would be erased
+    /// for its room or at the end of their day.
+    async fn keep_old_directories(&self, snap: &Snapshot, volume: &Volume, request: &Request) {
+        let mut nodes = snap.list::<Node>("");
+        nodes.retain(|node| node.is_ready() && !node.is_out_of_service());
+
+        for some in nodes.chunks(PARALLEL_NODES_MAX) {
+            join_all(some.iter().map(|node| async move {
+                // One silent node must not hold up a failover.
+                match tokio::time::timeout(INSPECT_TIMEOUT, self.keep_old_on(node.name(), volume, request)).await {
+                    Ok(Ok(()) | Err(MirrorError::Outdated { .. })) => (),
+                    _ => tracing::warn!(node = node.name(), volume = volume.name(), "cannot look for an old directory"),
+                }
+            }))
+            .await;
+        }
+    }
+
+    async fn keep_old_on(&self, node: &str, volume: &Volume, request: &Request) -> Result<(), MirrorError> {
+        let all = pump::old_directories(&*self.ctx.kubelets, node, "").await?;
+        for old in all.iter().filter(|old| old.volume == volume.name()) {
+            pump::keep_old(&*self.ctx.kubelets, node, &old.path).await?;
+
+            let message =
+                format!("the old directory {node}:{} is kept: it may be newer than the backup", old.plain_path());
+            let regarding = Reference::to(request.kind(), &request.object);
+            self.ctx.recorder.record(ObjectEvent::warning(regarding, "OldDirectoryKept", message));
+        }
+        Ok(())
     }
 
     /// Takes the one with the most room.

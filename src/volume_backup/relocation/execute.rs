@@ -400,6 +400,9 @@ impl Execution<'_> {
         if path_of(volume) != Some(record.source.plain_path()) {
             match pump::retire(&*relocator.ctx.kubelets, node, path, volume.name()).await {
                 Err(MirrorError::Outdated { .. }) => return Ok(write(step::keeping_old(record))),
+                Err(MirrorError::Refused { message, .. }) => {
+                    return Ok(write(Record { failure: message, ..step::keeping_old(record) }));
+                }
                 retired => retired?,
             }
         }
