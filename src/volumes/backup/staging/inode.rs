@@ -70,6 +70,7 @@ pub fn copy_metadata(from: Inode, meta: &Metadata, to: Inode) -> io::Result<()> 
         .map_or(Ok(()), |name| Err(io::Error::new(io::ErrorKind::InvalidInput, format!("cannot copy a file's {name}"))))
 }
 
+/// Like a clone, this waits for the inode's lock, and so for a buffered write that has set the ctime long ago.
 fn next_data(file: &File, offset: u64) -> io::Result<u64> {
     match seek(file, SeekFrom::Data(offset)) {
         Err(Errno::NXIO) => Ok(u64::MAX),
