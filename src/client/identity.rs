@@ -48,7 +48,7 @@ impl Identity {
         CONFIG_MAP.key("kube-system", "skiff-incarnations")
     }
 
-    /// From the metadata of the record, or of the namespace in a cluster that has no record.
+    /// Reads the metadata of the record, or of the namespace in a cluster that has no record.
     pub fn read(meta: &Meta) -> Self {
         let items = |name| meta.annotation(name).unwrap_or_default().split(',').filter(|item| !item.is_empty());
         let ancestors = items(ANCESTORS).filter_map(|item| {
@@ -67,7 +67,7 @@ impl Identity {
         Self::find(|key| snap.object(key)).filter(|_| !snap.is_pending(&CONFIG_MAP.resource()))
     }
 
-    /// From a complete state, in which `get` finds objects.
+    /// Reads the identity from a complete state, in which `get` finds objects.
     pub fn find<'a>(get: impl Fn(&Key) -> Option<&'a ObjectRef>) -> Option<Self> {
         get(&Self::record_key()).or_else(|| get(&Self::key())).map(|object| Self::read(object.meta()))
     }

@@ -21,9 +21,9 @@ pub struct Identity {
     /// The digest of a random value that the first start has written into the directory.
     pub state: Option<String>,
     pub node: Option<String>,
-    /// For a server: the UID of `kube-system`, as its API has told it.
+    /// A server knows its cluster by the UID of `kube-system`, which its API has reported.
     pub cluster: Option<String>,
-    /// For an agent: the hash of its cluster's CA.
+    /// An agent knows its cluster by the hash of the cluster's CA.
     pub authority: Option<String>,
     /// The hashes of the CAs that rotations have replaced. An agent that moves to another cluster forgets them.
     #[serde(skip)]

@@ -57,7 +57,7 @@ pub struct Relay {
 
 pub struct Traffic {
     pub saved_snapshot: Option<String>,
-    /// Of packs whose upload has succeeded.
+    /// Counts only the packs whose upload has succeeded.
     pub uploaded_bytes: u64,
     /// Of packs.
     pub downloaded_bytes: u64,

@@ -5,7 +5,7 @@
 pub struct Version(u32, u32);
 
 impl Version {
-    /// From the output of `restic version`.
+    /// Parses the output of `restic version`.
     pub(crate) fn parse(text: &str) -> Self {
         let rest = text.split_once("restic 0.").map_or("", |(_, rest)| rest);
         let mut numbers = rest.split(['.', '-', ' ']).map_while(|number| number.parse().ok());

@@ -216,7 +216,7 @@ pub async fn keep_old(kubelets: &dyn Kubelets, node: &str, path: &str) -> Result
     ask(kubelets, node, wire::PATH, body("", path, Action::KeepOld, &[])).await.map(drop)
 }
 
-/// Those on the file system of `path`. A node that is not [`MirrorError::Outdated`] for this verifies its copies too.
+/// Lists the old directories on the file system of `path`. A node that answers this request also verifies its copies.
 pub async fn old_directories(
     kubelets: &dyn Kubelets,
     node: &str,

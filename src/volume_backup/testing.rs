@@ -31,7 +31,7 @@ pub fn kube_system() -> ObjectRef {
     object(NAMESPACE.key("", "kube-system"), json!({"metadata": {"uid": "c1"}}))
 }
 
-/// Of the cluster `c1`, after the restores that the text lists.
+/// The identity of the cluster `c1` after the restores that the text lists.
 pub fn identity(restores: &str) -> Identity {
     let tree = json!({"metadata": {"uid": "c1", "annotations": {INCARNATIONS: restores}}});
     Identity::read(object(Identity::key(), tree).meta())

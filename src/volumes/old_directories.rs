@@ -26,7 +26,7 @@ use skiff_client::volumes::mirror::OldDirectory;
 /// In the kubelet's directory.
 const DIR: &str = "old-volume-directories";
 const KEPT_SECONDS: u64 = 24 * 3600;
-/// Of the bytes or the inodes. By default, pods are evicted at 95 %.
+/// A disk is short when this share of its bytes or inodes is used. By default, pods are evicted at 95 %.
 const SHORT_AT_PERCENT: u64 = 90;
 /// While the node has old directories, and while it has none.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ struct Record {
     is_counting: bool,
 }
 
-/// Without the device, whose number may change with a reboot.
+/// Identifies a directory. The device is left out, because its number may change with a reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
     inode: u64,
@@ -105,7 +105,7 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str) -> io::Result<()> 
     Ok(())
 }
 
-/// Those on the file system on which `path` is or would be; all for an empty path. Blocks.
+/// Lists the old directories on the file system on which `path` is or would be. An empty path lists all. Blocks.
 pub(crate) fn list(state: &Path, path: &Path) -> io::Result<Vec<OldDirectory>> {
     let near = path.ancestors().skip(1).find(|dir| dir.exists());
     let mut all = records(state)?;
@@ -211,7 +211,7 @@ fn relieve(state: &Path) -> io::Result<()> {
     erase_while(state, |record| is_short(record.parent()))
 }
 
-/// Also forgets those that were removed or renamed by hand.
+/// Subtracts `time` from each record, and forgets the directories that were removed or renamed by hand.
 fn count(state: &Path, time: Duration) -> io::Result<()> {
     let _alone = lock();
     for mut record in records(state)? {
@@ -336,7 +336,7 @@ mod tests {
         path: PathBuf,
     }
 
-    /// Without `retire`, which would erase it on a machine whose disk is nearly full.
+    /// Writes the record directly, since `retire` would erase the directory on a machine whose disk is nearly full.
     fn with_old_directory() -> Site {
         let root = tempfile::tempdir().unwrap();
         let state = root.path().join("state");

@@ -78,7 +78,7 @@ impl Repositories {
         Ok(Self::of(Storage::new(destination, clock.clone())?, key_store, clock))
     }
 
-    /// For a restore drill: reads the repositories, and refuses to change anything at the destination.
+    /// Lets a restore drill read the repositories, and refuses to change anything at the destination.
     pub fn read_only(
         destination: Destination,
         key_store: Box<dyn KeyStore>,

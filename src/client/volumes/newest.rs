@@ -53,7 +53,7 @@ impl Provenance {
         Parts::<serde_json::Value, Status>::read(backup).ok()?.status.provenance
     }
 
-    /// For a backup that begins after those with the `earlier` ranks.
+    /// The provenance of a new backup, which ranks above all the `earlier` backups.
     pub fn next(incarnation: &str, earlier: impl IntoIterator<Item = Rank>, now: Timestamp) -> Self {
         let sequence = earlier.into_iter().map(|rank| rank.sequence.saturating_add(1)).fold(now.as_secs(), i64::max);
         Self { incarnation: incarnation.to_owned(), sequence: Some(sequence) }

@@ -17,7 +17,7 @@ use skiff_object::{Key, ObjectRef};
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// For good.
+    /// The directory stays for good.
     Keep,
     Wait,
     /// Depends on whether the volume's present directory exists.

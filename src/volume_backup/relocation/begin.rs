@@ -32,7 +32,7 @@ struct Origin {
 /// What a node says of a possible new directory.
 struct Room {
     is_taken: bool,
-    /// With the space of old directories, which give way. `None` if unknown.
+    /// The free space, including the space of old directories, which give way. `None` if it is unknown.
     bytes: Option<u64>,
     /// Whether the node verifies a copy or a restore before it gives the directory its name.
     verifies: bool,

@@ -60,7 +60,7 @@ pub enum Kind {
 /// What a pass has found in a tree. Digests cover the entries in the order of the walk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Summary {
-    /// Of paths, types, hard links, the texts of links and the bytes of files.
+    /// The digest of paths, types, hard links, the texts of links and the bytes of files.
     #[prost(bytes = "vec", tag = "1")]
     pub contents: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
