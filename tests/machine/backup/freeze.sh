@@ -3,7 +3,7 @@
 # delay of 100 ms each way. Each backup must be Frozen, have all rows that were acknowledged before it, and pass the database's check.
 #
 # The machine is an agent of a server in the lab, and skiff restores the backups on that server's node.
-# Variables: SKIFF_BINARY (it may be unoptimized), SKIFF_VM_DIR (where tools/vm.sh has built its image), FREEZE_TIMEOUT (10s).
+# Variables: SKIFF_BINARY (an optimized one), SKIFF_VM_DIR (where tools/vm.sh has built its image), FREEZE_TIMEOUT (10s).
 . "$(dirname "$0")/databases.bash"
 [ -f "$image_dir/base.img" ] || broken "run tools/vm.sh build first"
 make_image; lab hosts $L 1; lab image $L $D/databases.tar
