@@ -4,6 +4,7 @@
 //! kubelet creates, limits and removes the directory. If it cannot, the claim gets an event and another node may be
 //! selected. This file does the IO; [`volume`], [`reclaim`], [`snapshot`], [`config`] and [`pattern`] decide.
 
+mod adoption;
 mod config;
 mod old_directories;
 mod orphans;
@@ -26,6 +27,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 
+use self::adoption::DIRECTORY_ADOPTED;
 use self::config::Config;
 use crate::runtime::plan::reference;
 use crate::volumes::reclaim::PROTECTION as VOLUME_PROTECTION;
@@ -308,7 +310,7 @@ impl Provisioner {
             let why = format!("failed to provision volume with StorageClass {:?}: {why}", class.name());
             self.report_failure(claim, "ProvisioningFailed", why)
         };
-        let new = match volume::new(snap, claim, &class, &self.config()) {
+        let mut new = match volume::new(snap, claim, &class, &self.config()) {
             Ok(Some(new)) => new,
             Ok(None) => return Ok(()),
             Err(why) => return Err(failed(&why)),
@@ -320,7 +322,10 @@ impl Provisioner {
                 self.client.patch(&PERSISTENT_VOLUME_CLAIM, claim.key(), "", PatchKind::Strategic, &body).await;
             patched.map_err(|status| failed(&status.message))?;
         }
-        let answer = if restore::backup_of(claim).is_some() {
+        let adoption = self.retain_if_adopted(claim, &mut new).await;
+        let answer = if let Err(status) = &adoption {
+            Err(status.clone())
+        } else if restore::backup_of(claim).is_some() {
             self.restore(claim, &new).await?;
             Ok(Done::default())
         } else {
@@ -346,7 +351,11 @@ impl Provisioner {
             self.recorder.record(ObjectEvent::warning(reference(claim), INCOMPLETE_COPY, flaw));
         }
         match self.client.create(&PERSISTENT_VOLUME, new.volume).await {
-            Ok(_) => (),
+            Ok(_) => {
+                if let Ok(Some(message)) = adoption {
+                    self.recorder.record(ObjectEvent::warning(reference(claim), DIRECTORY_ADOPTED, message));
+                }
+            }
             Err(status) if status.is(Reason::AlreadyExists) => (),
             Err(status) => return Err(failed(&status.message)),
         }

@@ -1,0 +1,47 @@
+//! Finds out whether a new volume takes over a directory that was there before its claim, as a `pathPattern` may cause.
+//!
+//! Such a volume gets the reclaim policy `Retain`, since skiff cannot prove that the files in it belong to the claim.
+
+use std::path::Path;
+
+use super::volume::NewVolume;
+use super::{NODE_TIMEOUT, Provisioner};
+use skiff_client::volumes::Claim;
+use skiff_object::{Reason, Status, TreePath};
+
+/// The reason of the Event that reports it.
+pub const DIRECTORY_ADOPTED: &str = "DirectoryAdopted";
+const POLICY: &str = "spec.persistentVolumeReclaimPolicy";
+/// A node cuts its list off at this length, in `volumes/provision.rs`.
+const LISTED_MAX: usize = 20_000;
+
+impl Provisioner {
+    /// Changes the policy of `new` unless its directory is provably new, and returns the message for the claim's owner.
+    ///
+    /// Must be called before the node creates the directory. One that an interrupted attempt has created is kept too.
+    pub(super) async fn retain_if_adopted(&self, claim: &Claim, new: &mut NewVolume) -> Result<Option<String>, Status> {
+        let path = Path::new(&new.request.path);
+        // Nobody could know the claim's UID before it existed.
+        if new.request.path.contains(claim.uid()) || new.volume.text(POLICY) != "Delete" {
+            return Ok(None);
+        }
+
+        let parent = [path.parent().unwrap_or(path).display().to_string()];
+        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
+        let listed = tokio::time::timeout(NODE_TIMEOUT, self.nodes.list(&new.node, &parent)).await.map_err(late)?;
+        let finding = match listed {
+            Ok(dirs) if dirs.iter().any(|dir| Path::new(dir) == path) => "existed",
+            Ok(dirs) if dirs.len() < LISTED_MAX => return Ok(None),
+            // An older kubelet cannot list directories.
+            Err(status) if !status.is(Reason::NotFound) => return Err(status),
+            _ => "may have existed",
+        };
+
+        let message = format!(
+            "{} {finding} before this claim, so its volume has the reclaim policy Retain, and its files outlive the claim",
+            path.display()
+        );
+        new.volume.set(POLICY, "Retain");
+        Ok(Some(message))
+    }
+}
