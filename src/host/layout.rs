@@ -97,7 +97,7 @@ impl Layout {
         ensure!(
             !(self.is_of_package() || runs_from_package && Path::new(PACKAGE_MARKER).exists()),
             "skiff is installed from a package: start it with `systemctl enable --now skiff`, and change its version with \
-             the package manager"
+             the package manager; to roll back, install the earlier package"
         );
         Ok(())
     }

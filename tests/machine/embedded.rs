@@ -21,6 +21,11 @@ const EMBEDDED: &str = "/var/lib/skiff/agent/runtime/";
 const WEB_PROCESS: &str = "pgrep -f '[h]ttpd -f -h /pages'";
 const BINARY: &str = "/srv/site/v*/skiff-x86_64";
 
+/// Installs a later version of the package, whose binary fails at once.
+const BROKEN_PACKAGE: &str = "dpkg-deb --raw-extract /srv/site/v*/skiff-x86_64.deb /srv/broken \
+    && cp /bin/false /srv/broken/usr/bin/skiff && sed -i 's/^Version: .*/Version: 9/' /srv/broken/DEBIAN/control \
+    && dpkg-deb -Znone --build /srv/broken /srv/broken.deb && dpkg -i /srv/broken.deb";
+
 /// A mount namespace without the traces of systemd, in which OpenRC has booted and has no services.
 const OPENRC_BOX: &str = "mount -t tmpfs run /run
 mkdir -p /etc/runlevels /run/openrc
@@ -213,6 +218,14 @@ pub fn by_package(m: &Machine) {
     m.run(&format!("{install} && systemctl enable --now skiff"));
     deploy(m);
     m.run("! skiff install 2>/tmp/said && grep 'installed from a package' /tmp/said");
+
+    // The earlier package is the way back from one whose binary cannot start.
+    let before = m.run(WEB_PROCESS);
+    m.run(BROKEN_PACKAGE);
+    m.wait("! curl -sk https://127.0.0.1:6443 && journalctl -u skiff | grep status=1/FAILURE");
+    m.run(install);
+    m.wait("skiff kubectl exec deployment/web -- true");
+    assert_eq!((m.wait(PAGE), m.run(WEB_PROCESS)), ("resolved".into(), before));
 
     m.run("dpkg --purge skiff && ! pgrep containerd");
     m.run(&format!("{install} && systemctl enable --now skiff"));
