@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds the static binary and prints its path. Requires cargo, a C compiler, make and protoc; `./install.sh build`
-# installs the last three first. `./build.sh shim` builds the shim in src/shim instead.
+# Builds the static binary with skiff's shim in it, and prints its path. Requires cargo, a C compiler, make and protoc, which
+# `./install.sh build` sets up first. `./build.sh shim` builds only the shim in src/shim.
 #
 # Variables:
 #   SKIFF_BUILD_UNTRAINED   "false": build as for a release, with link-time and profile-guided optimization. That takes
@@ -65,6 +65,12 @@ build() {
         ${link_level:+--config "profile.dist.package.skiff.opt-level=$link_level"}
 }
 
+# Builds the shim, and prints its path.
+build_shim() {
+    RUSTFLAGS=$flags cargo build --manifest-path src/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
+    printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
+}
+
 # Builds an instrumented binary, runs it under load and writes the profile to $1.
 train() {
     merger=$(profile_merger) || fail "profile-guided builds require llvm-profdata: run 'rustup component add llvm-tools'"
@@ -81,10 +87,7 @@ train() {
 flags=$(static_flags)
 case ${1:-} in
 "") ;;
-shim)
-    RUSTFLAGS=$flags cargo build --manifest-path src/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2
-    printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
-    exit ;;
+shim) build_shim; exit ;;
 *) fail "unknown argument '$1'; see the top of $0" ;;
 esac
 
@@ -107,4 +110,12 @@ elif is_for_release; then
 fi
 
 build "$flags" "$target_dir" >&2
-printf '%s\n' "$target_dir/$target/$cargo_profile/skiff"
+binary=$target_dir/$target/$cargo_profile/skiff
+
+# A release gets the shim with its runtime.
+if ! is_for_release; then
+    shim=$(build_shim)
+    sh tools/build/append-shim.sh "$binary" "$shim" "$target_dir/$target/with-shim/skiff"
+    binary=$target_dir/$target/with-shim/skiff
+fi
+printf '%s\n' "$binary"

@@ -178,6 +178,7 @@ for arch in "${!binaries[@]}"; do
   [ -z "${profiles[$arch]:-}" ] || cp "${profiles[$arch]}" "$work/release/skiff-$arch.profdata"
   binary=${binaries[$arch]:-$(build "$arch" "$here/install.sh" build)}
   install -D "$binary" "$work/release/skiff-$arch"
+  python3 "$here/.ci/executable.py" "$work/release/skiff-$arch"
   check_binary "$arch"
   [ ! -e "$out/$version" ] || fail "$out/$version exists; increase the version in Cargo.toml"
   add_shim "$arch"

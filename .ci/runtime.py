@@ -10,13 +10,13 @@ import json
 import os
 import re
 import shutil
-import struct
 import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
+from executable import end_of_executable
 from image import PLATFORMS, Archive, Root
 from provenance import Provenance, trace
 
@@ -91,7 +91,7 @@ def with_placeholders(file: Path, loader: str, page_bytes: int) -> bytes:
 
 def adapt_containerd(content: bytes) -> bytes:
     if b"github.com/containerd/containerd/v2" not in content:
-        print("[release] warning: this containerd is older than version 2; docs/releasing.md says how to get that", file=sys.stderr)
+        print("[release] warning: this containerd is older than version 2; docs/releasing.md says what it lacks", file=sys.stderr)
     if content.count(CNI_CACHE) != 1:
         sys.exit(f"containerd names {CNI_CACHE.decode()} {content.count(CNI_CACHE)} times, not once: check where it keeps CNI results")
     return content.replace(CNI_CACHE, CNI_CACHE_IN_RUN)
@@ -131,14 +131,6 @@ def extend_sbom(binary: Path, provenance: Provenance) -> None:
         for file in provenance.licenses:
             title = f"container runtime: {file.parent.name}/{file.name}"
             licenses.write("\n".join(["=" * 80, title, "-" * 80, file.read_text("utf-8", "replace").strip(), "", ""]))
-
-
-def end_of_executable(content: bytes) -> int:
-    """Where skiff looks for the runtime: after the section headers."""
-    is_64_bit = content[4] == 2
-    (offset,) = struct.unpack_from("<Q", content, 0x28) if is_64_bit else struct.unpack_from("<I", content, 0x20)
-    size, count = struct.unpack_from("<HH", content, 0x3A if is_64_bit else 0x2E)
-    return int(offset + size * count)
 
 
 def append(binary: Path, runtime: Runtime, level: int) -> None:

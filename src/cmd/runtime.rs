@@ -8,7 +8,7 @@ use skiff_base::service::Scope;
 use skiff_config::NodeConfig;
 use skiff_cri::paths::find_program;
 use skiff_kubelet::defaults::Defaults;
-use skiff_kubelet::embedded::{Programs, Request, Usage};
+use skiff_kubelet::embedded::{Programs, Request, Usage, prepare_shim};
 
 pub fn request(data_dir: &Path, node: &NodeConfig) -> Request {
     Request {
@@ -21,10 +21,17 @@ pub fn request(data_dir: &Path, node: &NodeConfig) -> Request {
 /// Must be called before anything looks for containerd, runc or nft.
 pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
     let request = request(data_dir, node);
+    let shim = node.kubelet.containerd.shim.clone();
     let prepared = Scope::blocking(move || {
         skiff_host::machine::prepare();
         Defaults::record(&request.data_dir)?;
-        anyhow::Ok(request.prepare()?)
+        let embedded = request.prepare()?;
+
+        let uses_host_runtime = embedded.as_ref().is_none_or(|programs| programs.usage != Usage::All);
+        if request.runs_containerd && uses_host_runtime {
+            prepare_shim(&request.data_dir, shim.as_ref());
+        }
+        anyhow::Ok(embedded)
     });
     let embedded = prepared.await?;
 

@@ -163,7 +163,9 @@ fn stage_binary(options: &Options, layout: &Layout, staging: &Staging) -> Result
     let copied = copied.and_then(|()| fs::set_permissions(&staged, Permissions::from_mode(0o755)));
     copied.and_then(|()| File::open(&staged)?.sync_all()).map_err(|error| layout.cannot_write(&error))?;
 
-    Payload::find(&staged)?.as_ref().map(Payload::verify).transpose()?;
+    for payload in [Payload::find(&staged)?, Payload::find_shim(&staged)?].iter().flatten() {
+        payload.verify()?;
+    }
     let version = Command::new(&staged).arg("--version").stdin(Stdio::null()).output();
     if !version.is_ok_and(|output| output.status.success()) {
         bail!(

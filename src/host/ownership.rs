@@ -77,6 +77,7 @@ const AGENT_NAMES: &[&str] = &[
     "server-ca.former",
     "servers.json",
     "serving-kubelet.key",
+    "shim",
     "upgrade",
 ];
 

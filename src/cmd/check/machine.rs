@@ -8,9 +8,9 @@ use skiff_config::NodeConfig;
 use skiff_kubelet::cgroups::driver::CgroupDriver;
 use skiff_kubelet::containerd::default_runtime::DefaultRuntime;
 use skiff_kubelet::containerd::runtimes::{CRUN, RUNC};
-use skiff_kubelet::containerd::shim::{ShimChoice, own_shim};
+use skiff_kubelet::containerd::shim::{ShimChoice, shim_of_node};
 use skiff_kubelet::containerd::{find_program, runtimes};
-use skiff_kubelet::embedded::{Request, Usage};
+use skiff_kubelet::embedded::{Request, Usage, carries_shim};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::node::host;
 use skiff_kubelet::usage::disk::Disk;
@@ -80,13 +80,13 @@ pub fn default_runtime(data_dir: &Path, config: &NodeConfig, usage: Usage) -> Op
     }
 }
 
-pub fn shim(config: &NodeConfig, usage: Usage) -> Option<Finding> {
+pub fn shim(data_dir: &Path, config: &NodeConfig, usage: Usage) -> Option<Finding> {
     let choice = config.kubelet.containerd.shim.as_ref();
-    // The embedded runtime may not be unpacked yet.
-    if usage == Usage::All && choice == Some(&ShimChoice::Skiff) {
+    // It may not be unpacked yet.
+    if (usage == Usage::All || carries_shim()) && choice == Some(&ShimChoice::Skiff) {
         return None;
     }
-    own_shim(choice).err().map(|error| Finding::Error(error.to_string()))
+    shim_of_node(choice, data_dir).err().map(|error| Finding::Error(error.to_string()))
 }
 
 pub fn disk(dir: &Path, disk: &Disk) -> Finding {

@@ -120,7 +120,7 @@ fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
     }
     if runtime.runs_containerd {
         findings.extend(machine::default_runtime(data_dir, config, usage));
-        findings.extend(machine::shim(config, usage));
+        findings.extend(machine::shim(data_dir, config, usage));
     }
     findings
 }

@@ -143,7 +143,7 @@ struct ContainerdFlags {
     #[arg(long, value_name = "DIR", env = "SKIFF_CONTAINERD_CONFIG_DIR")]
     containerd_config_dir: Option<PathBuf>,
     /// Shim of new pods: skiff, stock, or the path of a build of skiff's
-    /// [default: skiff if the embedded runtime has it, else stock]
+    /// [default: skiff if the node has it, else stock]
     #[arg(long, value_name = "SHIM", env = "SKIFF_RUNTIME_SHIM")]
     runtime_shim: Option<containerd::shim::ShimChoice>,
 }

@@ -89,7 +89,7 @@ pub struct Options {
     pub has_nonroot_devices: bool,
     /// `None` is [`DROP_IN_DIR`].
     pub drop_in_dir: Option<PathBuf>,
-    /// `None` is skiff's if the embedded runtime has it.
+    /// `None` is skiff's if the node has it.
     pub shim: Option<ShimChoice>,
 }
 
@@ -148,7 +148,7 @@ async fn run(config: &Config, unsettled: DropGuard) -> Result<(), StartError> {
     let driver = config.cgroup_driver.unwrap_or_else(CgroupDriver::preferred);
     let program = find_program("containerd").ok_or(StartError::Missing)?;
     let default_runtime = choose_default_runtime(config, driver).await?;
-    let own_shim = shim::own_shim(config.options.shim.as_ref())?;
+    let own_shim = shim::shim_of_node(config.options.shim.as_ref(), &config.data_dir)?;
     let config_path = config_file(paths);
     let log = log::path(paths);
 

@@ -12,11 +12,13 @@ use skiff_cri::paths::{embedded_programs, search_path};
 pub const PROGRAM: &str = "containerd-shim-runc-v2";
 /// Beside `bin` in the embedded runtime. `.ci/runtime.py` has the same name.
 const EMBEDDED_DIR: &str = "shim";
+/// In the data directory. It holds the shim of a build from source, and nothing else: it comes first in containerd's `PATH`.
+const UNPACKED_DIR: &str = "agent/shim";
 
 /// The value of `--runtime-shim`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShimChoice {
-    /// The one in the embedded runtime.
+    /// The one that the executable carries, alone or in its runtime.
     Skiff,
     Stock,
     /// A build of skiff's shim.
@@ -30,7 +32,7 @@ pub struct InvalidShim;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MissingShim {
     #[error(
-        "this runtime lacks skiff's shim: use a release with --runtime-source embedded, or set --runtime-shim stock"
+        "this node lacks skiff's shim: install a build of ./install.sh or a release with --runtime-source embedded, or set --runtime-shim stock"
     )]
     NotEmbedded,
     #[error("{} is not a file: build it with './build.sh shim', or set --runtime-shim stock", path.display())]
@@ -53,6 +55,20 @@ impl FromStr for ShimChoice {
 }
 
 /// The path of skiff's shim if new sandboxes get it, and `None` if they get the stock shim.
+pub fn shim_of_node(choice: Option<&ShimChoice>, data_dir: &Path) -> Result<Option<PathBuf>, MissingShim> {
+    let unpacked = unpacked_shim(data_dir);
+    match choice {
+        None | Some(ShimChoice::Skiff) if embedded_programs().is_none() && unpacked.is_file() => Ok(Some(unpacked)),
+        _ => own_shim(choice),
+    }
+}
+
+/// Where a node with the host's containerd keeps skiff's shim.
+pub(crate) fn unpacked_shim(data_dir: &Path) -> PathBuf {
+    data_dir.join(UNPACKED_DIR).join(PROGRAM)
+}
+
+/// Chooses as [`shim_of_node`] does, for a node that has unpacked no shim of a build from source.
 pub fn own_shim(choice: Option<&ShimChoice>) -> Result<Option<PathBuf>, MissingShim> {
     choose(choice, embedded_programs())
 }

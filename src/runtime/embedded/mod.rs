@@ -3,6 +3,7 @@
 //! `docs/design/host.md` describes the format and the directory.
 
 mod payload;
+mod shim;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -14,6 +15,7 @@ use skiff_base::error::ErrorChain;
 use skiff_cri::paths::{Paths, find_program};
 
 pub use self::payload::{Payload, PayloadError};
+pub use self::shim::{carries_shim, prepare_shim};
 pub use self::unpack::UnpackError;
 use self::versions::Versions;
 

@@ -1,4 +1,5 @@
-//! Finds the runtime's archive in an executable. It follows the ELF file, after a header with its checksum and length.
+//! Finds the runtime's archive or skiff's shim in an executable. It follows the ELF file, after a header with its checksum
+//! and length.
 //!
 //! The header comes first, so that a file that was cut short is not taken for a build without a runtime.
 
@@ -11,14 +12,15 @@ use sha2::{Digest, Sha256};
 
 use skiff_base::hex::hex;
 
-const MAGIC: &[u8] = b"\nskiff-runtime-1 ";
+const RUNTIME_MAGIC: &[u8] = b"\nskiff-runtime-1 ";
+const SHIM_MAGIC: &[u8] = b"\nskiff-shim-1 ";
 const DIGEST_LEN: usize = 64;
 const LENGTH_DIGITS: usize = 20;
-/// The magic, the SHA-256 of the archive, a space, its length and a line feed.
-const HEADER_LEN: usize = MAGIC.len() + DIGEST_LEN + 1 + LENGTH_DIGITS + 1;
+/// After the magic come the SHA-256 of the content, a space, its length and a line feed.
+const FIELDS_LEN: usize = DIGEST_LEN + 1 + LENGTH_DIGITS + 1;
 const ID_LEN: usize = 12;
 
-/// A tar archive, compressed with Zstandard, in an open executable.
+/// What follows an open executable: the runtime as a tar archive, compressed with Zstandard, or the shim as it is.
 #[derive(Debug)]
 pub struct Payload {
     file: File,
@@ -40,26 +42,36 @@ pub enum PayloadError {
 impl Payload {
     /// `None` if the file has no runtime. The content is not verified yet.
     pub fn find(executable: &Path) -> Result<Option<Self>, PayloadError> {
+        Self::find_after(RUNTIME_MAGIC, executable)
+    }
+
+    /// Returns `None` if the file has no shim, or has it only as a part of a runtime. The content is not verified yet.
+    pub fn find_shim(executable: &Path) -> Result<Option<Self>, PayloadError> {
+        Self::find_after(SHIM_MAGIC, executable)
+    }
+
+    fn find_after(magic: &[u8], executable: &Path) -> Result<Option<Self>, PayloadError> {
+        let header_len = magic.len() + FIELDS_LEN;
         let file = File::open(executable)?;
         let file_len = file.metadata()?.len();
         let Some(start) = end_of_elf(&file)? else { return Ok(None) };
         let appended_len = file_len.checked_sub(start).ok_or(PayloadError::Truncated)?;
 
-        let mut header = vec![0; appended_len.min(HEADER_LEN as u64) as usize];
+        let mut header = vec![0; appended_len.min(header_len as u64) as usize];
         file.read_exact_at(&mut header, start)?;
         // Other tools append too, signatures for example.
-        if header.is_empty() || !header.iter().zip(MAGIC).all(|(found, expected)| found == expected) {
+        if header.is_empty() || !header.iter().zip(magic).all(|(found, expected)| found == expected) {
             return Ok(None);
         }
-        if header.len() < HEADER_LEN {
+        if header.len() < header_len {
             return Err(PayloadError::Truncated);
         }
 
-        let (digest, len) = parse_fields(&header[MAGIC.len()..]).ok_or(PayloadError::Damaged)?;
-        if appended_len - (HEADER_LEN as u64) < len {
+        let (digest, len) = parse_fields(&header[magic.len()..]).ok_or(PayloadError::Damaged)?;
+        if appended_len - (header_len as u64) < len {
             return Err(PayloadError::Truncated);
         }
-        Ok(Some(Self { file, offset: start + HEADER_LEN as u64, len, digest }))
+        Ok(Some(Self { file, offset: start + header_len as u64, len, digest }))
     }
 
     /// Names this version of the runtime.

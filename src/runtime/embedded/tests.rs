@@ -11,7 +11,7 @@ use super::*;
 
 const ELF_LEN: usize = 200;
 
-fn elf() -> Vec<u8> {
+pub(super) fn elf() -> Vec<u8> {
     let mut elf = vec![0; ELF_LEN];
     elf[..6].copy_from_slice(b"\x7fELF\x02\x01");
     // Two section headers of 64 bytes, at offset 72.
@@ -34,8 +34,12 @@ fn executable(version: &str) -> Vec<u8> {
     }
 
     let packed = compress_to_vec(archive.into_inner().unwrap().as_slice(), CompressionLevel::Uncompressed);
-    let header = format!("\nskiff-runtime-1 {} {:020}\n", skiff_base::hex::hex(&Sha256::digest(&packed)), packed.len());
-    [elf(), header.into_bytes(), packed].concat()
+    appended("skiff-runtime-1", &packed)
+}
+
+pub(super) fn appended(kind: &str, content: &[u8]) -> Vec<u8> {
+    let header = format!("\n{kind} {} {:020}\n", skiff_base::hex::hex(&Sha256::digest(content)), content.len());
+    [&elf(), header.as_bytes(), content].concat()
 }
 
 fn find(executable: &[u8]) -> Result<Option<Payload>, PayloadError> {
