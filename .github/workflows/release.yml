@@ -31,6 +31,8 @@ jobs:
         env:
           RELEASE_URL: ${{ vars.RELEASE_URL }}
           RELEASE_KEY: ${{ secrets.RELEASE_KEY }}
+          # A release fails rather than take its users back to containerd 1.
+          SKIFF_RUNTIME_SUITE: forky
         run: |
           key=$(mktemp)
           trap 'rm -f "$key"' EXIT
