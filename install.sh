@@ -25,8 +25,10 @@
 #   SKIFF_INSTALL_SKIP_DOWNLOAD "true": keep the installed binary
 #   SKIFF_INSTALL_SKIP_K3S      "true": ignore the variables and configuration files of k3s
 #   SKIFF_INSTALL_BIN_DIR       directory of the binary (default: /usr/local/bin)
-#   SKIFF_INSTALL_SKIP_PACKAGES "true": do not install containerd, runc and nftables for a binary without them
+#   SKIFF_INSTALL_SKIP_PACKAGES "true": install neither build tools, nor containerd, crun, runc and nftables for a binary without them
 #   SKIFF_BUILD_*               settings of a build from source: see build.sh
+#   CARGO_BUILD_JOBS            compilers at once (default: one for each core, as far as the memory allows)
+#   RUSTUP_DIST_SERVER          mirror for the toolchain that a build downloads if Rust is missing or too old
 # `skiff install --help` lists the variables of the installation itself, and those that the service keeps.
 set -eu
 
@@ -105,9 +107,8 @@ begin_staging() {
 }
 
 # Required programs and the packages that contain them: program, Debian, Alpine, Fedora, openSUSE.
-# crun is optional: it comes only with containerd, and only where every system with that package manager has it.
 runtime_packages='
-containerd containerd,crun containerd,crun containerd containerd
+containerd containerd containerd containerd containerd
 runc       runc       runc       runc       runc
 nft        nftables   nftables   nftables   nftables
 '
@@ -127,10 +128,11 @@ install_packages() {
     [ -n "$missing" ] || return 0
     # shellcheck disable=SC2086 # names of packages
     set -- $missing
+    [ "$(id -u)" = 0 ] || fail "run this as root, or install these packages first: $*"
     say "installing packages: $*"
     case $column in
     2)
-        apt-get update -qq
+        apt-get update -qq || say "apt-get update has failed: trying with the lists of packages that this machine has"
         # skiff starts its own containerd; the distribution's service is not needed.
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null ;;
     3) apk add --quiet "$@" ;;
@@ -349,11 +351,13 @@ unpack_bundle() {
 
 build() {
     [ -f "$here/build.sh" ] || fail "building requires a checkout of the sources; alternatively, set SKIFF_INSTALL_BINARY to a released binary"
-    [ -x "$HOME/.cargo/bin/cargo" ] && PATH=$HOME/.cargo/bin:$PATH
-    have cargo || fail "building from source requires Rust (cargo); alternatively, set SKIFF_INSTALL_BINARY to a released binary"
-    install_packages "$build_packages"
-    say "building from source; this takes several minutes"
-    binary=$(sh "$here/build.sh") || fail "the build failed"
+    checkout=$here
+    # shellcheck source=tools/build/rust.sh
+    . "$here/tools/build/rust.sh"
+    # shellcheck source=tools/build/set-up.sh
+    . "$here/tools/build/set-up.sh"
+    set_up_build
+    binary=$(as_builder sh "$here/build.sh") || fail "the build failed"
 }
 
 # Lets the binary install itself with the arguments. src/host/options.rs reads these variables.
@@ -382,12 +386,21 @@ run_older_installer() {
     SKIFF_INSTALL_VERSION=$version SKIFF_INSTALL_URL=$url sh "$staging/install.sh" "$@"
 }
 
+install_runtime() {
+    install_packages "$runtime_packages"
+
+    # On a node that has run, crun would replace runc for new pods.
+    [ ! -e "$bin_dir/skiff" ] && [ ! -e /var/lib/skiff/agent/containerd ] || return 0
+    # skiff uses it where it suits the machine. Some distributions lack it.
+    (install_packages 'crun crun crun crun crun') || say "crun is not available: pods will run with runc"
+}
+
 install() {
     check_machine
     begin_staging
     stage_binary
     installs_itself || { run_older_installer "$@"; return; }
-    [ -n "$bundle" ] || "$binary" version --output json 2>/dev/null | grep -q '"runtime"' || install_packages "$runtime_packages"
+    [ -n "$bundle" ] || "$binary" version --output json 2>/dev/null | grep -q '"runtime"' || install_runtime
     hand_over "$@"
 }
 
