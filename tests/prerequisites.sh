@@ -1,13 +1,17 @@
 # shellcheck shell=bash
 # Installs what the tests need, if it is missing. tests/run.sh sources this file at the top of the repository.
 
+# Debian leaves these out of the PATH of ordinary users.
+export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+
 # PACKAGE:PROGRAM, or one name for both.
 # shellcheck disable=SC2034 # tests/run.sh uses them.
 {
   build_packages=(gcc:cc libc6-dev:cc make protobuf-compiler:protoc jq python3)
+  quick_packages=(rsync)
   test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
     kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git
-    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync)
+    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync sudo)
   copies_packages=(attr:setfattr acl:setfacl xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs)
   acme_packages=(pebble bind9:/usr/sbin/named bind9-dnsutils:dig)
   lint_packages=(nodejs:node npm python3-venv)
@@ -16,24 +20,38 @@
 is_installed() {
   case $1 in
   python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
+  # Test images hold this program without libraries.
+  busybox-static:*) command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1 ;;
   *) command -v "${1#*:}" >/dev/null ;;
   esac
 }
 
+# Prints why the entry $1 counts as missing although its program exists.
+explain_missing() {
+  if [[ $1 = busybox-static:* ]] && command -v busybox >/dev/null; then
+    echo "$(command -v busybox) is linked dynamically, and so cannot run in the test images, which need a static BusyBox" >&2
+  fi
+}
+
 install_packages() (
   missing=()
-  for entry in "$@"; do is_installed "$entry" || missing+=("${entry%:*}"); done
+  for entry in "$@"; do is_installed "$entry" || { explain_missing "$entry"; missing+=("${entry%:*}"); }; done
   [ ${#missing[@]} -gt 0 ] || return 0
 
+  command -v apt-get >/dev/null || { echo "install what Debian has in these packages: ${missing[*]}" >&2; return 1; }
+  [ "$(id -u)" = 0 ] || { echo "packages are missing; run: sudo apt-get install ${missing[*]}" >&2; return 1; }
   echo "installing ${missing[*]}"
-  [ "$(id -u)" = 0 ] || { echo "run this as root, or install: ${missing[*]}" >&2; return 1; }
   # The tests start their own services, so packages must not.
   if [ ! -e /usr/sbin/policy-rc.d ]; then
     trap 'rm -f /usr/sbin/policy-rc.d' EXIT
     printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
   fi
   apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null || return
+
+  for entry in "$@"; do
+    is_installed "$entry" || { explain_missing "$entry"; echo "${entry%:*} is installed, but PATH does not lead to its program" >&2; return 1; }
+  done
 )
 
 # moto, an S3 server that verifies signatures.

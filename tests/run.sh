@@ -20,18 +20,23 @@
 # and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
 set -uo pipefail
 cd "$(dirname "$0")/.."
+# First of all, since the old bash of macOS does not understand what follows.
+[ "$(uname -s)" = Linux ] || { echo "cannot run the tests: skiff builds and runs only on Linux, and this is $(uname -s)" >&2; exit 1; }
 
 say() { printf '\n== [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 
 # shellcheck source=tests/prerequisites.sh
 . tests/prerequisites.sh
+checkout=$PWD
+# shellcheck source=tools/build/rust.sh
+. tools/build/rust.sh
 
 # A first build has nothing to reuse, and is faster without preparing for the next. Changing this would compile everything again.
 compgen -G "${CARGO_TARGET_DIR:-target}/debug/incremental/*" >/dev/null || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
 passed=0 failed=0 skipped=0
 reports=$(mktemp -d)
-trap 'rm -rf "$reports"' EXIT
+trap 'rm -rf "$reports"; give_back_target' EXIT
 # What failed is repeated at the end, since a long log is often cut.
 failures=$reports/failures
 
@@ -132,7 +137,8 @@ build_shim() { count shim_cargo build --quiet --locked --all-targets; }
 shim() {
   count shim_cargo test --quiet --locked
   local program=${SKIFF_RUNTIME_SHIM:-$shim_target/debug/containerd-shim-runc-v2}
-  count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh
+  count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh \
+    node/build-from-source-brings-the-shim.sh
 }
 
 # The checks of volume backups and moves that cover most.
@@ -140,6 +146,12 @@ volume_backups() {
   must install_current_kubectl
   count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run -j 1 backups/bucket-and-token-restore-a-site.sh \
     backups/volumes-move-between-agents-behind-nat.sh copies/move-and-clone-keep-extended-attributes.sh
+}
+
+# How install.sh prepares a build from source.
+build_set_up() {
+  command -v rustup >/dev/null || { skip "install/build-sets-up-rust.sh needs rustup"; return; }
+  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run install/build-sets-up-rust.sh
 }
 
 # The two checks of automatic certificates that cover most.
@@ -150,13 +162,11 @@ certificates() {
 
 lint() {
   count cargo fmt --all --check
-  count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim -- -D warnings
+  count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim,skiff-fuzz/targets -- -D warnings
   count shim_cargo fmt --check
   # --locked also fails if its lock file is out of date.
   count shim_cargo clippy --quiet --locked --all-targets -- -D warnings
   one tools/lint/run.sh
-  # The fuzzers have their own lock file, which has to follow the dependencies of the crates.
-  one cargo update --quiet --locked --workspace --manifest-path fuzz/Cargo.toml
 }
 
 # Sets SKIFF_BINARY, unless it is set, to the output of the given command.
@@ -214,6 +224,7 @@ test_tools() {
 checks() {
   must install_current_kubectl
   must install_moto
+  if [ $# = 0 ] || [[ $* = *node* || $* =~ ^-j\ [0-9]+$ ]]; then must has_rust; build_shim; fi
   if [ $# = 0 ] || [[ $* = *dashboard* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages chromium; fi
   if [ $# = 0 ] || [[ $* = *acme* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages "${acme_packages[@]}"; fi
   if [ $# = 0 ] || [[ $* = *copies* || $* =~ ^-j\ [0-9]+$ ]]; then
@@ -251,6 +262,17 @@ short_soak() {
   fi
 }
 
+has_rust() {
+  find_rust || { echo "$rust_problem: install Rust $rust_version, or let './install.sh build' download it" >&2; false; }
+}
+is_root() {
+  [ "$(id -u)" = 0 ] || { echo "these tests start containers, and so need root: use sudo, or run 'tests/run.sh quick'" >&2; false; }
+}
+
+case ${1:-all} in all | shim | release | vm | long | tutorials | checks | soak | churn) must is_root ;; esac
+# These need no compiler if they are given a binary.
+[[ ${SKIFF_BINARY:-} && ${1:-} =~ ^(checks|soak|churn|tutorials)$ ]] || must has_rust
+
 case ${1:-all} in
 all)
   must install_packages "${build_packages[@]}"
@@ -274,12 +296,13 @@ all)
   collect lint
   collect build_shim
   shim
+  build_set_up
   volume_backups
   certificates
   # Last, since a machine that stalls for seconds is a fault that the test does not know of.
   short_soak ;;
 quick)
-  must install_packages "${build_packages[@]}" "${test_packages[@]}"
+  must install_packages "${build_packages[@]}" "${quick_packages[@]}"
   find_reference_data
   count cargo fmt --all --check
   # Simulations, bulk data, and tests that wait for real timeouts.

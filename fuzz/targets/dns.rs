@@ -21,10 +21,12 @@ const OBJECTS: [(&str, &str); 5] = [
         "endpoints":[{"addresses":["fd00::1"],"hostname":"first"}]}"#,
     ),
 ];
-const OVERRIDES: &str = "hosts {\n192.0.2.2 nas.lan *.apps.lan\nfallthrough\n}\nrewrite name suffix .old .cluster.local";
+const OVERRIDES: &str =
+    "hosts {\n192.0.2.2 nas.lan *.apps.lan\nfallthrough\n}\nrewrite name suffix .old .cluster.local";
 
 static RESOLVER: LazyLock<Arc<Resolver>> = LazyLock::new(|| {
-    let object = |(key, json): (&str, &'static str)| Object::new(Key::parse(key).expect("a key"), Revision(1), json.into());
+    let object =
+        |(key, json): (&str, &'static str)| Object::new(Key::parse(key).expect("a key"), Revision(1), json.into());
     let snap = Snapshot::of(OBJECTS.map(object), Timestamp::UNIX_EPOCH);
     let zone = Zone {
         domain: "cluster.local".into(),
@@ -38,7 +40,9 @@ static RESOLVER: LazyLock<Arc<Resolver>> = LazyLock::new(|| {
 
 fuzz_target!(|input: &[u8]| {
     // The first byte is the length of the query.
-    let Some((query, answer)) = input.split_first().and_then(|(len, rest)| rest.split_at_checked((*len).into())) else { return };
+    let Some((query, answer)) = input.split_first().and_then(|(len, rest)| rest.split_at_checked((*len).into())) else {
+        return;
+    };
     RESOLVER.answer_now(query, false, ([192, 0, 2, 9], 1).into());
 
     let Ok(question) = Question::read(query) else { return };

@@ -11,7 +11,7 @@ fuzz_target!(|input: &[u8]| {
 
 // Most changes of bytes only break the JSON. So three in four change the text of one string or number.
 fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
-    let Some(mut tree) = serde_json::from_slice::<Tree>(&data[..size]).ok().filter(|_| seed % 4 != 0) else {
+    let Some(mut tree) = serde_json::from_slice::<Tree>(&data[..size]).ok().filter(|_| !seed.is_multiple_of(4)) else {
         return fuzzer_mutate(data, size, max_size);
     };
     let mut all = Vec::new();

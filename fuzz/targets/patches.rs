@@ -12,7 +12,8 @@ const POD: &[u8] = br#"{"kind":"Pod","apiVersion":"v1","metadata":{"name":"p","l
 fuzz_target!(|patch: &[u8]| {
     let pod = decode_untyped(POD).expect("JSON").tree;
     let schema = builtin().kind("v1", "Pod").expect("a built-in kind");
-    let patched = [json::apply(pod.clone(), patch), merge::apply(pod.clone(), patch), strategic::apply(pod, patch, schema)];
+    let patched =
+        [json::apply(pod.clone(), patch), merge::apply(pod.clone(), patch), strategic::apply(pod, patch, schema)];
     for done in patched.into_iter().flatten() {
         let _ = decode(done.tree.to_string().as_bytes(), schema);
     }

@@ -4,8 +4,8 @@
 use libfuzzer_sys::fuzz_target;
 use skiff_apiserver::negotiate;
 use skiff_apiserver::request::RequestLine;
-use skiff_object::tree::json;
 use skiff_object::jsonpath;
+use skiff_object::tree::json;
 
 fuzz_target!(|text: &str| {
     let mut parts = text.splitn(3, '\n');
