@@ -18,6 +18,8 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 target=${SKIFF_BUILD_TARGET:-$host}
 target_dir=${CARGO_TARGET_DIR:-$PWD/target}
 trained=$target_dir/trained
+# jemalloc refuses to start with larger pages than it was built for, and aarch64 kernels use up to 64 KiB.
+case $target in aarch64*) export JEMALLOC_SYS_WITH_LG_PAGE="${JEMALLOC_SYS_WITH_LG_PAGE:-16}" ;; esac
 # LLVM inlines once before it reads the profile, also in cold code. A profile fits only builds with the same threshold.
 little_early_inlining="-C llvm-args=-preinline-threshold=15"
 

@@ -158,6 +158,7 @@ find_binary() {
         download_release
     elif [ -f "$here/skiff" ]; then
         binary=$here/skiff
+        [ ! -f "$here/Cargo.toml" ] || say "installing $binary; remove that file to build from the sources instead"
     elif [ -f "$here/skiff-bundle-$arch.tar.gz" ]; then
         unpack_bundle "$here/skiff-bundle-$arch.tar.gz"
     elif [ -f "$here/Cargo.toml" ]; then
@@ -358,6 +359,7 @@ build() {
     . "$here/tools/build/set-up.sh"
     set_up_build
     binary=$(as_builder sh "$here/build.sh") || fail "the build failed"
+    give_back_target
 }
 
 # Lets the binary install itself with the arguments. src/host/options.rs reads these variables.
@@ -390,7 +392,7 @@ install_runtime() {
     install_packages "$runtime_packages"
 
     # On a node that has run, crun would replace runc for new pods.
-    [ ! -e "$bin_dir/skiff" ] && [ ! -e /var/lib/skiff/agent/containerd ] || return 0
+    for trace in /etc/skiff/*.env /var/lib/skiff/agent/containerd; do [ ! -e "$trace" ] || return 0; done
     # skiff uses it where it suits the machine. Some distributions lack it.
     (install_packages 'crun crun crun crun crun') || say "crun is not available: pods will run with runc"
 }

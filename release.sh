@@ -69,8 +69,8 @@ build() (
     command -v "$compiler" >/dev/null || fail "building for $1 requires $compiler and 'rustup target add $target'"
     export "CARGO_TARGET_${variable^^}_LINKER=$compiler" "CC_$variable=$compiler"
   fi
-  # jemalloc refuses to start with larger pages than it was built for, and aarch64 kernels use up to 64 KiB.
-  [ "$1" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=${JEMALLOC_SYS_WITH_LG_PAGE:-16}
+  # install.sh would build as that user, who cannot write to this script's directories.
+  unset SUDO_USER
   export SKIFF_BUILD_UNTRAINED=${SKIFF_BUILD_UNTRAINED:-false}
   export SKIFF_BUILD_RUSTFLAGS="--remap-path-prefix=$here=/skiff --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
   SKIFF_GIT_COMMIT=$(git -C "$here" rev-parse HEAD) SKIFF_BUILD_DATE=$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ) \

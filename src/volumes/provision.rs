@@ -106,8 +106,11 @@ pub fn list(dirs: &[PathBuf]) -> Result<Vec<String>, ProvisionError> {
     let mut paths = Vec::new();
     for dir in dirs {
         let failed = |source| ProvisionError::Io { what: "list", path: dir.clone(), source };
-        for entry in if_exists(fs::read_dir(dir)).map_err(failed)?.into_iter().flatten().take(LISTED_MAX - paths.len())
-        {
+        for entry in if_exists(fs::read_dir(dir)).map_err(failed)?.into_iter().flatten() {
+            // The provisioner takes a shorter list for a complete one.
+            if paths.len() == LISTED_MAX {
+                return Ok(paths);
+            }
             let entry = entry.map_err(failed)?;
             if entry.file_type().map_err(failed)?.is_dir() {
                 paths.push(entry.path().display().to_string());

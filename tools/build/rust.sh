@@ -19,18 +19,22 @@ is_checkout_of_invoker() {
 # Files of root in target/ would make the next build of the checkout's owner fail.
 give_back_target() {
     is_checkout_of_invoker && [ -d "$checkout/target" ] || return 0
-    find "$checkout/target" -xdev -user 0 -exec chown -h "$(stat -c %u:%g "$checkout")" {} +
+    find -H "$checkout/target" -xdev -user 0 -exec chown -h "$(stat -c %u:%g "$checkout")" {} +
 }
 
 # Compilers and build scripts then run without root, and with that user's settings for cargo.
 build_as_invoker() {
     is_checkout_of_invoker || return 0
     builder=$SUDO_USER
-    give_back_target
+    # The setpriv of BusyBox cannot change the user.
+    if as_builder true 2>/dev/null; then give_back_target; else builder=''; fi
 }
 
+# Some implementations of sudo would drop the variables with the number of jobs, the proxy and the mirror.
 as_builder() {
-    if [ -n "$builder" ]; then sudo -E -H -u "$builder" env PATH="$PATH" "$@"; else "$@"; fi
+    [ -n "$builder" ] || { "$@"; return; }
+    setpriv --reuid "$builder" --regid "$(id -g "$builder")" --init-groups \
+        env HOME="$(getent passwd "$builder" | cut -d : -f 6)" USER="$builder" LOGNAME="$builder" "$@"
 }
 
 # Whether the cargo and rustc in PATH are new enough. Sets `rust_found` to the version of one that is not.
@@ -59,6 +63,13 @@ find_rust() {
     has_fit_rust && return
     is_under_sudo && try_rust_in "$(rust_of_invoker)" && return
     for dir in "${CARGO_HOME:-${HOME:-}/.cargo}/bin" "$own_rust"/rustup/toolchains/*/bin; do try_rust_in "$dir" && return; done
+
+    # Perhaps only root has a Rust.
+    if [ -n "$builder" ]; then
+        invoker=$builder builder=''
+        try_rust_in "${CARGO_HOME:-${HOME:-}/.cargo}/bin" && return
+        builder=$invoker
+    fi
 
     # shellcheck disable=SC2034 # The callers print it.
     if [ -n "$rust_found" ]; then

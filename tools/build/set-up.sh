@@ -27,12 +27,19 @@ available_mb() {
     } | awk '/^[0-9]+$/ && (least == "" || $1 + 0 < least) { least = $1 + 0 } END { printf "%.0f\n", least / 1000000 }'
 }
 
+has_built_before() { ls "$target_dir"/*/with-shim/skiff >/dev/null 2>&1; }
+
 # Sets CARGO_BUILD_JOBS to what the memory allows, unless the user has chosen it.
 fit_jobs() {
     [ -z "${CARGO_BUILD_JOBS:-}" ] || return 0
     memory_mb=$(available_mb)
-    [ "$memory_mb" -ge $first_job_mb ] ||
-        fail "building needs $first_job_mb MB of memory, and only $memory_mb MB are available; $build_elsewhere"
+    if [ "$memory_mb" -lt $first_job_mb ]; then
+        shortage="building needs $first_job_mb MB of memory, and only $memory_mb MB are available"
+        # There may be nothing to compile, as when only the settings of an installed node change.
+        has_built_before || fail "$shortage; add swap, try anyway with CARGO_BUILD_JOBS=1, or $build_elsewhere"
+        say "warning: $shortage"
+        memory_mb=$first_job_mb
+    fi
 
     CARGO_BUILD_JOBS=$((1 + (memory_mb - first_job_mb) / further_job_mb))
     [ "$CARGO_BUILD_JOBS" -le "$(nproc)" ] || CARGO_BUILD_JOBS=$(nproc)
@@ -86,6 +93,7 @@ download_rust() {
         --component clippy --component rustfmt >/dev/null || fail "cannot download Rust $rust_version; $advice"
     rm "$own_rust/rustup-init"
     find_rust || fail "the toolchain in $own_rust does not run on this machine; remove it, and install Rust $rust_version yourself"
+    say "to use that toolchain yourself, put ${PATH%%:*} into your PATH"
 }
 
 # A machine that is too small is refused before anything is installed or downloaded.
@@ -99,7 +107,7 @@ set_up_build() {
     # A build that has begun before has most of its files already.
     for earlier in "$target_dir"/*-linux-*/release; do [ -d "$earlier" ] || require_disk "$disk_mb"; done
     # A release takes several times as long, which build.sh says.
-    [ -n "${SKIFF_BUILD_PROFILE:-}" ] || say_cost "$disk_mb"
+    case ${SKIFF_BUILD_UNTRAINED:-${SKIFF_BUILD_PROFILE:+false}} in '' | true | 1) say_cost "$disk_mb" ;; esac
 
     install_packages "$build_packages"
     # cargo needs them, and a minimal Debian has none.

@@ -4,9 +4,10 @@
 //! containerd's configuration stays the same. That file is also the record that the node uses skiff's shim.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::payload::{Payload, PayloadError};
+use super::unpack::{UnpackError, check_target};
 use super::{CONTAINERD_STATE, EXECUTABLE};
 use crate::containerd::shim::{ShimChoice, unpacked_shim};
 use skiff_base::error::ErrorChain;
@@ -19,8 +20,8 @@ enum UnpackShimError {
     Payload(#[from] PayloadError),
     #[error(transparent)]
     Write(#[from] FileError),
-    #[error("containerd cannot find programs in {}: set a --data-dir without ':'", dir.display())]
-    UnfitPath { dir: PathBuf },
+    #[error(transparent)]
+    Target(#[from] UnpackError),
 }
 
 /// Whether the executable of this process carries a shim.
@@ -45,10 +46,8 @@ fn prepare_from(executable: &Path, data_dir: &Path, choice: Option<&ShimChoice>)
 
     let file = unpacked_shim(data_dir);
     let dir = file.parent().unwrap_or(data_dir);
-    // The directory becomes an entry of containerd's `PATH`.
-    if dir.to_string_lossy().contains(':') {
-        return Err(UnpackShimError::UnfitPath { dir: dir.to_owned() });
-    }
+    // Programs must be able to run from the directory, and it becomes an entry of containerd's `PATH`.
+    check_target(dir)?;
 
     payload.verify()?;
     let mut program = Vec::new();
@@ -137,7 +136,10 @@ mod tests {
     #[test]
     fn a_directory_that_would_split_the_search_path_gets_the_stock_shim() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(start(&dir.path().join("a:b"), &build("one"), None).starts_with("stock, after: containerd cannot"));
+        assert!(
+            start(&dir.path().join("a:b"), &build("one"), None)
+                .starts_with("stock, after: the container runtime cannot")
+        );
     }
 
     #[test]

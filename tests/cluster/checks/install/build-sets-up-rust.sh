@@ -57,6 +57,9 @@ memory 900 1500
 is "swap" "tester, 1 jobs, .*" "$(build)"
 memory 900
 is "too little memory" ".*error: building needs .* only 922 MB .* on a larger machine .*" "$(build)"
+install -D /dev/null "$clone/target/$platform/with-shim/skiff"
+is "too little memory after a build" "tester, 1 jobs, .*" "$(build)"
+rm -r "$clone/target"
 is "a chosen number of jobs" "tester, 3 jobs, .*" "$(build CARGO_BUILD_JOBS=3)"
 memory 64000
 mkdir $D/cgroup/memory; echo 500000000 | tee $D/cgroup/memory.max >$D/cgroup/memory/memory.limit_in_bytes
@@ -67,6 +70,8 @@ is "a small disk" ".*error: building needs .* only 10 MB are free.* on a larger 
 umount "$clone/target"
 
 toolchain $D/home/rust 1.63.0
+toolchain $D/root/.cargo $required.0; chmod 700 $D/root
+is "only root's Rust" "root, 8 jobs, $D/root/.cargo/bin/rustc" "$(build HOME=$D/root)"
 is "no mirror" ".*error: cannot download .*RUSTUP_DIST_SERVER.*" "$(build RUSTUP_DIST_SERVER=$mirror/absent)"
 archive=$D/mirror/dist/rustc-$platform.tar.gz
 cp $archive $D/intact; echo >>$archive
