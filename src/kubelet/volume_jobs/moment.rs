@@ -22,6 +22,8 @@ use skiff_restic::{BackupOptions, DRAFT_TAG, Shared};
 
 /// A volume without a change for this long probably has none during a pass.
 const QUIET_SECONDS: i64 = 60;
+/// Before each further attempt while pods come or go. Together, they outlast the default grace period of a pod.
+const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(10), Duration::from_secs(30)];
 const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The temporary files of an attempt, beside the volume.
@@ -66,7 +68,22 @@ impl Workspace {
 }
 
 impl Backup<'_> {
+    /// A rollout or a restart of a container spoils only the attempt that it meets, so that one is repeated.
     pub(super) async fn of_one_moment(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
+        for pause in RETRY_PAUSES {
+            match self.attempt_one_moment(notes).await? {
+                Err(why @ (Spoiled::PodsChanged | Spoiled::Freeze(FreezeError::Stopping))) => {
+                    tracing::info!(%why, claim = self.job.claim_name, "cannot freeze the pods for a backup; retrying");
+                }
+                ended => return Ok(ended),
+            }
+            notes.erase_workspace().await;
+            tokio::time::sleep(pause).await;
+        }
+        self.attempt_one_moment(notes).await
+    }
+
+    async fn attempt_one_moment(&self, notes: &mut Notes) -> Result<Attempt, JobError> {
         let survey = match self.survey().await {
             Ok(survey) => survey,
             Err(error) => return Ok(Err(error.into())),

@@ -15,7 +15,7 @@ from system import read, require
 
 REQUESTS = "/apis/volume.skiff.io/v1/namespaces/default"
 PODS = ["db-0", "db-1"]
-# A fault may fail a backup, and so may its aftermath. A healthy cluster may not.
+# A fault may fail a backup or make it Live, and so may its aftermath. A healthy cluster may not.
 ATTEMPTS_MAX = 3
 
 
@@ -144,10 +144,11 @@ class Volumes:
         if not backup:
             return
         status = self.api.get(f"{REQUESTS}/volumebackups/{backup.name}").get("status", {})
-        if status.get("phase") == "Failed" and backup.attempt < ATTEMPTS_MAX:
+        is_spoiled = status.get("phase") == "Failed" or status.get("consistency") == "Live"
+        if is_spoiled and backup.attempt < ATTEMPTS_MAX:
             self.note("backup", backup.name, status)
             self.request_backup(backup.pod, backup.attempt + 1)
-        if status.get("phase") != "Completed":
+        if is_spoiled or status.get("phase") != "Completed":
             yield f"{backup.name} is not complete: {status}"
 
     def is_deleted(self, path: str, name: str) -> bool:
