@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use skiff_base::fs;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::coverage::Exclusion;
-use skiff_client::volumes::local::path_of;
+use skiff_client::volumes::local::{is_provisioned, path_of};
 use skiff_config::ServerConfig;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_store::{KeyRange, State};
@@ -31,19 +31,20 @@ pub(super) fn begin(data_dir: &Path) -> Result<()> {
     Ok(fs::write_atomic(&marker(data_dir), TEXT.as_bytes(), 0o600)?)
 }
 
-/// Fails if this machine has the directory of a volume on a `sharedFileSystemPath`. The copy's pods would write to the
-/// original's data, and its provisioner could erase it.
-pub(super) fn refuse_shared_volumes(state: &State) -> Result<()> {
-    let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
-    let volumes = state.range(&all).filter_map(Volume::new);
-    let shared = volumes.filter(|volume| Exclusion::of_volume(volume) == Some(Exclusion::Shared));
+/// Fails if this machine has the directory of a volume that the original has provisioned, as on a share. The copy's pods
+/// would write to the original's data, and its provisioner could erase it.
+pub(super) fn refuse_reachable_volumes(state: &State) -> Result<()> {
+    let is_of_original =
+        |volume: &Volume| Exclusion::of_volume(volume) == Some(Exclusion::Shared) || is_provisioned(volume);
 
-    for path in shared.filter_map(|volume| path_of(&volume)) {
+    let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
+    let volumes = state.range(&all).filter_map(Volume::new).filter(is_of_original);
+    for path in volumes.filter_map(|volume| path_of(&volume)) {
         let exists = Path::new(&path).try_exists().with_context(|| format!("cannot look for the volume {path}"))?;
         ensure!(
             !exists,
             "this machine can reach {path}, a volume of the running cluster that the drill would write to. Unmount that \
-             share, or mount only its folder of backups"
+             share, mount only its folder of backups, or use another machine"
         );
     }
     Ok(())

@@ -105,7 +105,7 @@ pub async fn replace_state(
     if purpose == Purpose::Drill {
         let has_cluster = authorities == Authorities::Own && server_dir.join("db").exists();
         ensure!(!has_cluster || drill::is_drill(&source.data_dir)?, drill::NO_SPARE_MACHINE);
-        drill::refuse_shared_volumes(&snapshot.state)?;
+        drill::refuse_reachable_volumes(&snapshot.state)?;
     }
 
     // Locking creates a store, after which a server would no longer join another one. So what is refused even for an

@@ -16,7 +16,12 @@ is "its second step there" fails "$(outcome on 1 skiff restore --drill --step vo
 power_off 1; power_off 2
 state() { find $STORE -printf '%p %s %T@\n' | sort; }; state >$D/before
 export LAB_KUBECONFIG=$D/kc3; host=3
-must on 3 skiff restore --drill --step snapshot --token $TOKEN --data-dir $D/3 --node-name n3 "${DESTINATION[@]}"
+drill() { on 3 skiff restore --drill --step snapshot --token $TOKEN --data-dir $D/3 --node-name n3 "${DESTINATION[@]}"; }
+# The hosts of the lab share one file system.
+is "a drill that can reach the original's local volumes" ".*this machine can reach.*" "$(drill 2>&1)"
+for i in 1 2; do mount -t tmpfs empty $D/$i/storage; done; must drill; umount $D/{1,2}/storage
+is "a second drill that can reach them" ".*this machine can reach.*" \
+  "$(on 3 skiff snapshot restore --drill "$(find $STORE -name 'on-demand-*')" --token $TOKEN --data-dir $D/3 2>&1)"
 lab start $L 3 server --write-kubeconfig $D/kc3 --token $TOKEN "${DESTINATION[@]}" "${addresses[@]}" --snapshot-dir $STORE \
   --snapshot-schedule-cron '@every 2s' --snapshot-retention 1 --volume-backup-retention 1 --volume-backup-check-cron '@every 5s'
 must on 3 timeout 200 skiff restore --drill --step volumes --replace-all-nodes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
