@@ -108,9 +108,14 @@ impl Identity {
         if other.cluster != self.cluster {
             return;
         }
-        for id in other.restores {
-            if !self.restores.contains(&id) {
-                self.restores.push(id);
+
+        // A copy that has branched off earlier is no continuation of this state, and its backups are not this cluster's.
+        let own = self.incarnation();
+        if other.ancestors.get(own) >= self.ancestors.get(own) {
+            for id in other.restores {
+                if !self.restores.contains(&id) {
+                    self.restores.push(id);
+                }
             }
         }
         for (id, revision) in other.ancestors {
@@ -205,6 +210,18 @@ mod tests {
         assert_eq!((second.cluster(), second.incarnation()), ("c1", "r2"));
         assert_eq!(second.kinship("r1"), Kinship::Ancestor);
         assert_eq!(*second.ancestors(), [("c1".into(), Revision(50)), ("r1".into(), Revision(90))].into());
+    }
+
+    #[test]
+    fn a_copy_that_a_later_snapshot_of_the_original_replaces_is_no_ancestor() {
+        let copy = Identity::read(record(identity("").ended_at(Revision(50)), "r1").meta());
+        let mut later = identity("").ended_at(Revision(70));
+        later.inherit(copy.ended_at(Revision(90)));
+        let restored = Identity::read(record(later, "r2").meta());
+
+        assert_eq!(restored.kinship("r1"), Kinship::Other);
+        // The snapshots of the copy still count as given up.
+        assert_eq!(*restored.ancestors(), [("c1".into(), Revision(70)), ("r1".into(), Revision(90))].into());
     }
 
     #[test]
