@@ -5,14 +5,18 @@
 release() { helm status --namespace "$TARGET_NAMESPACE" "$NAME" --output json "$@" 2>/dev/null; }
 
 # An upgrade would skip the install hooks, and cannot correct an immutable field. So a failed first install is repeated,
-# unless it took over older objects or has been left for an hour: somebody may have stored data in it by then.
+# unless it took over older objects or volumes, or has been left for an hour: somebody may have stored data in it by then.
+# A StatefulSet may have taken over older claims, which Helm does not list.
 # shellcheck disable=SC2016 # The variable is jq's.
 is_failed_first_install='
   (.info.first_deployed | select(endswith("Z")) | .[0:19] + "Z" | fromdate) as $began
   | .version == 1
   and (.info.status == "pending-install" or (.info.status == "failed" and (.info.description | startswith("Release "))))
   and now - $began < 3600
-  and all(.info.resources[]?[] | (.items // [.])[]; (.metadata.creationTimestamp | fromdate) >= $began)'
+  and all(.info.resources[]?[] | (.items // [.])[];
+    (.metadata.creationTimestamp | fromdate) >= $began
+    and .spec.persistentVolumeClaimRetentionPolicy?.whenDeleted != "Delete"
+    and (.spec.volumeName? // "pvc-\(.metadata.uid)") == "pvc-\(.metadata.uid)")'
 
 # Helm 3 lists the objects only on request. Helm 4 always does, and refuses the flag.
 case $(helm version --short 2>/dev/null) in
