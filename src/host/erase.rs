@@ -20,11 +20,22 @@ struct Eraser {
 }
 
 /// If `data_dir` is a link, it stays, and so does the directory that it leads to.
-pub fn data_dir(data_dir: &Path) -> Result<()> {
+///
+/// `other_agent` names an agent that stays on the machine. Its volumes lie at its server's path, which may be in `data_dir`.
+pub fn data_dir(data_dir: &Path, other_agent: Option<&str>) -> Result<()> {
     let Some(real) = data_dir.canonicalize().ok().filter(|real| real.is_dir()) else { return Ok(()) };
-    let older = OlderFiles::of(data_dir)?;
+    let mut older = OlderFiles::of(data_dir)?;
     // For a repeated run, which no longer sees that skiff has used a folder. Without the list, it only keeps more.
     let _ = older.write(&real);
+
+    let storage = real.join(Folder::Storage.path());
+    if let Some(agent) = other_agent.filter(|_| !entries(&storage).is_empty()) {
+        say(format!("kept {}: the volumes of the service {agent} may be among those there", storage.display()));
+        for folder in [Folder::Storage, Folder::Snapshots].map(Folder::path) {
+            let names = entries(&real.join(folder)).into_iter().filter_map(|entry| Some(entry.file_name()?.to_owned()));
+            older.paths.extend(names.map(|name| folder.join(name)));
+        }
+    }
 
     remove_own_data(&real, &older, &mount_points()?)?;
     remove_if_exists(&real.join(OLDER_LIST))?;
@@ -170,7 +181,7 @@ mod tests {
         create(root.path(), "agent/node-password storage/pvc-01234567-89ab-c/a");
         note_older_files(root.path()).unwrap();
 
-        data_dir(root.path()).unwrap();
+        data_dir(root.path(), None).unwrap();
         assert_eq!(files_in(root.path()), older);
     }
 
@@ -178,7 +189,7 @@ mod tests {
     fn without_a_list_only_the_folders_that_skiff_has_used_lose_its_names() {
         let root = tempfile::tempdir().unwrap();
         create(root.path(), "process.lock agent/node-password agent/log/a agent/notes server/db/mine server/token");
-        data_dir(root.path()).unwrap();
+        data_dir(root.path(), None).unwrap();
         assert_eq!(files_in(root.path()), "agent/notes server/db/mine server/token");
     }
 
@@ -187,7 +198,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         note_older_files(root.path()).unwrap();
         create(root.path(), "process.lock agent/node-password reserve/photo restic-cache/mine server/db/app.sqlite");
-        data_dir(root.path()).unwrap();
+        data_dir(root.path(), None).unwrap();
         assert_eq!(files_in(root.path()), "reserve/photo restic-cache/mine server/db/app.sqlite");
     }
 
@@ -198,7 +209,7 @@ mod tests {
         OlderFiles::of(root.path()).unwrap().write(root.path()).unwrap();
         fs::remove_dir_all(root.path().join("server/db")).unwrap();
 
-        data_dir(root.path()).unwrap();
+        data_dir(root.path(), None).unwrap();
         assert!(!root.path().exists());
     }
 
@@ -210,7 +221,7 @@ mod tests {
         create(root.path(), "agent/images/bundle.tar server/db/mine");
         note_older_files(root.path()).unwrap();
 
-        data_dir(root.path()).unwrap();
+        data_dir(root.path(), None).unwrap();
         assert_eq!(files_in(root.path()), "agent/images/photo server/db/mine");
     }
 
@@ -224,7 +235,7 @@ mod tests {
         symlink(at("disk"), at("data")).unwrap();
         symlink(at("keys"), at("disk/server")).unwrap();
 
-        data_dir(&at("data")).unwrap();
+        data_dir(&at("data"), None).unwrap();
         assert_eq!(files_in(root.path()), format!("data disk/server {older}"));
     }
 }

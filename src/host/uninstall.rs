@@ -18,7 +18,7 @@ use super::layout::{CACHE_DIR, ETC_DIR, Layout, ServiceFiles, entries, file_name
 use super::neighbours::{self, KUBELET_DIR};
 use super::options::{Linking, Options};
 use super::ownership::is_number;
-use super::service::Service;
+use super::service::{Role, Service};
 use super::{erase, links, say, templates};
 use skiff_base::fs::{read_if_exists, remove_if_exists, write_atomic};
 use skiff_config::DATA_DIR;
@@ -42,9 +42,16 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
         confirm(&target)?;
     }
 
+    let layout = Layout::chosen(options, &target.services.first().map(|it| it.layout.clone()).unwrap_or_default());
+    let mut others = Service::installed_names(init, &layout);
+    others.retain(|name| target.services.iter().all(|service| service.name != *name));
+    let others: Vec<Service> = others.iter().filter_map(|name| Service::read(init, &layout, name).ok()).collect();
+    let others: Vec<&Service> = others.iter().filter(|other| !other.layout.is_of_package()).collect();
+    let other_agent = others.iter().find(|other| other.role == Role::Agent).map(|other| other.name.as_str());
+
     target.stop(init, RESPAWN_WAIT)?;
     // While the service's files exist, a repeated run finds the data directory.
-    target.locations.iter().try_for_each(remove_data)?;
+    target.locations.iter().try_for_each(|locations| remove_data(locations, other_agent))?;
     for service in &target.services {
         // Under systemd, skiff writes no log file.
         if service.files().runner.exists() || service.files().openrc_script.exists() {
@@ -54,10 +61,6 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     }
     init.release_logind();
 
-    let layout = Layout::chosen(options, &target.services.first().map(|it| it.layout.clone()).unwrap_or_default());
-    let others = Service::installed_names(init, &layout);
-    let others: Vec<Service> = others.iter().filter_map(|name| Service::read(init, &layout, name).ok()).collect();
-    let others: Vec<&Service> = others.iter().filter(|other| !other.layout.is_of_package()).collect();
     if others.is_empty() && target.locations.iter().any(|it| it.data_dir == Path::new(DATA_DIR)) {
         remove_configuration()?;
     }
@@ -94,13 +97,13 @@ fn confirm(target: &Target) -> Result<()> {
     Ok(())
 }
 
-fn remove_data(locations: &Locations) -> Result<()> {
+fn remove_data(locations: &Locations, other_agent: Option<&str>) -> Result<()> {
     let Locations { data_dir, kubeconfig, .. } = locations;
     if is_own_kubeconfig(kubeconfig, data_dir) {
         remove_if_exists(kubeconfig)?;
     }
     if data_dir != Path::new(DATA_DIR) {
-        return erase::data_dir(data_dir);
+        return erase::data_dir(data_dir, other_agent);
     }
 
     // Before their targets go: a containerd of the host would stumble over a link that leads nowhere.
@@ -111,7 +114,7 @@ fn remove_data(locations: &Locations) -> Result<()> {
         }
     }
     remove_pod_logs(&Paths::of(data_dir))?;
-    erase::data_dir(data_dir)?;
+    erase::data_dir(data_dir, other_agent)?;
 
     // Another kubelet, such as that of k3s, has a directory there.
     if neighbours::is_kubelet_dir_linked() {
