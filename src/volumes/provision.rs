@@ -15,10 +15,9 @@ use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, base_of, if_exists};
 use super::{old_directories, omissions, operations};
 use skiff_base::beneath::Dir;
+use skiff_client::volumes::local::LISTED_MAX;
 use skiff_object::Quantity;
 use skiff_object::local_volume::{Action, Done, LocalVolume};
-
-const LISTED_MAX: usize = 20_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProvisionError {

@@ -13,6 +13,8 @@ pub const PROVISIONER: &str = "rancher.io/local-path";
 pub const BASE_END: &str = "/./";
 /// The kubelet's endpoint that answers a JSON list of directories with one of the directories in them.
 pub const LIST_PATH: &str = "/localVolumes/list";
+/// A node cuts its answer at [`LIST_PATH`] off at this many directories.
+pub const LISTED_MAX: usize = 20_000;
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 pub static VOLUME_SNAPSHOT: Kind = Kind::fixed(GROUP, "v1", "VolumeSnapshot", "volumesnapshots", true);

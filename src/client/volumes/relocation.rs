@@ -10,6 +10,9 @@ use skiff_object::{Key, Meta, Timestamp};
 pub const RECORDS: &str = "volume.skiff.io/relocations";
 /// Annotation of a PersistentVolume: a JSON list of `NODE:PATH`, the copies that skiff neither uses nor erases.
 pub const KEPT: &str = "volume.skiff.io/kept-directories";
+/// Annotation of a PersistentVolume whose data was lost once: a JSON list of `NODE:PATH`, the directories that it has
+/// left since. Only these may expire, because an earlier one may be newer than the backup that was restored.
+pub const EXPIRING: &str = "volume.skiff.io/expiring-directories";
 
 /// One move or restore, until nothing is left to clean up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -119,4 +122,9 @@ pub fn records(volume: &Meta) -> Result<Vec<Record>, serde_json::Error> {
 /// The entries of [`KEPT`]. They only inform, so a damaged annotation has none.
 pub fn kept_directories(volume: &Meta) -> Vec<String> {
     volume.annotation(KEPT).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// The entries of [`EXPIRING`], or `None` if the volume's data was never lost. A damaged annotation lets nothing expire.
+pub fn expiring_directories(volume: &Meta) -> Option<Vec<String>> {
+    volume.annotation(EXPIRING).map(|text| serde_json::from_str(text).unwrap_or_default())
 }

@@ -7,13 +7,12 @@ use std::path::Path;
 use super::volume::NewVolume;
 use super::{NODE_TIMEOUT, Provisioner};
 use skiff_client::volumes::Claim;
+use skiff_client::volumes::local::LISTED_MAX;
 use skiff_object::{Reason, Status, TreePath};
 
 /// The reason of the Event that reports it.
 pub const DIRECTORY_ADOPTED: &str = "DirectoryAdopted";
 const POLICY: &str = "spec.persistentVolumeReclaimPolicy";
-/// A node cuts its list off at this length, in `volumes/provision.rs`.
-const LISTED_MAX: usize = 20_000;
 
 impl Provisioner {
     /// Changes the policy of `new` unless its directory is provably new, and returns the message for the claim's owner.

@@ -10,6 +10,7 @@ use super::{Failure, Provisioner, reclaim};
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::mirror::{Action, OldDirectory};
+use skiff_client::volumes::relocation::expiring_directories;
 use skiff_client::{Change, Snapshot};
 use skiff_object::kind::NODE;
 use skiff_object::view::{Node, PersistentVolume};
@@ -99,6 +100,11 @@ fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {
 
     let volume: Option<Volume> = snap.find("", &old.volume);
     let Some(volume) = volume.filter(|volume| !reclaim::is_unwanted(snap, volume)) else { return Verdict::Expire };
+    let place = format!("{node}:{}", old.plain_path());
+    if expiring_directories(volume.meta()).is_some_and(|expiring| !expiring.contains(&place)) {
+        return Verdict::Keep;
+    }
+
     let current = snap.find::<Node>("", &node_of(snap, &volume)).filter(|node| !node.is_out_of_service());
     match current.zip(path_of(&volume)) {
         Some((node, path)) if node.is_ready() => Verdict::Ask { node: node.name().into(), path },
@@ -134,5 +140,16 @@ mod tests {
         assert_eq!(check(&format!("{MOVED}\nnode n2 labels=two ready")), ask);
         assert_eq!(check(&format!("{MOVED}\nnode n2 labels=two")), Verdict::Wait);
         assert_eq!(check(MOVED), Verdict::Keep);
+    }
+
+    #[test]
+    fn after_a_loss_only_later_old_directories_expire() {
+        let with = |places: &str| {
+            let annotations = format!(r#"{{"volume.skiff.io/expiring-directories":"[{places}]"}}"#);
+            check(&format!("{MOVED} metadata.annotations={annotations}\nnode n2 labels=two"))
+        };
+        assert_eq!(with(""), Verdict::Keep);
+        assert_eq!(with("damaged"), Verdict::Keep);
+        assert_eq!(with(r#"\"n1:/srv/old\""#), Verdict::Wait);
     }
 }

@@ -14,7 +14,9 @@ use skiff_client::volumes::Volume;
 use skiff_client::volumes::backups::HELD;
 use skiff_client::volumes::local::path_of;
 use skiff_client::volumes::matching::is_reachable;
-use skiff_client::volumes::relocation::{KEPT, RECORDS, Record, Stage, kept_directories, records};
+use skiff_client::volumes::relocation::{
+    EXPIRING, KEPT, RECORDS, Record, Stage, expiring_directories, kept_directories, records,
+};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_controllers::local_path::placement;
 use skiff_object::tree::{json, to_tree};
@@ -374,6 +376,7 @@ pub fn volume_with(snap: &Snapshot, volume: &Volume, all: &[Record]) -> Tree {
     annotate(&mut tree, HELD, holder.map(|record| record.request.to_string()));
     annotate(&mut tree, RECORDS, (!all.is_empty()).then(|| to_tree(&all).to_string()));
     annotate(&mut tree, KEPT, (!kept.is_empty()).then(|| json!(kept).to_string()));
+    annotate(&mut tree, EXPIRING, expiring_after(volume, all).map(|places| json!(places).to_string()));
 
     let mut finalizers: Vec<&str> = volume.meta().finalizers.iter().map(String::as_str).collect();
     if all.is_empty() {
@@ -383,6 +386,21 @@ pub fn volume_with(snap: &Snapshot, volume: &Volume, all: &[Record]) -> Tree {
     }
     tree.set("metadata.finalizers", json!(finalizers));
     tree
+}
+
+/// The entries of [`EXPIRING`]. A node that is away during a failover learns by them to keep its old directory.
+fn expiring_after(volume: &Volume, all: &[Record]) -> Option<Vec<String>> {
+    let expiring = expiring_directories(volume.meta());
+    let Some(record) = all.iter().find(|record| record.stage.is_active()) else { return expiring };
+    if record.is_source_lost || record.is_source_missing {
+        return Some(Vec::new());
+    }
+
+    let mut places = expiring?;
+    let source = record.source.to_string();
+    places.retain(|place| *place != source);
+    places.push(source);
+    Some(places.split_off(places.len().saturating_sub(KEPT_MAX)))
 }
 
 fn annotate(tree: &mut Tree, name: &str, value: Option<String>) {
