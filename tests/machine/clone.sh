@@ -40,7 +40,7 @@ make_root() {
   "$sources/tools/lab/rust_mirror.py" "$(rustc --print sysroot)" "$(command -v rustup)" "$version" "$root/srv/rust"
 
   inside 'useradd -m -s /bin/bash user; echo "user ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/user
-    su - user -c "git -c advice.detachedHead=false clone --quiet /srv/skiff.bundle skiff"'
+    su - user -c "git -c advice.detachedHead=false -c init.defaultBranch=main clone --quiet /srv/skiff.bundle skiff"'
 }
 
 install() {

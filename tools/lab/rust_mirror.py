@@ -25,12 +25,14 @@ def add_text(archive: tarfile.TarFile, name: str, text: str) -> None:
 def pack(sysroot: Path, package: str, platform: str, target: Path) -> None:
     """Writes the package in the layout of rust-installer."""
     listing = (sysroot / f"lib/rustlib/manifest-{package}-{platform}").read_text()
+    paths = [line.partition(":")[2] for line in listing.splitlines()]
     with tarfile.open(target, "w:gz", compresslevel=0) as archive:
+        for folder in sorted({parent for path in paths for parent in Path(path).parents}):
+            archive.add(sysroot / folder, str(Path("top", package, folder)), recursive=False)
         add_text(archive, "top/rust-installer-version", "3\n")
         add_text(archive, "top/components", f"{package}\n")
         add_text(archive, f"top/{package}/manifest.in", listing)
-        for line in listing.splitlines():
-            path = line.partition(":")[2]
+        for path in paths:
             archive.add(sysroot / path, f"top/{package}/{path}")
 
 
