@@ -4,8 +4,8 @@
 # `transfer` and `install_packages`.
 
 # These figures describe a first build of build.sh. docs/performance.md has the method.
-build_cpu_minutes=32
-build_disk_mb=2000
+build_cpu_minutes=48
+build_disk_mb=2500
 toolchain_disk_mb=1000
 # The largest compiler process needs the first figure. Beside it, only smaller ones run.
 first_job_mb=2000
