@@ -13,6 +13,7 @@
 #   --url URL             address at which the directory will be published; written into install.sh
 #   --key FILE            private key (ECDSA or RSA, PEM) that signs the release; its public key is written into install.sh
 #   --channel NAME        point a channel at this version; may be repeated (default: stable and latest, unless they have a newer one)
+#   --sizes any           ignore the limits on sizes, for a trial with a binary that is not optimized as a release is
 #   --out DIR             output directory (default: target/dist)
 set -euo pipefail
 shopt -s nullglob inherit_errexit
@@ -49,6 +50,9 @@ read_options() {
     --url) url=${2%/} ;;
     --key) key=$2 ;;
     --channel) [[ $2 =~ ^[a-z0-9][a-z0-9.-]*$ ]] || fail "--channel: invalid name '$2'"; channels+=("$2") ;;
+    --sizes)
+      [ "$2" = any ] || fail "--sizes: expected any, not '$2'"
+      binary_bytes_max=$((1 << 40)) whole_bytes_max=$((1 << 40)) download_bytes_max=$((1 << 40)) ;;
     --out) out=$2 ;;
     *) fail "unknown option $1; see --help" ;;
     esac

@@ -11,7 +11,7 @@ use super::steps::{IMAGE, binary};
 const PUBLISH: &str = r#"
 shim=${SKIFF_RUNTIME_SHIM:-$("$SOURCES/build.sh" shim)}
 "$SOURCES/release.sh" --binary x86_64="$BINARY" --shim x86_64="$shim" --runtime x86_64="${SKIFF_RUNTIME_ROOT:?}" \
-    --url "$URL" --key key --out site
+    --sizes any --url "$URL" --key key --out site
 rm site/v*/*.tar site/v*/*.tar.gz
 "#;
 const INSTALL: &str = "SKIFF_INSTALL_WAIT_SECS=300";
