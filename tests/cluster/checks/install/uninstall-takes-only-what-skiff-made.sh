@@ -5,6 +5,7 @@
 mkdir -p $D/root/{old-data,new}; tar -xf "$CHECKS/../../compat/347c822b/data.tar.xz" -C $D/root/old-data
 # BusyBox cannot run under another name.
 cp /bin/dash $D/root/new/sh
+for library in $(ldd /bin/dash | grep -o '/[^ ]*'); do install -D $library $D/root$library; done
 cases systemd <<'END'
 booted; flags='server --disable-agent --write-kubeconfig /root/kc'; version v1
 older='/disk/agent/bin/tool /disk/crashes/report /disk/photos/a /disk/server/snapshots/zoo.jpg /disk/server/tls/site.pem /disk/storage/pvc-01234567-89ab-k3s/a'
