@@ -8,7 +8,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 # shellcheck disable=SC2034 # tests/run.sh uses them.
 {
   build_packages=(gcc:cc libc6-dev:cc make protobuf-compiler:protoc jq python3)
-  quick_packages=(rsync)
+  quick_packages=(e2fsprogs:mkfs.ext4 rsync)
   test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
     kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git
     patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync sudo)

@@ -307,7 +307,7 @@ quick)
   count cargo fmt --all --check
   # Simulations, bulk data, and tests that wait for real timeouts.
   left_out+=(responses_to_changed_objects {seeds,disk,etcd,refusals}_tests:: disk::tests:: tests::{chaos,cluster,etcd} s3::tests::
-    sealed::tests:: certificate_manager::tests:: join::tests:: a_stuck_writer deep_directory_trees)
+    sealed::tests:: certificate_manager::tests:: join::tests:: a_stuck_writer deep_directory_trees the_etcd_backend)
   count run_tests --lib --test tidy --test roundtrip --test schemagen ;;
 lint)
   must install_packages "${build_packages[@]}" "${lint_packages[@]}"
