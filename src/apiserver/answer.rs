@@ -54,7 +54,7 @@ pub fn write(written: EncodedResponse) -> Answer {
         answer.headers_mut().insert(header::CONTENT_TYPE, value);
     }
     if answer.status() == StatusCode::PAYLOAD_TOO_LARGE {
-        // The rest of the body is unread, so the connection cannot be reused. HTTP/2 omits this header.
+        // The rest of the body may be unread, so the connection cannot be reused. HTTP/2 omits this header.
         answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if written.gzip {

@@ -21,6 +21,9 @@ const TURNS_PER_USER_MAX: usize = 4;
 const DEMAND_PER_USER_MAX: usize = 32;
 /// A small body that takes longer counts as large.
 const SLOW: Duration = Duration::from_secs(1);
+/// So much of a body that is too large is read before the answer. A client that is still writing sees only a broken pipe.
+const DISCARD_BYTES_MAX: usize = 16 << 20;
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub struct Uploads(Turns);
 
@@ -57,10 +60,11 @@ impl Uploads {
             turn = Some(self.take_turn(party(user)).await?);
         }
 
-        match reader.read_up_to(BODY_BYTES_MAX).await? {
-            true => Ok((reader.finish(), turn)),
-            false => Err(too_large(BODY_BYTES_MAX)),
+        if !reader.read_up_to(BODY_BYTES_MAX).await? {
+            let _ = tokio::time::timeout(DISCARD_TIME_MAX, reader.discard()).await;
+            return Err(too_large(BODY_BYTES_MAX));
         }
+        Ok((reader.finish(), turn))
     }
 
     async fn take_turn(&self, party: &str) -> Result<Turn, Status> {
@@ -90,6 +94,18 @@ impl Reader {
             }
         }
         Ok(false)
+    }
+
+    async fn discard(self) {
+        let Self { mut body, first, joined } = self;
+        drop((first, joined));
+
+        let mut bytes = 0;
+        while bytes < DISCARD_BYTES_MAX
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
     }
 
     fn finish(self) -> Bytes {

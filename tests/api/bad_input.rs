@@ -39,7 +39,8 @@ async fn invalid_requests_are_rejected_and_change_nothing() {
         ("POST", strict, JSON, unknown, 400, "unknown field \"dota\""),
         ("POST", MAPS, JSON, named("Not_Valid"), 422, "a lowercase RFC 1123 subdomain must consist of"),
         ("POST", MAPS, JSON, long.to_string(), 422, "Too long: may not be more than 1048576 bytes"),
-        ("POST", MAPS, JSON, "a".repeat(4_000_000), 413, "Request entity too large: limit is 3145728"),
+        // More than the sockets' buffers hold, so the client is still writing when the server has read enough.
+        ("POST", MAPS, JSON, "a".repeat(16_000_000), 413, "Request entity too large: limit is 3145728"),
         (
             "GET",
             "/api/v1/namespaces/default/configmaps?labelSelector=a%3Db%3Dc",
