@@ -136,6 +136,7 @@ shim_cargo() { CARGO_TARGET_DIR=$shim_target cargo "$1" --manifest-path src/shim
 build_shim() { count shim_cargo build --quiet --locked --all-targets; }
 shim() {
   count shim_cargo test --quiet --locked
+  must install_current_kubectl
   local program=${SKIFF_RUNTIME_SHIM:-$shim_target/debug/containerd-shim-runc-v2}
   count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh \
     node/build-from-source-brings-the-shim.sh
@@ -224,7 +225,8 @@ test_tools() {
 checks() {
   must install_current_kubectl
   must install_moto
-  if [ $# = 0 ] || [[ $* = *node* || $* =~ ^-j\ [0-9]+$ ]]; then must has_rust; build_shim; fi
+  if [ $# = 0 ] || [[ $* = *pressure* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages crun; fi
+  if [ $# = 0 ] || [[ $* = *node* || $* = *pressure* || $* =~ ^-j\ [0-9]+$ ]]; then must has_rust; build_shim; fi
   if [ $# = 0 ] || [[ $* = *dashboard* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages chromium; fi
   if [ $# = 0 ] || [[ $* = *acme* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages "${acme_packages[@]}"; fi
   if [ $# = 0 ] || [[ $* = *copies* || $* =~ ^-j\ [0-9]+$ ]]; then
