@@ -27,10 +27,11 @@ $tools/bin/shellcheck "${shell[@]}" || status=1
 if [ ${#python[@]} -gt 0 ]; then
   # By default it takes the folders of src/ for Python packages.
   $tools/bin/ruff check --quiet --no-cache --config 'src=["."]' --line-length 140 --extend-select B,E501,I,UP "${python[@]}" || status=1
-  # One at a time: scripts in different directories may have the same name.
-  for file in "${python[@]}"; do
+  # One directory at a time: scripts in different directories may have the same name.
+  for directory in $(dirname "${python[@]}" | sort -u); do
+    mapfile -t neighbours < <(printf '%s\n' "${python[@]}" | grep -x "$directory/[^/]*")
     $tools/bin/mypy --no-error-summary --cache-dir $tools/cache --disallow-untyped-defs --follow-imports silent \
-      --ignore-missing-imports "$file" || status=1
+      --ignore-missing-imports "${neighbours[@]}" || status=1
   done
 fi
 if [ ${#javascript[@]} -gt 0 ]; then
