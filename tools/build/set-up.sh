@@ -7,9 +7,9 @@
 build_cpu_minutes=48
 build_disk_mb=2500
 toolchain_disk_mb=1000
-# The largest compiler process needs the first figure. Beside it, only smaller ones run.
+# The largest compiler process needs the first figure, and the next largest may run beside it.
 first_job_mb=2000
-further_job_mb=1000
+further_job_mb=1700
 
 build_elsewhere="run './install.sh build' in a clone on a larger machine with the same architecture, copy the file that it prints \
 to $checkout/skiff, and run this again"

@@ -51,7 +51,7 @@ chown 0 "$clone"
 is "a clone of root" "root, 8 jobs, $D/home/rust/bin/rustc" "$(build)"
 chown 61234 "$clone"
 
-memory 3500
+memory 4000
 is "little memory" "tester, 2 jobs, .*" "$(build)"
 memory 900 1500
 is "swap" "tester, 1 jobs, .*" "$(build)"
