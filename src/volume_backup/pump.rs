@@ -207,8 +207,15 @@ pub async fn unfence(kubelets: &dyn Kubelets, node: &str, path: &str, id: &str) 
 }
 
 /// Lets the node erase the directory that `volume` had, in a day or when its disk runs short.
-pub async fn retire(kubelets: &dyn Kubelets, node: &str, path: &str, volume: &str) -> Result<(), MirrorError> {
-    ask(kubelets, node, wire::PATH, body("", path, Action::Retire { volume: volume.into() }, &[])).await.map(drop)
+pub async fn retire(
+    kubelets: &dyn Kubelets,
+    node: &str,
+    path: &str,
+    volume: &str,
+    incarnation: &str,
+) -> Result<(), MirrorError> {
+    let action = Action::Retire { volume: volume.into(), incarnation: incarnation.into() };
+    ask(kubelets, node, wire::PATH, body("", path, action, &[])).await.map(drop)
 }
 
 /// Withdraws the node's permission to erase an old directory.

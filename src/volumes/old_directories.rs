@@ -78,7 +78,7 @@ impl Record {
 }
 
 /// Begins the day of a directory that a verified copy has replaced. Idempotent. Blocks.
-pub(crate) fn retire(state: &Path, path: &Path, volume: &str) -> io::Result<()> {
+pub(crate) fn retire(state: &Path, path: &Path, volume: &str, incarnation: &str) -> io::Result<()> {
     let Some(identity) = identity_at(path)? else { return provision::erase(state, path) };
     // It could not be erased, and the directory that replaces it lacks what is mounted there.
     if mounts::has_mounts_below(path)? {
@@ -86,8 +86,13 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str) -> io::Result<()> 
     }
 
     let bytes = size_of(path).bytes;
-    let directory =
-        OldDirectory { path: path.display().to_string(), volume: volume.into(), bytes, seconds_left: KEPT_SECONDS };
+    let directory = OldDirectory {
+        path: path.display().to_string(),
+        volume: volume.into(),
+        incarnation: incarnation.into(),
+        bytes,
+        seconds_left: KEPT_SECONDS,
+    };
     let record = Record { directory, identity, is_counting: false };
 
     let alone = lock();
@@ -344,7 +349,13 @@ mod tests {
         fs::create_dir_all(path.join("data")).unwrap();
 
         let shown = path.display().to_string();
-        let directory = OldDirectory { path: shown, volume: "pv".into(), bytes: 1, seconds_left: KEPT_SECONDS };
+        let directory = OldDirectory {
+            path: shown,
+            volume: "pv".into(),
+            incarnation: "first".into(),
+            bytes: 1,
+            seconds_left: KEPT_SECONDS,
+        };
         let identity = identity_at(&path).unwrap().unwrap();
         write(&state, &Record { directory, identity, is_counting: false }).unwrap();
         Site { root, state, path }

@@ -62,6 +62,7 @@ pub enum Action {
     /// Makes an [`OldDirectory`] of one that a verified copy has replaced in the PersistentVolume `volume`.
     Retire {
         volume: String,
+        incarnation: String,
     },
     /// Asks for the [`OldDirectory`]s on the file system of the path; with an empty path, for all.
     ListOld,
@@ -79,6 +80,9 @@ pub struct OldDirectory {
     pub path: String,
     /// The name of the PersistentVolume.
     pub volume: String,
+    /// The incarnation of the cluster that has replaced the directory. Another one may never have known the volume.
+    #[serde(default)]
+    pub incarnation: String,
     pub bytes: u64,
     /// Counts only the time in which its node runs.
     pub seconds_left: u64,

@@ -4,11 +4,10 @@
 
 use std::path::Path;
 
+use super::Provisioner;
 use super::volume::NewVolume;
-use super::{NODE_TIMEOUT, Provisioner};
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::local::LISTED_MAX;
-use skiff_object::{Reason, Status, TreePath};
+use skiff_object::{Status, TreePath};
 
 /// The reason of the Event that reports it.
 pub const DIRECTORY_ADOPTED: &str = "DirectoryAdopted";
@@ -25,15 +24,10 @@ impl Provisioner {
             return Ok(None);
         }
 
-        let parent = [path.parent().unwrap_or(path).display().to_string()];
-        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
-        let listed = tokio::time::timeout(NODE_TIMEOUT, self.nodes.list(&new.node, &parent)).await.map_err(late)?;
-        let finding = match listed {
-            Ok(dirs) if dirs.iter().any(|dir| Path::new(dir) == path) => "existed",
-            Ok(dirs) if dirs.len() < LISTED_MAX => return Ok(None),
-            // An older kubelet cannot list directories.
-            Err(status) if !status.is(Reason::NotFound) => return Err(status),
-            _ => "may have existed",
+        let finding = match self.has_directory(&new.node, &new.request.path).await? {
+            Some(true) => "existed",
+            Some(false) => return Ok(None),
+            None => "may have existed",
         };
 
         let message = format!(

@@ -414,8 +414,19 @@ impl Provisioner {
         let source = config.mark_base(node, &request.source);
         let request = LocalVolume { path, source, ..request.clone() };
 
-        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
-        tokio::time::timeout(NODE_TIMEOUT, self.nodes.ask(node, &request)).await.map_err(late)?
+        in_time(self.nodes.ask(node, &request)).await
+    }
+
+    /// `None` if the node cannot tell: its list is cut, or its kubelet is too old to make one.
+    async fn has_directory(&self, node: &str, path: &str) -> Result<Option<bool>, Status> {
+        let path = std::path::Path::new(path);
+        let parent = [path.parent().unwrap_or(path).display().to_string()];
+        match in_time(self.nodes.list(node, &parent)).await {
+            Ok(dirs) if dirs.iter().any(|dir| path == std::path::Path::new(dir)) => Ok(Some(true)),
+            Ok(dirs) => Ok((dirs.len() < skiff_client::volumes::local::LISTED_MAX).then_some(false)),
+            Err(status) if status.is(Reason::NotFound) => Ok(None),
+            Err(status) => Err(status),
+        }
     }
 
     /// `None` if the node runs a version before 0.4.0.
@@ -426,8 +437,7 @@ impl Provisioner {
         action: mirror::Action,
     ) -> Result<Option<T>, Status> {
         let request = mirror::Request::about(path, action);
-        let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
-        match tokio::time::timeout(NODE_TIMEOUT, self.nodes.ask_mirror(node, &request)).await.map_err(late)? {
+        match in_time(self.nodes.ask_mirror(node, &request)).await {
             Err(status) if status.is(Reason::NotFound) || status.code() == mirror::UNKNOWN_ACTION => Ok(None),
             answer => Ok(Some(mirror::decode(&answer?).map_err(Status::internal)?.0)),
         }
@@ -579,4 +589,9 @@ fn to_sweep(snap: &Snapshot) -> Vec<Key> {
 /// Claims without a volume.
 fn waiting(snap: &Snapshot) -> Vec<Key> {
     snap.claims_naming("").iter().map(|claim| claim.key().clone()).collect()
+}
+
+async fn in_time<T>(request: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let late = |_| Status::new(Reason::ServiceUnavailable, format!("no answer within {NODE_TIMEOUT:?}"));
+    tokio::time::timeout(NODE_TIMEOUT, request).await.map_err(late)?
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::placement::node_of;
 use super::{Failure, Provisioner, reclaim};
+use skiff_client::identity::Identity;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
 use skiff_client::volumes::mirror::{Action, OldDirectory};
@@ -40,7 +41,7 @@ impl Provisioner {
             let is_replaced = match verdict(&self.cache.snapshot(), node, &old) {
                 Verdict::Keep => Some(false),
                 Verdict::Wait => None,
-                Verdict::Ask { node, path } => self.has_directory(&node, &path).await,
+                Verdict::Ask { node, path } => self.has_directory(&node, &path).await.ok().flatten(),
                 Verdict::Expire => Some(true),
             };
             let action = match is_replaced {
@@ -69,13 +70,6 @@ impl Provisioner {
         }
         Ok(staying)
     }
-
-    /// `None` if the node does not say.
-    async fn has_directory(&self, node: &str, path: &str) -> Option<bool> {
-        let parent = Path::new(path).parent()?.display().to_string();
-        let listed = tokio::time::timeout(super::NODE_TIMEOUT, self.nodes.list(node, &[parent])).await.ok()?.ok()?;
-        Some(listed.iter().any(|other| Path::new(other) == Path::new(path)))
-    }
 }
 
 /// The node of a volume that an administrator has just written, perhaps for an old directory.
@@ -98,8 +92,18 @@ fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {
         return Verdict::Keep;
     }
 
-    let volume: Option<Volume> = snap.find("", &old.volume);
-    let Some(volume) = volume.filter(|volume| !reclaim::is_unwanted(snap, volume)) else { return Verdict::Expire };
+    let Some(volume) = snap.find::<PersistentVolume>("", &old.volume) else {
+        // Nobody has deleted a volume that is newer than the snapshot from which this cluster was restored.
+        return match Identity::of(snap) {
+            Some(identity) if identity.incarnation() == old.incarnation => Verdict::Expire,
+            Some(_) => Verdict::Keep,
+            None => Verdict::Wait,
+        };
+    };
+    if reclaim::is_unwanted(snap, &volume) {
+        return Verdict::Expire;
+    }
+
     let place = format!("{node}:{}", old.plain_path());
     if expiring_directories(volume.meta()).is_some_and(|expiring| !expiring.contains(&place)) {
         return Verdict::Keep;
@@ -123,13 +127,25 @@ mod tests {
     );
 
     fn check(objects: &str) -> Verdict {
-        let old = OldDirectory { path: "/srv/./old".into(), volume: "db".into(), bytes: 1, seconds_left: 0 };
+        let old = OldDirectory {
+            path: "/srv/./old".into(),
+            volume: "db".into(),
+            incarnation: "first".into(),
+            bytes: 1,
+            seconds_left: 0,
+        };
         verdict(&crate::testing::snapshot(&format!("node n1 ready\n{objects}")), "n1", &old)
     }
 
     #[test]
+    fn a_missing_volume_was_deleted_only_if_this_incarnation_has_known_it() {
+        assert_eq!(check("ns kube-system metadata.uid=first"), Verdict::Expire);
+        assert_eq!(check("ns kube-system metadata.uid=second"), Verdict::Keep);
+        assert_eq!(check(""), Verdict::Wait);
+    }
+
+    #[test]
     fn an_old_directory_is_kept_if_a_volume_names_it() {
-        assert_eq!(check(""), Verdict::Expire);
         assert_eq!(check("pv db spec.local.path=/srv/old"), Verdict::Keep);
         assert_eq!(check("pv other spec.local.path=/srv/old/part"), Verdict::Keep);
     }

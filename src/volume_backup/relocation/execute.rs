@@ -10,6 +10,7 @@ use super::{HELD_PAUSE, Next, Relocator, StepError, WAIT_PAUSE};
 use crate::pump::{self, Fence, Mirror, MirrorError, PassSummary};
 use crate::record::observe;
 use crate::source::{advance_restore, cancel_job};
+use skiff_client::identity::Identity;
 use skiff_client::volumes::backups::Progress;
 use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::path_of;
@@ -398,7 +399,9 @@ impl Execution<'_> {
         self.confirm().await?;
         let Place { node, path } = &record.source;
         if path_of(volume) != Some(record.source.plain_path()) {
-            match pump::retire(&*relocator.ctx.kubelets, node, path, volume.name()).await {
+            // Without an incarnation, the directory outlives a deletion of its claim.
+            let incarnation = Identity::of(snap).map(|it| it.incarnation().to_owned()).unwrap_or_default();
+            match pump::retire(&*relocator.ctx.kubelets, node, path, volume.name(), &incarnation).await {
                 Err(MirrorError::Outdated { .. }) => return Ok(write(step::keeping_old(record))),
                 Err(MirrorError::Refused { message, .. }) => {
                     return Ok(write(Record { failure: message, ..step::keeping_old(record) }));

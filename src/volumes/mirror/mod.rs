@@ -100,7 +100,9 @@ impl Mirrors {
         match request.action {
             Action::Report => return Ok(encode(&self.report(node, path, id)?, &[])),
             Action::ListOld => return Ok(encode(&old_directories::list(&node.state, path)?, &[])),
-            Action::Retire { ref volume } => old_directories::retire(&node.state, path, volume)?,
+            Action::Retire { ref volume, ref incarnation } => {
+                old_directories::retire(&node.state, path, volume, incarnation)?
+            }
             Action::KeepOld => old_directories::keep_within(&node.state, path)?,
             Action::EraseOld => old_directories::erase_expired(&node.state, path)?,
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
