@@ -5,10 +5,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use serde::{Deserialize, Serialize};
 
-use skiff_base::fs;
+use skiff_base::{fs, mounts};
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::coverage::Exclusion;
 use skiff_client::volumes::local::{is_provisioned, path_of};
 use skiff_config::ServerConfig;
 use skiff_object::kind::PERSISTENT_VOLUME;
@@ -17,6 +17,16 @@ use skiff_store::{KeyRange, State};
 pub(super) const NO_SPARE_MACHINE: &str = "this machine has the cluster itself: run the drill on a spare machine";
 const TEXT: &str = "This server is a restore drill, and writes no snapshots or backups to the destination.\n\
                     To make it the real cluster, delete this file and restart it.\n";
+const NO_MOUNTS: &str = "cannot read the table of mounts";
+
+/// A line of the marker.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OriginalVolume {
+    path: String,
+    /// Of the file system that had no such directory when the drill began.
+    mount_point: Option<PathBuf>,
+}
 
 pub fn marker(data_dir: &Path) -> PathBuf {
     data_dir.join("server/drill")
@@ -27,27 +37,60 @@ pub fn is_drill(data_dir: &Path) -> Result<bool> {
     path.try_exists().with_context(|| format!("cannot read {}", path.display()))
 }
 
-pub(super) fn begin(data_dir: &Path) -> Result<()> {
-    Ok(fs::write_atomic(&marker(data_dir), TEXT.as_bytes(), 0o600)?)
+/// The marker lists the original's volumes, for [`refuse_returned_shares`].
+pub(super) fn begin(data_dir: &Path, state: &State) -> Result<()> {
+    let table = mounts::read().context(NO_MOUNTS)?;
+    let mut text = TEXT.to_owned();
+    for path in provisioned_paths(state) {
+        let mount_point = mount_point_of(&table, &path);
+        text += &serde_json::to_string(&OriginalVolume { path, mount_point })?;
+        text.push('\n');
+    }
+    Ok(fs::write_atomic(&marker(data_dir), text.as_bytes(), 0o600)?)
 }
 
 /// Fails if this machine has the directory of a volume that the original has provisioned, as on a share. The copy's pods
 /// would write to the original's data, and its provisioner could erase it.
 pub(super) fn refuse_reachable_volumes(state: &State) -> Result<()> {
-    let is_of_original =
-        |volume: &Volume| Exclusion::of_volume(volume) == Some(Exclusion::Shared) || is_provisioned(volume);
-
-    let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
-    let volumes = state.range(&all).filter_map(Volume::new).filter(is_of_original);
-    for path in volumes.filter_map(|volume| path_of(&volume)) {
-        let exists = Path::new(&path).try_exists().with_context(|| format!("cannot look for the volume {path}"))?;
-        ensure!(
-            !exists,
-            "this machine can reach {path}, a volume of the running cluster that the drill would write to. Unmount that \
-             share, mount only its folder of backups, or use another machine"
-        );
+    for path in provisioned_paths(state) {
+        ensure!(!exists(&path)?, is_reachable(&path));
     }
     Ok(())
+}
+
+/// As [`refuse_reachable_volumes`], at each start. A directory on the same mount as at the restore is the drill's own.
+pub fn refuse_returned_shares(data_dir: &Path) -> Result<()> {
+    let text = fs::read_if_exists(&marker(data_dir))?.unwrap_or_default();
+    for line in text.lines().filter(|line| line.starts_with('{')) {
+        let volume: OriginalVolume = serde_json::from_str(line).context("the file server/drill is damaged")?;
+        // In this order, since looking at a path may mount it.
+        let is_foreign = exists(&volume.path)?
+            && mount_point_of(&mounts::read().context(NO_MOUNTS)?, &volume.path) != volume.mount_point;
+        ensure!(!is_foreign, is_reachable(&volume.path));
+    }
+    Ok(())
+}
+
+fn provisioned_paths(state: &State) -> Vec<String> {
+    let all = KeyRange::resource(&PERSISTENT_VOLUME.resource());
+    state.range(&all).filter_map(Volume::new).filter(is_provisioned).filter_map(|volume| path_of(&volume)).collect()
+}
+
+fn exists(path: &str) -> Result<bool> {
+    Path::new(path).try_exists().with_context(|| format!("cannot look for the volume {path}"))
+}
+
+/// The mount on which `path` is, or would be created.
+fn mount_point_of(table: &str, path: &str) -> Option<PathBuf> {
+    let real = Path::new(path).ancestors().find_map(|dir| dir.canonicalize().ok())?;
+    mounts::containing(table, &real).map(|mount| mount.point)
+}
+
+fn is_reachable(path: &str) -> String {
+    format!(
+        "this machine can reach {path}, a volume of the running cluster that the drill would write to. Unmount that share \
+         and remove it from /etc/fstab, mount only its folder of backups, or use another machine"
+    )
 }
 
 /// Takes out of the settings, which may be those of the original, all that reaches beyond this machine.

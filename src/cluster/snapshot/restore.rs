@@ -104,7 +104,9 @@ pub async fn replace_state(
 
     if purpose == Purpose::Drill {
         let has_cluster = authorities == Authorities::Own && server_dir.join("db").exists();
-        ensure!(!has_cluster || drill::is_drill(&source.data_dir)?, drill::NO_SPARE_MACHINE);
+        // Removing the drill would erase the agent's volumes.
+        let is_agent = source.data_dir.join("agent/joined.json").exists();
+        ensure!(!(has_cluster || is_agent) || drill::is_drill(&source.data_dir)?, drill::NO_SPARE_MACHINE);
         drill::refuse_reachable_volumes(&snapshot.state)?;
     }
 
@@ -125,7 +127,7 @@ pub async fn replace_state(
     let marker = server_dir.join(MARKER);
     fs::write_atomic(&marker, format!("{}\n", file.display()).as_bytes(), 0o600)?;
     if purpose == Purpose::Drill {
-        drill::begin(&source.data_dir)?;
+        drill::begin(&source.data_dir, &snapshot.state)?;
     }
     let (kept, mut note) = match (&snapshot.keys, choice) {
         (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys)?),

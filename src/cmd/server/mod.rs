@@ -51,6 +51,7 @@ pub async fn run(mut config: ServerConfig) -> Result<()> {
     let is_drill = drill::is_drill(&config.data_dir)?;
     if is_drill {
         tracing::warn!("this server is a restore drill: it writes no snapshots or backups to the destination");
+        drill::refuse_returned_shares(&config.data_dir)?;
         drill::restrict(&mut config);
     }
 

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# A drill is refused on a machine that can reach the original's volumes on a sharedFileSystemPath, and in the original's data directory.
-# Without the share, `skiff snapshot restore --drill` gives a server whose status says what it is.
+# A drill is refused on a machine that can reach the original's volumes on a sharedFileSystemPath, and in the data directory of the
+# original or its agent. Without the share, it gives a server whose status says what it is, and which does not start if the share returns.
 . "$CHECKS/lib.sh"
 . "$CHECKS/backups/backups.bash"
-up 1 "${DESTINATION[@]}" --volume-backup-schedule-cron never; lab hosts $L 2; mkdir $D/nas
+up 1 "${DESTINATION[@]}" --volume-backup-schedule-cron never; lab hosts $L 3; mkdir $D/nas
 must k -n kube-system create configmap local-path-config --from-literal "config.json={\"sharedFileSystemPath\": \"$D/nas\"}"
 apply <<<"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: nas, annotations: {defaultVolumeType: hostPath}},
   provisioner: rancher.io/local-path}"
@@ -16,8 +16,15 @@ drill() { on $1 skiff snapshot restore --drill $file --token $TOKEN --data-dir $
 is "a drill beside the share" ".*Unmount that share.*" "$(drill 2)"
 mv $D/nas $D/unmounted
 is "a drill in the original's data directory" ".*spare machine" "$(drill 1)"
+mkdir -p $D/3/agent; touch $D/3/agent/joined.json
+is "a drill in an agent's data directory" ".*spare machine" "$(drill 3)"
 is "a drill without the share" ".*accepted" "$(drill 2)"
 
 lab start $L 2 server --write-kubeconfig $D/kc2 --token $TOKEN "${DESTINATION[@]}"
 is "its status" yes "$(works 'second problems | grep RestoreDrill')"
+
+lab stop $L 2; mkdir -p $D/nas; mount --bind $D/unmounted $D/nas; lab start $L 2
+is "a start beside the share" yes "$(works '! alive 2 && tail -n 1 $D/2.log | grep "Unmount that share"')"
+umount $D/nas; mkdir -p "$D/nas/$(ls $D/unmounted)"; lab start $L 2
+is "a start with a directory of the drill's own" yes "$(works 'second problems | grep RestoreDrill')"
 tally
