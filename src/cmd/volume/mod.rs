@@ -22,6 +22,7 @@ use super::help::print;
 use api::Api;
 use inventory::{Backup, Inventory, LocalVolume};
 use operation::Request;
+use skiff_client::identity::Identity;
 use skiff_client::volumes::backups::{MoveSpec, RestoreSpec, VOLUME_BACKUP};
 use skiff_client::volumes::coverage::Exclusion;
 use skiff_config::values::DnsName;
@@ -29,6 +30,7 @@ use skiff_config::volume::{
     BackupFlags, ForgetFlags, MoveFlags, Named, RestoreFlags, VolumeCommand, WaitFlag, YesFlag,
 };
 use skiff_object::PatchKind;
+use skiff_object::kind::CONFIG_MAP;
 use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::tree::json;
 
@@ -139,7 +141,13 @@ async fn forget(flags: ForgetFlags) -> Result<()> {
     let object = api.client.get(&VOLUME_BACKUP, &named.namespace, &named.name).await?;
     let backup = Backup::read(&object).with_context(|| format!("cannot read the backup {named}"))?;
     let age = text::age(backup.status.start_time, api::now());
-    let others = if backup.is_foreign { ", also for the other copy of this cluster that has made it" } else { "" };
+    let others = if backup.is_foreign {
+        ", also for the other copy of this cluster that has made it"
+    } else if may_be_inherited(&api, &backup).await {
+        ", also for any other copy of this cluster that still runs"
+    } else {
+        ""
+    };
     confirm(
         &format!("The backup {named} of the claim {} (age: {age}) is erased{others}.", text::plain(&backup.claim)),
         &flags.confirm,
@@ -160,6 +168,15 @@ async fn forget(flags: ForgetFlags) -> Result<()> {
     let late = "the backup is not erased yet, but stays marked for it: see `skiff status`";
     tokio::time::timeout(FORGET_TIMEOUT, erased).await.context(late)?;
     print(format!("{named} is erased\n"))
+}
+
+/// Whether the backup is from before a restore of this cluster. A user who may not read the record gets the warning too.
+async fn may_be_inherited(api: &Api, backup: &Backup) -> bool {
+    let key = Identity::record_key();
+    match api.client.find(&CONFIG_MAP, key.namespace(), key.name()).await {
+        Ok(record) => record.is_some_and(|it| Identity::read(it.meta()).incarnation() != backup.provenance.incarnation),
+        Err(_) => true,
+    }
 }
 
 /// Fails before anything has begun if a claim does not exist.

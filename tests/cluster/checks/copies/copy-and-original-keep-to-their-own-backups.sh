@@ -17,6 +17,7 @@ repository=$STORE/volumes/$(repository_of present); ls $repository/snapshots >$D
 lab stop $L 1
 
 restore_site
+is "the question before a backup of the original is erased" ".*other copy of this cluster.*" "$(volume forget present 2>&1)"
 echo of-the-copy >$(directory_of db)/note
 for name in copy-1 copy-2 copy-3 copy-4; do scheduled $name; done
 await "the copy's retention" '! k get volumebackup copy-3'
