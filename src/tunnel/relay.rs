@@ -109,7 +109,7 @@ impl Relay {
         }
     }
 
-    async fn forward(&self, mut client: TcpStream) -> io::Result<()> {
+    async fn forward(&self, client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         // A deleted pod closes nothing.
         rustix::net::sockopt::set_socket_keepalive(&client, true)?;
@@ -117,7 +117,7 @@ impl Relay {
             let to = server.endpoint.connector(Route::Server);
             let to = Connector { timeout: CONNECT_TIMEOUT, head_start: Duration::ZERO, ..to };
             match to.connect().await {
-                Ok(mut server) => return tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop),
+                Ok(server) => return skiff_transport::relay::bytes(client, server).await,
                 Err(error) => tracing::debug!(%error, "cannot relay a connection to a server"),
             }
         }

@@ -9,7 +9,7 @@ use http::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::super::rule::Rule;
@@ -119,7 +119,7 @@ async fn handshake(
     Ok((connection, Box::new(stream), relay))
 }
 
-async fn relay(connection: &Connection, mut client: Stream, (rule, read): Relay) -> io::Result<()> {
+async fn relay(connection: &Connection, client: Stream, (rule, read): Relay) -> io::Result<()> {
     let is_allowed = rule.filters.iter().all(|filter| filters::refusal(filter, connection.peer).is_none());
     let Some(Ok(upstream)) = rule.backend().filter(|_| is_allowed).map(|backend| &backend.upstream) else {
         return Ok(());
@@ -131,7 +131,7 @@ async fn relay(connection: &Connection, mut client: Stream, (rule, read): Relay)
         }
         Ok(mut backend) => {
             backend.write_all(&read).await?;
-            copy_bidirectional(&mut client, &mut backend).await?;
+            skiff_transport::relay::bytes(client, backend).await?;
         }
         Err(error) => connection.server.reporter.backend_failed(&rule.source, upstream, &error),
     }

@@ -131,7 +131,7 @@ async fn proxy(
 async fn tunnel(connection: Arc<Connection>, client: OnUpgrade, backend: OnUpgrade) {
     let relay = async {
         if let Ok((client, backend)) = tokio::try_join!(client, backend) {
-            let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await;
+            let _ = skiff_transport::relay::bytes(TokioIo::new(client), TokioIo::new(backend)).await;
         }
     };
     tokio::select! {

@@ -141,7 +141,7 @@ impl Proxy<'_> {
             .with_upgrades()
             .await?;
         if let Some((client, server)) = upgrades.take() {
-            tokio::io::copy_bidirectional(&mut TokioIo::new(client.await?), &mut TokioIo::new(server.await?)).await?;
+            skiff_transport::relay::bytes(TokioIo::new(client.await?), TokioIo::new(server.await?)).await?;
         }
         Ok(())
     }

@@ -8,8 +8,10 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
+use futures_util::{Stream, TryStreamExt, stream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, split};
 
+use skiff_transport::relay::{self, Side, Writer};
 use skiff_transport::spdy::{self, Frame};
 
 const READ_BYTES: usize = 32 << 10;
@@ -27,30 +29,27 @@ where
     let ((from_client, to_client), (from_runtime, to_runtime)) = (split(client), split(runtime));
     let streams = Mutex::new(Streams::default());
     let lock = || streams.lock().unwrap_or_else(PoisonError::into_inner);
-    let up = pass(from_client, to_runtime, |raw, frame| {
-        lock().sent(frame);
+    let up = frames(from_client).map_ok(|(raw, frame)| {
+        lock().sent(&frame);
         raw
     });
-    let down = pass(from_runtime, to_client, |raw, frame| lock().received(raw, frame));
-    tokio::try_join!(up, down).map(drop)
+    let down = frames(from_runtime).map_ok(|(raw, frame)| lock().received(raw, &frame));
+    relay::run(Side { source: up, sink: Writer(to_client) }, Side { source: down, sink: Writer(to_runtime) }).await
 }
 
-/// Forwards frames after `edit` has processed them.
-async fn pass(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    edit: impl Fn(Bytes, &Frame) -> Bytes,
-) -> io::Result<()> {
-    let mut buffer = BytesMut::new();
-    loop {
-        while let Some((raw, frame)) = spdy::read_raw(&mut buffer)? {
-            to.write_all(&edit(raw, &frame)).await?;
+/// Each frame with its bytes.
+fn frames(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<(Bytes, Frame)>> {
+    stream::try_unfold((from, BytesMut::new()), |(mut from, mut buffer)| async move {
+        loop {
+            if let Some(frame) = spdy::read_raw(&mut buffer)? {
+                return Ok(Some((frame, (from, buffer))));
+            }
+            buffer.reserve(READ_BYTES);
+            if from.read_buf(&mut buffer).await? == 0 {
+                return Ok(None);
+            }
         }
-        buffer.reserve(READ_BYTES);
-        if from.read_buf(&mut buffer).await? == 0 {
-            return to.shutdown().await;
-        }
-    }
+    })
 }
 
 /// Open streams.
@@ -106,6 +105,8 @@ fn is_reset(message: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     const RESET: &[u8] =

@@ -93,13 +93,13 @@ async fn join(scope: &Scope, mut request: Request<Incoming>, url: &str, streams:
     #[expect(clippy::disallowed_methods, reason = "one stream")]
     scope.spawn("stream", async move {
         let Ok(client) = client.await else { return };
-        let (mut client, mut runtime) = (TokioIo::new(client), TokioIo::new(runtime));
+        let (client, runtime) = (TokioIo::new(client), TokioIo::new(runtime));
         // Streams end when either side closes the connection.
         if streams == Streams::PortForward && is_spdy {
             let _ = forward::relay(client, runtime).await;
             return;
         }
-        let _ = tokio::io::copy_bidirectional(&mut client, &mut runtime).await;
+        let _ = skiff_transport::relay::bytes(client, runtime).await;
     });
     let mut answer = empty(StatusCode::SWITCHING_PROTOCOLS);
     *answer.headers_mut() = answered;

@@ -4,15 +4,19 @@
 //! channel `n`.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, SplitSink, SplitStream};
 use futures_util::{SinkExt, Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
+use skiff_transport::relay::{self, Side, Writer};
 use skiff_transport::spdy::{self, Frame};
 
 /// Supported subprotocols in order of preference.
@@ -23,6 +27,9 @@ pub const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const STDIN: u8 = 0;
 const CLOSE: u8 = 255;
 const READ_BYTES: usize = 32 << 10;
+/// Behind input that the command does not read, the client's pings are stuck, and so is the end of its connection. A pong
+/// after this time keeps kubectl waiting, or shows that it is gone.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Streams, indexed by channel.
 const STREAMS: [&str; 5] = ["stdin", "stdout", "stderr", "error", "resize"];
@@ -48,6 +55,19 @@ impl Wanted {
     }
 }
 
+/// The client's side of the relay. An empty chunk is a sign of life.
+struct ToClient<C>(SplitSink<WebSocketStream<C>, Message>);
+
+/// The runtime's side of an exec or attach, as messages for the client.
+struct Output<'a, R> {
+    runtime: R,
+    buffer: BytesMut,
+    streams: &'a [(usize, u32)],
+    /// The streams that may still bring output.
+    open: Vec<u32>,
+    pongs: mpsc::Sender<Bytes>,
+}
+
 /// Proxies between channels and streams until either side closes.
 pub async fn translate<C, R>(client: WebSocketStream<C>, runtime: R, wanted: Wanted) -> io::Result<()>
 where
@@ -55,55 +75,89 @@ where
     R: AsyncRead + AsyncWrite + Unpin,
 {
     let streams = wanted.streams();
-    let (mut from_runtime, mut to_runtime) = tokio::io::split(runtime);
-    let (mut to_client, mut from_client) = client.split();
+    let (from_runtime, mut to_runtime) = tokio::io::split(runtime);
     let mut writer = spdy::Writer::default();
     for (channel, stream) in &streams {
         to_runtime.write_all(&writer.open(*stream, &[("streamtype", STREAMS[*channel])])).await?;
     }
+
+    // The answers to the runtime's pings queue with the input, so that the output never waits for them.
+    let (pongs, due_pongs) = mpsc::channel(1);
+    let (to_client, from_client) = client.split();
+    let input = stream::try_unfold((from_client, due_pongs, &streams[..]), next_input);
+
+    let open = streams.iter().filter(|(channel, _)| matches!(channel, 1..=3)).map(|(_, id)| *id).collect();
+    let output = Output { runtime: from_runtime, buffer: BytesMut::new(), streams: &streams, open, pongs };
+    let output = stream::try_unfold(output, Output::next);
+
+    relay::run(Side { source: input, sink: ToClient(to_client) }, Side { source: output, sink: Writer(to_runtime) })
+        .await
+        .or_else(unless_closed)
+}
+
+type Input<'a, C> = (SplitStream<WebSocketStream<C>>, mpsc::Receiver<Bytes>, &'a [(usize, u32)]);
+
+async fn next_input<C>(input: Input<'_, C>) -> io::Result<Option<(Bytes, Input<'_, C>)>>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+{
+    let (mut client, mut pongs, streams) = input;
     let stream_of = |channel: u8| streams.iter().find(|(known, _)| *known == usize::from(channel)).map(|(_, id)| *id);
-    let mut open: Vec<u32> =
-        streams.iter().filter(|(channel, _)| matches!(channel, 1..=3)).map(|(_, id)| *id).collect();
-    let mut buffer = BytesMut::new();
     loop {
-        tokio::select! {
-            message = next_message(&mut from_client) => match message {
-                Some(message) => {
-                    if let Some(bytes) = to_frame(&message, stream_of) {
-                        to_runtime.write_all(&bytes).await?;
-                    }
-                }
-                None => return Ok(()),
-            },
-            read = read_some(&mut from_runtime, &mut buffer) => {
-                if read? == 0 {
-                    break;
-                }
-                while let Some(frame) = spdy::read(&mut buffer)? {
-                    match frame {
-                        Frame::Data { stream, data, is_last } => {
-                            let channel = streams.iter().find(|(_, id)| *id == stream).map(|(channel, _)| *channel);
-                            if let Some(channel) = channel.filter(|_| !data.is_empty()) {
-                                let message = [&[channel as u8], &data[..]].concat();
-                                to_client.send(Message::Binary(message.into())).await.map_err(io::Error::other)?;
-                            }
-                            if is_last {
-                                open.retain(|id| *id != stream);
-                            }
-                        }
-                        Frame::Reset { stream } => open.retain(|id| *id != stream),
-                        Frame::Ping { raw } => to_runtime.write_all(&raw).await?,
-                        Frame::GoAway | Frame::Other => (),
-                    }
-                }
-                if open.is_empty() {
-                    break;
-                }
-            }
+        let frame = tokio::select! {
+            Some(pong) = pongs.recv() => Some(pong),
+            message = next_message(&mut client) => to_frame(&message?, stream_of),
+        };
+        if let Some(frame) = frame {
+            return Ok(Some((frame, (client, pongs, streams))));
         }
     }
-    let _ = to_client.send(Message::Close(Some(normal_close()))).await;
-    Ok(())
+}
+
+impl<R: AsyncRead + Unpin> Output<'_, R> {
+    async fn next(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        while !self.open.is_empty() {
+            if let Some(frame) = spdy::read(&mut self.buffer)? {
+                match self.message_for(frame) {
+                    Some(message) => return Ok(Some((message, self))),
+                    None => continue,
+                }
+            }
+
+            self.buffer.reserve(READ_BYTES);
+            match tokio::time::timeout(SILENCE_MAX, self.runtime.read_buf(&mut self.buffer)).await {
+                Ok(Ok(0)) => break,
+                Ok(read) => _ = read?,
+                Err(_) => return Ok(Some((Bytes::new(), self))),
+            }
+        }
+        Ok(None)
+    }
+
+    fn message_for(&mut self, frame: Frame) -> Option<Bytes> {
+        match frame {
+            Frame::Data { stream, data, is_last } => {
+                self.open.retain(|id| !is_last || *id != stream);
+                let (channel, _) = self.streams.iter().find(|(_, id)| *id == stream && !data.is_empty())?;
+                return Some([&[*channel as u8], &data[..]].concat().into());
+            }
+            Frame::Reset { stream } => self.open.retain(|id| *id != stream),
+            Frame::Ping { raw } => _ = self.pongs.try_send(raw),
+            Frame::GoAway | Frame::Other => (),
+        }
+        None
+    }
+}
+
+impl<C: AsyncRead + AsyncWrite + Unpin> relay::Sink for ToClient<C> {
+    async fn send(&mut self, chunk: Bytes) -> io::Result<()> {
+        let message = if chunk.is_empty() { Message::Pong(chunk) } else { Message::Binary(chunk) };
+        self.0.send(message).await.map_err(io::Error::other)
+    }
+
+    async fn close(&mut self) -> io::Result<()> {
+        self.0.send(Message::Close(Some(normal_close()))).await.map_err(io::Error::other)
+    }
 }
 
 /// kubectl reports any other close code as an error.
@@ -111,22 +165,22 @@ fn normal_close() -> CloseFrame {
     CloseFrame { code: CloseCode::Normal, reason: "".into() }
 }
 
-async fn read_some(from: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io::Result<usize> {
-    buffer.reserve(READ_BYTES);
-    from.read_buf(buffer).await
-}
-
-/// The next message; `None` if the connection is closed.
-async fn next_message(client: &mut (impl Stream<Item = Result<Message, WsError>> + Unpin)) -> Option<Bytes> {
+/// The next message. A WebSocket cannot be closed in one direction, so its end is an error. Cancel-safe.
+async fn next_message(client: &mut (impl Stream<Item = Result<Message, WsError>> + Unpin)) -> io::Result<Bytes> {
     loop {
-        match client.next().await {
-            Some(Ok(Message::Binary(bytes))) => return Some(bytes),
-            Some(Ok(Message::Text(text))) => return Some(Bytes::from(text)),
+        match client.next().await.transpose().map_err(io::Error::other)? {
+            Some(Message::Binary(bytes)) => return Ok(bytes),
+            Some(Message::Text(text)) => return Ok(Bytes::from(text)),
             // The library answers pings.
-            Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => (),
-            Some(Ok(Message::Close(_)) | Err(_)) | None => return None,
+            Some(Message::Ping(_) | Message::Pong(_) | Message::Frame(_)) => (),
+            Some(Message::Close(_)) | None => return Err(io::ErrorKind::ConnectionAborted.into()),
         }
     }
+}
+
+/// A client that has closed its connection has ended the session in order.
+fn unless_closed(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::ConnectionAborted { Ok(()) } else { Err(error) }
 }
 
 /// Translates a message to SPDY.
@@ -146,24 +200,11 @@ where
     C: AsyncRead + AsyncWrite + Unpin,
     R: AsyncRead + AsyncWrite + Unpin,
 {
-    let (mut from_runtime, mut to_runtime) = tokio::io::split(runtime);
-    let (mut to_client, mut from_client) = client.split();
-    let mut buffer = BytesMut::new();
-    loop {
-        tokio::select! {
-            message = next_message(&mut from_client) => match message {
-                Some(bytes) => to_runtime.write_all(&bytes).await?,
-                None => return Ok(()),
-            },
-            read = read_some(&mut from_runtime, &mut buffer) => {
-                if read? == 0 {
-                    let _ = to_client.send(Message::Close(Some(normal_close()))).await;
-                    return Ok(());
-                }
-                to_client.send(Message::Binary(buffer.split().freeze())).await.map_err(io::Error::other)?;
-            }
-        }
-    }
+    let (to_client, from_client) = client.split();
+    let input = stream::try_unfold(from_client, |mut client| async move {
+        next_message(&mut client).await.map(|message| Some((message, client)))
+    });
+    relay::run(Side { source: input, sink: ToClient(to_client) }, relay::plain(runtime)).await.or_else(unless_closed)
 }
 
 #[cfg(test)]

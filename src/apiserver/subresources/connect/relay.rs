@@ -96,9 +96,8 @@ pub fn join(
         let _held = (seat, record);
         let work = async {
             let (client, server) = tokio::try_join!(client, server)?;
-            let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
             // After the upgrade there is no way to report an error.
-            let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+            let _ = skiff_transport::relay::bytes(TokioIo::new(client), TokioIo::new(server)).await;
             Ok::<_, hyper::Error>(())
         };
         tokio::select! {

@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# A command that ends without reading its input keeps its output and its exit code, on a server and through the tunnel to an agent.
+# A client that dies behind unread input leaves no connection to the runtime.
+. "$CHECKS/lib.sh"
+. "$here/runtime.bash"
+# With containerd's shim, containerd itself waits for ever to write the rest of the input.
+use_own_shim
+up 2; pod p1 '' 'nodeName: n1'; pod p2 '' 'nodeName: n2'; running pod/p1 pod/p2
+for name in p1 p2; do
+  for websockets in true false; do
+    unread() { KUBECTL_REMOTE_COMMAND_WEBSOCKETS=$websockets on 1 timeout 20 "${KUBECTL:-kubectl}" exec -i $name -- sh -c 'sleep 1; echo last; exit 3' </dev/zero 2>$D/errors; echo $?; }
+    is "$name, WebSocket $websockets" "(last 3 ?){3}" "$(for _ in 1 2 3; do unread; done | xargs)"
+  done
+done
+
+streams() { on 2 ss -Htnp state established | grep -c '"containerd"'; }
+is "connections to the runtime after these" yes "$(works '[ $(streams) = 0 ]')"
+on 1 timeout -s KILL 5 "${KUBECTL:-kubectl}" exec -i p2 -- sleep 1d </dev/zero &
+within 5 '[ $(streams) = 1 ]' || broken "the exec has no connection"
+wait
+is "skiff's connections to the runtime after a killed client" yes "$(within 90 '! on 2 ss -Htnp state established dst 127.0.0.1 | grep -F "pid=$(pid 2),"' && echo yes)"
+tally
