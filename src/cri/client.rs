@@ -2,6 +2,7 @@
 //!
 //! Errors contain the runtime's message, which is shown in events and container statuses.
 
+use std::error::Error as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 const CALL_LIMIT: Duration = Duration::from_secs(120);
 /// Ten years. A pod may ask for more than gRPC's header or the runtime's 64-bit nanoseconds can hold.
 const WAIT_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// How Go words a timeout.
+const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 
 #[derive(Debug, thiserror::Error)]
 pub enum CriError {
@@ -38,7 +41,7 @@ impl CriError {
     /// Whether the call timed out. containerd 1.6 returns no status code for this.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Call(status) if status.code() == tonic::Code::DeadlineExceeded
-            || status.message().ends_with("context deadline exceeded"))
+            || status.message().ends_with(DEADLINE_EXCEEDED))
     }
 
     /// The runtime's message without the status code.
@@ -52,8 +55,14 @@ impl CriError {
 
 impl From<tonic::Status> for CriError {
     fn from(status: tonic::Status) -> Self {
-        Self::Call(Box::new(status))
+        let is_late = has_expired(&status);
+        Self::Call(Box::new(if is_late { tonic::Status::deadline_exceeded(DEADLINE_EXCEEDED) } else { status }))
     }
+}
+
+/// Whether the call has reached its deadline in this process. tonic reports that as `Cancelled`, like a lost connection.
+pub(crate) fn has_expired(status: &tonic::Status) -> bool {
+    std::iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<tonic::TimeoutExpired>())
 }
 
 /// The name of the code in Go's gRPC.
@@ -189,7 +198,9 @@ impl Cri {
         }
     }
 
-    /// Runs a command in a container and waits for it, at most `limit`.
+    /// Runs a command in a container, which the runtime kills after `limit`.
+    ///
+    /// The runtime then waits for the end of the output. If a child keeps that open, the call times out two minutes later.
     pub async fn exec_sync(&self, id: &str, cmd: &[String], limit: Duration) -> CriResult<ExecSyncResponse> {
         let limit = limit.min(WAIT_MAX);
         let timeout = limit.as_secs() as i64;
@@ -269,6 +280,25 @@ fn as_hash(labels: &StringMap) -> std::collections::HashMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_without_an_answer_has_timed_out_and_one_that_is_cut_off_has_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("runtime.sock");
+        let runtime = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        let cri = Cri::connect(socket).await.unwrap();
+        let exec = || cri.exec_sync("id", &[], Duration::from_secs(1));
+
+        let unanswered = exec().await.unwrap_err();
+        assert!(unanswered.is_timeout(), "{unanswered}");
+
+        let crash = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            drop(runtime);
+        };
+        let cut_off = tokio::join!(exec(), crash).0.unwrap_err();
+        assert!(!cut_off.is_timeout(), "{cut_off}");
+    }
 
     #[test]
     fn an_image_is_pulled_with_the_annotations_of_its_pod() {

@@ -89,7 +89,7 @@ impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         // Only the errors of the transport have a source. They say nothing about what the plugin has done.
         match std::error::Error::source(&status) {
-            Some(cause) if status.code() == Code::Cancelled => {
+            Some(cause) if crate::client::has_expired(&status) => {
                 Self { code: Code::DeadlineExceeded, message: ErrorChain(cause).to_string() }
             }
             Some(cause) => Self { code: Code::Unavailable, message: ErrorChain(cause).to_string() },

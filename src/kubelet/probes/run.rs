@@ -70,7 +70,7 @@ fn expand_command(command: &[String], env: &[EnvVar]) -> Result<Vec<String>, Too
     Budget::for_command().expand_all(command, |name| values.get(name).copied())
 }
 
-/// The runtime enforces `limit`. A timeout of the runtime itself is not a failure of the container.
+/// The runtime enforces `limit`. Any timeout is a failure of the container, and other errors of the runtime are not.
 async fn exec_probe(ctx: &Context, command: &[String], place: &Place, limit: Duration) -> Outcome {
     match ctx.cri.exec_sync(&place.container_id, command, limit).await {
         Ok(done) if done.exit_code == 0 => Outcome::Success,

@@ -161,6 +161,8 @@ impl Kms {
             let codec = tonic_prost::ProstCodec::<Q, A>::default();
             let answer = client.unary(tonic::Request::new(request), path, codec).await;
             answer.map(tonic::Response::into_inner).map_err(|status| match status.code() {
+                // Only the errors of the transport have a source. A broken connection has the code `Unknown`.
+                _ if std::error::Error::source(&status).is_some() => unreachable(&self.plugin, status.message()),
                 tonic::Code::Unavailable | tonic::Code::DeadlineExceeded | tonic::Code::Cancelled => {
                     unreachable(&self.plugin, status.message())
                 }
