@@ -75,6 +75,7 @@ async fn start(root: &Scope, config: ServerConfig) -> Result<Store> {
     };
     let store = Store::open(options, &root.child("store")).await;
     let store = store.with_context(|| format!("cannot open the store in {}", db.display()))?;
+    store.set_election_timeout(config.election_timeout).await;
     let (pki, _) = skiff_cluster::identities::open_identities(&config, &server_dir, SystemClock::shared()).await?;
     peer_client.open(server::member(&config, &store), &pki)?;
     let http = root.child("http");

@@ -14,7 +14,7 @@ use super::EncryptionConfig;
 use super::snapshots::{BackupFlags, S3Flags, SnapshotDirFlag};
 use super::values::{
     BootstrapGroup, BootstrapToken, DnsName, DurationValue, EtcdPrefix, EtcdUrl, FileMode, GroupId, NodeLabel,
-    NodeTaint, PortRange, RuntimeHandler, RuntimeSource, SecretText, ServerUrl, Ttl,
+    NodeTaint, PortRange, RuntimeHandler, RuntimeSource, SecretText, ServerUrl, Ttl, election_timeout,
 };
 use crate::components;
 use skiff_base::telemetry::{LogFormat, LogLevel};
@@ -471,6 +471,10 @@ pub struct ClusterFlags {
     /// Run as a Raft witness: vote and store the log, serve no API and run no node
     #[arg(long, env = "SKIFF_WITNESS", conflicts_with = "cluster_reset")]
     pub witness: bool,
+    /// Time without an answer from the other servers before a new leader is elected, from 500ms to 5s. Raise it on all
+    /// servers if they are slow or far apart
+    #[arg(long, value_name = "DURATION", env = "SKIFF_ELECTION_TIMEOUT", default_value = "500ms", value_parser = election_timeout)]
+    pub election_timeout: DurationValue,
     /// Make this server the only member of its cluster and exit. For clusters that have permanently lost the
     /// majority of their servers
     #[arg(long, env = "SKIFF_CLUSTER_RESET")]

@@ -114,6 +114,7 @@ pub struct ServerConfig {
     pub reset: Option<Reset>,
     /// Run as a Raft witness.
     pub witness: bool,
+    pub election_timeout: std::time::Duration,
     pub encryption: EncryptionConfig,
     pub backup: backup::Config,
     /// `None` without `--volume-backups`.
@@ -385,6 +386,7 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
         port: flags.listener.https_listen_port,
         tls_sans: flags.listener.tls_san.into_iter().map(|name| name.0).collect(),
         witness: flags.cluster.witness,
+        election_timeout: flags.cluster.election_timeout.0,
         reset: flags
             .cluster
             .cluster_reset

@@ -64,6 +64,13 @@ impl FromStr for DurationValue {
     }
 }
 
+/// Less would be shorter than a few heartbeats. With more, requests would time out while the leader is replaced.
+pub(crate) fn election_timeout(text: &str) -> Result<DurationValue, String> {
+    let allowed = Duration::from_millis(500)..=Duration::from_secs(5);
+    let parsed = text.parse().ok().filter(|DurationValue(timeout)| allowed.contains(timeout));
+    parsed.ok_or_else(|| "expected a duration from 500ms to 5s".into())
+}
+
 /// File permissions in octal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileMode(pub u32);

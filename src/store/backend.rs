@@ -65,6 +65,13 @@ impl Backend {
         }
     }
 
+    pub async fn set_election_timeout(&self, timeout: std::time::Duration) {
+        match self {
+            Self::Raft(raft) => raft.set_election_timeout(timeout).await,
+            Self::Etcd(_) => (),
+        }
+    }
+
     pub async fn status(&self) -> Option<Status> {
         match self {
             Self::Raft(raft) => raft.status().await,

@@ -491,6 +491,11 @@ impl Store {
         self.backend.set_witnesses(ids);
     }
 
+    /// Sets how long the other servers may be silent before this one replaces its leader, or resigns. The least is 0.5 s.
+    pub async fn set_election_timeout(&self, timeout: Duration) {
+        self.backend.set_election_timeout(timeout).await;
+    }
+
     pub async fn status(&self) -> Option<Status> {
         self.backend.status().await
     }

@@ -86,6 +86,7 @@ async fn open_built_in(
     let joins = options.joins;
     let (store, opened) = tokio::join!(Store::open(options, scope), open_identities(config, &folder, clock));
     let store = store.with_context(|| format!("cannot open the store in {}", folder.join("db").display()))?;
+    store.set_election_timeout(config.election_timeout).await;
     let (pki, token) = opened?;
     if !joins && config.server.is_some() && store.members().borrow().voters == [store.id()] {
         bail!(

@@ -96,6 +96,10 @@ impl Handle {
         let _ = self.inputs.try_send(Input::Witnesses(ids)); // sent again whenever the members change
     }
 
+    pub async fn set_election_timeout(&self, timeout: std::time::Duration) {
+        let _ = self.inputs.send(Input::ElectionTimeout(timeout)).await; // a closed store holds no elections
+    }
+
     pub async fn status(&self) -> Option<Status> {
         let (reply, answer) = oneshot::channel();
         self.inputs.send(Input::Status(reply)).await.ok()?;

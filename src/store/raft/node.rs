@@ -5,7 +5,7 @@
 //! 1. Messages that may be sent immediately are returned (a leader's, so that followers write in parallel).
 //! 2. Committed entries, which are on this disk, are returned to be applied.
 //! 3. New entries and votes are queued for writing; Raft may read them from memory.
-//! 4. Messages that acknowledge them are held back.
+//! 4. Messages that acknowledge them are held back. The answer to a heartbeat promises nothing, and is returned at once.
 //! 5. [`Node::written`], called after the fsync, reports the entries to Raft and releases these messages.
 //!
 //! One write is in progress at a time; whatever becomes ready meanwhile forms the next one.
@@ -27,7 +27,7 @@ use crate::Role;
 use crate::state::Position;
 use skiff_base::rand::RandRef;
 
-/// Duration of a tick. An election starts when the leader was silent for 10 to 20 ticks.
+/// Duration of a tick. By default, an election starts when the leader was silent for 10 to 20 ticks.
 pub(super) const TICK: Duration = Duration::from_millis(50);
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
@@ -70,6 +70,24 @@ pub(super) struct Node {
     /// Raft has stopped; the newest term and leader according to other servers.
     ended: Option<(u64, Option<u64>)>,
     failure: Option<LogError>,
+    election_clock: ElectionClock,
+}
+
+/// Slows the ticks that count towards Raft's election timeout, which cannot be changed in a running node.
+#[derive(Clone, Copy)]
+struct ElectionClock {
+    timeout_ticks: usize,
+    /// The part of a tick that has not counted yet, in units of `1 / timeout_ticks`.
+    remainder: usize,
+}
+
+impl ElectionClock {
+    /// Returns whether this tick counts.
+    fn tick(&mut self) -> bool {
+        let sum = self.remainder + ELECTION_TICKS;
+        self.remainder = sum % self.timeout_ticks;
+        sum >= self.timeout_ticks
+    }
 }
 
 impl Node {
@@ -96,7 +114,13 @@ impl Node {
         let quiet = slog::Logger::root(slog::Discard, slog::o!());
         let raw = caught(|| RawNode::new(&config, storage, &quiet))?.map_err(|error| failed(&error))?;
         let (unwritten, writing) = (Unwritten::default(), None);
-        Ok(Self { raw, rand, unwritten, writing, written_index, ended: None, failure: None })
+        let election_clock = ElectionClock { timeout_ticks: ELECTION_TICKS, remainder: 0 };
+        Ok(Self { raw, rand, unwritten, writing, written_index, ended: None, failure: None, election_clock })
+    }
+
+    /// Sets how long a follower waits for its leader, and a leader for a quorum. Heartbeats keep their period.
+    pub fn set_election_timeout(&mut self, timeout: Duration) {
+        self.election_clock.timeout_ticks = (timeout.div_duration_f64(TICK).round() as usize).max(ELECTION_TICKS);
     }
 
     /// Runs `work` on Raft; `None` if it has stopped.
@@ -175,7 +199,14 @@ impl Node {
             let more = self.rand.next_u64() % ELECTION_TICKS as u64;
             self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS + more as usize);
         }
-        self.work(|node| node.raw.tick());
+        if self.election_clock.tick() {
+            self.work(|node| node.raw.tick());
+        } else if self.is_leader() {
+            // Only the heartbeats advance.
+            let elapsed = std::mem::take(&mut self.raw.raft.election_elapsed);
+            self.work(|node| node.raw.tick());
+            self.raw.raft.election_elapsed = elapsed;
+        }
 
         // A server that restarts without a quorum has nobody to tell it what was committed.
         let is_alone = self.raw.raft.prs().is_singleton();
@@ -361,7 +392,11 @@ impl Node {
                 self.raw.mut_store().set_hard_state(hard_state.clone());
                 next.write.hard_state = Some(hard_state.clone());
             }
-            next.promises.append(&mut ready.take_persisted_messages());
+            for message in ready.take_persisted_messages() {
+                // Behind a slow write, it would make the leader resign for want of a quorum.
+                let is_sign_of_life = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+                if is_sign_of_life { &mut work.messages } else { &mut next.promises }.push(message);
+            }
             next.must_sync |= ready.must_sync();
             if next.write.reset.is_some() && next.write.hard_state.is_none() {
                 next.write.hard_state = Some(self.raw.store().hard_state().clone()); // a reset removes it
@@ -521,6 +556,66 @@ mod tests {
         node.log().append(&write).unwrap();
         node.written(0);
         assert!(asks_for_votes(&mut node));
+    }
+
+    /// The first of three servers, with an empty log.
+    fn member(dir: &std::path::Path) -> Node {
+        let log = Log::open(dir, Arc::new(SystemDisk), NoSeal::shared(), 1 << 20).unwrap();
+        let members = Members { voters: vec![1, 2, 3], ..Members::default() };
+        Node::new(1, Arc::new(log), &members, 0, SystemRand::seeded(1)).unwrap()
+    }
+
+    fn from_second(kind: MessageType) -> Message {
+        Message { msg_type: kind.into(), from: 2, to: 1, term: 1, ..Message::default() }
+    }
+
+    fn kinds(messages: &[Message]) -> Vec<MessageType> {
+        messages.iter().map(Message::get_msg_type).collect()
+    }
+
+    #[test]
+    fn a_follower_answers_heartbeats_while_it_writes_but_acknowledges_entries_only_afterwards() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = member(dir.path());
+        let mut append = from_second(MessageType::MsgAppend);
+        append.mut_entries().push(Entry { index: 1, term: 1, ..Entry::default() });
+        node.receive(append);
+        assert_eq!(kinds(&node.step().messages), []);
+        let write = node.start_write().unwrap();
+
+        node.receive(from_second(MessageType::MsgHeartbeat));
+        assert_eq!(kinds(&node.step().messages), [MessageType::MsgHeartbeatResponse]);
+        node.log().append(&write).unwrap();
+        assert_eq!(kinds(&node.written(1)), [MessageType::MsgAppendResponse]);
+    }
+
+    #[test]
+    fn a_longer_election_timeout_delays_a_campaign() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = member(dir.path());
+        node.set_election_timeout(TICK * 4 * ELECTION_TICKS as u32 + TICK);
+        assert_eq!([asks_for_votes(&mut node), asks_for_votes(&mut node)], [false, true]);
+    }
+
+    #[test]
+    fn a_longer_election_timeout_delays_a_resignation_but_no_heartbeat() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = member(dir.path());
+        node.set_election_timeout(TICK * 60);
+        node.campaign().unwrap();
+        node.receive(from_second(MessageType::MsgRequestPreVoteResponse));
+        node.receive(from_second(MessageType::MsgRequestVoteResponse));
+
+        let mut heartbeats = 0;
+        for _ in 0..58 {
+            node.tick();
+            heartbeats += kinds(&node.step().messages).iter().filter(|it| **it == MessageType::MsgHeartbeat).count();
+        }
+        assert!(node.is_leader());
+        assert_eq!(heartbeats, 2 * 58 / HEARTBEAT_TICKS);
+
+        (58..120).for_each(|_| node.tick());
+        assert!(!node.is_leader());
     }
 
     #[test]

@@ -37,6 +37,7 @@ pub(crate) enum Input {
     TransferLeadership,
     Status(oneshot::Sender<Status>),
     Witnesses(Vec<u64>),
+    ElectionTimeout(std::time::Duration),
 }
 
 /// Proposals from arrival to response.

@@ -115,6 +115,8 @@ pub(crate) struct Driver {
     /// When each other member was last heard from.
     heard: BTreeMap<u64, Duration>,
     ticks: u64,
+    /// The operator's setting, for a node that replaces the present one. Zero is the default.
+    election_timeout: Duration,
     /// The log index and revision up to which volatile writes were sent to the others.
     passed: (u64, Revision),
     /// The term in which this server became leader, and whether its first entry is applied.
@@ -182,6 +184,7 @@ impl Driver {
             changes: VecDeque::new(),
             heard: BTreeMap::new(),
             ticks: 0,
+            election_timeout: Duration::ZERO,
             passed: (0, Revision::ZERO),
             leading: None,
             deposed_at: Duration::ZERO,
@@ -285,6 +288,10 @@ impl Driver {
             Input::Rewrite(reply) => self.rewrite.push(reply),
             Input::TransferLeadership => self.transfer_leadership(),
             Input::Witnesses(ids) => self.witnesses = ids,
+            Input::ElectionTimeout(timeout) => {
+                self.election_timeout = timeout;
+                self.node.set_election_timeout(timeout);
+            }
             Input::Status(reply) => drop(reply.send(self.status())),
         }
     }
@@ -504,6 +511,7 @@ impl Driver {
             Ok(node) => self.node = node,
             Err(error) => return self.on_failure(error),
         }
+        self.node.set_election_timeout(self.election_timeout);
         if self.is_witness {
             self.node.prefer_others();
         }
