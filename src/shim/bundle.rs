@@ -59,12 +59,19 @@ struct Hooks {
     poststart: Option<Vec<IgnoredAny>>,
 }
 
+#[derive(Deserialize)]
+struct FirstProcess {
+    #[serde(rename = "oomScoreAdj")]
+    oom_score: Option<i32>,
+}
+
 /// The little that the shim needs of the OCI spec. The parser skips the rest without allocating.
 #[derive(Deserialize)]
 pub struct Spec {
     annotations: Option<Annotations>,
     hooks: Option<Hooks>,
     linux: Option<Linux>,
+    process: Option<FirstProcess>,
 }
 
 impl RuntimeOptions {
@@ -105,6 +112,10 @@ impl Spec {
     pub fn group(&self) -> Option<&str> {
         let annotations = self.annotations.as_ref()?;
         annotations.group.as_deref().or(annotations.sandbox.as_deref())
+    }
+
+    pub fn oom_score(&self) -> Option<i32> {
+        self.process.as_ref()?.oom_score
     }
 
     pub fn has_poststart_hooks(&self) -> bool {

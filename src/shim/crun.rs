@@ -1,4 +1,4 @@
-//! What saves executions of crun. Each one loads its libraries again, which is most of what a short call costs.
+//! What the shim does only for crun. Most of it saves executions, each of which loads crun's libraries again.
 //!
 //! Where a condition is not met, crun is called like any other runtime.
 
@@ -86,13 +86,29 @@ impl ReadOnlyProgram {
             return Err(ErrorKind::Unsupported.into());
         }
 
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        let tree = rustix::mount::open_tree(CWD, path, flags)?;
-        syscalls::make_read_only(tree.as_fd())?;
-        // The mount can be changed for as long as `tree` is open, so only a second descriptor is kept.
-        let file = rustix::fs::open(path_of(&tree), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(ReadOnlyProgram { file, identity })
+        Ok(ReadOnlyProgram { file: mount_read_only(path)?, identity })
     }
+}
+
+pub fn is_crun(program: &str) -> bool {
+    Path::new(program).ends_with("crun") || locate(program, &env::var_os("PATH").unwrap_or_default()).is_some()
+}
+
+/// `/dev/null` on a read-only mount. crun before 1.24 gives the standard streams to the container's user, and with them the
+/// host's device. Fails before Linux 5.12.
+pub fn open_null() -> io::Result<File> {
+    thread_local!(static MOUNT: io::Result<OwnedFd> = mount_read_only(Path::new("/dev/null")));
+
+    let path = MOUNT.with(|mount| mount.as_ref().map(path_of).map_err(io::Error::kind))?;
+    File::options().read(true).write(true).open(path)
+}
+
+fn mount_read_only(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let tree = rustix::mount::open_tree(CWD, path, flags)?;
+    syscalls::make_read_only(tree.as_fd())?;
+    // The mount can be changed for as long as `tree` is open, so only a second descriptor is kept.
+    Ok(rustix::fs::open(path_of(&tree), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)
 }
 
 /// Whether [`start`] suits the program that has printed this for `--version`.

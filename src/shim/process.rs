@@ -115,9 +115,10 @@ impl Process {
         context: &Context,
         shim: &Shim,
         runtime: &Runtime,
-        call: Call,
+        mut call: Call,
         pid_file: &Path,
     ) -> Result<()> {
+        runtime.shield_null(&mut call);
         let (prepared, mut call) = Prepared::open(context, shim, &self.id, &self.endpoints, call).await?;
         bundle::remove(pid_file)?;
         call.command.arg("--pid-file").arg(pid_file);

@@ -61,6 +61,14 @@ impl Runtime {
         Call { command, operand: None, verb, errors: None, _crun: crun }
     }
 
+    /// Keeps the host's `/dev/null` from a call whose streams a container inherits.
+    pub fn shield_null(&self, call: &mut Call) {
+        if crun::is_crun(self.options.program()) {
+            let null = || crun::open_null().map_or_else(|_| Stdio::null(), Stdio::from);
+            call.command.stdin(null()).stdout(null()).stderr(null());
+        }
+    }
+
     /// Starts the container without a call. Returns `false` if it takes one.
     pub async fn start_directly(&self, context: &Context, reaper: &Reaper) -> Result<bool> {
         let Some(program) = self.crun.get(self.options.program()) else { return Ok(false) };

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -108,10 +109,24 @@ pub fn bypass_page_cache(loop_device: &File) -> io::Result<()> {
     check(unsafe { libc::ioctl(loop_device.as_raw_fd(), LOOP_SET_DIRECT_IO, ON) })
 }
 
-/// The child is killed if the shim dies. Like the two below, this makes `spawn` use `fork` instead of `vfork`.
+/// The child is killed if the shim dies. Like those below, this makes `spawn` use `fork` instead of `vfork`.
 pub fn die_with_parent(command: &mut Command) {
     // SAFETY: the closure makes one system call, and neither allocates nor locks.
     unsafe { command.pre_exec(|| Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)) };
+}
+
+/// The child has this OOM score before it executes its program, unless the kernel refuses to lower it.
+pub fn with_oom_score(command: &mut Command, score: i32) {
+    let text = score.to_string();
+    let set = move || {
+        let file = rustix::fs::open(c"/proc/self/oom_score_adj", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+        match rustix::io::write(file, text.as_bytes()) {
+            Ok(_) | Err(rustix::io::Errno::ACCESS) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    };
+    // SAFETY: the closure makes three system calls, and neither allocates nor locks.
+    unsafe { command.pre_exec(set) };
 }
 
 pub fn in_new_user_namespace(command: &mut Command) {

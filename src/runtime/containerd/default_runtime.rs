@@ -11,6 +11,7 @@ use super::runtimes::{self, CRUN, RUNC};
 use super::{Options, drop_ins};
 use crate::cgroup_driver::CgroupDriver;
 use crate::defaults::Defaults;
+use crate::embedded::will_use_shim;
 
 /// Earlier ones refuse the versions of the OCI specification that newer containerds write.
 const CRUN_VERSION_MIN: [u32; 3] = [1, 14, 3];
@@ -34,6 +35,8 @@ pub enum Obstacle {
     RuncDropIn,
     /// crun refuses to start containers once a controller is in the v2 hierarchy, where all unmounted ones are.
     HybridCgroups,
+    /// crun gives an exec the OOM score of its caller, so a greedy command would get all other pods killed.
+    StockShim,
     NotInstalled,
     NoVersion,
     TooOld,
@@ -53,6 +56,8 @@ impl DefaultRuntime {
             defaults: Defaults::of(data_dir),
             has_runc_drop_in: drop_ins.is_ok_and(|drop_ins| drop_ins.has_handler(RUNC)),
             has_hybrid_cgroups: Path::new(HYBRID_MARK).exists(),
+            has_own_shim: will_use_shim(data_dir, options.shim.as_ref()),
+            has_runc: runtimes::require(RUNC).is_ok(),
             driver,
         };
         match node.admits_crun(crun_version) {
@@ -79,6 +84,7 @@ impl fmt::Display for DefaultRuntime {
             Self::Runc(Obstacle::FixedDefaults) => f.write_str("this node first ran with version 0.2 or earlier"),
             Self::Runc(Obstacle::RuncDropIn) => f.write_str("a drop-in file of containerd configures it"),
             Self::Runc(Obstacle::HybridCgroups) => f.write_str("crun does not support hybrid cgroups"),
+            Self::Runc(Obstacle::StockShim) => f.write_str("crun needs skiff's shim to confine execs as runc does"),
             Self::Runc(Obstacle::NotInstalled) => f.write_str("crun is not installed"),
             Self::Runc(Obstacle::NoVersion) => f.write_str("`crun --version` reports no version"),
             Self::Runc(Obstacle::TooOld) => {
@@ -96,6 +102,8 @@ struct Node {
     defaults: Defaults,
     has_runc_drop_in: bool,
     has_hybrid_cgroups: bool,
+    has_own_shim: bool,
+    has_runc: bool,
     driver: CgroupDriver,
 }
 
@@ -109,6 +117,10 @@ impl Node {
         }
         if self.has_hybrid_cgroups {
             return Err(Obstacle::HybridCgroups);
+        }
+        // A node that has only crun goes on running pods.
+        if !self.has_own_shim && self.has_runc {
+            return Err(Obstacle::StockShim);
         }
 
         let output = crun_version()?;
@@ -149,6 +161,8 @@ mod tests {
         defaults: Defaults::Light,
         has_runc_drop_in: false,
         has_hybrid_cgroups: false,
+        has_own_shim: true,
+        has_runc: true,
         driver: CgroupDriver::Systemd,
     };
     const FEATURES: &str = "+SYSTEMD +SELINUX +APPARMOR +CAP +SECCOMP +EBPF +YAJL";
@@ -177,6 +191,13 @@ mod tests {
         ] {
             assert_eq!(obstacle(node, "1.21", FEATURES), Some(expected));
         }
+    }
+
+    #[test]
+    fn containerds_shim_gets_crun_only_where_runc_is_missing() {
+        let stock = Node { has_own_shim: false, ..NEW };
+        assert_eq!(obstacle(stock, "1.26", FEATURES), Some(Obstacle::StockShim));
+        assert_eq!(obstacle(Node { has_runc: false, ..stock }, "1.26", FEATURES), None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use skiff_base::error::ErrorChain;
 use skiff_cri::paths::{Paths, find_program};
 
 pub use self::payload::{Payload, PayloadError};
+pub(crate) use self::shim::will_use_shim;
 pub use self::shim::{carries_shim, prepare_shim};
 pub use self::unpack::UnpackError;
 use self::versions::Versions;

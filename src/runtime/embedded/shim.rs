@@ -9,7 +9,7 @@ use std::path::Path;
 use super::payload::{Payload, PayloadError};
 use super::unpack::{UnpackError, check_target};
 use super::{CONTAINERD_STATE, EXECUTABLE};
-use crate::containerd::shim::{ShimChoice, unpacked_shim};
+use crate::containerd::shim::{ShimChoice, shim_of_node, unpacked_shim};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, private_dir, write_atomic};
 use skiff_cri::paths::Paths;
@@ -27,6 +27,11 @@ enum UnpackShimError {
 /// Whether the executable of this process carries a shim.
 pub fn carries_shim() -> bool {
     matches!(Payload::find_shim(Path::new(EXECUTABLE)), Ok(Some(_)))
+}
+
+/// Whether new pods get skiff's shim, also if the next start has yet to unpack it.
+pub(crate) fn will_use_shim(data_dir: &Path, choice: Option<&ShimChoice>) -> bool {
+    matches!(shim_of_node(choice, data_dir), Ok(Some(_))) || (is_wanted(data_dir, choice) && carries_shim())
 }
 
 /// Unpacks the executable's shim if the node is to use it. Blocks.
@@ -72,7 +77,6 @@ mod tests {
 
     use super::super::tests::{appended, elf};
     use super::*;
-    use crate::containerd::shim::shim_of_node;
 
     fn build(shim: &str) -> Vec<u8> {
         appended("skiff-shim-1", shim.as_bytes())

@@ -16,6 +16,7 @@ use crate::error::{Doing, Error, Result};
 use crate::exits::Exit;
 use crate::process::{Phase, Process};
 use crate::stdio::Endpoints;
+use crate::syscalls;
 
 pub struct Exec {
     pub process: Rc<Process>,
@@ -126,6 +127,10 @@ impl Container {
         bundle::write(&spec_file, &spec).inspect_err(|_| _ = bundle::remove(&spec_file))?;
         let mut call = self.runtime.call("exec");
         call.command.arg("--detach").arg("--process").arg(&spec_file);
+        // runc does this itself. With crun the process would keep the shim's score, and the kernel would kill it last.
+        if let Some(score) = bundle::Spec::load(&self.bundle)?.oom_score() {
+            syscalls::with_oom_score(&mut call.command, score);
+        }
         let result = process.launch(context, &self.shim, &self.runtime, call, &pid_file).await;
 
         // At the latest they go with the bundle.
