@@ -38,8 +38,16 @@ pub struct Report {
     /// Monotonic time before which `latest` is not written again.
     quiet_until: Duration,
     retry_at: Option<Duration>,
+    writing: Option<Writing>,
     /// The last write failed.
     pub is_behind: bool,
+}
+
+/// What the write that is under way carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writing {
+    Latest,
+    Outdated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,12 +72,13 @@ impl Report {
     /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it differs. Deleted pods are ignored.
     pub async fn send(&mut self, ctx: &Context, pod: &Pod, uid: &str, api: &Tree, status: Tree) -> Result<(), Status> {
         self.set(status);
-        let due = self.compare(api, ctx.clock.elapsed());
-        let Some((kind, status)) = due.zip(self.latest.as_ref()) else { return Ok(()) };
+        let Some((kind, status)) = self.begin(api, ctx.clock.elapsed()) else { return Ok(()) };
+        let written = write(ctx, pod, uid, &status, kind).await;
+        self.finish(written, ctx.clock.elapsed())
+    }
 
-        let written = write(ctx, pod, uid, status, kind).await;
-        let now = ctx.clock.elapsed();
-        written.map(|stored| self.record_success(stored, now)).inspect_err(|_| self.record_failure(now))
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.is_some()
     }
 
     pub(super) fn latest(&self) -> Option<&Tree> {
@@ -83,12 +92,39 @@ impl Report {
 
     pub(super) fn set(&mut self, status: Tree) {
         if self.latest.as_ref() != Some(&status) {
-            *self = Self { latest: Some(status), is_behind: self.is_behind, ..Self::default() };
+            let writing = self.writing.and(Some(Writing::Outdated));
+            *self = Self { latest: Some(status), writing, is_behind: self.is_behind, ..Self::default() };
         }
     }
 
-    /// The write that is due if the API has the status `api`.
-    pub(super) fn compare(&mut self, api: &Tree, now: Duration) -> Option<Write> {
+    /// The write that is due if the API has the status `api`. No other one is due until [`Self::finish`].
+    pub(super) fn begin(&mut self, api: &Tree, now: Duration) -> Option<(Write, Tree)> {
+        if self.is_writing() {
+            return None;
+        }
+        let kind = self.compare(api, now)?;
+        self.writing = Some(Writing::Latest);
+        self.retry_at = None;
+        Some((kind, self.latest.clone()?))
+    }
+
+    /// Takes the result of [`write`].
+    pub(super) fn finish(&mut self, written: Result<Option<Tree>, Status>, now: Duration) -> Result<(), Status> {
+        self.is_behind = written.is_err();
+        if self.writing.take() != Some(Writing::Latest) {
+            return written.map(drop);
+        }
+
+        let result = written.map(|stored_as| {
+            self.stored_as = stored_as;
+            self.writes = self.writes.saturating_add(1);
+        });
+        self.quiet_until = now + if self.is_behind { FAILURE_RETRY } else { REPEAT.delay(self.writes) };
+        self.retry_at = Some(self.quiet_until);
+        result
+    }
+
+    fn compare(&mut self, api: &Tree, now: Duration) -> Option<Write> {
         if is_equivalent(&with_others(self.latest.as_ref()?, api), api) || self.stored_as.as_ref() == Some(api) {
             self.settle();
             return None;
@@ -106,23 +142,16 @@ impl Report {
         self.retry_at = None;
         self.is_behind = false;
     }
-
-    pub(super) fn record_success(&mut self, stored_as: Option<Tree>, now: Duration) {
-        self.stored_as = stored_as;
-        self.writes = self.writes.saturating_add(1);
-        self.quiet_until = now + REPEAT.delay(self.writes);
-        self.retry_at = Some(self.quiet_until);
-        self.is_behind = false;
-    }
-
-    pub(super) fn record_failure(&mut self, now: Duration) {
-        self.retry_at = Some(now + FAILURE_RETRY);
-        self.is_behind = true;
-    }
 }
 
 /// Returns the stored status after a [`Write::Repeated`].
-async fn write(ctx: &Context, pod: &Pod, uid: &str, status: &Tree, kind: Write) -> Result<Option<Tree>, Status> {
+pub(super) async fn write(
+    ctx: &Context,
+    pod: &Pod,
+    uid: &str,
+    status: &Tree,
+    kind: Write,
+) -> Result<Option<Tree>, Status> {
     let cached = ctx.cache.snapshot().object(&POD.key(pod.namespace(), pod.name())).cloned();
     let mut cached = cached.filter(|cached| cached.meta().uid() == uid);
     for _ in 0..ATTEMPTS_MAX {
@@ -224,6 +253,10 @@ mod tests {
     use super::*;
     use skiff_object::tree::json;
 
+    fn begin(report: &mut Report, api: &Tree, seconds: u64) -> Option<Write> {
+        report.begin(api, Duration::from_secs(seconds)).map(|(kind, _)| kind)
+    }
+
     #[test]
     fn a_status_that_the_server_changes_is_written_twice_and_no_more() {
         let stored = json!({"phase": "Running", "message": "from a webhook"});
@@ -231,13 +264,28 @@ mod tests {
         let mut report = Report::default();
         report.set(json!({"phase": "Running"}));
 
-        assert_eq!(report.compare(&json!({}), at(0)), Some(Write::First));
-        report.record_success(None, at(0));
-        assert_eq!(report.compare(&stored, at(0)), None);
-        assert_eq!(report.compare(&stored, at(1)), Some(Write::Repeated));
-        report.record_success(Some(stored.clone()), at(1));
-        assert_eq!(report.compare(&stored, at(100)), None);
-        assert_eq!(report.compare(&json!({"phase": "Pending"}), at(100)), Some(Write::First));
+        assert_eq!(begin(&mut report, &json!({}), 0), Some(Write::First));
+        report.finish(Ok(None), at(0)).unwrap();
+        assert_eq!(begin(&mut report, &stored, 0), None);
+        assert_eq!(begin(&mut report, &stored, 1), Some(Write::Repeated));
+        report.finish(Ok(Some(stored.clone())), at(1)).unwrap();
+        assert_eq!(begin(&mut report, &stored, 100), None);
+        assert_eq!(begin(&mut report, &json!({"phase": "Pending"}), 100), Some(Write::First));
+    }
+
+    #[test]
+    fn a_newer_status_follows_the_write_of_an_older_one_and_a_failed_one_waits() {
+        let api = json!({});
+        let mut report = Report::default();
+        report.set(json!({"phase": "Running"}));
+        assert_eq!(begin(&mut report, &api, 0), Some(Write::First));
+        report.set(json!({"phase": "Failed"}));
+        assert_eq!(begin(&mut report, &api, 1), None);
+
+        report.finish(Ok(None), Duration::from_secs(2)).unwrap();
+        assert_eq!(report.begin(&api, Duration::from_secs(2)), Some((Write::First, json!({"phase": "Failed"}))));
+        report.finish(Err(Status::internal("no disk")), Duration::from_secs(3)).unwrap_err();
+        assert_eq!([7, 8].map(|seconds| begin(&mut report, &api, seconds)), [None, Some(Write::First)]);
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! The worker of a pod: the loop around its state machine.
 //!
-//! `state` decides, `observe` reads the machine and writes the status, and `act` changes the machine. Signals only end
-//! the wait for the next pass.
+//! `state` decides, `observe` reads the machine, `publish` writes the status, and `act` changes the machine. Signals only
+//! end the wait for the next pass.
 
 mod act;
 mod end;
 mod handle;
 mod observe;
+mod publish;
 mod state;
 mod volumes;
 

@@ -1,4 +1,4 @@
-//! Tells the state machine what the API and the machine have, and the API what the state machine makes of it.
+//! Tells the state machine what the API and the machine have, and has the status published that it makes of that.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::handle::{PodUpdate, Signals};
+use super::publish::Publisher;
 use super::state::{Action, BUSY_PERIOD, Begun, Now, Observation, PodState};
 use crate::context::ContextRef;
 use crate::cri::CriResult;
@@ -15,17 +16,14 @@ use crate::logs::files::PodRecord;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
 use crate::pods::plan::{Health, KillReason};
+use crate::pods::runtime;
 use crate::pods::seen::{Instance, Seen};
-use crate::pods::{offline, report, runtime};
 use crate::probes::Probes;
 use crate::shutdown::interrupted;
 use crate::static_pods::mirror;
-use crate::volumes::persistent;
 use crate::{devices, dra, lock};
 use skiff_base::service::Scope;
-use skiff_client::outage::log_failure;
 use skiff_object::Tree;
-use skiff_object::kind::POD;
 
 /// How long to wait until CRI reports the state of an event.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -41,6 +39,7 @@ pub(super) struct Observer {
     updates: watch::Receiver<PodUpdate>,
     signals: Arc<Signals>,
     probes: Probes,
+    publisher: Publisher,
     log_record: PodRecord,
     /// Until a new pod has its first container.
     starting_since: Option<Duration>,
@@ -55,6 +54,7 @@ impl Observer {
         let probes = Probes::new(ctx.clone(), scope, signals.wake.clone());
         let starting_since = updates.borrow().pod.start_time().is_none().then(|| ctx.clock.elapsed());
         Self {
+            publisher: Publisher::new(ctx.clone(), scope.clone()),
             ctx,
             updates,
             signals,
@@ -76,7 +76,7 @@ impl Observer {
         self.updates.has_changed().is_err()
     }
 
-    /// The first half of a pass: brings `state` and the status in the API up to date.
+    /// The first half of a pass: brings `state` up to date, and begins to write its status.
     pub async fn observe(&mut self, state: &mut PodState) -> CriResult<()> {
         let update = self.updates.borrow_and_update().clone();
         if !update.is_gone && update.rejected.is_none() {
@@ -94,7 +94,7 @@ impl Observer {
 
         let seen = self.look(update.pod.uid()).await?;
         self.feed(state, update, seen);
-        self.publish(state).await;
+        self.publisher.publish(state).await;
         Ok(())
     }
 
@@ -112,7 +112,7 @@ impl Observer {
             if is_look_due && let Ok(mut seen) = self.look(begun.pod.uid()).await {
                 action.hide_unfinished(&mut seen);
                 self.feed(state, update, seen);
-                self.publish(state).await;
+                self.publisher.publish(state).await;
             }
             if state.is_in_the_way(action, self.ctx.clock.elapsed() - began) {
                 return;
@@ -122,12 +122,13 @@ impl Observer {
                 // At first, that is the echo of the status which this pass has written.
                 Ok(()) = self.updates.changed() => self.ctx.clock.elapsed() - began >= BUSY_PERIOD,
                 () = self.signals.wake.notified() => true,
+                () = self.publisher.until_written() => true,
                 () = tokio::time::sleep(BUSY_PERIOD) => true,
             };
         }
     }
 
-    /// Waits for an update or a signal, at most for `limit`.
+    /// Waits for an update, a signal or the end of a write, at most for `limit`.
     pub async fn wait(&mut self, mut limit: Duration) {
         if !lock(&self.signals.ended).is_empty() {
             limit = limit.min(LAG_PERIOD);
@@ -137,6 +138,7 @@ impl Observer {
         tokio::select! {
             _ = self.updates.changed() => (),
             () = self.signals.wake.notified() => (),
+            () = self.publisher.until_written() => (),
             () = tokio::time::sleep(limit) => (),
         }
         self.signals.is_waiting.store(false, Ordering::SeqCst);
@@ -250,38 +252,6 @@ impl Observer {
             let Some(exit) = instance.exit() else { continue };
             let kind = pod.container(&instance.name).map_or("container", |(role, _)| role.counted_as());
             self.ctx.counts.add(&TERMINATED_CONTAINERS, &[kind, &exit.code.to_string(), &exit.reason]);
-        }
-    }
-
-    async fn publish(&self, state: &mut PodState) {
-        let ctx = &self.ctx;
-        let pod = state.pod().clone();
-        let Some(status) = state.status().cloned() else { return };
-        let is_ready = report::is_ready(&status);
-        let has_ended = report::is_terminal(&status);
-
-        // Before the status tells that the pod has ended: a successor gets its `fsGroup` only on an unused volume.
-        if state.has_idle_volumes() && !pod.is_terminal() {
-            let _ = persistent::leave_directories(&ctx.volumes, pod.uid()).await; // `Action::Release` reports a failure
-        }
-
-        let report = &mut state.report;
-        let was_behind = report.is_behind;
-        let sent = if pod.is_static {
-            let Some(mirror) = mirror::of(&ctx.cache.snapshot(), &pod).cloned() else { return report.settle() };
-            report.send(ctx, &pod, mirror.meta().uid(), &mirror.tree()["status"], status).await
-        } else {
-            report.send(ctx, &pod, pod.uid(), &pod.status, status).await
-        };
-
-        // Also at the first success after a failure: the controllers have yet to update the endpoints.
-        let assumed = (was_behind || report.is_behind).then_some(is_ready);
-        ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), assumed);
-        if let Err(error) = sent {
-            log_failure(&error, format_args!("cannot write the status of pod {}", pod.display()));
-            if has_ended {
-                offline::note_end(ctx, &pod);
-            }
         }
     }
 }

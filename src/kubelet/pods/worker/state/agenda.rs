@@ -120,11 +120,12 @@ impl PodState {
         }
 
         // Until the API has the exit codes, only the containers do.
-        let is_reported = self.update.is_gone || self.pod().is_terminal() || !self.report.is_behind;
+        let is_writing = self.report.is_writing();
+        let is_reported = self.update.is_gone || (!is_writing && (self.pod().is_terminal() || !self.report.is_behind));
         let is_removable = self.update.is_deleted() && is_reported && !self.memory.has_prepared_claims;
         if is_removable && cleanup.holding < Holding::Volumes {
             self.plan_removal(cleanup, agenda, now);
-        } else if self.gives_up_containers() && !self.report.is_behind {
+        } else if self.gives_up_containers() && !is_writing && !self.report.is_behind {
             self.plan_collection(Garbage::all(&self.seen, &self.stopped_sandboxes), agenda, now);
         } else {
             self.plan_collection(Garbage::outdated(&self.seen, &self.stopped_sandboxes), agenda, now);

@@ -1,6 +1,6 @@
 //! The state machine of a pod worker. Pure. See `docs/design/pods.md`.
 //!
-//! A pass is [`PodState::observe`], a write of [`PodState::status`] if the API has another, and the actions of
+//! A pass is [`PodState::observe`], the start of a write of [`PodState::status`] if that is due, and the actions of
 //! [`PodState::agenda`], whose outcomes go to [`PodState::record`]. No event is an input, and an action is due until
 //! its effect is observed or recorded. A new state reaches the same end as one that was lost with its process.
 

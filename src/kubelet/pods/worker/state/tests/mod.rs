@@ -1,7 +1,8 @@
 //! The state machine against a simulated node and API, under seeded faults.
 //!
-//! Calls fail, events are lost, the watch lags, statuses are overwritten and restored, and the kubelet restarts. Some time
-//! after the last fault, the machine and the API must be as declared, and the worker idle. `SKIFF_WORKER_SEEDS=7..9` runs
+//! Calls and probes fail, events are lost, the watch lags, writes of the status are slow, statuses are overwritten and
+//! restored, and the kubelet restarts. Some time after the last fault,
+//! the machine and the API must be as declared, and the worker idle. `SKIFF_WORKER_SEEDS=7..9` runs
 //! other seeds; a failure prints its seed and its history.
 
 mod node;
@@ -11,10 +12,11 @@ use std::cell::Cell;
 
 use self::node::{Call, Node, TOKEN_LIFE};
 use super::*;
-use crate::pods::plan::Eviction;
+use crate::pods::plan::{Eviction, KillReason};
 use crate::pods::seen::State;
 use crate::spec::RestartPolicy;
 use skiff_base::rand::{RandRef, SystemRand};
+use skiff_object::Status;
 use skiff_object::tree::json;
 
 const FAULTS: usize = 25;
@@ -59,6 +61,11 @@ struct World {
     config_version: u64,
     /// All that the API has had.
     statuses: Vec<Tree>,
+    /// The status that is on its way to the API, and the time of its arrival.
+    writing: Option<(Tree, Duration)>,
+    write_time: Duration,
+    /// The IDs of the containers whose liveness probes fail.
+    unhealthy: HashSet<String>,
     state: PodState,
     next_pass_at: Duration,
     /// Faults, actions and writes.
@@ -92,6 +99,9 @@ impl World {
             cached: api.clone(),
             config_version: 0,
             statuses: vec![api.pod.status.clone()],
+            writing: None,
+            write_time: Duration::ZERO,
+            unhealthy: HashSet::new(),
             state: PodState::new(api.clone(), BackOff::default(), Timestamp::UNIX_EPOCH),
             api,
             next_pass_at: Duration::ZERO,
@@ -136,7 +146,8 @@ impl World {
                 return Duration::from_secs(1);
             }
         }
-        if agenda.actions.is_empty() { agenda.wait } else { Duration::ZERO }
+        let until_written = self.writing.as_ref().map_or(Duration::MAX, |(_, at)| at.saturating_sub(self.elapsed));
+        if agenda.actions.is_empty() { agenda.wait.min(until_written) } else { Duration::ZERO }
     }
 
     fn execute(&mut self, action: &Action, begun: &Begun) -> Outcome {
@@ -145,6 +156,7 @@ impl World {
         }
         if let Action::Delete = action {
             assert!(self.node.runtime.is_quiet() && self.node.files.is_none(), "the pod leaves the API too early");
+            assert!(self.writing.is_none(), "the pod leaves the API before its last status");
             return if self.dice.call(|| self.api.mark_gone()) { Outcome::Done } else { Outcome::Failed };
         }
 
@@ -162,11 +174,14 @@ impl World {
         if !self.dice.fails() {
             self.cached = self.api.clone();
         }
+        let failed = Health { is_started: true, is_ready: false, failed: Some((KillReason::LivenessFailed, None)) };
+        let unhealthy = self.node.runtime.running().filter(|one| self.unhealthy.contains(&one.id));
+        let health = unhealthy.map(|one| (one.id.clone(), failed)).collect();
         self.state.observe(Observation {
             update: self.cached.clone(),
             seen: Arc::new(self.node.runtime.clone()),
             sources_version: self.config_version,
-            health: HashMap::new(),
+            health,
             device_health: HashMap::new(),
             has_prepared_claims: self.node.has_claims,
             host_ips: &[],
@@ -174,17 +189,31 @@ impl World {
             now: self.now(),
         });
 
-        let Some(status) = self.state.status().cloned() else { return };
-        let Some(write) = self.state.report.compare(&self.cached.pod.status, self.elapsed) else { return };
-        self.note((write, status.text("phase")));
+        self.publish();
+    }
+
+    /// As `Publisher::publish`.
+    fn publish(&mut self) {
+        self.finish_write();
+        if self.state.status().is_none() {
+            return;
+        }
+        let Some((kind, status)) = self.state.report.begin(&self.cached.pod.status, self.elapsed) else { return };
+        self.note((kind, status.text("phase")));
         let may_run = self.node.runtime.instances.iter().any(|one| one.may_run());
         assert!(!(may_run && report::is_terminal(&status)), "a pod that runs is reported as ended");
+
+        assert!(self.writing.is_none(), "a status may overtake another one");
+        self.writing = Some((status, self.elapsed + self.write_time));
+        self.finish_write();
+    }
+
+    fn finish_write(&mut self) {
+        let Some((status, _)) = self.writing.take_if(|(_, at)| *at <= self.elapsed) else { return };
         self.statuses.push(status.clone());
-        if self.dice.call(|| Arc::make_mut(&mut self.api.pod).status = status) {
-            self.state.report.record_success(None, self.elapsed);
-        } else {
-            self.state.report.record_failure(self.elapsed);
-        }
+        let is_written = self.dice.call(|| Arc::make_mut(&mut self.api.pod).status = status);
+        let written = if is_written { Ok(None) } else { Err(Status::internal("simulated")) };
+        let _ = self.state.report.finish(written, self.elapsed);
     }
 
     fn run_programs(&mut self) {
@@ -204,6 +233,7 @@ impl World {
 
     fn restart_kubelet(&mut self) {
         self.note("the kubelet restarts");
+        self.writing = None;
         self.cached = self.api.clone();
         self.state = PodState::new(self.api.clone(), BackOff::default(), self.now().wall);
         self.next_pass_at = self.elapsed;
@@ -214,7 +244,7 @@ impl World {
         let running: Vec<String> = self.node.runtime.running().map(|one| one.id.clone()).collect();
         let victim = running.get(self.dice.below(running.len().max(1))).cloned().unwrap_or_default();
         let pod = Arc::make_mut(&mut self.api.pod);
-        let fault = self.dice.below(150);
+        let fault = self.dice.below(175);
         match fault {
             0..20 => self.node.exit(&victim, self.dice.below(2) as i32, now),
             20..35 => {
@@ -237,6 +267,8 @@ impl World {
             116 => self.api.mark_gone(),
             117 => self.api.evicted = Some(Eviction::at_once("no memory".into(), true)),
             118..125 => self.api.is_paused ^= true,
+            125..140 => self.write_time = Duration::from_secs([0, 2, 56][self.dice.below(3)]),
+            140..150 => _ = self.unhealthy.insert(victim.clone()),
             _ => self.node.predecessor_runs = false,
         }
         self.note(("fault", fault, victim));
@@ -249,6 +281,7 @@ impl World {
         self.config_version += self.config_version % 2;
         self.node.predecessor_runs = false;
         self.api.is_paused = false;
+        self.write_time = Duration::ZERO;
         self.run_for(SETTLING_TIME);
 
         // The sweep gives a new worker to what could not be removed.
@@ -276,6 +309,7 @@ impl World {
         let Self { node, api, .. } = self;
         let status = &api.pod.status;
         assert!(api.evicted.is_none() && node.runtime.running().any(|one| one.name.starts_with("main")));
+        assert!(node.runtime.running().all(|one| !self.unhealthy.contains(&one.id)), "a failed probe has no effect");
         assert_eq!(node.files, Some(self.config_version));
         assert!(node.token_renew_at > Some(self.now().wall), "the token is not renewed");
         assert_eq!(node.addresses, HashSet::from([node.runtime.sandboxes[0].id.clone()]));

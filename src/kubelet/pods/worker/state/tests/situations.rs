@@ -81,6 +81,27 @@ fn an_evicted_pod_loses_its_containers_and_keeps_their_ends() {
 }
 
 #[test]
+fn neither_a_probe_nor_an_eviction_waits_for_a_slow_write() {
+    let mut world = World::with(json!({}));
+    world.write_time = Duration::from_secs(600);
+    let first = world.node.runtime.instances[0].id.clone();
+    world.unhealthy.insert(first.clone());
+    world.next_pass_at = world.elapsed;
+    world.run_for(Duration::from_secs(20));
+    assert!(world.writing.is_some() && world.node.runtime.running().any(|one| one.id != first));
+
+    world.api.evict(Eviction::at_once("no memory".into(), true));
+    world.next_pass_at = world.elapsed;
+    world.run_for(Duration::from_secs(1));
+    assert!(world.node.runtime.is_quiet() && world.node.files.is_none());
+    assert_eq!(world.status().text("phase"), "Running");
+
+    world.run_for(SETTLING_TIME);
+    assert_eq!(world.status().text("reason"), "Evicted");
+    assert_eq!(world.status()["containerStatuses"][0].int("state.terminated.exitCode"), Some(137));
+}
+
+#[test]
 fn a_completed_pod_keeps_its_containers_until_the_disk_is_short() {
     let mut world = World::with(json!({"restartPolicy": "Never"}));
     let id = world.node.runtime.instances[0].id.clone();
