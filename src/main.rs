@@ -46,6 +46,11 @@ fn main() -> ExitCode {
         Some(name) if name == skiff_restic::jail::PROGRAM => return skiff_restic::jail::main(),
         _ => (),
     }
+    if let Some(code) =
+        std::env::args_os().next().and_then(|name| kubelet::evict::memory::watchdog::run_if_named(&name))
+    {
+        return code;
+    }
     if let Some(code) = std::env::args().next().and_then(|argv0| network::cni::run_if_named(&argv0)) {
         return code;
     }

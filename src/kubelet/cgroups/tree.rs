@@ -184,23 +184,13 @@ impl Cgroups {
     }
 
     pub(crate) fn processes_of(&self, uid: &str) -> BTreeSet<i32> {
-        let mut dirs = Vec::from_iter(self.pod_dirs(uid));
-        let mut pids = BTreeSet::new();
-        while let Some(dir) = dirs.pop() {
-            let Ok(list) = fs::read_to_string(dir.join("cgroup.procs")) else { continue };
-            pids.extend(list.lines().filter_map(|pid| pid.parse::<i32>().ok()));
-            dirs.extend(children(&dir));
-        }
-        pids
+        processes_in(self.pod_dirs(uid))
     }
 
     /// Kills what is left in the cgroup of a pod that has stopped according to the runtime.
     pub(crate) fn kill_pod(&self, uid: &str) {
-        // A process of another PID namespace is listed as 0, which would mean this process group.
-        for pid in self.processes_of(uid).into_iter().filter(|pid| *pid > 1) {
-            if kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok() {
-                tracing::info!(uid, pid, "killed a process that a pod has left behind");
-            }
+        for pid in kill_processes(self.processes_of(uid)) {
+            tracing::info!(uid, pid, "killed a process that a pod has left behind");
         }
     }
 
@@ -229,7 +219,26 @@ impl Cgroups {
     }
 }
 
-fn children(dir: &Path) -> Vec<PathBuf> {
+/// The processes in these cgroups and below them.
+pub(crate) fn processes_in(dirs: impl IntoIterator<Item = PathBuf>) -> BTreeSet<i32> {
+    let mut dirs = Vec::from_iter(dirs);
+    let mut pids = BTreeSet::new();
+    while let Some(dir) = dirs.pop() {
+        let Ok(list) = fs::read_to_string(dir.join("cgroup.procs")) else { continue };
+        pids.extend(list.lines().filter_map(|pid| pid.parse::<i32>().ok()));
+        dirs.extend(children(&dir));
+    }
+    pids
+}
+
+/// Returns the processes that it has killed.
+pub(crate) fn kill_processes(mut pids: BTreeSet<i32>) -> BTreeSet<i32> {
+    // A process of another PID namespace is listed as 0, which would mean this process group.
+    pids.retain(|pid| *pid > 1 && kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok());
+    pids
+}
+
+pub(crate) fn children(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }

@@ -2,8 +2,10 @@
 //!
 //! Thresholds are checked every ten seconds. Under disk pressure, the old directories of volumes, the logs of deleted
 //! containers, unused images and the containers of ended pods are removed first. Then one pod is evicted at a time.
+//! Disks are slow to measure, so [`memory`] has a loop of its own.
 
 pub mod limits;
+pub mod memory;
 pub mod pressure;
 pub mod rank;
 pub mod signals;
@@ -16,15 +18,14 @@ use std::time::Duration;
 
 use self::limits::LocalUse;
 use self::rank::{Candidate, Storage};
-use self::signals::{IMAGE_DISK, IMAGE_INODES, MEMORY, NODE_DISK, NODE_INODES, PIDS, Shared};
+use self::signals::{IMAGE_DISK, IMAGE_INODES, NODE_DISK, NODE_INODES, PIDS, Shared};
 use self::thresholds::{Met, Reading, Tracker};
 use super::cgroups::qos::QosClass;
 use super::context::{Context, ContextRef};
 use super::images::collect::Collector;
 use super::metrics::EVICTIONS;
-use super::node::facts::{self, meminfo};
+use super::node::facts;
 use super::pods::manager::Pods;
-use super::pods::pace;
 use super::pods::plan::Eviction;
 use super::pods::seen::Seen;
 use super::spec::Pod;
@@ -45,12 +46,16 @@ const POOL_DRIFT_BYTES_MAX: u64 = 16 << 20;
 /// Priority of resources under pressure.
 const ORDER: [Shared; 4] = [Shared::Memory, Shared::Disk, Shared::Inodes, Shared::Pids];
 
-/// Runs the eviction loop.
+/// Runs the eviction loops.
 pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
+    tokio::join!(memory::run(&ctx, &pods), guard_disks_and_pids(&ctx, &pods, &collector));
+}
+
+async fn guard_disks_and_pids(ctx: &Context, pods: &Pods, collector: &Collector) {
     let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);
-    let mut observe = || tracker.observe(&readings(&ctx), ctx.clock.elapsed());
+    let mut observe = || tracker.observe(&readings(ctx), ctx.clock.elapsed());
     // Admission and the node's conditions do not wait for the first eviction, which needs the pods.
-    note_pressure(&ctx, &observe());
+    note_pressure(ctx, &observe());
 
     // Until then, the last evicted pod may be in its grace period. Only a hard threshold does not wait for it.
     let mut settled_at = Duration::ZERO;
@@ -58,45 +63,49 @@ pub async fn run(ctx: ContextRef, pods: Arc<Pods>, collector: Arc<Collector>) {
         tokio::time::sleep(LOOK_PERIOD).await;
         let mut met = observe();
         // Before the node reports pressure, which would keep pods away for minutes.
-        while erase_old_directory(&ctx, &met).await {
+        while erase_old_directory(ctx, &met).await {
             met = observe();
         }
-        note_pressure(&ctx, &met);
-        ctx.config.problems.set(pace::REASON, ctx.pace.has_refused_pods().then(|| pace::PROBLEM.to_owned()));
+        note_pressure(ctx, &met);
         let is_settled = ctx.clock.elapsed() >= settled_at;
         let Some(short) = worst(&met, is_settled).map(|one| one.observed.shared()) else {
-            hold_to_limits(&ctx, &pods).await;
+            hold_to_limits(ctx, pods).await;
             continue;
         };
-        let node = super::node::reference(&ctx.config.node_name);
-        let message = format!("Attempting to reclaim {}", short.resource());
-        ctx.recorder.record(ObjectEvent::warning(node, "EvictionThresholdMet", message));
+        announce(ctx, short);
 
-        if limits_come_first(short) && hold_to_limits(&ctx, &pods).await {
+        if limits_come_first(short) && hold_to_limits(ctx, pods).await {
             tokio::time::sleep(SETTLE).await;
             continue;
         }
         if lacks_disk(&met) {
-            reclaim_disk(&ctx, &pods, &collector, &mut observe).await;
+            reclaim_disk(ctx, pods, collector, &mut observe).await;
             met = observe();
         }
 
         let evicted = match worst(&met, is_settled) {
-            Some(worst) => evict_one(&ctx, &pods, worst).await,
+            Some(worst) => evict_one(ctx, pods, worst).await,
             None => None,
         };
         if let Some((pod, grace)) = evicted {
             settled_at = ctx.clock.elapsed().saturating_add(grace);
-            let _ = tokio::time::timeout(SETTLE, until_freed(&pods, &pod, lacks_disk(&met))).await;
+            let _ = tokio::time::timeout(SETTLE, until_freed(pods, &pod, lacks_disk(&met))).await;
         }
         if !limits_come_first(short) {
-            hold_to_limits(&ctx, &pods).await;
+            hold_to_limits(ctx, pods).await;
         }
     }
 }
 
 fn note_pressure(ctx: &Context, met: &[Met]) {
-    ctx.pressures.note(met.iter().map(|one| one.observed.shared()), ctx.clock.elapsed());
+    let short = met.iter().map(|one| one.observed.shared());
+    ctx.pressures.note_of(&[Shared::Disk, Shared::Pids], short, ctx.clock.elapsed());
+}
+
+fn announce(ctx: &Context, short: Shared) {
+    let node = super::node::reference(&ctx.config.node_name);
+    let message = format!("Attempting to reclaim {}", short.resource());
+    ctx.recorder.record(ObjectEvent::warning(node, "EvictionThresholdMet", message));
 }
 
 /// The threshold to evict a pod for.
@@ -105,7 +114,7 @@ fn worst(met: &[Met], is_settled: bool) -> Option<&Met> {
     ORDER.iter().find_map(|shared| due().find(|one| one.observed.shared() == *shared))
 }
 
-/// A pod over its own limit goes before its neighbours. A lack of memory cannot wait until disks are measured.
+/// A pod over its own limit goes before its neighbours. A lack of PIDs cannot wait until disks are measured.
 fn limits_come_first(short: Shared) -> bool {
     short.is_on_disk()
 }
@@ -116,10 +125,6 @@ fn lacks_disk(met: &[Met]) -> bool {
 
 /// Erases one directory that a move or a restore has left on a disk that is short. Returns whether it has.
 async fn erase_old_directory(ctx: &Context, met: &[Met]) -> bool {
-    // A lack of memory cannot wait for an erasure.
-    if worst(met, true).is_some_and(|one| one.observed.shared() == Shared::Memory) {
-        return false;
-    }
     for one in met.iter().filter(|one| one.is_due && one.observed.shared().is_on_disk()) {
         let is_for_images = [&IMAGE_DISK, &IMAGE_INODES].contains(&one.observed.threshold.signal);
         let dir = if is_for_images { ctx.image_dir.clone() } else { ctx.paths.kubelet.clone() };
@@ -183,7 +188,7 @@ async fn until_freed(pods: &Pods, pod: &Pod, lacks_disk: bool) {
     }
 }
 
-/// Memory and PIDs are free when the pod has stopped, or is gone. Nothing tells when its files are.
+/// PIDs are free when the pod has stopped, or is gone. Nothing tells when its files are.
 fn is_freed(seen: Option<&Seen>, lacks_disk: bool) -> bool {
     !lacks_disk && seen.is_none_or(Seen::is_quiet)
 }
@@ -191,9 +196,6 @@ fn is_freed(seen: Option<&Seen>, lacks_disk: bool) -> bool {
 fn readings(ctx: &Context) -> Vec<Reading> {
     let mut found = Vec::new();
     let mut add = |signal, available, capacity| found.push(Reading { signal, available, capacity });
-    if let Some(kib) = meminfo("MemAvailable") {
-        add(&MEMORY, kib * 1024 + ctx.pace.transient_bytes(), ctx.memory_bytes);
-    }
     if let Some(threads) = facts::threads() {
         add(&PIDS, ctx.pids.saturating_sub(threads), ctx.pids);
     }
@@ -220,15 +222,14 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
         return Some((Pod::clone(&pod), Duration::ZERO));
     }
 
-    // A runtime that is short of memory or disk may be unable to answer. Priorities still tell which pod goes first.
+    // A runtime that is short of PIDs or disk may be unable to answer. Priorities still tell which pod goes first.
     let layers = if shared.is_on_disk() { Layers::Measured } else { Layers::Skipped };
     let used = usage::of_pods(ctx, &pods.all(), layers).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the usage of containers; choosing a pod to evict without it");
         Vec::new()
     });
     let storage = Storage::of(met.observed.threshold.signal, has_image_disk(ctx));
-    let mut all = pods.evictable();
-    all.retain(|pod| shared != Shared::Memory || !ctx.pace.holds_back(pod));
+    let all = pods.evictable();
     let mut candidates = Vec::with_capacity(all.len());
     for pod in &all {
         let local = if shared.is_on_disk() { measure(ctx, pod, &used).await } else { LocalUse::default() };
@@ -241,15 +242,22 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
         tracing::warn!("no pod can be evicted");
         return None;
     };
+    Some((first.pod.clone(), evict_candidate(ctx, pods, first, met)))
+}
 
-    let mut eviction = Eviction::at_once(format!("{}{}", met.observed.message(), rank::blame(first, shared)), true);
+/// Returns the grace period.
+fn evict_candidate(ctx: &Context, pods: &Pods, candidate: &Candidate, met: &Met) -> Duration {
+    let shared = met.observed.shared();
+    let message = format!("{}{}", met.observed.message(), rank::blame(candidate, shared));
+    let mut eviction = Eviction::at_once(message, true);
     if met.is_soft {
-        eviction.grace_seconds = ctx.config.settings.eviction.soft_grace_seconds.min(first.pod.grace_seconds());
+        eviction.grace_seconds = ctx.config.settings.eviction.soft_grace_seconds.min(candidate.pod.grace_seconds());
     }
+
     let grace = Duration::from_secs(eviction.grace_seconds.unsigned_abs());
-    ctx.counts.add(&EVICTIONS, &[signal]);
-    pods.evict_annotated(first.pod, eviction, rank::annotations(first, shared));
-    Some((first.pod.clone(), grace))
+    ctx.counts.add(&EVICTIONS, &[met.observed.threshold.signal.name]);
+    pods.evict_annotated(candidate.pod, eviction, rank::annotations(candidate, shared));
+    grace
 }
 
 /// Returns whether it has evicted a pod.
@@ -379,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_eviction_for_memory_waits_only_until_the_last_pod_has_stopped() {
+    fn the_next_eviction_for_pids_waits_only_until_the_last_pod_has_stopped() {
         let sandbox = crate::pods::seen::Sandbox { is_ready: true, ..Default::default() };
         let running = Seen { sandboxes: vec![sandbox], instances: Vec::new() };
         assert!(!is_freed(Some(&running), false));

@@ -7,21 +7,35 @@ use std::time::Duration;
 use super::signals::Shared;
 use crate::node::status::Pressure;
 
-/// Set by the eviction loop, read by node status and pod admission. Times are monotonic.
+/// Set by the eviction loops, read by node status and pod admission. Times are monotonic.
 #[derive(Debug)]
 pub struct Pressures {
     last: Mutex<Last>,
     transition: Duration,
 }
 
-/// When thresholds were last met.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
-    memory: Option<Duration>,
-    disk: Option<Duration>,
-    pids: Option<Duration>,
-    /// When they were last checked.
-    noted: Duration,
+    memory: Condition,
+    disk: Condition,
+    pids: Condition,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Condition {
+    /// A threshold was met at the last check.
+    is_met: bool,
+    met_at: Option<Duration>,
+}
+
+impl Last {
+    fn of(&mut self, shared: Shared) -> &mut Condition {
+        match shared {
+            Shared::Memory => &mut self.memory,
+            Shared::Disk | Shared::Inodes => &mut self.disk,
+            Shared::Pids => &mut self.pids,
+        }
+    }
 }
 
 impl Pressures {
@@ -31,21 +45,23 @@ impl Pressures {
 
     /// Records the resources whose thresholds are met at `now`.
     pub fn note(&self, short: impl IntoIterator<Item = Shared>, now: Duration) {
+        self.note_of(&[Shared::Memory, Shared::Disk, Shared::Pids], short, now);
+    }
+
+    /// As [`Self::note`], after a check of only some resources.
+    pub(super) fn note_of(&self, checked: &[Shared], short: impl IntoIterator<Item = Shared>, now: Duration) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.noted = now;
+        for &shared in checked {
+            last.of(shared).is_met = false;
+        }
         for shared in short {
-            match shared {
-                Shared::Memory => last.memory = Some(now),
-                Shared::Disk | Shared::Inodes => last.disk = Some(now),
-                Shared::Pids => last.pids = Some(now),
-            }
+            *last.of(shared) = Condition { is_met: true, met_at: Some(now) };
         }
     }
 
     pub fn at(&self, now: Duration) -> Pressure {
         let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let lasts =
-            |at: Option<Duration>| at.is_some_and(|at| at == last.noted || now.saturating_sub(at) < self.transition);
+        let lasts = |it: Condition| it.is_met || it.met_at.is_some_and(|at| now.saturating_sub(at) < self.transition);
         Pressure { memory: lasts(last.memory), disk: lasts(last.disk), pids: lasts(last.pids) }
     }
 }
@@ -62,5 +78,13 @@ mod tests {
         pressures.note([], secs(410));
         assert!(pressures.at(secs(699)).memory && !pressures.at(secs(699)).disk);
         assert!(!pressures.at(secs(700)).memory);
+    }
+
+    #[test]
+    fn a_check_of_the_disks_does_not_end_memory_pressure() {
+        let pressures = Pressures::lasting(Duration::ZERO);
+        pressures.note_of(&[Shared::Memory], [Shared::Memory], Duration::ZERO);
+        pressures.note_of(&[Shared::Disk], [], Duration::from_secs(1));
+        assert!(pressures.at(Duration::from_secs(2)).memory);
     }
 }

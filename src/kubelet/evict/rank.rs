@@ -63,24 +63,26 @@ impl Candidate<'_> {
             Shared::Pids => self.group.processes,
         }
     }
+}
 
-    fn requests_of(&self, shared: Shared) -> u64 {
-        let name = match shared {
-            Shared::Memory => "memory",
-            Shared::Disk => "ephemeral-storage",
-            Shared::Inodes | Shared::Pids => return 0,
-        };
-        totals::amount(&totals::requests(&self.pod.spec), name).value().max(0) as u64
-    }
+pub(super) fn requested(pod: &Pod, shared: Shared) -> u64 {
+    let name = match shared {
+        Shared::Memory => "memory",
+        Shared::Disk => "ephemeral-storage",
+        Shared::Inodes | Shared::Pids => return 0,
+    };
+    totals::amount(&totals::requests(&pod.spec), name).value().max(0) as u64
+}
+
+/// The pod with the least key goes first.
+pub(super) fn key(uses: u64, requested: u64, priority: i64) -> impl Ord {
+    (uses <= requested, priority, Reverse(i128::from(uses) - i128::from(requested)))
 }
 
 /// Candidates in eviction order, without critical pods.
 pub fn order<'a, 'b>(candidates: &'b [Candidate<'a>], shared: Shared) -> Vec<&'b Candidate<'a>> {
     let mut ranked: Vec<&Candidate> = candidates.iter().filter(|one| !is_critical(one.pod)).collect();
-    ranked.sort_by_cached_key(|one| {
-        let (uses, requested) = (one.uses(shared), one.requests_of(shared));
-        (uses <= requested, one.pod.spec.priority.unwrap_or(0), Reverse(i128::from(uses) - i128::from(requested)))
-    });
+    ranked.sort_by_cached_key(|one| key(one.uses(shared), requested(one.pod, shared), one.pod.priority()));
     ranked
 }
 

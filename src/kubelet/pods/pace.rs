@@ -6,8 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use crate::lock;
 use crate::node::facts::meminfo;
 use crate::node::sizing::Sizing;
 use crate::spec::{CRITICAL_PRIORITY, Container, Pod};
-use crate::usage::group;
+use crate::usage::memory::room_in;
 use skiff_base::clock::ClockRef;
 use skiff_object::Timestamp;
 
@@ -57,6 +56,8 @@ pub struct Pace {
     is_small: bool,
     /// The cgroup of all pods, if its limit is so low that a few starts could reach it.
     pods_dir: Option<PathBuf>,
+    /// The part of that limit which is not allocatable. Pods that reach into it are evicted.
+    pods_threshold_bytes: u64,
     clock: ClockRef,
     queue: Mutex<Queue>,
     changed: Notify,
@@ -123,6 +124,7 @@ impl Pace {
             threshold_bytes: sizing.map(|sizing| sizing.threshold_bytes().min(hard_bytes)),
             is_small,
             pods_dir: cgroups.filter(|_| is_small).and_then(|it| it.hierarchy().dir("memory", &it.root_path())),
+            pods_threshold_bytes: hard_bytes.saturating_sub(config.reserved.code_bytes),
             clock,
             queue: Mutex::default(),
             changed: Notify::new(),
@@ -177,7 +179,11 @@ impl Pace {
     pub fn transient_bytes(&self) -> u64 {
         let mut queue = lock(&self.queue);
         queue.expire(self.clock.elapsed());
-        if self.is_small && queue.starting() > 0 { TRANSIENT_BYTES } else { 0 }
+        if queue.starting() > 0 { self.transient_bytes_max() } else { 0 }
+    }
+
+    pub(crate) fn transient_bytes_max(&self) -> u64 {
+        if self.is_small { TRANSIENT_BYTES } else { 0 }
     }
 
     async fn turn(&self, pod: &Pod, start: Start, bytes: u64) -> Option<Turn<'_>> {
@@ -203,20 +209,9 @@ impl Pace {
         let headroom = |threshold: u64| Some((meminfo("MemAvailable")? * 1024).saturating_sub(threshold));
         // Without a reading nothing is evicted either, and no pod would ever start.
         let of_machine = self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX);
-        self.pods_dir.as_deref().and_then(room_in).map_or(of_machine, |of_pods| of_pods.min(of_machine))
+        let Some(room) = self.pods_dir.as_deref().and_then(room_in) else { return of_machine };
+        room.available_bytes.saturating_sub(self.pods_threshold_bytes).min(of_machine)
     }
-}
-
-/// What a cgroup can take before the kernel kills in it. `None` without a limit, and with cgroup v1.
-fn room_in(dir: &Path) -> Option<u64> {
-    let number = |name: &str| fs::read_to_string(dir.join(name)).ok()?.trim().parse::<u64>().ok();
-    let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
-
-    // Unlike `file`, these do not include a tmpfs, which cannot be dropped.
-    let cache_bytes = group::field(&stat, "active_file") + group::field(&stat, "inactive_file");
-
-    let used_bytes = number("memory.current")?.saturating_sub(cache_bytes);
-    Some(number("memory.max")?.saturating_sub(used_bytes))
 }
 
 /// The outcome of a start for which there is no room.
@@ -339,19 +334,6 @@ mod tests {
             queue.leave(place, now);
         }
         verdict
-    }
-
-    #[test]
-    fn cached_files_take_no_room_in_the_cgroup_of_pods() {
-        let dir = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-        write("memory.stat", "anon 30\nfile 50\ninactive_file 25\nactive_file 15\n");
-        write("memory.current", "90\n");
-        write("memory.max", "100\n");
-        assert_eq!(super::room_in(dir.path()), Some(50));
-
-        write("memory.max", "max\n");
-        assert_eq!(super::room_in(dir.path()), None);
     }
 
     #[test]

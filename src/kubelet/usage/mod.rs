@@ -5,6 +5,7 @@
 
 pub mod detail;
 pub mod group;
+pub(crate) mod memory;
 pub mod network;
 pub mod rates;
 pub mod stats;

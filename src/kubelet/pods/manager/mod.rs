@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 pub use self::pause::Paused;
-use super::plan::Eviction;
+use super::plan::{EVICTED, Eviction};
 use super::sources::Wanted;
 use super::worker::{Handle, PodUpdate, Signals, Worker};
 use super::{admit, allocate, resize};
@@ -30,6 +30,7 @@ use crate::cgroups::qos::QosClass;
 use crate::containerd::events::{self, RuntimeEvent};
 use crate::context::ContextRef;
 use crate::devices::cpus;
+use crate::evict::rank::is_critical;
 use crate::images::Images;
 use crate::spec::Pod;
 use crate::static_pods::{self, Manifest, mirror};
@@ -53,6 +54,8 @@ pub struct Pods {
     workers: Mutex<HashMap<String, WorkerEntry>>,
     /// Notified when pods of this node have changed.
     changed: Notify,
+    /// Notified when [`Self::residents`] may have changed.
+    pub(crate) residents_changed: Notify,
     /// Notified when a pod of the API may lack a worker.
     resync_due: Notify,
     sweep_due: Notify,
@@ -83,6 +86,7 @@ impl Pods {
             scope: scope.child("pods"),
             workers: Mutex::default(),
             changed: Notify::new(),
+            residents_changed: Notify::new(),
             resync_due: Notify::new(),
             sweep_due: Notify::new(),
             pauses_new: AtomicBool::new(false),
@@ -128,6 +132,21 @@ impl Pods {
         updates.filter(stays).map(|update| update.pod).collect()
     }
 
+    /// The pods that a lack of memory may end, each with whether it is already evicted. A pod that was preempted or deleted
+    /// is among them, since it keeps its memory through its grace period.
+    pub(crate) fn residents(&self) -> Vec<(Arc<Pod>, bool)> {
+        let mut residents = Vec::new();
+        for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
+            let update = updates.borrow();
+            let is_evicted = update.evicted.as_ref().is_some_and(|eviction| eviction.reason == EVICTED);
+            let has_memory = update.takes_room() || is_evicted || !signals.seen().is_quiet();
+            if has_memory && !update.pod.is_static && !is_critical(&update.pod) {
+                residents.push((update.pod.clone(), is_evicted));
+            }
+        }
+        residents
+    }
+
     /// Evicts a pod. Its object is kept with phase Failed. A static pod stays, since nothing would replace it.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
         self.evict_annotated(pod, eviction, Vec::new());
@@ -143,6 +162,7 @@ impl Pods {
         if let Some(worker) = self.lock().get(pod.uid()) {
             worker.handle.updates.send_modify(|update| update.evict(eviction));
         }
+        self.residents_changed.notify_one();
     }
 
     /// Stops a pod at once that still runs in the grace period of a soft eviction, and returns it.
@@ -214,6 +234,7 @@ impl Pods {
         }
         self.allocate_deferred();
         self.changed.notify_one();
+        self.residents_changed.notify_one();
     }
 
     /// The pods of the API that have no worker, as if they were new.

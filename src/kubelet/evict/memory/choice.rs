@@ -1,0 +1,247 @@
+//! Decides whether memory is short, and which pod has to go. Pure.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::evict::rank;
+use crate::usage::memory::{MemoryUse, Room};
+
+/// With less room in the cgroup of all pods, the kernel is about to kill in it.
+const ROOM_BYTES_MIN: u64 = 4 << 20;
+/// A pod is greedy if it holds so much more than it requests. Evicting a smaller one would cure nothing.
+const EXCESS_BYTES_MIN: u64 = 4 << 20;
+/// An evicted pod that has not given its memory back after so long spares no other pod any more.
+const LEAVING_TIME_MAX: Duration = Duration::from_secs(30);
+/// Memory has stalled if nothing could run for half of this time.
+const STALL_WINDOW: Duration = Duration::from_secs(2);
+
+/// The node's settings from which the watchdog's thresholds follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Thresholds {
+    /// The hard threshold of `memory.available`.
+    pub hard_bytes: u64,
+    /// The part of the hard threshold that is already kept out of the limit of all pods.
+    pub code_bytes: u64,
+    /// What the start of a container may borrow from the hard threshold.
+    pub borrowed_bytes: u64,
+}
+
+/// A pod that may be evicted, or has been.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Resident {
+    pub uid: String,
+    /// The directory of its memory cgroup.
+    pub dir: Option<PathBuf>,
+    pub priority: i64,
+    pub requested_bytes: u64,
+    pub is_evicted: bool,
+}
+
+pub(super) struct Measured<'a> {
+    pub resident: &'a Resident,
+    pub used: MemoryUse,
+    pub has_processes: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Shortage {
+    pub available_bytes: u64,
+    pub threshold_bytes: u64,
+}
+
+/// The pods among which a victim is chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suspects {
+    All,
+    Greedy,
+}
+
+/// The numbers are indices of pods.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Evict(usize),
+    /// This pod is evicted, but still runs.
+    Finish(usize),
+    /// Evicted pods are about to give back enough.
+    Wait,
+    NoSuspect,
+}
+
+/// Remembers since when it has been waiting for each evicted pod.
+#[derive(Default)]
+pub(super) struct Judge {
+    leaving_since: HashMap<String, Duration>,
+}
+
+/// Turns the kernel's total time of stalls into a statement about the last seconds.
+#[derive(Default)]
+pub(super) struct StallMeter {
+    /// The time and the total at the beginning of the current window.
+    window: Option<(Duration, Duration)>,
+    is_stalled: bool,
+}
+
+impl Thresholds {
+    /// `MemAvailable` includes the code of running programs. A stall shows that this code is being dropped.
+    pub fn of_machine(self, available_bytes: u64, is_stalled: bool) -> Option<Shortage> {
+        let threshold_bytes = match is_stalled {
+            true => self.hard_bytes.saturating_add(self.code_bytes),
+            false => self.hard_bytes.saturating_sub(self.borrowed_bytes),
+        };
+        Shortage::below(threshold_bytes, available_bytes)
+    }
+
+    /// The room includes the pods' cached files. A stall shows that they cannot do without them.
+    pub fn of_pods(self, room: Room, is_stalled: bool) -> Option<Shortage> {
+        let beyond_allocatable = self.hard_bytes.saturating_sub(self.code_bytes);
+        let for_files = if is_stalled { self.hard_bytes.min(room.limit_bytes / 4) } else { 0 };
+        Shortage::below(beyond_allocatable.max(for_files).max(ROOM_BYTES_MIN), room.available_bytes)
+    }
+}
+
+impl Shortage {
+    fn below(threshold_bytes: u64, available_bytes: u64) -> Option<Self> {
+        (available_bytes < threshold_bytes).then_some(Self { available_bytes, threshold_bytes })
+    }
+}
+
+impl Judge {
+    pub fn decide(&mut self, shortage: Shortage, suspects: Suspects, pods: &[Measured], now: Duration) -> Verdict {
+        self.leaving_since.retain(|uid, _| pods.iter().any(|pod| pod.resident.uid == *uid));
+
+        let mut promised_bytes = 0;
+        for (index, pod) in pods.iter().enumerate().filter(|(_, pod)| pod.resident.is_evicted) {
+            let since = *self.leaving_since.entry(pod.resident.uid.clone()).or_insert(now);
+            if now.saturating_sub(since) >= LEAVING_TIME_MAX {
+                continue;
+            }
+            if pod.has_processes {
+                return Verdict::Finish(index);
+            }
+            // The files of a tmpfs stay until the pod's worker has unmounted it.
+            promised_bytes += pod.used.held_bytes;
+        }
+        if promised_bytes > shortage.threshold_bytes.saturating_sub(shortage.available_bytes) {
+            return Verdict::Wait;
+        }
+
+        let staying = pods.iter().enumerate().filter(|(_, pod)| !pod.resident.is_evicted);
+        let suspected = staying.filter(|(_, pod)| suspects == Suspects::All || pod.is_greedy());
+        let first = suspected.min_by_key(|(_, pod)| {
+            // The watchdog's report of such a pod may still be on its way, and nothing is lost with it.
+            let is_killed = pod.is_greedy() && !pod.has_processes;
+            (!is_killed, rank::key(pod.used.working_set_bytes, pod.resident.requested_bytes, pod.resident.priority))
+        });
+        first.map_or(Verdict::NoSuspect, |(index, _)| Verdict::Evict(index))
+    }
+}
+
+impl Measured<'_> {
+    fn is_greedy(&self) -> bool {
+        self.used.held_bytes.saturating_sub(self.resident.requested_bytes) >= EXCESS_BYTES_MIN
+    }
+}
+
+impl StallMeter {
+    /// Returns whether the last complete window was stalled. After a pause, the first window includes that pause.
+    pub fn observe(&mut self, total: Duration, now: Duration) -> bool {
+        let (began, before) = *self.window.get_or_insert((now, total));
+        let length = now.saturating_sub(began);
+        if length >= STALL_WINDOW {
+            self.is_stalled = total.saturating_sub(before) >= length / 2;
+            self.window = Some((now, total));
+        }
+        self.is_stalled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const SHORT_BY_10: Shortage = Shortage { available_bytes: 30 * MIB, threshold_bytes: 40 * MIB };
+
+    /// Each pod is its held MiB, followed by words such as `request=8`, `priority=5`, `evicted` and `dead`.
+    fn decide(judge: &mut Judge, suspects: Suspects, pods: &[&str], seconds: u64) -> Verdict {
+        let value = |pod: &str, name: &str| {
+            pod.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0)
+        };
+        let resident = |(index, pod): (usize, &&str)| Resident {
+            uid: index.to_string(),
+            dir: None,
+            priority: value(pod, "priority=") as i64,
+            requested_bytes: value(pod, "request=") * MIB,
+            is_evicted: pod.contains("evicted"),
+        };
+        let residents: Vec<Resident> = pods.iter().enumerate().map(resident).collect();
+
+        let mut measured = Vec::new();
+        for (resident, pod) in residents.iter().zip(pods) {
+            let held_bytes = value(pod, "") * MIB;
+            let used = MemoryUse { held_bytes, working_set_bytes: held_bytes + value(pod, "cache=") * MIB };
+            measured.push(Measured { resident, used, has_processes: !pod.contains("dead") });
+        }
+        judge.decide(SHORT_BY_10, suspects, &measured, Duration::from_secs(seconds))
+    }
+
+    fn first(suspects: Suspects, pods: &[&str]) -> Verdict {
+        decide(&mut Judge::default(), suspects, pods, 0)
+    }
+
+    #[test]
+    fn pods_above_their_requests_go_first_and_then_those_of_low_priority() {
+        assert_eq!(first(Suspects::All, &["90 request=100", "9 priority=5", "30 priority=5"]), Verdict::Evict(2));
+        assert_eq!(first(Suspects::All, &["30 priority=5", "1"]), Verdict::Evict(1));
+    }
+
+    #[test]
+    fn a_pod_whose_files_have_outlived_its_processes_goes_before_any_that_runs() {
+        assert_eq!(first(Suspects::All, &["1", "30 priority=5 dead"]), Verdict::Evict(1));
+    }
+
+    #[test]
+    fn the_watchdog_spares_small_pods_and_those_within_their_requests() {
+        assert_eq!(first(Suspects::Greedy, &["1", "3 cache=20", "90 request=90"]), Verdict::NoSuspect);
+        assert_eq!(first(Suspects::Greedy, &["1", "30 priority=5"]), Verdict::Evict(1));
+    }
+
+    #[test]
+    fn no_other_pod_goes_while_an_evicted_one_runs_or_holds_what_is_missing() {
+        assert_eq!(first(Suspects::All, &["20", "1 evicted"]), Verdict::Finish(1));
+        assert_eq!(first(Suspects::All, &["20", "11 evicted dead"]), Verdict::Wait);
+        assert_eq!(first(Suspects::All, &["20", "9 evicted dead"]), Verdict::Evict(0));
+    }
+
+    #[test]
+    fn an_evicted_pod_that_does_not_end_protects_others_only_for_a_while() {
+        let mut judge = Judge::default();
+        let verdicts = [100, 129, 130].map(|at| decide(&mut judge, Suspects::All, &["20", "50 evicted"], at));
+        assert_eq!(verdicts, [Verdict::Finish(1), Verdict::Finish(1), Verdict::Evict(0)]);
+    }
+
+    #[test]
+    fn a_stall_raises_both_thresholds() {
+        let in_mib = |hard: u64, code: u64, borrowed: u64, limit: u64| {
+            let given = Thresholds { hard_bytes: hard * MIB, code_bytes: code * MIB, borrowed_bytes: borrowed * MIB };
+            let full = Room { limit_bytes: limit * MIB, available_bytes: 0 };
+            let all =
+                [false, true].map(|is_stalled| [given.of_machine(0, is_stalled), given.of_pods(full, is_stalled)]);
+            all.map(|both| both.map(|shortage| shortage.unwrap().threshold_bytes / MIB))
+        };
+        assert_eq!(in_mib(41, 41, 16, 67), [[25, 4], [82, 16]]);
+        assert_eq!(in_mib(100, 48, 0, 3_698), [[100, 52], [148, 100]]);
+    }
+
+    #[test]
+    fn only_a_lasting_stall_counts() {
+        let mut meter = StallMeter::default();
+        let readings = [(0, 0), (900, 1_000), (1_500, 2_000), (1_600, 3_000), (1_700, 4_000), (9_000, 600_000)];
+        let stalled =
+            readings.map(|(total, now)| meter.observe(Duration::from_millis(total), Duration::from_millis(now)));
+        assert_eq!(stalled, [false, false, true, true, false, false]);
+    }
+}

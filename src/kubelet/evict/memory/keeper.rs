@@ -1,0 +1,88 @@
+//! Starts the watchdog, tells it the node's pods, and turns its kills into evictions.
+
+use std::io;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStdin, ChildStdout, Command};
+
+use super::choice::Thresholds;
+use super::watchdog::{self, Orders, Report};
+use super::{evict, pods_dir, residents};
+use crate::context::{Context, ContextRef};
+use crate::evict::signals::{MEMORY, Shared};
+use crate::evict::thresholds::is_off;
+use crate::pods::manager::Pods;
+use skiff_base::service::Scope;
+
+/// Changes of pods come in bursts.
+const UPDATE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Does nothing on a node without a hard threshold for memory.
+pub(crate) fn start(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>) {
+    let reserved = &ctx.config.reserved;
+    let hard = reserved.eviction_hard.iter().find(|threshold| *threshold.signal == MEMORY && !is_off(threshold));
+    let Some(hard) = hard.filter(|_| watchdog::is_in_executable()) else { return };
+    let thresholds = Thresholds {
+        hard_bytes: hard.least.of(ctx.memory_bytes),
+        code_bytes: reserved.code_bytes,
+        borrowed_bytes: ctx.pace.transient_bytes_max(),
+    };
+
+    let (ctx, pods) = (ctx.clone(), pods.clone());
+    scope.supervise("memory watchdog", move || run(ctx.clone(), pods.clone(), thresholds));
+}
+
+async fn run(ctx: ContextRef, pods: Arc<Pods>, thresholds: Thresholds) -> io::Result<()> {
+    let mut child = Command::new("/proc/self/exe")
+        .arg0(watchdog::PROGRAM)
+        // It frees next to nothing, so the allocator needs no thread for that.
+        .env("_RJEM_MALLOC_CONF", "background_thread:false")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()?;
+    let (input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+
+    tokio::select! {
+        biased;
+        ended = follow_reports(&ctx, &pods, output) => ended,
+        ended = send_orders(&ctx, &pods, thresholds, input) => ended,
+    }
+}
+
+async fn send_orders(ctx: &Context, pods: &Pods, thresholds: Thresholds, mut input: ChildStdin) -> io::Result<()> {
+    let mut sent = None;
+    loop {
+        let orders = Orders { thresholds, pods_dir: pods_dir(ctx), residents: residents(ctx, &pods.residents()) };
+        if sent.as_ref() != Some(&orders) {
+            let mut line = serde_json::to_vec(&orders)?;
+            line.push(b'\n');
+            input.write_all(&line).await?;
+            sent = Some(orders);
+        }
+
+        tokio::time::sleep(UPDATE_PAUSE).await;
+        pods.residents_changed.notified().await;
+    }
+}
+
+async fn follow_reports(ctx: &Context, pods: &Pods, output: ChildStdout) -> io::Result<()> {
+    let mut lines = BufReader::new(output).lines();
+    while let Some(line) = lines.next_line().await? {
+        match serde_json::from_str(&line)? {
+            Report::Killed(victim) => {
+                evict(ctx, pods, &victim, None);
+                ctx.pressures.note_of(&[Shared::Memory], [Shared::Memory], ctx.clock.elapsed());
+                crate::evict::announce(ctx, Shared::Memory);
+            }
+            Report::Hindered(why) => tracing::info!("the memory watchdog may come too late: {why}"),
+            Report::Failed(why) => return Err(io::Error::other(why)),
+        }
+    }
+    Err(io::Error::other("its process has ended"))
+}

@@ -1,0 +1,223 @@
+//! The child process that kills a greedy pod while the rest of the node may be stalled. See `docs/design/pressure.md`.
+//!
+//! Its code and data are locked in memory, and it needs only the kernel's files. It reads [`Orders`] from its standard
+//! input and writes [`Report`]s to its standard output, each as a line of JSON. It ends with its input.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::mman::{MlockAllFlags, mlockall};
+use serde::{Deserialize, Serialize};
+
+use super::choice::{Judge, Resident, Shortage, StallMeter, Suspects, Thresholds, Verdict};
+use super::triggers::{CGROUP_PRESSURE, MACHINE_PRESSURE, Trigger, total_stall};
+use super::victim::{Victim, measure};
+use crate::cgroups::tree::{kill_processes, processes_in};
+use crate::node::facts::meminfo;
+use crate::usage::memory::room_in;
+
+/// The name by which the executable is called.
+pub(super) const PROGRAM: &str = "skiff-watchdog";
+const LOOK_PERIOD: Duration = Duration::from_millis(200);
+/// For so long after a trigger, the watchdog goes on looking. A trigger for stalls fires only every 2 s.
+const ALERT_TIME: Duration = Duration::from_secs(5);
+const NICENESS: i32 = -20;
+
+/// Another program that uses this library would start itself again instead of a watchdog.
+static IS_IN_EXECUTABLE: AtomicBool = AtomicBool::new(false);
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Orders {
+    pub thresholds: Thresholds,
+    /// The memory cgroup of all pods.
+    pub pods_dir: Option<PathBuf>,
+    pub residents: Vec<Resident>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Report {
+    Killed(Victim),
+    /// The watchdog works, but lacks something.
+    Hindered(String),
+    Failed(String),
+}
+
+struct Watchdog {
+    orders: Orders,
+    judge: Judge,
+    stalls: Stalls,
+}
+
+#[derive(Default)]
+struct Stalls {
+    machine: StallMeter,
+    pods: StallMeter,
+}
+
+/// Runs the watchdog if the executable is called by its name. Only a program that calls this in `main` gets a watchdog.
+pub fn run_if_named(name: &std::ffi::OsStr) -> Option<ExitCode> {
+    IS_IN_EXECUTABLE.store(true, Ordering::Relaxed);
+    if name != PROGRAM {
+        return None;
+    }
+
+    let Err(error) = run() else { return Some(ExitCode::SUCCESS) };
+    send(&mut io::stdout(), &Report::Failed(error.to_string()));
+    Some(ExitCode::FAILURE)
+}
+
+pub(super) fn is_in_executable() -> bool {
+    IS_IN_EXECUTABLE.load(Ordering::Relaxed)
+}
+
+fn run() -> io::Result<()> {
+    let mut input = BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let Some(orders) = receive(&mut input)? else { return Ok(()) };
+
+    let triggers = Trigger::open_all(orders.pods_dir.as_deref());
+    if triggers.is_empty() {
+        send(&mut output, &Report::Hindered("the kernel does not announce memory pressure".into()));
+    }
+    if let Err(error) = prepare_process() {
+        send(&mut output, &Report::Hindered(format!("its memory cannot be locked: {error}")));
+    }
+    let mut watchdog = Watchdog { orders, judge: Judge::default(), stalls: Stalls::default() };
+    watchdog.rehearse()?;
+
+    let started = Instant::now();
+    let mut alert_until = ALERT_TIME;
+    loop {
+        let is_alert = started.elapsed() < alert_until;
+        if is_alert {
+            watchdog.look(&mut output, started.elapsed());
+            // A flood of events must not keep it busy.
+            std::thread::sleep(LOOK_PERIOD);
+        }
+
+        let timeout = if is_alert { PollTimeout::ZERO } else { PollTimeout::NONE };
+        let (mut has_input, has_fired) = wait(input.get_ref(), &triggers, timeout)?;
+        if has_fired {
+            alert_until = started.elapsed() + ALERT_TIME;
+        }
+        while has_input {
+            let Some(orders) = receive(&mut input)? else { return Ok(()) };
+            watchdog.orders = orders;
+            has_input = !input.buffer().is_empty();
+        }
+    }
+}
+
+impl Watchdog {
+    fn look(&mut self, output: &mut File, now: Duration) {
+        if self.orders.shortage(&mut self.stalls, now).is_none() {
+            return;
+        }
+        let pods = measure(&self.orders.residents);
+        // The kernel may have killed the greedy pod while the others were measured.
+        let Some(shortage) = self.orders.shortage(&mut self.stalls, now) else { return };
+
+        let index = match self.judge.decide(shortage, Suspects::Greedy, &pods, now) {
+            // Before the kill, so that the pod's worker knows the reason when it sees the exits.
+            Verdict::Evict(index) => {
+                send(output, &Report::Killed(Victim::of(&pods[index], shortage)));
+                index
+            }
+            Verdict::Finish(index) => index,
+            Verdict::Wait | Verdict::NoSuspect => return,
+        };
+        let resident = &mut self.orders.residents[index];
+        resident.is_evicted = true;
+        resident.dir.iter().for_each(|dir| kill(dir));
+
+        // The stall that is on record was this pod's doing.
+        self.stalls = Stalls::default();
+    }
+
+    /// Runs the code of an eviction without its effects, since a page is locked only once it is used.
+    fn rehearse(&self) -> io::Result<()> {
+        let dir = self.orders.pods_dir.clone();
+        let all_pods = Resident { uid: String::new(), dir, priority: 0, requested_bytes: 0, is_evicted: true };
+        let residents = [Resident { is_evicted: false, ..all_pods.clone() }, all_pods];
+        let pods = measure(&residents);
+
+        let shortage = Shortage { available_bytes: 0, threshold_bytes: u64::MAX };
+        for pods in [&pods[..1], &pods] {
+            std::hint::black_box(Judge::default().decide(shortage, Suspects::Greedy, pods, Duration::ZERO));
+        }
+        let mut nowhere = OpenOptions::new().write(true).open("/dev/null")?;
+        send(&mut nowhere, &Report::Killed(Victim::of(&pods[0], shortage)));
+        kill(Path::new("/dev/null"));
+        Ok(())
+    }
+}
+
+impl Orders {
+    fn shortage(&self, stalls: &mut Stalls, now: Duration) -> Option<Shortage> {
+        let Stalls { machine, pods } = stalls;
+        let is_stalled = total_stall(Path::new(MACHINE_PRESSURE)).is_some_and(|total| machine.observe(total, now));
+        let of_machine = meminfo("MemAvailable").and_then(|kib| self.thresholds.of_machine(kib * 1024, is_stalled));
+
+        let Some(dir) = &self.pods_dir else { return of_machine };
+        let is_stalled = total_stall(&dir.join(CGROUP_PRESSURE)).is_some_and(|total| pods.observe(total, now));
+        of_machine.or(room_in(dir).and_then(|room| self.thresholds.of_pods(room, is_stalled)))
+    }
+}
+
+fn prepare_process() -> nix::Result<()> {
+    // It works without its name and its priority.
+    let _ = nix::sys::prctl::set_name(c"skiff-watchdog");
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+
+    // Without `MCL_ONFAULT`, the whole executable would be read and locked.
+    let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
+    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault)
+}
+
+/// Returns whether the input is readable, and whether a trigger has fired.
+fn wait(input: &File, triggers: &[Trigger], timeout: PollTimeout) -> io::Result<(bool, bool)> {
+    let mut files = vec![PollFd::new(input.as_fd(), PollFlags::POLLIN)];
+    files.extend(triggers.iter().map(Trigger::poll_fd));
+    match poll(&mut files, timeout) {
+        Err(Errno::EINTR) => return Ok((false, false)),
+        polled => polled?,
+    };
+
+    let is_ready = |file: &PollFd| file.any().unwrap_or(true);
+    let mut has_fired = false;
+    for (trigger, _) in triggers.iter().zip(&files[1..]).filter(|(_, file)| is_ready(file)) {
+        trigger.rearm()?;
+        has_fired = true;
+    }
+    Ok((is_ready(&files[0]), has_fired))
+}
+
+/// `None` when skiff has ended.
+fn receive(input: &mut impl BufRead) -> io::Result<Option<Orders>> {
+    let mut line = String::new();
+    input.read_line(&mut line)?;
+    Ok(line.ends_with('\n').then(|| serde_json::from_str(&line)).transpose()?)
+}
+
+/// A report that cannot be sent must not prevent a kill.
+fn send(output: &mut impl Write, report: &Report) {
+    if let Ok(mut line) = serde_json::to_vec(report) {
+        line.push(b'\n');
+        let _ = output.write_all(&line);
+    }
+}
+
+fn kill(dir: &Path) {
+    let killed = OpenOptions::new().write(true).open(dir.join("cgroup.kill")).and_then(|mut file| file.write_all(b"1"));
+    // Cgroup v1 and Linux before 5.14 have no such file. The next look catches a process that forks meanwhile.
+    if killed.is_err() {
+        kill_processes(processes_in([dir.to_owned()]));
+    }
+}

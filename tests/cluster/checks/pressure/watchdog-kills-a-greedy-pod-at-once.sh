@@ -1,0 +1,39 @@
+#!/usr/bin/env bash
+# A pod that fills the share of all pods is gone within seconds, also while skiff and containerd cannot run, and is reported as evicted
+# afterwards. Its neighbours stay, although one has a lower priority. On a quiet node, the watchdog sleeps.
+. "$CHECKS/lib.sh"
+total=$(awk '$1 == "MemTotal:" { print int($2 / 1024) }' /proc/meminfo)
+up 1 --system-reserved memory=$((total - 300))Mi --kube-reserved memory=0
+watchdog() { pgrep -P "$(pid)" -x skiff-watchdog; }
+k create priorityclass low --value -5 >/dev/null
+mkdir $D/signal
+pod small '' 'priorityClassName: low'
+pod greedy 'until [ -e /signal/go ]; do sleep 0.2; done; cat /dev/zero >/cache/file; exec sleep 1d' \
+  "volumes: [{name: v, emptyDir: {medium: Memory}}, {name: s, hostPath: {path: $D/signal}}]" \
+  'volumeMounts: [{name: v, mountPath: /cache}, {name: s, mountPath: /signal}]'
+running pod/small pod/greedy
+processes() { find /sys/fs/cgroup -path "*/pod$1/*" -name cgroup.procs -exec cat {} + 2>/dev/null | wc -l; }
+greedy=$(field pod/greedy .metadata.uid)
+[ "$(processes $greedy)" -gt 0 ] || broken "the pod's cgroup is not found"
+
+switches() { awk '/^voluntary_ctxt_switches/ { n += $2 } END { print n }' /proc/$(watchdog)/task/*/status; }
+sleeps() { local before; before=$(switches); sleep 5; [ "$(switches)" = "$before" ]; }
+is "the watchdog sleeps" yes "$(works sleeps)"
+is "its locked memory" '[1-9][0-9]*' "$(awk '$1 == "Locked:" { print $2 }' /proc/$(watchdog)/smaps_rollup)"
+
+first=$(watchdog); kill -9 $first
+within 30 '[ "$(watchdog)" != "$first" ] && watchdog' || wrong "a killed watchdog is not replaced"
+is "the new watchdog sleeps" yes "$(works sleeps)"
+
+daemons="$(pid) $(cat "/run/skiff-$(host_id 1)/containerd/skiff.pid")"
+kill -STOP $daemons; touch $D/signal/go
+is "the greedy pod's processes are gone" yes "$(within 10 '[ "$(processes $greedy)" = 0 ]' && echo yes)"
+sleep 3; kill -CONT $daemons
+within 60 '[ "$(field pod/greedy .status.phase)" = Failed ]'
+is "its end" "Evicted The node was low on resource: memory.*" "$(field pod/greedy .status.reason) $(field pod/greedy .status.message)"
+sleep 12
+is "the neighbour" "Running 0" "$(field pod/small .status.phase) $(field pod/small '.status.containerStatuses[0].restartCount')"
+
+last=$(watchdog); lab stop $L 1 KILL
+is "the watchdog ends with skiff" yes "$(works "! grep -qs '^State:.[RSD]' /proc/$last/status")"
+tally
