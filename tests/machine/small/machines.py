@@ -16,6 +16,8 @@ SOURCES = HERE.parents[2]
 IMAGE = "skiff.test/busybox:1"
 CLONE_NEWNET = 0x40000000
 BOOT_SECS = 900
+# A greedy process takes its orders there.
+GREEDY_PORT = 8099
 
 
 class Failure(Exception):
@@ -94,10 +96,11 @@ class Board(Machine):
     shell_command = "ip netns exec skiffboard busybox nc 127.0.0.1 23"
     script = HERE.parent / "board/board.sh"
     parameters = "role=server"
-    ports: tuple[int, ...] = (23, 80, 6443)
+    ports: tuple[int, ...] = (23, 80, 6443, GREEDY_PORT)
 
     def __init__(self, file: Path, memory_mb: int) -> None:
         os.environ["SKIFF_BOARD_MEMORY"] = str(memory_mb)
+        os.environ.setdefault("SKIFF_BOARD_CPUS", "1")
         self.file = file
         self.dir = Path(call(self.script, "dir", file).strip())
         self.console = self.dir / "console.log"
@@ -185,6 +188,8 @@ class Debian(Machine):
 
     def __init__(self, file: Path, memory_mb: int) -> None:
         os.environ["SKIFF_VM_MEMORY"] = str(memory_mb)
+        os.environ.setdefault("SKIFF_VM_CPUS", "1")
+        os.environ.setdefault("SKIFF_VM_SLOW_DISK", "1")
         self.file = file
         self.dir = Path(os.environ.get("SKIFF_VM_DIR", "/var/tmp/skiff-vm"))
         self.console = self.dir / "console1.log"

@@ -10,11 +10,13 @@ stages, after the pods are deployed:
   rollout  replaces all pods; no request may fail
   cut      cuts the power; all pods must serve again
   crowd    scales to 100 replicas, for which `skiff status` must name memory if they do not fit, and back
-  greedy   runs a pod that takes all memory, until it is evicted or killed
+  greedy   runs a pod that takes all memory
+  exec     does the same with `kubectl exec`
+  tmpfs    runs a pod that fills an emptyDir in memory, which only an eviction frees
 
 The pods serve for --minutes in all: after the deployment, the rollout and the power cut. No request may fail then, and no pod may
-restart. While the machine is on, the API and logins must answer, skiff and containerd may not restart, and the kernel may kill
-nothing but the greedy pod.
+restart. While the machine is on, the API and logins must answer within 10 s, skiff and containerd may not restart, and only the greedy
+pod may be evicted or killed. Its process must be gone 10 s after it had half of all that it got.
 Needs root, kubectl, and what tests/machine/board/board.sh or tools/vm.sh needs; their variables apply.
 """
 
@@ -31,11 +33,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import greedy
 from machines import IMAGE, Agent, Board, Debian, Failure, Machine, call
 from observe import GREEDY, SAMPLE_COMMAND, Probe, Sample, oom_victims
 
-STAGES = ("rollout", "cut", "crowd", "greedy")
+STAGES = ("rollout", "cut", "crowd", *greedy.KINDS)
 CROWD_REPLICAS = 100
+GREEDY_SECS_MAX = 10
+# For the Ingress, and for the requests that drive the trial.
+REQUEST_SECS = 90
 
 # httpd ignores SIGTERM as process 1, so it serves through the grace period while the Ingress learns of its end.
 APPLICATION = """
@@ -69,14 +75,6 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
 """
 
-# One process, by whose name the kernel's log tells it from other victims. It grows in steps, since one large allocation is refused.
-GREEDY_SCRIPT = f"""
-printf {GREEDY} >/proc/self/comm
-chunk=x
-while [ ${{#chunk}} -lt 1000000 ]; do chunk=$chunk$chunk; done
-while :; do i=$((i + 1)); eval "kept$i=\\$chunk"; done
-"""
-
 
 class Scenario:
     def __init__(self, machine: Machine, options: argparse.Namespace) -> None:
@@ -89,8 +87,8 @@ class Scenario:
         self.sample = Sample()
         self.rows: dict[str, dict[str, int]] = {}
         self.ingress = Probe(self.page, 0.5)
-        self.api = Probe(lambda: self.get("/api/v1/namespaces/default"), 5)
-        self.login = Probe(lambda: machine.run("true", options.answer_secs), 30)
+        self.api = Probe(lambda: self.kubectl("get", "--raw", "/api/v1/namespaces/default", timeout_secs=options.answer_secs), 2)
+        self.login = Probe(lambda: machine.run("true", options.answer_secs), 15)
         self.probes = {"Ingress": self.ingress, "API": self.api, "login": self.login}
 
     def run(self) -> None:
@@ -115,7 +113,9 @@ class Scenario:
                 self.cut_power()
             self.serve("cut", serve_secs)
 
-        for name, overload, relieve in (("crowd", self.crowd, self.scale_back), ("greedy", self.greedy, self.delete_greedy)):
+        overloads: list[tuple[str, Callable[[], None], Callable[[], None]]] = [("crowd", self.crowd, self.scale_back)]
+        overloads += [(kind, self.take_all_memory, self.delete_greedy) for kind in greedy.KINDS]
+        for name, overload, relieve in overloads:
             if name in stages:
                 with self.stage(name):
                     overload()
@@ -149,8 +149,9 @@ class Scenario:
         with self.stage(f"serve after {after}"):
             before = self.running_pods()
             self.hold(seconds)
-            if (pods := self.running_pods()) != before:
-                raise Failure(f"pods were replaced or restarted: {sorted(set(before.items()) ^ set(pods.items()))}")
+            self.expect_same_pods(before)
+            if failed := self.kubectl("get", "pods", "--field-selector=status.phase=Failed", "--output=name").split():
+                raise Failure(f"pods were evicted: {failed}")
 
     def cut_power(self) -> None:
         self.measure("before the cut")
@@ -187,22 +188,36 @@ class Scenario:
     def scale_back(self) -> None:
         self.kubectl("scale", "deployment/web", f"--replicas={self.options.pods}")
 
-    def greedy(self) -> None:
-        self.kubectl("run", GREEDY, f"--image={IMAGE}", "--restart=Never", "--command", "--", "sh", "-c", GREEDY_SCRIPT)
+    def take_all_memory(self) -> None:
+        kind = self.stage_name
+        before = self.running_pods()
         path = f"/api/v1/namespaces/default/pods/{GREEDY}"
-        self.wait("the end of the greedy pod", lambda: self.get(path)["status"]["phase"] in ("Failed", "Succeeded"))
+        self.kubectl("create", "-f", "-", stdin=json.dumps(greedy.pod(kind)))
+        self.wait("the greedy pod", lambda: self.get(path)["status"]["phase"] == "Running")
+        if kind == "exec":
+            self.kubectl("exec", GREEDY, "--", "sh", "-c", greedy.IN_BACKGROUND)
 
-        # A pod that was refused, or whose script is broken, has shown nothing.
+        taken_mib, lived_secs = greedy.feed(self.machine.address, kind, self.options.wait_secs)
+        self.say(f"it took {taken_mib} MiB, and was gone {lived_secs:.1f} s after it had half of that")
+        if lived_secs > GREEDY_SECS_MAX:
+            raise Failure(f"the greedy process lived for {lived_secs:.1f} s")
+
+        if kind == "tmpfs":
+            self.wait("its eviction", lambda: self.get(path)["status"].get("reason") == "Evicted")
+        # An eviction that comes too late would take another pod.
+        self.hold(15)
         status = self.get(path)["status"]
-        ends = [container["state"].get("terminated", {}) for container in status.get("containerStatuses", [])]
-        has_run = "was using" in status.get("message", "") or any(end.get("startedAt") for end in ends)
-        was_evicted = status.get("reason") == "Evicted" and has_run
-        if not was_evicted and GREEDY not in oom_victims(self.console()):
+        if status.get("reason") != "Evicted" and GREEDY not in oom_victims(self.console()):
             raise Failure(f"the greedy pod did not end by taking memory: {status}")
-        self.say(f"{status['message'] if was_evicted else 'killed by the kernel'}; skiff status: {sorted(self.problems())}")
+        self.say(f"{status.get('message', 'killed by the kernel')}; skiff status: {sorted(self.problems())}")
+        self.expect_same_pods(before)
 
     def delete_greedy(self) -> None:
-        self.kubectl("delete", "pod", GREEDY, "--wait=false")
+        self.kubectl("delete", "pod", GREEDY)
+
+    def expect_same_pods(self, before: dict[str, int]) -> None:
+        if (pods := self.running_pods()) != before:
+            raise Failure(f"pods were replaced or restarted: {sorted(set(before.items()) ^ set(pods.items()))}")
 
     def wait_until_all_serve(self) -> None:
         served = set()
@@ -259,8 +274,8 @@ class Scenario:
             if sign in console:
                 raise Failure(f"the console says: {sign}")
 
-        # Web pods may be evicted from an overloaded machine.
-        is_overloaded = self.stage_name.removeprefix("recover from ") in ("crowd", "greedy")
+        # Requests may reach a replica that is about to be removed.
+        is_overloaded = self.stage_name.removeprefix("recover from ") == "crowd"
         for subject, probe in self.probes.items():
             if probe.tally.errors and not (probe is self.ingress and is_overloaded):
                 raise Failure(f"{subject}: {probe.tally}: {probe.tally.errors[0]}")
@@ -283,9 +298,9 @@ class Scenario:
     def fetch_kubeconfig(self) -> int:
         return (self.out / "kubeconfig").write_text(self.machine.kubeconfig())
 
-    def kubectl(self, *args: str, stdin: str = "") -> str:
+    def kubectl(self, *args: str, stdin: str = "", timeout_secs: float = REQUEST_SECS) -> str:
         files = (f"--kubeconfig={self.out}/kubeconfig", f"--cache-dir={self.out}/cache")
-        return call("kubectl", *files, *args, stdin=stdin, timeout_secs=self.options.answer_secs)
+        return call("kubectl", *files, *args, stdin=stdin, timeout_secs=timeout_secs)
 
     def get(self, path: str) -> Any:
         return json.loads(self.kubectl("get", "--raw", path))
@@ -305,9 +320,9 @@ class Scenario:
         pods = self.get("/api/v1/namespaces/default/pods?labelSelector=app%3Dweb&fieldSelector=status.phase%3DRunning")["items"]
         return {pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"] for pod in pods}
 
-    def page(self, timeout_secs: float | None = None) -> str:
+    def page(self, timeout_secs: float = REQUEST_SECS) -> str:
         """The name of the pod that answers through the Ingress."""
-        connection = http.client.HTTPConnection(self.machine.address, timeout=timeout_secs or self.options.answer_secs)
+        connection = http.client.HTTPConnection(self.machine.address, timeout=timeout_secs)
         try:
             connection.request("GET", "/hostname", headers={"Host": "web.test"})
             response = connection.getresponse()
@@ -370,7 +385,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--stages", help="separated by commas; may be empty")
     parser.add_argument("--hold-secs", type=int, default=300, help="how long the 100 replicas stay (default: 300)")
     parser.add_argument("--wait-secs", type=int, default=1800, help="limit of each wait for a state (default: 1800)")
-    parser.add_argument("--answer-secs", type=int, default=90, help="limit of a request or login (default: 90)")
+    parser.add_argument("--answer-secs", type=int, default=10, help="limit of a request to the API or a login (default: 10)")
     parser.add_argument("--server", type=Path, help="binary of the agent's server, if this host cannot run the file")
     parser.add_argument("--out", type=Path, help="directory for the logs (default: a temporary one)")
     parser.add_argument("--keep", action="store_true", help="leave the machine running, whatever the result")

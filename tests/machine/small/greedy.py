@@ -1,0 +1,61 @@
+"""A process that takes all memory. It reports each MiB over a connection, which the kernel closes when the process is gone."""
+
+import contextlib
+import socket
+import time
+from typing import Any
+
+from machines import GREEDY_PORT, IMAGE, Failure
+from observe import GREEDY
+
+KINDS = ("greedy", "exec", "tmpfs")
+
+# By this name, the kernel's log tells the pod's processes from other victims.
+RENAME = f"printf {GREEDY} >/proc/self/comm"
+SHELL_ON_A_PORT = f"exec nc -l -p {GREEDY_PORT} -e /bin/sh"
+IN_BACKGROUND = f"({SHELL_ON_A_PORT}) </dev/null >/dev/null 2>&1 &"
+IDLE = f"{RENAME}; mkfifo /cache/fifo; read -r line </cache/fifo"
+# It grows in steps, since one large allocation is refused.
+CHUNK = "chunk=x; while [ ${#chunk} -lt 1000000 ]; do chunk=$chunk$chunk; done"
+GROW = 'while :; do i=$((i + 1)); eval "kept$i=\\$chunk"; echo; done'
+FILL = "while printf %s $chunk >>/cache/file; do echo; done 2>/dev/null; read -r line"
+
+
+def pod(kind: str) -> dict[str, Any]:
+    container = {
+        "name": "c",
+        "image": IMAGE,
+        "command": ["sh", "-c", IDLE if kind == "exec" else SHELL_ON_A_PORT],
+        "volumeMounts": [{"name": "cache", "mountPath": "/cache"}],
+    }
+    spec = {
+        "containers": [container],
+        "volumes": [{"name": "cache", "emptyDir": {"medium": "Memory"}}],
+        # A pod that has failed gives its volume back.
+        "restartPolicy": "Always" if kind == "tmpfs" else "Never",
+        "terminationGracePeriodSeconds": 1,
+        "hostNetwork": True,
+        # The stage before may have left memory pressure.
+        "tolerations": [{"operator": "Exists"}],
+    }
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": GREEDY}, "spec": spec}
+
+
+def feed(address: str, kind: str, timeout_secs: float) -> tuple[int, float]:
+    """Returns how many MiB the process got, and for how long it lived after it had half of them."""
+    script = f"{RENAME}; {CHUNK}; {FILL if kind == 'tmpfs' else GROW}\n"
+    times: list[float] = []
+    deadline = time.monotonic() + timeout_secs
+    # qemu accepts a connection before anything listens.
+    while not times:
+        if time.monotonic() > deadline:
+            raise Failure("the greedy process does not start")
+        time.sleep(1)
+        try:
+            with contextlib.suppress(ConnectionError), socket.create_connection((address, GREEDY_PORT), timeout_secs) as shell:
+                shell.sendall(script.encode())
+                while received := shell.recv(1024):
+                    times += [time.monotonic()] * received.count(b"\n")
+        except TimeoutError:
+            raise Failure(f"the greedy process has {len(times)} MiB, and does not end") from None
+    return len(times), time.monotonic() - times[len(times) // 2]
