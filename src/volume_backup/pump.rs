@@ -212,10 +212,16 @@ pub async fn retire(
     node: &str,
     path: &str,
     volume: &str,
-    incarnation: &str,
+    replacement: wire::Replacement,
 ) -> Result<(), MirrorError> {
-    let action = Action::Retire { volume: volume.into(), incarnation: incarnation.into() };
+    let action = Action::Retire { volume: volume.into(), replacement };
     ask(kubelets, node, wire::PATH, body("", path, action, &[])).await.map(drop)
+}
+
+/// What tells the directory from a later one at its path; `None` if it is missing.
+pub async fn identify(kubelets: &dyn Kubelets, node: &str, path: &str) -> Result<Option<String>, MirrorError> {
+    let answer = ask(kubelets, node, wire::PATH, body("", path, Action::Identify, &[])).await?;
+    Ok(parse(node, &answer)?.0)
 }
 
 /// Withdraws the node's permission to erase an old directory.

@@ -21,7 +21,7 @@ use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
 use crate::{blocking, mounts, operations, provision, quota};
 use skiff_base::beneath::Dir;
-use skiff_client::volumes::mirror::OldDirectory;
+use skiff_client::volumes::mirror::{OldDirectory, Replacement};
 
 /// In the kubelet's directory.
 const DIR: &str = "old-volume-directories";
@@ -78,7 +78,7 @@ impl Record {
 }
 
 /// Begins the day of a directory that a verified copy has replaced. Idempotent. Blocks.
-pub(crate) fn retire(state: &Path, path: &Path, volume: &str, incarnation: &str) -> io::Result<()> {
+pub(crate) fn retire(state: &Path, path: &Path, volume: &str, replacement: &Replacement) -> io::Result<()> {
     let Some(identity) = identity_at(path)? else { return provision::erase(state, path) };
     // It could not be erased, and the directory that replaces it lacks what is mounted there.
     if mounts::has_mounts_below(path)? {
@@ -89,7 +89,7 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str, incarnation: &str)
     let directory = OldDirectory {
         path: path.display().to_string(),
         volume: volume.into(),
-        incarnation: incarnation.into(),
+        replacement: replacement.clone(),
         bytes,
         seconds_left: KEPT_SECONDS,
     };
@@ -108,6 +108,11 @@ pub(crate) fn retire(state: &Path, path: &Path, volume: &str, incarnation: &str)
     // The next look tries again, and logs a failure.
     let _ = relieve(state);
     Ok(())
+}
+
+/// The inode and the birth time of the directory at `path`, as a text. Blocks.
+pub(crate) fn identify(path: &Path) -> io::Result<Option<String>> {
+    Ok(identity_at(path)?.map(|it| format!("{}/{}", it.inode, it.created.unwrap_or_default().as_nanos())))
 }
 
 /// Lists the old directories on the file system on which `path` is or would be. An empty path lists all. Blocks.
@@ -352,7 +357,7 @@ mod tests {
         let directory = OldDirectory {
             path: shown,
             volume: "pv".into(),
-            incarnation: "first".into(),
+            replacement: Replacement::default(),
             bytes: 1,
             seconds_left: KEPT_SECONDS,
         };

@@ -62,8 +62,10 @@ pub enum Action {
     /// Makes an [`OldDirectory`] of one that a verified copy has replaced in the PersistentVolume `volume`.
     Retire {
         volume: String,
-        incarnation: String,
+        replacement: Replacement,
     },
+    /// Asks for a text that tells the directory from any later one at its path; `null` if it is missing.
+    Identify,
     /// Asks for the [`OldDirectory`]s on the file system of the path; with an empty path, for all.
     ListOld,
     /// The old directory is never to be erased.
@@ -80,12 +82,22 @@ pub struct OldDirectory {
     pub path: String,
     /// The name of the PersistentVolume.
     pub volume: String,
-    /// The incarnation of the cluster that has replaced the directory. Another one may never have known the volume.
     #[serde(default)]
-    pub incarnation: String,
+    pub replacement: Replacement,
     pub bytes: u64,
     /// Counts only the time in which its node runs.
     pub seconds_left: u64,
+}
+
+/// Who has replaced an old directory, and with what.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// The incarnation of the cluster. Another one may never have known the volume.
+    pub incarnation: String,
+    /// The new directory, as the PersistentVolume names it.
+    pub path: String,
+    /// The answer to [`Action::Identify`] for the new directory.
+    pub identity: String,
 }
 
 /// A stream is the sequence of batches that turns an empty directory into the copy, over all passes.

@@ -10,7 +10,7 @@ use super::{Failure, Provisioner, reclaim};
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
-use skiff_client::volumes::mirror::{Action, OldDirectory};
+use skiff_client::volumes::mirror::{Action, OldDirectory, Replacement};
 use skiff_client::volumes::relocation::expiring_directories;
 use skiff_client::{Change, Snapshot};
 use skiff_object::kind::NODE;
@@ -41,7 +41,7 @@ impl Provisioner {
             let is_replaced = match verdict(&self.cache.snapshot(), node, &old) {
                 Verdict::Keep => Some(false),
                 Verdict::Wait => None,
-                Verdict::Ask { node, path } => self.has_directory(&node, &path).await.ok().flatten(),
+                Verdict::Ask { node, path } => self.has_replacement(&node, &path, &old.replacement).await,
                 Verdict::Expire => Some(true),
             };
             let action = match is_replaced {
@@ -70,6 +70,19 @@ impl Provisioner {
         }
         Ok(staying)
     }
+
+    /// Whether the volume's directory at `path` still has its data; `None` if the node does not say.
+    async fn has_replacement(&self, node: &str, path: &str, replacement: &Replacement) -> Option<bool> {
+        // The volume has moved again.
+        if path != replacement.path {
+            return self.has_directory(node, path).await.ok().flatten();
+        }
+
+        // After a loss, a user may have made an empty directory in its place.
+        let marked = self.config().mark_base(node, path);
+        let found: Option<String> = self.ask_mirror(node, &marked, Action::Identify).await.ok().flatten()?;
+        Some(found.as_ref() == Some(&replacement.identity))
+    }
 }
 
 /// The node of a volume that an administrator has just written, perhaps for an old directory.
@@ -95,7 +108,7 @@ fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {
     let Some(volume) = snap.find::<PersistentVolume>("", &old.volume) else {
         // Nobody has deleted a volume that is newer than the snapshot from which this cluster was restored.
         return match Identity::of(snap) {
-            Some(identity) if identity.incarnation() == old.incarnation => Verdict::Expire,
+            Some(identity) if identity.incarnation() == old.replacement.incarnation => Verdict::Expire,
             Some(_) => Verdict::Keep,
             None => Verdict::Wait,
         };
@@ -130,7 +143,7 @@ mod tests {
         let old = OldDirectory {
             path: "/srv/./old".into(),
             volume: "db".into(),
-            incarnation: "first".into(),
+            replacement: Replacement { incarnation: "first".into(), ..Replacement::default() },
             bytes: 1,
             seconds_left: 0,
         };

@@ -14,6 +14,7 @@ use skiff_client::identity::Identity;
 use skiff_client::volumes::backups::Progress;
 use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::path_of;
+use skiff_client::volumes::mirror::Replacement;
 use skiff_client::volumes::relocation::{Backup, Place, RECORDS, Record, Stage};
 use skiff_client::volumes::{SELECTED_NODE, Volume};
 use skiff_client::{DeleteOptions, ObjectEvent, ObjectView, Snapshot};
@@ -399,9 +400,17 @@ impl Execution<'_> {
         self.confirm().await?;
         let Place { node, path } = &record.source;
         if path_of(volume) != Some(record.source.plain_path()) {
-            // Without an incarnation, the directory outlives a deletion of its claim.
-            let incarnation = Identity::of(snap).map(|it| it.incarnation().to_owned()).unwrap_or_default();
-            match pump::retire(&*relocator.ctx.kubelets, node, path, volume.name(), &incarnation).await {
+            let retired = async {
+                let kubelets = &*relocator.ctx.kubelets;
+                // An empty value matches nothing later, which keeps the directory.
+                let replacement = Replacement {
+                    incarnation: Identity::of(snap).map(|it| it.incarnation().to_owned()).unwrap_or_default(),
+                    path: path_of(volume).unwrap_or_default(),
+                    identity: pump::identify(kubelets, &current.node, &current.path).await?.unwrap_or_default(),
+                };
+                pump::retire(kubelets, node, path, volume.name(), replacement).await
+            };
+            match retired.await {
                 Err(MirrorError::Outdated { .. }) => return Ok(write(step::keeping_old(record))),
                 Err(MirrorError::Refused { message, .. }) => {
                     return Ok(write(Record { failure: message, ..step::keeping_old(record) }));

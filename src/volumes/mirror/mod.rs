@@ -100,9 +100,10 @@ impl Mirrors {
         match request.action {
             Action::Report => return Ok(encode(&self.report(node, path, id)?, &[])),
             Action::ListOld => return Ok(encode(&old_directories::list(&node.state, path)?, &[])),
-            Action::Retire { ref volume, ref incarnation } => {
-                old_directories::retire(&node.state, path, volume, incarnation)?
+            Action::Retire { ref volume, ref replacement } => {
+                old_directories::retire(&node.state, path, volume, replacement)?
             }
+            Action::Identify => return Ok(encode(&old_directories::identify(path)?, &[])),
             Action::KeepOld => old_directories::keep_within(&node.state, path)?,
             Action::EraseOld => old_directories::erase_expired(&node.state, path)?,
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
