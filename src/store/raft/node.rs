@@ -33,6 +33,8 @@ const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
 /// A new commit index is written after this time, unless entries take it along.
 const COMMIT_TICKS: usize = 10;
+/// A server whose write takes longer stops answering heartbeats. Others must not count on it for a quorum.
+const WRITE_TICKS_MAX: usize = 200;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const READY_BYTES_MAX: u64 = 8 << 20;
 
@@ -51,7 +53,7 @@ pub(super) struct Work {
 struct Unwritten {
     write: LogWrite,
     must_sync: bool,
-    /// How long the commit index has been waiting.
+    /// How long the commit index has been waiting, or the write has been under way.
     ticks: usize,
     /// Messages to send when it is written.
     promises: Vec<Message>,
@@ -192,6 +194,9 @@ impl Node {
     /// Replaces the random election timeout that Raft draws from a thread-local source, so that simulations are
     /// repeatable.
     pub fn tick(&mut self) {
+        if let Some(write) = &mut self.writing {
+            write.ticks += 1;
+        }
         if self.is_installing() {
             return;
         }
@@ -392,9 +397,10 @@ impl Node {
                 self.raw.mut_store().set_hard_state(hard_state.clone());
                 next.write.hard_state = Some(hard_state.clone());
             }
+            let is_disk_hung = self.writing.as_ref().is_some_and(|write| write.ticks > WRITE_TICKS_MAX);
             for message in ready.take_persisted_messages() {
                 // Behind a slow write, it would make the leader resign for want of a quorum.
-                let is_sign_of_life = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+                let is_sign_of_life = message.get_msg_type() == MessageType::MsgHeartbeatResponse && !is_disk_hung;
                 if is_sign_of_life { &mut work.messages } else { &mut next.promises }.push(message);
             }
             next.must_sync |= ready.must_sync();
@@ -419,7 +425,7 @@ impl Node {
         self.unwritten.number = started.number;
         let write = std::mem::take(&mut started.write);
         self.written_index = write.entries.first().map_or(self.written_index, |entry| entry.index - 1);
-        self.writing = Some(started);
+        self.writing = Some(Unwritten { ticks: 0, ..started });
         Some(write)
     }
 
@@ -583,10 +589,16 @@ mod tests {
         assert_eq!(kinds(&node.step().messages), []);
         let write = node.start_write().unwrap();
 
-        node.receive(from_second(MessageType::MsgHeartbeat));
-        assert_eq!(kinds(&node.step().messages), [MessageType::MsgHeartbeatResponse]);
+        let mut answers = Vec::new();
+        for _ in 0..=WRITE_TICKS_MAX {
+            node.tick();
+            node.receive(from_second(MessageType::MsgHeartbeat));
+            answers.extend(kinds(&node.step().messages));
+        }
+        assert_eq!(answers, [MessageType::MsgHeartbeatResponse; WRITE_TICKS_MAX], "the last tick is one too many");
+
         node.log().append(&write).unwrap();
-        assert_eq!(kinds(&node.written(1)), [MessageType::MsgAppendResponse]);
+        assert_eq!(kinds(&node.written(1)), [MessageType::MsgAppendResponse, MessageType::MsgHeartbeatResponse]);
     }
 
     #[test]
