@@ -88,7 +88,7 @@ where
 
     let open = streams.iter().filter(|(channel, _)| matches!(channel, 1..=3)).map(|(_, id)| *id).collect();
     let output = Output { runtime: from_runtime, buffer: BytesMut::new(), streams: &streams, open, pongs };
-    let output = stream::try_unfold(output, Output::next);
+    let output = until_closed(stream::try_unfold(output, Output::next));
 
     relay::run(Side { source: input, sink: ToClient(to_client) }, Side { source: output, sink: Writer(to_runtime) })
         .await
@@ -178,7 +178,12 @@ async fn next_message(client: &mut (impl Stream<Item = Result<Message, WsError>>
     }
 }
 
-/// A client that has closed its connection has ended the session in order.
+/// The end of the output closes the WebSocket, so the relay must not wait for the end of the input.
+fn until_closed(output: impl Stream<Item = io::Result<Bytes>>) -> impl Stream<Item = io::Result<Bytes>> {
+    output.chain(stream::iter([Err(io::ErrorKind::ConnectionAborted.into())]))
+}
+
+/// A side that has closed its connection has ended the session in order.
 fn unless_closed(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::ConnectionAborted { Ok(()) } else { Err(error) }
 }
@@ -204,7 +209,10 @@ where
     let input = stream::try_unfold(from_client, |mut client| async move {
         next_message(&mut client).await.map(|message| Some((message, client)))
     });
-    relay::run(Side { source: input, sink: ToClient(to_client) }, relay::plain(runtime)).await.or_else(unless_closed)
+    let Side { source, sink } = relay::plain(runtime);
+    relay::run(Side { source: input, sink: ToClient(to_client) }, Side { source: until_closed(source), sink })
+        .await
+        .or_else(unless_closed)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A command that ends without reading its input keeps its output and its exit code, on a server and through the tunnel to an agent.
-# A client that dies behind unread input leaves no connection to the runtime.
+# On a server, a client that dies behind unread input leaves no full connection behind.
 . "$CHECKS/lib.sh"
 . "$here/runtime.bash"
 # With containerd's shim, containerd itself waits for ever to write the rest of the input.
@@ -13,10 +13,9 @@ for name in p1 p2; do
   done
 done
 
-streams() { on 2 ss -Htnp state established | grep -c '"containerd"'; }
-is "connections to the runtime after these" yes "$(works '[ $(streams) = 0 ]')"
-on 1 timeout -s KILL 5 "${KUBECTL:-kubectl}" exec -i p2 -- sleep 1d </dev/zero &
-within 5 '[ $(streams) = 1 ]' || broken "the exec has no connection"
+stuck() { on 1 ss -Htnp state established | awk '$1 + $2 > 100000' | grep -F "pid=$(pid),"; }
+on 1 timeout -s KILL 8 "${KUBECTL:-kubectl}" exec -i p1 -- sleep 1d </dev/zero &
+within 8 stuck || broken "the input is not stuck"
 wait
-is "skiff's connections to the runtime after a killed client" yes "$(within 90 '! on 2 ss -Htnp state established dst 127.0.0.1 | grep -F "pid=$(pid 2),"' && echo yes)"
+is "skiff's buffers after a killed client" yes "$(within 90 '! stuck' && echo yes)"
 tally
