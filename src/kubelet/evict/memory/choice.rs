@@ -13,7 +13,7 @@ use crate::usage::memory::{MemoryUse, Room};
 const ROOM_BYTES_MIN: u64 = 4 << 20;
 /// A pod is greedy if it holds so much more than it requests. Evicting a smaller one would cure nothing.
 const EXCESS_BYTES_MIN: u64 = 4 << 20;
-/// An evicted pod that has not given its memory back after so long spares no other pod any more.
+/// An evicted pod whose processes have not ended after so long spares no other pod any more.
 const LEAVING_TIME_MAX: Duration = Duration::from_secs(30);
 /// Memory has stalled if nothing could run for half of this time.
 const STALL_WINDOW: Duration = Duration::from_secs(2);
@@ -114,15 +114,15 @@ impl Judge {
 
         let mut promised_bytes = 0;
         for (index, pod) in pods.iter().enumerate().filter(|(_, pod)| pod.resident.is_evicted) {
-            let since = *self.leaving_since.entry(pod.resident.uid.clone()).or_insert(now);
-            if now.saturating_sub(since) >= LEAVING_TIME_MAX {
+            if !pod.has_processes {
+                // The files of a tmpfs stay until the pod's worker has unmounted it, for which that needs the runtime.
+                promised_bytes += pod.used.held_bytes;
                 continue;
             }
-            if pod.has_processes {
+            let since = *self.leaving_since.entry(pod.resident.uid.clone()).or_insert(now);
+            if now.saturating_sub(since) < LEAVING_TIME_MAX {
                 return Verdict::Finish(index);
             }
-            // The files of a tmpfs stay until the pod's worker has unmounted it.
-            promised_bytes += pod.used.held_bytes;
         }
         if promised_bytes > shortage.threshold_bytes.saturating_sub(shortage.available_bytes) {
             return Verdict::Wait;
@@ -221,6 +221,7 @@ mod tests {
         let mut judge = Judge::default();
         let verdicts = [100, 129, 130].map(|at| decide(&mut judge, Suspects::All, &["20", "50 evicted"], at));
         assert_eq!(verdicts, [Verdict::Finish(1), Verdict::Finish(1), Verdict::Evict(0)]);
+        assert_eq!(decide(&mut judge, Suspects::All, &["20", "50 evicted dead"], 1_000), Verdict::Wait);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::choice::{Judge, Resident, Shortage, Suspects, Verdict};
+use self::choice::{Judge, Measured, Resident, Shortage, Suspects, Verdict};
 use self::victim::Victim;
 use super::rank::{self, Candidate, Storage};
 use super::signals::{MEMORY, Observed, Shared, Threshold, ThresholdValue};
@@ -44,12 +44,22 @@ pub(super) async fn run(ctx: &Context, pods: &Pods) {
     let mut settled_at = Duration::ZERO;
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
+        let is_settled = ctx.clock.elapsed() >= settled_at;
         let met = observe();
         ctx.config.problems.set(pace::REASON, ctx.pace.has_refused_pods().then(|| pace::PROBLEM.to_owned()));
-
-        let Some(met) = worst(&met, ctx.clock.elapsed() >= settled_at) else { continue };
+        if worst(&met, is_settled).is_none() {
+            continue;
+        }
         announce(ctx, Shared::Memory);
-        if let Some(grace) = relieve(ctx, pods, &mut judge, met) {
+
+        let mut all = pods.residents();
+        all.retain(|(pod, _)| !ctx.pace.holds_back(pod));
+        let residents = residents(ctx, &all);
+        let measured = victim::measure(&residents);
+
+        // The watchdog or the kernel may have killed the greedy pod while the others were measured.
+        let met = observe();
+        if let Some(grace) = worst(&met, is_settled).and_then(|met| relieve(ctx, pods, &mut judge, met, &measured)) {
             settled_at = ctx.clock.elapsed().saturating_add(grace);
         }
     }
@@ -66,20 +76,15 @@ fn reading(ctx: &Context) -> Option<Reading> {
 }
 
 /// Returns the grace period of the pod that it has evicted.
-fn relieve(ctx: &Context, pods: &Pods, judge: &mut Judge, met: &Met) -> Option<Duration> {
+fn relieve(ctx: &Context, pods: &Pods, judge: &mut Judge, met: &Met, measured: &[Measured]) -> Option<Duration> {
     // A pod that has to go anyway spares another one.
     if !met.is_soft && pods.hurry_eviction().is_some() {
         return Some(Duration::ZERO);
     }
 
-    let mut all = pods.residents();
-    all.retain(|(pod, _)| !ctx.pace.holds_back(pod));
-    let residents = residents(ctx, &all);
-    let measured = victim::measure(&residents);
-
     let Observed { threshold, available, capacity } = met.observed;
     let shortage = Shortage { available_bytes: available, threshold_bytes: threshold.least.of(capacity) };
-    match judge.decide(shortage, Suspects::All, &measured, ctx.clock.elapsed()) {
+    match judge.decide(shortage, Suspects::All, measured, ctx.clock.elapsed()) {
         Verdict::Evict(index) => evict(ctx, pods, &Victim::of(&measured[index], shortage), Some(met)),
         Verdict::Finish(_) | Verdict::Wait => None,
         Verdict::NoSuspect => {
