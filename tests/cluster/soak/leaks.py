@@ -101,7 +101,8 @@ def surplus(node: Host) -> Iterator[str]:
         ("veths", links.count(": veth"), pods),
         ("IPv4 bridge addresses", len(re.findall(r"10\.42\.\d+\.1/24", links)), 1),
         ("IPv6 bridge addresses", len(re.findall(r"fd00:42:\S*:1/64", links)), 1),
-        ("skiff processes", len(node.processes("skiff|skiff-(?!pause).*")), 3),
+        ("skiff processes", len(node.processes("skiff|skiff-(?!pause|watchdog).*")), 3),
+        ("watchdogs", len(node.processes("skiff-watchdog")), 1),
         ("containerds", len(node.processes("containerd")), 1),
     ]:
         if count > count_max:
