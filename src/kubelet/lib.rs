@@ -221,6 +221,9 @@ fn start_loops(
     scope.supervise_with("eviction", parts.clone(), |(ctx, pods, collector)| {
         Box::pin(evict::run(ctx.clone(), pods.clone(), collector.clone()))
     });
+    scope.supervise_with("evicted pods", parts.clone(), |(ctx, pods, _)| {
+        Box::pin(evict::memory::reaper::run(ctx, pods))
+    });
     evict::memory::keeper::start(scope, &ctx, &pods);
     scope.supervise_with("image collection", parts, |(ctx, pods, collector)| {
         Box::pin(images::collect::run(ctx.clone(), pods.clone(), collector.clone()))

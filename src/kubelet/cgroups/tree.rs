@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{Signal, kill};
@@ -231,8 +231,17 @@ pub(crate) fn processes_in(dirs: impl IntoIterator<Item = PathBuf>) -> BTreeSet<
     pids
 }
 
+/// Kills the processes in a cgroup and below it. One that forks meanwhile may need another call.
+pub(crate) fn kill_all_in(dir: &Path) {
+    let file = fs::OpenOptions::new().write(true).open(dir.join("cgroup.kill"));
+    // Cgroup v1 and Linux before 5.14 have no such file.
+    if file.and_then(|mut file| file.write_all(b"1")).is_err() {
+        kill_processes(processes_in([dir.to_owned()]));
+    }
+}
+
 /// Returns the processes that it has killed.
-pub(crate) fn kill_processes(mut pids: BTreeSet<i32>) -> BTreeSet<i32> {
+fn kill_processes(mut pids: BTreeSet<i32>) -> BTreeSet<i32> {
     // A process of another PID namespace is listed as 0, which would mean this process group.
     pids.retain(|pid| *pid > 1 && kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok());
     pids

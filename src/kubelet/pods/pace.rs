@@ -179,11 +179,12 @@ impl Pace {
     pub fn transient_bytes(&self) -> u64 {
         let mut queue = lock(&self.queue);
         queue.expire(self.clock.elapsed());
-        if queue.starting() > 0 { self.transient_bytes_max() } else { 0 }
+        if self.is_small && queue.starting() > 0 { TRANSIENT_BYTES } else { 0 }
     }
 
-    pub(crate) fn transient_bytes_max(&self) -> u64 {
-        if self.is_small { TRANSIENT_BYTES } else { 0 }
+    /// Completes when a start begins or ends after this call.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> {
+        self.changed.notified()
     }
 
     async fn turn(&self, pod: &Pod, start: Start, bytes: u64) -> Option<Turn<'_>> {

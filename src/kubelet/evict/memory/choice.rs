@@ -25,7 +25,7 @@ pub(super) struct Thresholds {
     pub hard_bytes: u64,
     /// The part of the hard threshold that is already kept out of the limit of all pods.
     pub code_bytes: u64,
-    /// What the start of a container may borrow from the hard threshold.
+    /// What a start that is under way may borrow from the hard threshold.
     pub borrowed_bytes: u64,
 }
 
@@ -115,7 +115,7 @@ impl Judge {
         let mut promised_bytes = 0;
         for (index, pod) in pods.iter().enumerate().filter(|(_, pod)| pod.resident.is_evicted) {
             if !pod.has_processes {
-                // The files of a tmpfs stay until the pod's worker has unmounted it, for which that needs the runtime.
+                // The files of a tmpfs stay until it is unmounted, which is about to happen.
                 promised_bytes += pod.used.held_bytes;
                 continue;
             }

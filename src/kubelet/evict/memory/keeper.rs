@@ -25,11 +25,8 @@ pub(crate) fn start(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>) {
     let reserved = &ctx.config.reserved;
     let hard = reserved.eviction_hard.iter().find(|threshold| *threshold.signal == MEMORY && !is_off(threshold));
     let Some(hard) = hard.filter(|_| watchdog::is_in_executable()) else { return };
-    let thresholds = Thresholds {
-        hard_bytes: hard.least.of(ctx.memory_bytes),
-        code_bytes: reserved.code_bytes,
-        borrowed_bytes: ctx.pace.transient_bytes_max(),
-    };
+    let thresholds =
+        Thresholds { hard_bytes: hard.least.of(ctx.memory_bytes), code_bytes: reserved.code_bytes, borrowed_bytes: 0 };
 
     let (ctx, pods) = (ctx.clone(), pods.clone());
     scope.supervise("memory watchdog", move || run(ctx.clone(), pods.clone(), thresholds));
@@ -58,6 +55,8 @@ async fn run(ctx: ContextRef, pods: Arc<Pods>, thresholds: Thresholds) -> io::Re
 async fn send_orders(ctx: &Context, pods: &Pods, thresholds: Thresholds, mut input: ChildStdin) -> io::Result<()> {
     let mut sent = None;
     loop {
+        let starts_changed = ctx.pace.changed();
+        let thresholds = Thresholds { borrowed_bytes: ctx.pace.transient_bytes(), ..thresholds };
         let orders = Orders { thresholds, pods_dir: pods_dir(ctx), residents: residents(ctx, &pods.residents()) };
         if sent.as_ref() != Some(&orders) {
             let mut line = serde_json::to_vec(&orders)?;
@@ -67,7 +66,10 @@ async fn send_orders(ctx: &Context, pods: &Pods, thresholds: Thresholds, mut inp
         }
 
         tokio::time::sleep(UPDATE_PAUSE).await;
-        pods.residents_changed.notified().await;
+        tokio::select! {
+            () = pods.residents_changed.notified() => (),
+            () = starts_changed => (),
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod choice;
 pub(crate) mod keeper;
+pub(crate) mod reaper;
 mod triggers;
 mod victim;
 pub mod watchdog;
@@ -124,13 +125,18 @@ fn pods_dir(ctx: &Context) -> Option<PathBuf> {
     ctx.cgroups.as_ref().and_then(|cgroups| cgroups.hierarchy().dir("memory", &cgroups.root_path()))
 }
 
+/// The directory of the pod's memory cgroup.
+fn dir_of(ctx: &Context, pod: &Pod) -> Option<PathBuf> {
+    let cgroups = ctx.cgroups.as_ref()?;
+    cgroups.hierarchy().dir("memory", &cgroups.pod_path(pod.uid(), QosClass::of_pod(pod)))
+}
+
 fn residents(ctx: &Context, pods: &[(Arc<Pod>, bool)]) -> Vec<Resident> {
     let mut residents = Vec::with_capacity(pods.len());
     for (pod, is_evicted) in pods {
-        let cgroups = ctx.cgroups.as_ref();
         residents.push(Resident {
             uid: pod.uid().to_owned(),
-            dir: cgroups.and_then(|it| it.hierarchy().dir("memory", &it.pod_path(pod.uid(), QosClass::of_pod(pod)))),
+            dir: dir_of(ctx, pod),
             priority: pod.priority(),
             requested_bytes: rank::requested(pod, Shared::Memory),
             is_evicted: *is_evicted,

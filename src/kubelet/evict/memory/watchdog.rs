@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::choice::{Judge, Resident, Shortage, StallMeter, Suspects, Thresholds, Verdict};
 use super::triggers::{CGROUP_PRESSURE, MACHINE_PRESSURE, Trigger, total_stall};
 use super::victim::{Victim, measure};
-use crate::cgroups::tree::{kill_processes, processes_in};
+use crate::cgroups::tree::kill_all_in;
 use crate::node::facts::meminfo;
 use crate::usage::memory::room_in;
 
@@ -135,7 +135,7 @@ impl Watchdog {
         };
         let resident = &mut self.orders.residents[index];
         resident.is_evicted = true;
-        resident.dir.iter().for_each(|dir| kill(dir));
+        resident.dir.iter().for_each(|dir| kill_all_in(dir));
 
         // The stall that is on record was this pod's doing.
         self.stalls = Stalls::default();
@@ -154,7 +154,7 @@ impl Watchdog {
         }
         let mut nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         send(&mut nowhere, &Report::Killed(Victim::of(&pods[0], shortage)));
-        kill(Path::new("/dev/null"));
+        kill_all_in(Path::new("/dev/null"));
         Ok(())
     }
 }
@@ -211,13 +211,5 @@ fn send(output: &mut impl Write, report: &Report) {
     if let Ok(mut line) = serde_json::to_vec(report) {
         line.push(b'\n');
         let _ = output.write_all(&line);
-    }
-}
-
-fn kill(dir: &Path) {
-    let killed = OpenOptions::new().write(true).open(dir.join("cgroup.kill")).and_then(|mut file| file.write_all(b"1"));
-    // Cgroup v1 and Linux before 5.14 have no such file. The next look catches a process that forks meanwhile.
-    if killed.is_err() {
-        kill_processes(processes_in([dir.to_owned()]));
     }
 }

@@ -56,6 +56,8 @@ pub struct Pods {
     changed: Notify,
     /// Notified when [`Self::residents`] may have changed.
     pub(crate) residents_changed: Notify,
+    /// Notified when [`Self::evicted_without_grace`] may have more pods.
+    pub(crate) eviction_ordered: Notify,
     /// Notified when a pod of the API may lack a worker.
     resync_due: Notify,
     sweep_due: Notify,
@@ -87,6 +89,7 @@ impl Pods {
             workers: Mutex::default(),
             changed: Notify::new(),
             residents_changed: Notify::new(),
+            eviction_ordered: Notify::new(),
             resync_due: Notify::new(),
             sweep_due: Notify::new(),
             pauses_new: AtomicBool::new(false),
@@ -147,6 +150,14 @@ impl Pods {
         residents
     }
 
+    /// The pods that are evicted for a hard threshold or a limit, until the API has their end.
+    pub(crate) fn evicted_without_grace(&self) -> Vec<Arc<Pod>> {
+        let workers = self.lock();
+        let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
+        let is_urgent = |eviction: &Eviction| eviction.reason == EVICTED && eviction.grace_seconds <= 1;
+        updates.filter(|it| it.takes_room() && it.evicted.as_ref().is_some_and(is_urgent)).map(|it| it.pod).collect()
+    }
+
     /// Evicts a pod. Its object is kept with phase Failed. A static pod stays, since nothing would replace it.
     pub fn evict(&self, pod: &Pod, eviction: Eviction) {
         self.evict_annotated(pod, eviction, Vec::new());
@@ -163,12 +174,14 @@ impl Pods {
             worker.handle.updates.send_modify(|update| update.evict(eviction));
         }
         self.residents_changed.notify_one();
+        self.eviction_ordered.notify_one();
     }
 
     /// Stops a pod at once that still runs in the grace period of a soft eviction, and returns it.
     pub(crate) fn hurry_eviction(&self) -> Option<Arc<Pod>> {
         for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
             if !signals.seen().is_quiet() && updates.send_if_modified(PodUpdate::hurry_eviction) {
+                self.eviction_ordered.notify_one();
                 return Some(updates.borrow().pod.clone());
             }
         }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A pod that fills the share of all pods is gone within seconds, also while skiff and containerd cannot run, and is reported as evicted
+# A pod that fills the share of all pods is killed even while skiff and containerd cannot run, and is reported as evicted
 # afterwards. Its neighbours stay, although one has a lower priority. On a quiet node, the watchdog sleeps.
 . "$CHECKS/lib.sh"
 total=$(awk '$1 == "MemTotal:" { print int($2 / 1024) }' /proc/meminfo)
@@ -7,10 +7,11 @@ up 1 --system-reserved memory=$((total - 300))Mi --kube-reserved memory=0
 watchdog() { pgrep -P "$(pid)" -x skiff-watchdog; }
 k create priorityclass low --value -5 >/dev/null
 mkdir $D/signal
-pod small '' 'priorityClassName: low'
-pod greedy 'until [ -e /signal/go ]; do sleep 0.2; done; cat /dev/zero >/cache/file; exec sleep 1d' \
-  "volumes: [{name: v, emptyDir: {medium: Memory}}, {name: s, hostPath: {path: $D/signal}}]" \
-  'volumeMounts: [{name: v, mountPath: /cache}, {name: s, mountPath: /signal}]'
+pod small '' 'priorityClassName: low, volumes: [{name: kept, emptyDir: {medium: Memory}}]' 'volumeMounts: [{name: kept, mountPath: /kept}]'
+# One volume holds only what is allocatable, which is less than the limit of all pods.
+pod greedy 'until [ -e /signal/go ]; do sleep 0.2; done; cat /dev/zero >/cache/file; cat /dev/zero >/more/file; exec sleep 1d' \
+  "volumes: [{name: v, emptyDir: {medium: Memory}}, {name: w, emptyDir: {medium: Memory}}, {name: s, hostPath: {path: $D/signal}}]" \
+  'volumeMounts: [{name: v, mountPath: /cache}, {name: w, mountPath: /more}, {name: s, mountPath: /signal}]'
 running pod/small pod/greedy
 processes() { find /sys/fs/cgroup -path "*/pod$1/*" -name cgroup.procs -exec cat {} + 2>/dev/null | wc -l; }
 greedy=$(field pod/greedy .metadata.uid)
@@ -27,8 +28,11 @@ is "the new watchdog sleeps" yes "$(works sleeps)"
 
 daemons="$(pid) $(cat "/run/skiff-$(host_id 1)/containerd/skiff.pid")"
 kill -STOP $daemons; touch $D/signal/go
-is "the greedy pod's processes are gone" yes "$(within 10 '[ "$(processes $greedy)" = 0 ]' && echo yes)"
-sleep 3; kill -CONT $daemons
+is "the greedy pod's processes are gone" yes "$(within 30 '[ "$(processes $greedy)" = 0 ]' && echo yes)"
+sleep 3; kill -CONT "$(pid)"
+is "its volume is freed without containerd" yes "$(within 20 '! grep "$greedy/volumes/kubernetes.io~empty-dir" /proc/self/mounts' && echo yes)"
+is "the neighbour's volume" 1 "$(grep -c 'kubernetes.io~empty-dir/kept ' /proc/self/mounts)"
+kill -CONT $daemons
 within 60 '[ "$(field pod/greedy .status.phase)" = Failed ]'
 is "its end" "Evicted The node was low on resource: memory.*" "$(field pod/greedy .status.reason) $(field pod/greedy .status.message)"
 sleep 12
