@@ -1,4 +1,4 @@
-"""A process that takes all memory. It reports each MiB over a connection, which the kernel closes when the process is gone."""
+"""A process that takes all memory. After each MiB it reports the stalls over a connection, which ends with the process."""
 
 import contextlib
 import socket
@@ -17,8 +17,11 @@ IN_BACKGROUND = f"({SHELL_ON_A_PORT}) </dev/null >/dev/null 2>&1 &"
 IDLE = f"{RENAME}; mkfifo /cache/fifo; read -r line </cache/fifo"
 # It grows in steps, since one large allocation is refused.
 CHUNK = "chunk=x; while [ ${#chunk} -lt 1000000 ]; do chunk=$chunk$chunk; done"
-GROW = 'while :; do i=$((i + 1)); eval "kept$i=\\$chunk"; echo; done'
-FILL = "while printf %s $chunk >>/cache/file; do echo; done 2>/dev/null; read -r line"
+REPORT = "read -r stalls </proc/pressure/memory; echo ${stalls##*=}"
+GROW = f'while :; do i=$((i + 1)); eval "kept$i=\\$chunk"; {REPORT}; done'
+FILL = f"while printf %s $chunk >>/cache/file; do {REPORT}; done 2>/dev/null; read -r line"
+# Memory pressure has begun when the machine's tasks have stalled for so long in all.
+STALL_MICROS = 500_000
 
 
 def pod(kind: str) -> dict[str, Any]:
@@ -42,20 +45,22 @@ def pod(kind: str) -> dict[str, Any]:
 
 
 def feed(address: str, kind: str, timeout_secs: float) -> tuple[int, float]:
-    """Returns how many MiB the process got, and for how long it lived after it had half of them."""
+    """Returns how many MiB the process got, and for how long it lived after the pressure began, or else after its last MiB."""
     script = f"{RENAME}; {CHUNK}; {FILL if kind == 'tmpfs' else GROW}\n"
-    times: list[float] = []
+    reports: list[tuple[float, int]] = []
     deadline = time.monotonic() + timeout_secs
     # qemu accepts a connection before anything listens.
-    while not times:
+    while not reports:
         if time.monotonic() > deadline:
             raise Failure("the greedy process does not start")
         time.sleep(1)
         try:
             with contextlib.suppress(ConnectionError), socket.create_connection((address, GREEDY_PORT), timeout_secs) as shell:
                 shell.sendall(script.encode())
-                while received := shell.recv(1024):
-                    times += [time.monotonic()] * received.count(b"\n")
+                for line in shell.makefile():
+                    reports.append((time.monotonic(), int(line)))
         except TimeoutError:
-            raise Failure(f"the greedy process has {len(times)} MiB, and does not end") from None
-    return len(times), time.monotonic() - times[len(times) // 2]
+            raise Failure(f"the greedy process has {len(reports)} MiB, and does not end") from None
+
+    began = next((at for at, stalled in reports if stalled - reports[0][1] >= STALL_MICROS), reports[-1][0])
+    return len(reports), time.monotonic() - began

@@ -16,7 +16,7 @@ stages, after the pods are deployed:
 
 The pods serve for --minutes in all: after the deployment, the rollout and the power cut. No request may fail then, and no pod may
 restart. While the machine is on, the API and logins must answer within 10 s, skiff and containerd may not restart, and only the greedy
-pod may be evicted or killed. Its process must be gone 10 s after it had half of all that it got.
+pod may be evicted or killed. Its process must be gone 10 s after memory pressure began.
 Needs root, kubectl, and what tests/machine/board/board.sh or tools/vm.sh needs; their variables apply.
 """
 
@@ -198,7 +198,7 @@ class Scenario:
             self.kubectl("exec", GREEDY, "--", "sh", "-c", greedy.IN_BACKGROUND)
 
         taken_mib, lived_secs = greedy.feed(self.machine.address, kind, self.options.wait_secs)
-        self.say(f"it took {taken_mib} MiB, and was gone {lived_secs:.1f} s after it had half of that")
+        self.say(f"it took {taken_mib} MiB, and was gone {lived_secs:.1f} s after the pressure began")
         if lived_secs > GREEDY_SECS_MAX:
             raise Failure(f"the greedy process lived for {lived_secs:.1f} s")
 
