@@ -19,9 +19,11 @@ export LAB_KUBECONFIG=$D/kc3; host=3
 drill() { on 3 skiff restore --drill --step snapshot --token $TOKEN --data-dir $D/3 --node-name n3 "${DESTINATION[@]}"; }
 # The hosts of the lab share one file system.
 is "a drill that can reach the original's local volumes" ".*this machine can reach.*" "$(drill 2>&1)"
-for i in 1 2; do mount -t tmpfs empty $D/$i/storage; done; must drill; umount $D/{1,2}/storage
+hide() { local i; for i in 1 2; do mount -t tmpfs empty $D/$i/storage; done; }
+hide; must drill; umount $D/{1,2}/storage
 is "a second drill that can reach them" ".*this machine can reach.*" \
   "$(on 3 skiff snapshot restore --drill "$(find $STORE -name 'on-demand-*')" --token $TOKEN --data-dir $D/3 2>&1)"
+hide
 lab start $L 3 server --write-kubeconfig $D/kc3 --token $TOKEN "${DESTINATION[@]}" "${addresses[@]}" --snapshot-dir $STORE \
   --snapshot-schedule-cron '@every 2s' --snapshot-retention 1 --volume-backup-retention 1 --volume-backup-check-cron '@every 5s'
 must on 3 timeout 200 skiff restore --drill --step volumes --replace-all-nodes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
@@ -36,6 +38,7 @@ must on 3 env SKIFF_DATA_DIR=$D/3 skiff token rotate --new-token new-token-new-t
 must k delete pvc two; filled new n3 third
 
 is "changes of the destination" '' "$(state | diff $D/before -)"
+umount $D/{1,2}/storage
 is "the original's volume" second "$(cat $live)"
 is "the original's addresses on the spare machine" '' "$(on 3 ip -o address | grep -E '198\.18\.0\.10[01]')"
 tally
