@@ -73,9 +73,9 @@ impl Provisioner {
 
     /// Whether the volume's directory at `path` still has its data; `None` if the node does not say.
     async fn has_replacement(&self, node: &str, path: &str, replacement: &Replacement) -> Option<bool> {
-        // The volume has moved again.
+        // The volume was moved or restored again, and nothing proves that it still had its data then.
         if path != replacement.path {
-            return self.has_directory(node, path).await.ok().flatten();
+            return Some(false);
         }
 
         // After a loss, a user may have made an empty directory in its place.
