@@ -38,6 +38,7 @@ impl Publisher {
 
     /// Records a write that has ended, and begins the one that is due. Cancel-safe.
     pub async fn publish(&mut self, state: &mut PodState) {
+        let was_behind = state.report.is_behind;
         self.until_written().now_or_never();
         self.record(state);
         if state.status().is_none() {
@@ -50,7 +51,6 @@ impl Publisher {
             let _ = persistent::leave_directories(&self.ctx.volumes, state.pod().uid()).await;
         }
 
-        let was_behind = state.report.is_behind;
         let has_begun = self.begin(state);
         self.assume_readiness(state, was_behind);
         if has_begun && state.is_syncing() && tokio::time::timeout(HEAD_START, self.until_written()).await.is_ok() {
