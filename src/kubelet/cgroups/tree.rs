@@ -82,6 +82,11 @@ impl Cgroups {
         self.path(&[])
     }
 
+    /// The directory with the memory files of the cgroup that contains all pods.
+    pub(crate) fn root_memory_dir(&self) -> Option<PathBuf> {
+        self.hierarchy.dir("memory", &self.root_path())
+    }
+
     /// The pod's cgroup, as the sandbox's `cgroup_parent`. Pods keep the cgroup of the driver they were started with.
     pub fn pod_path(&self, uid: &str, class: QosClass) -> String {
         let plain = self.plain_pod_path(uid, class);

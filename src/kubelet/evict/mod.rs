@@ -12,7 +12,7 @@ pub mod signals;
 pub mod thresholds;
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -305,7 +305,7 @@ pub async fn measure(ctx: &Context, pod: &Pod, used: &[Used]) -> LocalUse {
         .volumes
         .iter()
         .filter(|volume| volume.empty_dir.is_some())
-        .map(|volume| (volume.name.clone(), ctx.paths.volume(pod.uid(), "kubernetes.io~empty-dir", &volume.name)))
+        .map(|volume| (volume.name.clone(), empty_dir_of(ctx, pod, &volume.name)))
         .collect();
     let pod_dir = ctx.paths.pod(pod.uid());
     Scope::blocking(move || {
@@ -323,6 +323,10 @@ pub async fn measure(ctx: &Context, pod: &Pod, used: &[Used]) -> LocalUse {
         local
     })
     .await
+}
+
+fn empty_dir_of(ctx: &Context, pod: &Pod, volume: &str) -> PathBuf {
+    ctx.paths.volume(pod.uid(), "kubernetes.io~empty-dir", volume)
 }
 
 /// The files in a pod's directory that are mounted into its containers.

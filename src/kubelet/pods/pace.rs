@@ -123,7 +123,7 @@ impl Pace {
             // A higher threshold is the operator's choice of when to evict, and no sign that the machine is in danger.
             threshold_bytes: sizing.map(|sizing| sizing.threshold_bytes().min(hard_bytes)),
             is_small,
-            pods_dir: cgroups.filter(|_| is_small).and_then(|it| it.hierarchy().dir("memory", &it.root_path())),
+            pods_dir: cgroups.filter(|_| is_small).and_then(Cgroups::root_memory_dir),
             pods_threshold_bytes: hard_bytes.saturating_sub(config.reserved.code_bytes),
             clock,
             queue: Mutex::default(),

@@ -25,14 +25,13 @@ pub(crate) fn start(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>) {
     let reserved = &ctx.config.reserved;
     let hard = reserved.eviction_hard.iter().find(|threshold| *threshold.signal == MEMORY && !is_off(threshold));
     let Some(hard) = hard.filter(|_| watchdog::is_in_executable()) else { return };
-    let thresholds =
-        Thresholds { hard_bytes: hard.least.of(ctx.memory_bytes), code_bytes: reserved.code_bytes, borrowed_bytes: 0 };
+    let hard_bytes = hard.least.of(ctx.memory_bytes);
 
     let (ctx, pods) = (ctx.clone(), pods.clone());
-    scope.supervise("memory watchdog", move || run(ctx.clone(), pods.clone(), thresholds));
+    scope.supervise("memory watchdog", move || run(ctx.clone(), pods.clone(), hard_bytes));
 }
 
-async fn run(ctx: ContextRef, pods: Arc<Pods>, thresholds: Thresholds) -> io::Result<()> {
+async fn run(ctx: ContextRef, pods: Arc<Pods>, hard_bytes: u64) -> io::Result<()> {
     let mut child = Command::new("/proc/self/exe")
         .arg0(watchdog::PROGRAM)
         // It frees next to nothing, so the allocator needs no thread for that.
@@ -48,15 +47,19 @@ async fn run(ctx: ContextRef, pods: Arc<Pods>, thresholds: Thresholds) -> io::Re
     tokio::select! {
         biased;
         ended = follow_reports(&ctx, &pods, output) => ended,
-        ended = send_orders(&ctx, &pods, thresholds, input) => ended,
+        ended = send_orders(&ctx, &pods, hard_bytes, input) => ended,
     }
 }
 
-async fn send_orders(ctx: &Context, pods: &Pods, thresholds: Thresholds, mut input: ChildStdin) -> io::Result<()> {
+async fn send_orders(ctx: &Context, pods: &Pods, hard_bytes: u64, mut input: ChildStdin) -> io::Result<()> {
     let mut sent = None;
     loop {
         let starts_changed = ctx.pace.changed();
-        let thresholds = Thresholds { borrowed_bytes: ctx.pace.transient_bytes(), ..thresholds };
+        let thresholds = Thresholds {
+            hard_bytes,
+            code_bytes: ctx.config.reserved.code_bytes,
+            borrowed_bytes: ctx.pace.transient_bytes(),
+        };
         let orders = Orders { thresholds, pods_dir: pods_dir(ctx), residents: residents(ctx, &pods.residents()) };
         if sent.as_ref() != Some(&orders) {
             let mut line = serde_json::to_vec(&orders)?;

@@ -122,7 +122,7 @@ fn evict(ctx: &Context, pods: &Pods, victim: &Victim, met: Option<&Met>) -> Opti
 }
 
 fn pods_dir(ctx: &Context) -> Option<PathBuf> {
-    ctx.cgroups.as_ref().and_then(|cgroups| cgroups.hierarchy().dir("memory", &cgroups.root_path()))
+    ctx.cgroups.as_ref()?.root_memory_dir()
 }
 
 /// The directory of the pod's memory cgroup.

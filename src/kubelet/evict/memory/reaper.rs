@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::dir_of;
 use crate::cgroups::tree::{kill_all_in, processes_in};
 use crate::context::Context;
+use crate::evict::empty_dir_of;
 use crate::pods::manager::Pods;
 use crate::spec::Pod;
 use crate::volumes::mounts;
@@ -49,7 +50,7 @@ async fn free(ctx: &Context, pod: &Pod) -> bool {
 
     let in_memory = pod.spec.volumes.iter().filter(|it| it.empty_dir.as_ref().is_some_and(|it| it.medium == "Memory"));
     for volume in in_memory {
-        let dir = ctx.paths.volume(pod.uid(), "kubernetes.io~empty-dir", &volume.name);
+        let dir = empty_dir_of(ctx, pod, &volume.name);
         // The worker tries again, and reports a failure.
         let _ = Scope::blocking(move || mounts::unmount_all(&dir)).await;
     }
