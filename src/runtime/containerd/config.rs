@@ -33,6 +33,9 @@ pub struct Machine {
 /// Two timers would cost an idle node CPU for each container. The restart monitor, which has another name in 2.x, reads
 /// them all to find those of nerdctl. The CPU sampler of the newest versions asks every shim each second, for a rate that
 /// the kubelet does not read. Its key exists only in the plugin's own table, which older versions ignore.
+///
+/// A shim on a starved machine misses containerd's default timeouts of 2 and 5 s. containerd would then start a container
+/// in the namespaces of process 0, or delete a running task that it loads after its own restart.
 pub fn render(paths: &Paths, pause_image: &str, default_runtime: &str, machine: &Machine, options: &Options) -> String {
     let root = quoted(&paths.containerd);
     let state = quoted(paths.run.join("containerd"));
@@ -60,6 +63,10 @@ disabled_plugins = [
 {disabled}  "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing",
   "io.containerd.internal.v1.restart", "io.containerd.monitor.container.v1.restart",
 ]
+
+[timeouts]
+  "io.containerd.timeout.shim.load" = "30s"
+  "io.containerd.timeout.task.state" = "30s"
 
 [grpc]
   address = {socket}
