@@ -25,6 +25,14 @@ const QUIET_PERIOD: Duration = Duration::from_secs(5);
 const QUIET_TICKS_MAX: u64 = 10;
 /// A process that is busy for so many periods is left alone.
 const PERIODS_MAX: usize = 120;
+/// The parts into which [`Unmapped`] cuts a mapping. A process may have 65,530 mappings by default.
+const PARTS_MAX: usize = 16_384;
+
+/// This process has unmapped its code. Until the value is dropped, a fault maps only the page that is used.
+///
+/// Otherwise the kernel also maps the 64 KiB around that page, but never beyond its mapping. So the mappings are cut into
+/// pages, by a flag that has no effect on code. They join again at the end, since each costs memory in the kernel.
+pub struct Unmapped(Vec<Range<usize>>);
 
 /// Waits until the process is quiet, and pages out its code.
 pub async fn release(pid: u32) {
@@ -34,14 +42,35 @@ pub async fn release(pid: u32) {
 }
 
 /// Unmaps the pages of code that this process has used so far, so that it can lock only those that it uses from now on.
-#[expect(unsafe_code, reason = "nix leaves it to the caller to choose a harmless advice")]
-pub fn unmap_own() -> io::Result<()> {
-    for range in unchanged_code(&fs::read_to_string("/proc/self/smaps")?) {
-        let Some(start) = NonNull::new(std::ptr::without_provenance_mut(range.start)) else { continue };
-        // SAFETY: the mapping is read-only and has no changed page, so the next access reads the same bytes from its file.
-        unsafe { madvise(start, range.len(), MmapAdvise::MADV_DONTNEED) }?;
+pub fn unmap_own() -> io::Result<Unmapped> {
+    let unmapped = Unmapped(unchanged_code(&fs::read_to_string("/proc/self/smaps")?));
+
+    for range in &unmapped.0 {
+        let part_bytes = range.len().div_ceil(PARTS_MAX).next_multiple_of(rustix::param::page_size());
+        for start in range.clone().step_by(2 * part_bytes) {
+            advise(start..range.end.min(start + part_bytes), MmapAdvise::MADV_DONTDUMP)?;
+        }
     }
-    Ok(())
+    for range in &unmapped.0 {
+        advise(range.clone(), MmapAdvise::MADV_DONTNEED)?;
+    }
+    Ok(unmapped)
+}
+
+impl Drop for Unmapped {
+    fn drop(&mut self) {
+        for range in &self.0 {
+            // A mapping that stays in parts works as well.
+            let _ = advise(range.clone(), MmapAdvise::MADV_DODUMP);
+        }
+    }
+}
+
+#[expect(unsafe_code, reason = "nix leaves it to the caller to choose a harmless advice")]
+fn advise(code: Range<usize>, advice: MmapAdvise) -> nix::Result<()> {
+    let start = NonNull::new(std::ptr::without_provenance_mut(code.start)).ok_or(Errno::EINVAL)?;
+    // SAFETY: the mapping is read-only and has no changed page, so the next access reads the same bytes from its file.
+    unsafe { madvise(start, code.len(), advice) }
 }
 
 async fn release_when_quiet(pid: u32) -> io::Result<()> {

@@ -13,9 +13,12 @@ use crate::usage::memory::{MemoryUse, Room};
 const ROOM_BYTES_MIN: u64 = 4 << 20;
 /// A pod is greedy if it holds so much more than it requests. Evicting a smaller one would cure nothing.
 const EXCESS_BYTES_MIN: u64 = 4 << 20;
+/// A pod is a runaway if it holds so much more than it requests, and has grown by so much within this time.
+const RUNAWAY_EXCESS_BYTES_MIN: u64 = 16 << 20;
+const RUNAWAY_GROWTH_BYTES_MIN: u64 = 1 << 20;
+const RUNAWAY_GROWTH_TIME: Duration = Duration::from_secs(30);
 /// An evicted pod whose processes have not ended after so long spares no other pod any more.
 const LEAVING_TIME_MAX: Duration = Duration::from_secs(30);
-/// Memory has stalled if nothing could run for half of this time.
 const STALL_WINDOW: Duration = Duration::from_secs(2);
 
 /// The node's settings from which the watchdog's thresholds follow.
@@ -43,7 +46,8 @@ pub(super) struct Resident {
 pub(super) struct Measured<'a> {
     pub resident: &'a Resident,
     pub used: MemoryUse,
-    pub has_processes: bool,
+    /// The pod has no processes left. That matters, and is read, only if it is evicted or greedy.
+    pub has_ended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +61,7 @@ pub(super) struct Shortage {
 pub(super) enum Suspects {
     All,
     Greedy,
+    Runaway,
 }
 
 /// The numbers are indices of pods.
@@ -70,34 +75,63 @@ pub(super) enum Verdict {
     NoSuspect,
 }
 
-/// Remembers since when it has been waiting for each evicted pod.
+/// Remembers, by UID, since when it has been waiting for each evicted pod, and what each pod held a while ago.
 #[derive(Default)]
 pub(super) struct Judge {
     leaving_since: HashMap<String, Duration>,
+    earlier_sizes: HashMap<String, Size>,
+}
+
+struct Size {
+    held_bytes: u64,
+    at: Duration,
+}
+
+/// For how long some tasks, and all tasks that could run, have waited for memory since the boot.
+#[derive(Clone, Copy)]
+pub(super) struct TotalStall {
+    pub of_some: Duration,
+    pub of_all: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stall {
+    #[default]
+    None,
+    /// Some tasks have waited for a tenth of the time. Beside a busy process, a stall never gets worse than this.
+    Partial,
+    /// Nothing could run for half of the time.
+    Full,
 }
 
 /// Turns the kernel's total time of stalls into a statement about the last seconds.
 #[derive(Default)]
 pub(super) struct StallMeter {
     /// The time and the total at the beginning of the current window.
-    window: Option<(Duration, Duration)>,
-    is_stalled: bool,
+    window: Option<(Duration, TotalStall)>,
+    stall: Stall,
 }
 
 impl Thresholds {
     /// `MemAvailable` includes the code of running programs. A stall shows that this code is being dropped.
-    pub fn of_machine(self, available_bytes: u64, is_stalled: bool) -> Option<Shortage> {
-        let threshold_bytes = match is_stalled {
-            true => self.hard_bytes.saturating_add(self.code_bytes),
-            false => self.hard_bytes.saturating_sub(self.borrowed_bytes),
+    pub fn of_machine(self, available_bytes: u64, stall: Stall) -> Option<Shortage> {
+        let threshold_bytes = match stall {
+            Stall::Full => self.hard_bytes.saturating_add(self.code_bytes),
+            Stall::None | Stall::Partial => self.hard_bytes.saturating_sub(self.borrowed_bytes),
         };
         Shortage::below(threshold_bytes, available_bytes)
     }
 
+    /// A stall slows a runaway pod down too, so it may keep the machine for minutes just above the hard threshold.
+    pub fn for_runaways(self, available_bytes: u64, stall: Stall) -> Option<Shortage> {
+        let threshold_bytes = self.hard_bytes.saturating_add(self.code_bytes / 2).saturating_sub(self.borrowed_bytes);
+        Shortage::below(threshold_bytes, available_bytes).filter(|_| stall != Stall::None)
+    }
+
     /// The room includes the pods' cached files. A stall shows that they cannot do without them.
-    pub fn of_pods(self, room: Room, is_stalled: bool) -> Option<Shortage> {
+    pub fn of_pods(self, room: Room, stall: Stall) -> Option<Shortage> {
         let beyond_allocatable = self.hard_bytes.saturating_sub(self.code_bytes);
-        let for_files = if is_stalled { self.hard_bytes.min(room.limit_bytes / 4) } else { 0 };
+        let for_files = if stall == Stall::Full { self.hard_bytes.min(room.limit_bytes / 4) } else { 0 };
         Shortage::below(beyond_allocatable.max(for_files).max(ROOM_BYTES_MIN), room.available_bytes)
     }
 }
@@ -111,10 +145,11 @@ impl Shortage {
 impl Judge {
     pub fn decide(&mut self, shortage: Shortage, suspects: Suspects, pods: &[Measured], now: Duration) -> Verdict {
         self.leaving_since.retain(|uid, _| pods.iter().any(|pod| pod.resident.uid == *uid));
+        self.note_sizes(pods, now);
 
         let mut promised_bytes = 0;
         for (index, pod) in pods.iter().enumerate().filter(|(_, pod)| pod.resident.is_evicted) {
-            if !pod.has_processes {
+            if pod.has_ended {
                 // The files of a tmpfs stay until it is unmounted, which is about to happen.
                 promised_bytes += pod.used.held_bytes;
                 continue;
@@ -129,32 +164,61 @@ impl Judge {
         }
 
         let staying = pods.iter().enumerate().filter(|(_, pod)| !pod.resident.is_evicted);
-        let suspected = staying.filter(|(_, pod)| suspects == Suspects::All || pod.is_greedy());
+        let suspected = staying.filter(|(_, pod)| match suspects {
+            Suspects::All => true,
+            Suspects::Greedy => pod.is_greedy(),
+            Suspects::Runaway => self.is_runaway(pod),
+        });
         let first = suspected.min_by_key(|(_, pod)| {
             // The watchdog's report of such a pod may still be on its way, and nothing is lost with it.
-            let is_killed = pod.is_greedy() && !pod.has_processes;
+            let is_killed = pod.is_greedy() && pod.has_ended;
             (!is_killed, rank::key(pod.used.working_set_bytes, pod.resident.requested_bytes, pod.resident.priority))
         });
         first.map_or(Verdict::NoSuspect, |(index, _)| Verdict::Evict(index))
     }
+
+    fn note_sizes(&mut self, pods: &[Measured], now: Duration) {
+        self.earlier_sizes.retain(|_, size| now.saturating_sub(size.at) < RUNAWAY_GROWTH_TIME);
+        for pod in pods {
+            let size = Size { held_bytes: pod.used.held_bytes, at: now };
+            self.earlier_sizes.entry(pod.resident.uid.clone()).or_insert(size);
+        }
+    }
+
+    /// A large pod that keeps its size did not cause the stall: a pull or a login may have.
+    fn is_runaway(&self, pod: &Measured) -> bool {
+        let earlier = self.earlier_sizes.get(&pod.resident.uid);
+        let has_grown = earlier.is_some_and(|size| pod.used.held_bytes >= size.held_bytes + RUNAWAY_GROWTH_BYTES_MIN);
+        has_grown && pod.excess_bytes() >= RUNAWAY_EXCESS_BYTES_MIN
+    }
 }
 
 impl Measured<'_> {
-    fn is_greedy(&self) -> bool {
-        self.used.held_bytes.saturating_sub(self.resident.requested_bytes) >= EXCESS_BYTES_MIN
+    pub fn is_greedy(&self) -> bool {
+        self.excess_bytes() >= EXCESS_BYTES_MIN
+    }
+
+    fn excess_bytes(&self) -> u64 {
+        self.used.held_bytes.saturating_sub(self.resident.requested_bytes)
     }
 }
 
 impl StallMeter {
-    /// Returns whether the last complete window was stalled. After a pause, the first window includes that pause.
-    pub fn observe(&mut self, total: Duration, now: Duration) -> bool {
+    /// Returns the stall of the last complete window. After a pause, the first window includes that pause.
+    pub fn observe(&mut self, total: TotalStall, now: Duration) -> Stall {
         let (began, before) = *self.window.get_or_insert((now, total));
         let length = now.saturating_sub(began);
         if length >= STALL_WINDOW {
-            self.is_stalled = total.saturating_sub(before) >= length / 2;
+            self.stall = if total.of_all.saturating_sub(before.of_all) >= length / 2 {
+                Stall::Full
+            } else if total.of_some.saturating_sub(before.of_some) >= length / 10 {
+                Stall::Partial
+            } else {
+                Stall::None
+            };
             self.window = Some((now, total));
         }
-        self.is_stalled
+        self.stall
     }
 }
 
@@ -183,7 +247,7 @@ mod tests {
         for (resident, pod) in residents.iter().zip(pods) {
             let held_bytes = value(pod, "") * MIB;
             let used = MemoryUse { held_bytes, working_set_bytes: held_bytes + value(pod, "cache=") * MIB };
-            measured.push(Measured { resident, used, has_processes: !pod.contains("dead") });
+            measured.push(Measured { resident, used, has_ended: pod.contains("dead") });
         }
         judge.decide(SHORT_BY_10, suspects, &measured, Duration::from_secs(seconds))
     }
@@ -225,12 +289,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_raises_both_thresholds() {
+    fn a_full_stall_raises_both_thresholds() {
         let in_mib = |hard: u64, code: u64, borrowed: u64, limit: u64| {
             let given = Thresholds { hard_bytes: hard * MIB, code_bytes: code * MIB, borrowed_bytes: borrowed * MIB };
             let full = Room { limit_bytes: limit * MIB, available_bytes: 0 };
-            let all =
-                [false, true].map(|is_stalled| [given.of_machine(0, is_stalled), given.of_pods(full, is_stalled)]);
+            let all = [Stall::Partial, Stall::Full].map(|it| [given.of_machine(0, it), given.of_pods(full, it)]);
             all.map(|both| both.map(|shortage| shortage.unwrap().threshold_bytes / MIB))
         };
         assert_eq!(in_mib(41, 41, 16, 67), [[25, 4], [82, 16]]);
@@ -238,11 +301,44 @@ mod tests {
     }
 
     #[test]
+    fn a_runaway_is_looked_for_only_in_a_stall_that_takes_half_of_the_code() {
+        let board = Thresholds { hard_bytes: 42 * MIB, code_bytes: 42 * MIB, borrowed_bytes: 0 };
+        let starting = Thresholds { borrowed_bytes: 16 * MIB, ..board };
+
+        assert_eq!(board.for_runaways(62 * MIB, Stall::Partial).unwrap().threshold_bytes, 63 * MIB);
+        assert_eq!(board.for_runaways(63 * MIB, Stall::Partial), None);
+        assert_eq!(board.for_runaways(43 * MIB, Stall::None), None);
+        assert_eq!(starting.for_runaways(50 * MIB, Stall::Partial), None);
+    }
+
+    #[test]
+    fn a_runaway_is_far_above_its_request_and_still_grows() {
+        let after = |seconds: u64, earlier: &[&str], later: &[&str]| {
+            let mut judge = Judge::default();
+            assert_eq!(decide(&mut judge, Suspects::Runaway, earlier, 100), Verdict::NoSuspect);
+            decide(&mut judge, Suspects::Runaway, later, 100 + seconds)
+        };
+
+        assert_eq!(after(2, &["30", "20"], &["30", "21"]), Verdict::Evict(1));
+        assert_eq!(after(2, &["5", "40 request=30"], &["15", "45 request=30"]), Verdict::NoSuspect);
+        assert_eq!(after(2, &["20"], &["20 cache=9"]), Verdict::NoSuspect);
+        assert_eq!(after(30, &["20"], &["25"]), Verdict::NoSuspect);
+    }
+
+    #[test]
     fn only_a_lasting_stall_counts() {
         let mut meter = StallMeter::default();
-        let readings = [(0, 0), (900, 1_000), (1_500, 2_000), (1_600, 3_000), (1_700, 4_000), (9_000, 600_000)];
-        let stalled =
-            readings.map(|(total, now)| meter.observe(Duration::from_millis(total), Duration::from_millis(now)));
-        assert_eq!(stalled, [false, false, true, true, false, false]);
+        let mut at = |seconds: u64, some_ms: u64, all_ms: u64| {
+            let total = TotalStall { of_some: Duration::from_millis(some_ms), of_all: Duration::from_millis(all_ms) };
+            meter.observe(total, Duration::from_secs(seconds))
+        };
+
+        assert_eq!(at(0, 0, 0), Stall::None);
+        assert_eq!(at(1, 900, 900), Stall::None);
+        assert_eq!(at(2, 1_500, 1_500), Stall::Full);
+        assert_eq!(at(3, 1_600, 1_500), Stall::Full);
+        assert_eq!(at(4, 3_400, 1_600), Stall::Partial);
+        assert_eq!(at(6, 3_550, 1_700), Stall::None);
+        assert_eq!(at(600, 12_000, 9_000), Stall::None);
     }
 }

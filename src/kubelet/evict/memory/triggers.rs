@@ -10,6 +10,8 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
+use super::choice::TotalStall;
+
 pub(super) const MACHINE_PRESSURE: &str = "/proc/pressure/memory";
 pub(super) const CGROUP_PRESSURE: &str = "memory.pressure";
 /// A stall of 100 ms within 2 s. A shorter window needs CAP_SYS_RESOURCE. The kernel overwrites the last byte.
@@ -75,9 +77,12 @@ impl Trigger {
     }
 }
 
-/// For how long all tasks have waited for memory so far, according to a file of pressure stall information.
-pub(super) fn total_stall(path: &Path) -> Option<Duration> {
+/// Reads a file of pressure stall information.
+pub(super) fn total_stall(path: &Path) -> Option<TotalStall> {
     let text = fs::read_to_string(path).ok()?;
-    let (_, micros) = text.lines().find(|line| line.starts_with("full "))?.rsplit_once("total=")?;
-    micros.parse().ok().map(Duration::from_micros)
+    let total = |kind: &str| {
+        let (_, micros) = text.lines().find(|line| line.starts_with(kind))?.rsplit_once("total=")?;
+        micros.parse().ok().map(Duration::from_micros)
+    };
+    Some(TotalStall { of_some: total("some ")?, of_all: total("full ")? })
 }

@@ -23,8 +23,10 @@ pub(super) fn measure(residents: &[Resident]) -> Vec<Measured<'_>> {
     let mut pods = Vec::with_capacity(residents.len());
     for resident in residents {
         let dir = resident.dir.as_deref();
-        let has_processes = !processes_in(dir.map(Path::to_owned)).is_empty();
-        pods.push(Measured { resident, used: dir.and_then(use_of).unwrap_or_default(), has_processes });
+        let mut pod = Measured { resident, used: dir.and_then(use_of).unwrap_or_default(), has_ended: false };
+        // Listing the processes of every pod would take most of the time of a look.
+        pod.has_ended = (resident.is_evicted || pod.is_greedy()) && processes_in(dir.map(Path::to_owned)).is_empty();
+        pods.push(pod);
     }
     pods
 }

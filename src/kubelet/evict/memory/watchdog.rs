@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use serde::{Deserialize, Serialize};
 
-use super::choice::{Judge, Resident, Shortage, StallMeter, Suspects, Thresholds, Verdict};
+use super::choice::{Judge, Resident, Shortage, Stall, StallMeter, Suspects, Thresholds, Verdict};
 use super::triggers::{CGROUP_PRESSURE, MACHINE_PRESSURE, Trigger, total_stall};
 use super::victim::{Victim, measure};
 use crate::cgroups::tree::kill_all_in;
@@ -28,6 +28,8 @@ pub(super) const PROGRAM: &str = "skiff-watchdog";
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 /// For so long after a trigger, the watchdog goes on looking. A trigger for stalls fires only every 2 s.
 const ALERT_TIME: Duration = Duration::from_secs(5);
+/// A runaway is less urgent, and the stall in which the watchdog looks for one may last.
+const RUNAWAY_LOOK_PERIOD: Duration = Duration::from_secs(1);
 const NICENESS: i32 = -20;
 
 /// Another program that uses this library would start itself again instead of a watchdog.
@@ -53,6 +55,7 @@ struct Watchdog {
     orders: Orders,
     judge: Judge,
     stalls: Stalls,
+    next_runaway_look: Duration,
 }
 
 #[derive(Default)]
@@ -86,11 +89,18 @@ fn run() -> io::Result<()> {
     if triggers.is_empty() {
         send(&mut output, &Report::Hindered("the kernel does not announce memory pressure".into()));
     }
-    if let Err(error) = prepare_process() {
+
+    // It works without its name and its priority, and with the code of its start.
+    let _ = nix::sys::prctl::set_name(c"skiff-watchdog");
+    let unmapped = skiff_runtime::startup_code::unmap_own();
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+    if let Err(error) = lock_memory() {
         send(&mut output, &Report::Hindered(format!("its memory cannot be locked: {error}")));
     }
-    let mut watchdog = Watchdog { orders, judge: Judge::default(), stalls: Stalls::default() };
-    watchdog.rehearse()?;
+    let mut watchdog =
+        Watchdog { orders, judge: Judge::default(), stalls: Stalls::default(), next_runaway_look: Duration::ZERO };
+    watchdog.rehearse(input.get_ref())?;
+    drop(unmapped);
 
     let started = Instant::now();
     let mut alert_until = ALERT_TIME;
@@ -117,14 +127,16 @@ fn run() -> io::Result<()> {
 
 impl Watchdog {
     fn look(&mut self, output: &mut File, now: Duration) {
-        if self.orders.shortage(&mut self.stalls, now).is_none() {
-            return;
+        match self.orders.shortage(&mut self.stalls, now) {
+            None => return,
+            Some((_, Suspects::Runaway)) if now < self.next_runaway_look => return,
+            Some(_) => self.next_runaway_look = now + RUNAWAY_LOOK_PERIOD,
         }
         let pods = measure(&self.orders.residents);
         // The kernel may have killed the greedy pod while the others were measured.
-        let Some(shortage) = self.orders.shortage(&mut self.stalls, now) else { return };
+        let Some((shortage, suspects)) = self.orders.shortage(&mut self.stalls, now) else { return };
 
-        let index = match self.judge.decide(shortage, Suspects::Greedy, &pods, now) {
+        let index = match self.judge.decide(shortage, suspects, &pods, now) {
             // Before the kill, so that the pod's worker knows the reason when it sees the exits.
             Verdict::Evict(index) => {
                 send(output, &Report::Killed(Victim::of(&pods[index], shortage)));
@@ -142,16 +154,24 @@ impl Watchdog {
     }
 
     /// Runs the code of an eviction without its effects, since a page is locked only once it is used.
-    fn rehearse(&self) -> io::Result<()> {
-        let dir = self.orders.pods_dir.clone();
-        let all_pods = Resident { uid: String::new(), dir, priority: 0, requested_bytes: 0, is_evicted: true };
-        let residents = [Resident { is_evicted: false, ..all_pods.clone() }, all_pods];
-        let pods = measure(&residents);
+    fn rehearse(&self, input: &File) -> io::Result<()> {
+        std::thread::sleep(Instant::now().elapsed());
+        wait(input, &[], PollTimeout::ZERO)?;
 
+        let pods_dir = self.orders.pods_dir.clone();
+        let all_pods =
+            Resident { uid: String::new(), dir: pods_dir.clone(), priority: 0, requested_bytes: 0, is_evicted: true };
+        let residents = vec![Resident { is_evicted: false, ..all_pods.clone() }, all_pods];
+        let line = serde_json::to_string(&Orders { thresholds: self.orders.thresholds, pods_dir, residents })? + "\n";
+        let orders = receive(&mut line.as_bytes())?.ok_or(io::ErrorKind::InvalidData)?;
+
+        std::hint::black_box(orders.shortage(&mut Stalls::default(), Duration::ZERO));
+        let pods = measure(&orders.residents);
         let shortage = Shortage { available_bytes: 0, threshold_bytes: u64::MAX };
         for pods in [&pods[..1], &pods] {
-            std::hint::black_box(Judge::default().decide(shortage, Suspects::Greedy, pods, Duration::ZERO));
+            std::hint::black_box(Judge::default().decide(shortage, Suspects::Runaway, pods, Duration::ZERO));
         }
+
         let mut nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         send(&mut nowhere, &Report::Killed(Victim::of(&pods[0], shortage)));
         kill_all_in(Path::new("/dev/null"));
@@ -160,23 +180,28 @@ impl Watchdog {
 }
 
 impl Orders {
-    fn shortage(&self, stalls: &mut Stalls, now: Duration) -> Option<Shortage> {
-        let Stalls { machine, pods } = stalls;
-        let is_stalled = total_stall(Path::new(MACHINE_PRESSURE)).is_some_and(|total| machine.observe(total, now));
-        let of_machine = meminfo("MemAvailable").and_then(|kib| self.thresholds.of_machine(kib * 1024, is_stalled));
+    /// What is missing, and which pods may be taken for it.
+    fn shortage(&self, stalls: &mut Stalls, now: Duration) -> Option<(Shortage, Suspects)> {
+        let available_bytes = meminfo("MemAvailable").map(|kib| kib * 1024);
+        let stall = read_stall(Path::new(MACHINE_PRESSURE), &mut stalls.machine, now);
+        let of_machine = available_bytes.and_then(|bytes| self.thresholds.of_machine(bytes, stall));
+        let of_pods = self.pods_dir.as_ref().and_then(|dir| {
+            self.thresholds.of_pods(room_in(dir)?, read_stall(&dir.join(CGROUP_PRESSURE), &mut stalls.pods, now))
+        });
 
-        let Some(dir) = &self.pods_dir else { return of_machine };
-        let is_stalled = total_stall(&dir.join(CGROUP_PRESSURE)).is_some_and(|total| pods.observe(total, now));
-        of_machine.or(room_in(dir).and_then(|room| self.thresholds.of_pods(room, is_stalled)))
+        match of_machine.or(of_pods) {
+            Some(shortage) => Some((shortage, Suspects::Greedy)),
+            None => Some((self.thresholds.for_runaways(available_bytes?, stall)?, Suspects::Runaway)),
+        }
     }
 }
 
-fn prepare_process() -> nix::Result<()> {
-    // It works without its name and its priority, and with the code of its start.
-    let _ = skiff_runtime::startup_code::unmap_own();
-    let _ = nix::sys::prctl::set_name(c"skiff-watchdog");
-    let _ = rustix::process::setpriority_process(None, NICENESS);
+/// A kernel without pressure stall information never shows a stall.
+fn read_stall(path: &Path, meter: &mut StallMeter, now: Duration) -> Stall {
+    total_stall(path).map_or(Stall::None, |total| meter.observe(total, now))
+}
 
+fn lock_memory() -> nix::Result<()> {
     // Without `MCL_ONFAULT`, the whole executable would be read and locked.
     let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault)
