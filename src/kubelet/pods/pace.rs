@@ -209,7 +209,7 @@ impl Pace {
         let headroom = |threshold: u64| Some((meminfo("MemAvailable")? * 1024).saturating_sub(threshold));
         // Without a reading nothing is evicted either, and no pod would ever start.
         let of_machine = self.threshold_bytes.and_then(headroom).unwrap_or(u64::MAX);
-        let Some(room) = self.pods_dir.as_deref().and_then(room_in) else { return of_machine };
+        let Some(room) = self.pods_dir.as_deref().and_then(|dir| room_in(dir, 0)) else { return of_machine };
         room.available_bytes.saturating_sub(self.pods_threshold_bytes).min(of_machine)
     }
 }

@@ -1,9 +1,14 @@
-//! What a memory cgroup holds, and how much more it can take. It reads only the cgroup's files, of v1 or v2.
+//! What a memory cgroup holds, and how much more it can take. It asks only the kernel, with cgroup v1 or v2.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::group::field;
+
+/// The inode and the name of a file take about half of this. Too much only lets some cached inodes count as held.
+const FILE_BYTES: u64 = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemoryUse {
@@ -20,8 +25,15 @@ pub(crate) struct Room {
     pub available_bytes: u64,
 }
 
+/// The kernel counts the inodes of these volumes in memory as a cache, but cannot drop them.
+pub(crate) fn pinned_bytes<'a>(volumes: impl IntoIterator<Item = &'a PathBuf>) -> u64 {
+    let mounted = volumes.into_iter().filter_map(|dir| statfs(dir).ok());
+    let in_memory = mounted.filter(|volume| volume.filesystem_type() == TMPFS_MAGIC);
+    in_memory.map(|volume| volume.files().saturating_sub(volume.files_free()) * FILE_BYTES).sum()
+}
+
 /// `None` if `dir` is no memory cgroup.
-pub(crate) fn use_of(dir: &Path) -> Option<MemoryUse> {
+pub(crate) fn use_of(dir: &Path, pinned_bytes: u64) -> Option<MemoryUse> {
     let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
     let (usage, [inactive, active], slab) = match number(dir, "memory.current") {
         Some(usage) => (usage, ["inactive_file", "active_file"], field(&stat, "slab_reclaimable")),
@@ -33,13 +45,14 @@ pub(crate) fn use_of(dir: &Path) -> Option<MemoryUse> {
     };
 
     let working_set_bytes = usage.saturating_sub(field(&stat, inactive));
-    Some(MemoryUse { working_set_bytes, held_bytes: working_set_bytes.saturating_sub(field(&stat, active) + slab) })
+    let cached_bytes = field(&stat, active) + slab.saturating_sub(pinned_bytes);
+    Some(MemoryUse { working_set_bytes, held_bytes: working_set_bytes.saturating_sub(cached_bytes) })
 }
 
 /// `None` for a cgroup v2 without a limit. Cgroup v1 shows a very large one instead.
-pub(crate) fn room_in(dir: &Path) -> Option<Room> {
+pub(crate) fn room_in(dir: &Path, pinned_bytes: u64) -> Option<Room> {
     let limit_bytes = number(dir, "memory.max").or_else(|| number(dir, "memory.limit_in_bytes"))?;
-    Some(Room { limit_bytes, available_bytes: limit_bytes.saturating_sub(use_of(dir)?.held_bytes) })
+    Some(Room { limit_bytes, available_bytes: limit_bytes.saturating_sub(use_of(dir, pinned_bytes)?.held_bytes) })
 }
 
 fn number(dir: &Path, file: &str) -> Option<u64> {
@@ -70,11 +83,12 @@ mod tests {
             ("memory.limit_in_bytes", "100\n"),
         ]);
         for dir in [v2.path(), v1.path()] {
-            assert_eq!(use_of(dir), Some(MemoryUse { working_set_bytes: 65, held_bytes: 42 }));
-            assert_eq!(room_in(dir), Some(Room { limit_bytes: 100, available_bytes: 58 }));
+            assert_eq!(use_of(dir, 0), Some(MemoryUse { working_set_bytes: 65, held_bytes: 42 }));
+            assert_eq!(room_in(dir, 0), Some(Room { limit_bytes: 100, available_bytes: 58 }));
+            assert_eq!([5, 900].map(|pinned| use_of(dir, pinned).unwrap().held_bytes), [47, 50]);
         }
 
         fs::write(v2.path().join("memory.max"), "max\n").unwrap();
-        assert_eq!(room_in(v2.path()), None);
+        assert_eq!(room_in(v2.path(), 0), None);
     }
 }

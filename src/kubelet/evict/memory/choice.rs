@@ -13,9 +13,9 @@ use crate::usage::memory::{MemoryUse, Room};
 const ROOM_BYTES_MIN: u64 = 4 << 20;
 /// A pod is greedy if it holds so much more than it requests. Evicting a smaller one would cure nothing.
 const EXCESS_BYTES_MIN: u64 = 4 << 20;
-/// A pod is a runaway if it holds so much more than it requests, and has grown by so much within this time.
+/// A pod is a runaway if it holds so much more than it requests, and has passed its earlier peak by so much within this time.
 const RUNAWAY_EXCESS_BYTES_MIN: u64 = 16 << 20;
-const RUNAWAY_GROWTH_BYTES_MIN: u64 = 1 << 20;
+const RUNAWAY_GROWTH_BYTES_MIN: u64 = 4 << 20;
 const RUNAWAY_GROWTH_TIME: Duration = Duration::from_secs(30);
 /// An evicted pod whose processes have not ended after so long spares no other pod any more.
 const LEAVING_TIME_MAX: Duration = Duration::from_secs(30);
@@ -38,6 +38,8 @@ pub(super) struct Resident {
     pub uid: String,
     /// The directory of its memory cgroup.
     pub dir: Option<PathBuf>,
+    /// The directories of its `emptyDir` volumes in memory.
+    pub volumes: Vec<PathBuf>,
     pub priority: i64,
     pub requested_bytes: u64,
     pub is_evicted: bool,
@@ -57,7 +59,7 @@ pub(super) struct Shortage {
 }
 
 /// The pods among which a victim is chosen.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Suspects {
     All,
     Greedy,
@@ -75,16 +77,26 @@ pub(super) enum Verdict {
     NoSuspect,
 }
 
-/// Remembers, by UID, since when it has been waiting for each evicted pod, and what each pod held a while ago.
+/// Remembers, by UID, since when it has been waiting for each evicted pod, and how large each pod has been.
 #[derive(Default)]
 pub(super) struct Judge {
     leaving_since: HashMap<String, Duration>,
-    earlier_sizes: HashMap<String, Size>,
+    peaks: HashMap<String, Peak>,
 }
 
-struct Size {
-    held_bytes: u64,
-    at: Duration,
+/// The most that a pod has held at any look: so far, and before the period that began at `since`.
+struct Peak {
+    bytes: u64,
+    earlier_bytes: u64,
+    since: Duration,
+}
+
+/// What the state of the memory asks of the watchdog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Alarm {
+    /// Memory may soon be short, and the sizes of the pods will then tell which one grows.
+    Early,
+    Short(Shortage, Suspects),
 }
 
 /// For how long some tasks, and all tasks that could run, have waited for memory since the boot.
@@ -123,9 +135,13 @@ impl Thresholds {
     }
 
     /// A stall slows a runaway pod down too, so it may keep the machine for minutes just above the hard threshold.
-    pub fn for_runaways(self, available_bytes: u64, stall: Stall) -> Option<Shortage> {
+    pub fn for_runaways(self, available_bytes: u64, stall: Stall) -> Option<Alarm> {
+        if stall == Stall::None || available_bytes >= self.hard_bytes.saturating_add(self.code_bytes) {
+            return None;
+        }
         let threshold_bytes = self.hard_bytes.saturating_add(self.code_bytes / 2).saturating_sub(self.borrowed_bytes);
-        Shortage::below(threshold_bytes, available_bytes).filter(|_| stall != Stall::None)
+        let shortage = Shortage::below(threshold_bytes, available_bytes);
+        Some(shortage.map_or(Alarm::Early, |shortage| Alarm::Short(shortage, Suspects::Runaway)))
     }
 
     /// The room includes the pods' cached files. A stall shows that they cannot do without them.
@@ -156,7 +172,8 @@ impl Judge {
             }
             let since = *self.leaving_since.entry(pod.resident.uid.clone()).or_insert(now);
             if now.saturating_sub(since) < LEAVING_TIME_MAX {
-                return Verdict::Finish(index);
+                // Above the hard threshold, a pod keeps the grace period of a soft eviction.
+                return if suspects == Suspects::Runaway { Verdict::Wait } else { Verdict::Finish(index) };
             }
         }
         if promised_bytes > shortage.threshold_bytes.saturating_sub(shortage.available_bytes) {
@@ -177,18 +194,26 @@ impl Judge {
         first.map_or(Verdict::NoSuspect, |(index, _)| Verdict::Evict(index))
     }
 
-    fn note_sizes(&mut self, pods: &[Measured], now: Duration) {
-        self.earlier_sizes.retain(|_, size| now.saturating_sub(size.at) < RUNAWAY_GROWTH_TIME);
+    pub fn note_sizes(&mut self, pods: &[Measured], now: Duration) {
+        self.peaks.retain(|uid, _| pods.iter().any(|pod| pod.resident.uid == *uid));
+
         for pod in pods {
-            let size = Size { held_bytes: pod.used.held_bytes, at: now };
-            self.earlier_sizes.entry(pod.resident.uid.clone()).or_insert(size);
+            let bytes = pod.used.held_bytes;
+            let first = Peak { bytes, earlier_bytes: bytes, since: now };
+            let peak = self.peaks.entry(pod.resident.uid.clone()).or_insert(first);
+            peak.bytes = peak.bytes.max(bytes);
+            // What a pod has gained between two stalls is no growth in this one.
+            if now.saturating_sub(peak.since) >= RUNAWAY_GROWTH_TIME {
+                peak.earlier_bytes = peak.bytes;
+                peak.since = now;
+            }
         }
     }
 
-    /// A large pod that keeps its size did not cause the stall: a pull or a login may have.
+    /// A large pod did not cause the stall if its heap only fills and empties: a pull or a login may have.
     fn is_runaway(&self, pod: &Measured) -> bool {
-        let earlier = self.earlier_sizes.get(&pod.resident.uid);
-        let has_grown = earlier.is_some_and(|size| pod.used.held_bytes >= size.held_bytes + RUNAWAY_GROWTH_BYTES_MIN);
+        let peak = self.peaks.get(&pod.resident.uid);
+        let has_grown = peak.is_some_and(|peak| pod.used.held_bytes >= peak.earlier_bytes + RUNAWAY_GROWTH_BYTES_MIN);
         has_grown && pod.excess_bytes() >= RUNAWAY_EXCESS_BYTES_MIN
     }
 }
@@ -237,6 +262,7 @@ mod tests {
         let resident = |(index, pod): (usize, &&str)| Resident {
             uid: index.to_string(),
             dir: None,
+            volumes: Vec::new(),
             priority: value(pod, "priority=") as i64,
             requested_bytes: value(pod, "request=") * MIB,
             is_evicted: pod.contains("evicted"),
@@ -305,24 +331,41 @@ mod tests {
         let board = Thresholds { hard_bytes: 42 * MIB, code_bytes: 42 * MIB, borrowed_bytes: 0 };
         let starting = Thresholds { borrowed_bytes: 16 * MIB, ..board };
 
-        assert_eq!(board.for_runaways(62 * MIB, Stall::Partial).unwrap().threshold_bytes, 63 * MIB);
-        assert_eq!(board.for_runaways(63 * MIB, Stall::Partial), None);
+        let shortage = Shortage { available_bytes: 62 * MIB, threshold_bytes: 63 * MIB };
+        assert_eq!(board.for_runaways(62 * MIB, Stall::Partial), Some(Alarm::Short(shortage, Suspects::Runaway)));
+        assert_eq!(board.for_runaways(63 * MIB, Stall::Partial), Some(Alarm::Early));
+        assert_eq!(board.for_runaways(84 * MIB, Stall::Partial), None);
         assert_eq!(board.for_runaways(43 * MIB, Stall::None), None);
-        assert_eq!(starting.for_runaways(50 * MIB, Stall::Partial), None);
+        assert_eq!(starting.for_runaways(50 * MIB, Stall::Partial), Some(Alarm::Early));
+    }
+
+    /// The verdict of the last look. Each look is its second and the pods.
+    fn on_runaways(looks: &[(u64, &[&str])]) -> Verdict {
+        let mut judge = Judge::default();
+        let mut verdicts = Vec::new();
+        for (seconds, pods) in looks {
+            verdicts.push(decide(&mut judge, Suspects::Runaway, pods, *seconds));
+        }
+        verdicts.pop().unwrap()
     }
 
     #[test]
     fn a_runaway_is_far_above_its_request_and_still_grows() {
-        let after = |seconds: u64, earlier: &[&str], later: &[&str]| {
-            let mut judge = Judge::default();
-            assert_eq!(decide(&mut judge, Suspects::Runaway, earlier, 100), Verdict::NoSuspect);
-            decide(&mut judge, Suspects::Runaway, later, 100 + seconds)
-        };
+        assert_eq!(on_runaways(&[(0, &["30", "20"]), (2, &["33", "24"])]), Verdict::Evict(1));
+        assert_eq!(on_runaways(&[(0, &["5", "40 request=30"]), (2, &["15", "45 request=30"])]), Verdict::NoSuspect);
+        assert_eq!(on_runaways(&[(0, &["20"]), (2, &["20 cache=9"])]), Verdict::NoSuspect);
+        assert_eq!(on_runaways(&[(0, &["20"]), (30, &["25"])]), Verdict::NoSuspect);
+    }
 
-        assert_eq!(after(2, &["30", "20"], &["30", "21"]), Verdict::Evict(1));
-        assert_eq!(after(2, &["5", "40 request=30"], &["15", "45 request=30"]), Verdict::NoSuspect);
-        assert_eq!(after(2, &["20"], &["20 cache=9"]), Verdict::NoSuspect);
-        assert_eq!(after(30, &["20"], &["25"]), Verdict::NoSuspect);
+    #[test]
+    fn a_heap_that_returns_to_its_peak_is_no_runaway() {
+        assert_eq!(on_runaways(&[(0, &["30"]), (40, &["20"]), (45, &["31"])]), Verdict::NoSuspect);
+        assert_eq!(on_runaways(&[(0, &["30"]), (40, &["20"]), (45, &["34"])]), Verdict::Evict(0));
+    }
+
+    #[test]
+    fn a_partial_stall_ends_no_grace_period() {
+        assert_eq!(on_runaways(&[(0, &["20", "9 evicted"]), (2, &["30", "9 evicted"])]), Verdict::Wait);
     }
 
     #[test]

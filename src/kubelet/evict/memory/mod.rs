@@ -6,6 +6,7 @@
 mod choice;
 pub(crate) mod keeper;
 pub(crate) mod reaper;
+mod release;
 mod triggers;
 mod victim;
 pub mod watchdog;
@@ -19,7 +20,7 @@ use self::victim::Victim;
 use super::rank::{self, Candidate, Storage};
 use super::signals::{MEMORY, Observed, Shared, Threshold, ThresholdValue};
 use super::thresholds::{Met, Reading, Tracker};
-use super::{LOOK_PERIOD, announce, evict_candidate, worst};
+use super::{LOOK_PERIOD, announce, empty_dir_of, evict_candidate, worst};
 use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::node::facts::meminfo;
@@ -28,12 +29,11 @@ use crate::pods::pace;
 use crate::spec::Pod;
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
-use crate::usage::memory::room_in;
 
 pub(super) async fn run(ctx: &Context, pods: &Pods) {
     let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);
     let mut observe = || {
-        let met = tracker.observe(reading(ctx).as_slice(), ctx.clock.elapsed());
+        let met = tracker.observe(reading(ctx, pods).as_slice(), ctx.clock.elapsed());
         ctx.pressures.note_of(&[Shared::Memory], met.iter().map(|one| one.observed.shared()), ctx.clock.elapsed());
         met
     };
@@ -67,9 +67,9 @@ pub(super) async fn run(ctx: &Context, pods: &Pods) {
 }
 
 /// What is left until the machine is full, or until the pods have all that is not reserved.
-fn reading(ctx: &Context) -> Option<Reading> {
+fn reading(ctx: &Context, pods: &Pods) -> Option<Reading> {
     let of_machine = meminfo("MemAvailable").map(|kib| kib * 1024 + ctx.pace.transient_bytes());
-    let room = pods_dir(ctx).and_then(|dir| room_in(&dir));
+    let room = pods_dir(ctx).and_then(|dir| victim::room_of(&dir, &residents(ctx, &pods.residents())));
     let of_pods = room.map(|room| room.available_bytes.saturating_add(ctx.config.reserved.code_bytes));
 
     let available = of_machine.into_iter().chain(of_pods).min()?;
@@ -131,12 +131,18 @@ fn dir_of(ctx: &Context, pod: &Pod) -> Option<PathBuf> {
     cgroups.hierarchy().dir("memory", &cgroups.pod_path(pod.uid(), QosClass::of_pod(pod)))
 }
 
+fn volumes_in_memory(ctx: &Context, pod: &Pod) -> Vec<PathBuf> {
+    let in_memory = pod.spec.volumes.iter().filter(|it| it.empty_dir.as_ref().is_some_and(|it| it.medium == "Memory"));
+    in_memory.map(|volume| empty_dir_of(ctx, pod, &volume.name)).collect()
+}
+
 fn residents(ctx: &Context, pods: &[(Arc<Pod>, bool)]) -> Vec<Resident> {
     let mut residents = Vec::with_capacity(pods.len());
     for (pod, is_evicted) in pods {
         residents.push(Resident {
             uid: pod.uid().to_owned(),
             dir: dir_of(ctx, pod),
+            volumes: volumes_in_memory(ctx, pod),
             priority: pod.priority(),
             requested_bytes: rank::requested(pod, Shared::Memory),
             is_evicted: *is_evicted,

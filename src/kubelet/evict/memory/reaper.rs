@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::dir_of;
+use super::{dir_of, volumes_in_memory};
 use crate::cgroups::tree::{kill_all_in, processes_in};
 use crate::context::Context;
-use crate::evict::empty_dir_of;
 use crate::pods::manager::Pods;
 use crate::spec::Pod;
 use crate::volumes::mounts;
@@ -48,9 +47,7 @@ async fn free(ctx: &Context, pod: &Pod) -> bool {
         return false;
     }
 
-    let in_memory = pod.spec.volumes.iter().filter(|it| it.empty_dir.as_ref().is_some_and(|it| it.medium == "Memory"));
-    for volume in in_memory {
-        let dir = empty_dir_of(ctx, pod, &volume.name);
+    for dir in volumes_in_memory(ctx, pod) {
         // The worker tries again, and reports a failure.
         let _ = Scope::blocking(move || mounts::unmount_all(&dir)).await;
     }

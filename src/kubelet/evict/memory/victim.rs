@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::choice::{Measured, Resident, Shortage};
 use crate::cgroups::tree::{children, processes_in};
-use crate::usage::memory::use_of;
+use crate::usage::memory::{Room, pinned_bytes, room_in, use_of};
 
 /// The facts of an eviction's message. They are read first, since they end with the pod's processes.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,7 +23,8 @@ pub(super) fn measure(residents: &[Resident]) -> Vec<Measured<'_>> {
     let mut pods = Vec::with_capacity(residents.len());
     for resident in residents {
         let dir = resident.dir.as_deref();
-        let mut pod = Measured { resident, used: dir.and_then(use_of).unwrap_or_default(), has_ended: false };
+        let used = dir.and_then(|dir| use_of(dir, pinned_bytes(&resident.volumes))).unwrap_or_default();
+        let mut pod = Measured { resident, used, has_ended: false };
         // Listing the processes of every pod would take most of the time of a look.
         pod.has_ended = (resident.is_evicted || pod.is_greedy()) && processes_in(dir.map(Path::to_owned)).is_empty();
         pods.push(pod);
@@ -31,12 +32,17 @@ pub(super) fn measure(residents: &[Resident]) -> Vec<Measured<'_>> {
     pods
 }
 
+/// `dir` is the cgroup of all pods.
+pub(super) fn room_of(dir: &Path, residents: &[Resident]) -> Option<Room> {
+    room_in(dir, pinned_bytes(residents.iter().flat_map(|resident| &resident.volumes)))
+}
+
 impl Victim {
     pub fn of(pod: &Measured, shortage: Shortage) -> Self {
         let dirs = pod.resident.dir.as_deref().map(children).unwrap_or_default();
-        let containers = dirs
-            .iter()
-            .filter_map(|dir| Some((dir.file_name()?.to_string_lossy().into_owned(), use_of(dir)?.working_set_bytes)));
+        let containers = dirs.iter().filter_map(|dir| {
+            Some((dir.file_name()?.to_string_lossy().into_owned(), use_of(dir, 0)?.working_set_bytes))
+        });
         Self {
             uid: pod.resident.uid.clone(),
             shortage,

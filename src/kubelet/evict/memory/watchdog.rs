@@ -16,12 +16,12 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use serde::{Deserialize, Serialize};
 
-use super::choice::{Judge, Resident, Shortage, Stall, StallMeter, Suspects, Thresholds, Verdict};
+use super::choice::{Alarm, Judge, Resident, Shortage, Stall, StallMeter, Suspects, Thresholds, Verdict};
+use super::release::release_memory;
 use super::triggers::{CGROUP_PRESSURE, MACHINE_PRESSURE, Trigger, total_stall};
-use super::victim::{Victim, measure};
-use crate::cgroups::tree::kill_all_in;
+use super::victim::{Victim, measure, room_of};
+use crate::cgroups::tree::{kill_all_in, processes_in};
 use crate::node::facts::meminfo;
-use crate::usage::memory::room_in;
 
 /// The name by which the executable is called.
 pub(super) const PROGRAM: &str = "skiff-watchdog";
@@ -127,14 +127,16 @@ fn run() -> io::Result<()> {
 
 impl Watchdog {
     fn look(&mut self, output: &mut File, now: Duration) {
-        match self.orders.shortage(&mut self.stalls, now) {
+        match self.orders.alarm(&mut self.stalls, now) {
             None => return,
-            Some((_, Suspects::Runaway)) if now < self.next_runaway_look => return,
+            Some(Alarm::Early | Alarm::Short(_, Suspects::Runaway)) if now < self.next_runaway_look => return,
             Some(_) => self.next_runaway_look = now + RUNAWAY_LOOK_PERIOD,
         }
         let pods = measure(&self.orders.residents);
         // The kernel may have killed the greedy pod while the others were measured.
-        let Some((shortage, suspects)) = self.orders.shortage(&mut self.stalls, now) else { return };
+        let Some(Alarm::Short(shortage, suspects)) = self.orders.alarm(&mut self.stalls, now) else {
+            return self.judge.note_sizes(&pods, now);
+        };
 
         let index = match self.judge.decide(shortage, suspects, &pods, now) {
             // Before the kill, so that the pod's worker knows the reason when it sees the exits.
@@ -147,7 +149,10 @@ impl Watchdog {
         };
         let resident = &mut self.orders.residents[index];
         resident.is_evicted = true;
-        resident.dir.iter().for_each(|dir| kill_all_in(dir));
+        if let Some(dir) = &resident.dir {
+            kill_all_in(dir);
+            processes_in([dir.clone()]).into_iter().for_each(release_memory);
+        }
 
         // The stall that is on record was this pod's doing.
         self.stalls = Stalls::default();
@@ -159,13 +164,19 @@ impl Watchdog {
         wait(input, &[], PollTimeout::ZERO)?;
 
         let pods_dir = self.orders.pods_dir.clone();
-        let all_pods =
-            Resident { uid: String::new(), dir: pods_dir.clone(), priority: 0, requested_bytes: 0, is_evicted: true };
+        let all_pods = Resident {
+            uid: String::new(),
+            dir: pods_dir.clone(),
+            volumes: vec!["/dev".into()],
+            priority: 0,
+            requested_bytes: 0,
+            is_evicted: true,
+        };
         let residents = vec![Resident { is_evicted: false, ..all_pods.clone() }, all_pods];
         let line = serde_json::to_string(&Orders { thresholds: self.orders.thresholds, pods_dir, residents })? + "\n";
         let orders = receive(&mut line.as_bytes())?.ok_or(io::ErrorKind::InvalidData)?;
 
-        std::hint::black_box(orders.shortage(&mut Stalls::default(), Duration::ZERO));
+        std::hint::black_box(orders.alarm(&mut Stalls::default(), Duration::ZERO));
         let pods = measure(&orders.residents);
         let shortage = Shortage { available_bytes: 0, threshold_bytes: u64::MAX };
         for pods in [&pods[..1], &pods] {
@@ -175,23 +186,24 @@ impl Watchdog {
         let mut nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         send(&mut nowhere, &Report::Killed(Victim::of(&pods[0], shortage)));
         kill_all_in(Path::new("/dev/null"));
+        release_memory(std::process::id().cast_signed());
         Ok(())
     }
 }
 
 impl Orders {
-    /// What is missing, and which pods may be taken for it.
-    fn shortage(&self, stalls: &mut Stalls, now: Duration) -> Option<(Shortage, Suspects)> {
+    fn alarm(&self, stalls: &mut Stalls, now: Duration) -> Option<Alarm> {
         let available_bytes = meminfo("MemAvailable").map(|kib| kib * 1024);
         let stall = read_stall(Path::new(MACHINE_PRESSURE), &mut stalls.machine, now);
         let of_machine = available_bytes.and_then(|bytes| self.thresholds.of_machine(bytes, stall));
         let of_pods = self.pods_dir.as_ref().and_then(|dir| {
-            self.thresholds.of_pods(room_in(dir)?, read_stall(&dir.join(CGROUP_PRESSURE), &mut stalls.pods, now))
+            let room = room_of(dir, &self.residents)?;
+            self.thresholds.of_pods(room, read_stall(&dir.join(CGROUP_PRESSURE), &mut stalls.pods, now))
         });
 
         match of_machine.or(of_pods) {
-            Some(shortage) => Some((shortage, Suspects::Greedy)),
-            None => Some((self.thresholds.for_runaways(available_bytes?, stall)?, Suspects::Runaway)),
+            Some(shortage) => Some(Alarm::Short(shortage, Suspects::Greedy)),
+            None => self.thresholds.for_runaways(available_bytes?, stall),
         }
     }
 }
