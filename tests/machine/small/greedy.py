@@ -24,7 +24,7 @@ REPORT = (
 )
 GROW = f'while :; do i=$((i + 1)); eval "kept$i=\\$chunk"; {REPORT}; done'
 FILL = f"while printf %s $chunk >>/cache/file; do {REPORT}; done 2>/dev/null; read -r line"
-# Memory pressure has begun when the machine's tasks stall for a tenth of the time. Dropping cached files costs less than that.
+# The machine stalls if its tasks wait for memory for a tenth of the time. Dropping cached files costs less than that.
 STALL_MICROS = 500_000
 WINDOW_SECS = 5
 
@@ -35,6 +35,13 @@ class Report(NamedTuple):
     some_stalled_micros: int
     all_stalled_micros: int
     available_kib: int
+
+
+class Life(NamedTuple):
+    taken_mib: int
+    # For how long the process has outlived the start of the pressure, and the start of the first stall.
+    in_pressure_secs: float
+    since_first_stall_secs: float
 
 
 def pod(kind: str) -> dict[str, Any]:
@@ -57,8 +64,8 @@ def pod(kind: str) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": GREEDY}, "spec": spec}
 
 
-def feed(address: str, kind: str, timeout_secs: float, record: Path) -> tuple[int, float]:
-    """Returns how many MiB the process got, and for how long it lived after the pressure began, or else after its last MiB."""
+def feed(address: str, kind: str, timeout_secs: float, record: Path) -> Life:
+    """Lets the process grow until it ends."""
     script = f"{RENAME}; {CHUNK}; {FILL if kind == 'tmpfs' else GROW}\n"
     reports: list[Report] = []
     deadline = time.monotonic() + timeout_secs
@@ -76,13 +83,27 @@ def feed(address: str, kind: str, timeout_secs: float, record: Path) -> tuple[in
             raise Failure(f"the greedy process has {len(reports)} MiB, and does not end") from None
 
     record.write_text("".join("\t".join(map(str, row)) + "\n" for row in [Report._fields, *reports]))
-    return len(reports), time.monotonic() - start_of_pressure(reports)
+    ended = time.monotonic()
+    stalls = stalled_periods(reports)
+    first_stall = stalls[0][0] if stalls else reports[-1].at_secs
+    return Life(len(reports), ended - start_of_pressure(reports), ended - first_stall)
 
 
 def start_of_pressure(reports: list[Report]) -> float:
-    """The start of the first window with enough stalls, or else the last report. A window has at least two reports."""
+    """The start of a stall that lasts into the last window, or else the last report.
+
+    A stall that passes while the process goes on growing has another cause, such as the start of its pod.
+    """
+    last = reports[-1].at_secs
+    return next((start for start, end in stalled_periods(reports) if last - end < WINDOW_SECS), last)
+
+
+def stalled_periods(reports: list[Report]) -> list[tuple[float, float]]:
+    """The starts and ends of the windows with enough stalls, joined where they overlap. A window has at least two reports."""
+    periods: list[tuple[float, float]] = []
     for index, first in enumerate(reports[:-1]):
         window = [report for report in reports[index + 1 :] if report.at_secs - first.at_secs <= WINDOW_SECS] or [reports[index + 1]]
         if window[-1].some_stalled_micros - first.some_stalled_micros >= STALL_MICROS:
-            return first.at_secs
-    return reports[-1].at_secs
+            start = periods.pop()[0] if periods and first.at_secs <= periods[-1][1] else first.at_secs
+            periods.append((start, window[-1].at_secs))
+    return periods

@@ -214,10 +214,11 @@ class Scenario:
         if kind == "exec":
             self.kubectl("exec", GREEDY, "--", "sh", "-c", greedy.IN_BACKGROUND)
 
-        taken_mib, lived_secs = greedy.feed(self.machine.address, kind, self.options.wait_secs, self.out / f"{kind}.tsv")
-        self.say(f"it took {taken_mib} MiB, and was gone {lived_secs:.1f} s after the pressure began")
-        if lived_secs > GREEDY_SECS_MAX:
-            self.miss(f"the greedy process lived for {lived_secs:.1f} s")
+        life = greedy.feed(self.machine.address, kind, self.options.wait_secs, self.out / f"{kind}.tsv")
+        times = f"{life.in_pressure_secs:.1f} s after the pressure began, and {life.since_first_stall_secs:.1f} s after the first stall"
+        self.say(f"it took {life.taken_mib} MiB, and was gone {times}")
+        if life.in_pressure_secs > GREEDY_SECS_MAX:
+            self.miss(f"the greedy process lived for {life.in_pressure_secs:.1f} s")
 
         if kind == "tmpfs":
             self.wait("its eviction", lambda: self.get(path)["status"].get("reason") == "Evicted")
