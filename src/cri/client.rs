@@ -205,8 +205,13 @@ impl Cri {
         let limit = limit.min(WAIT_MAX);
         let timeout = limit.as_secs() as i64;
         let mut request = tonic::Request::new(ExecSyncRequest { container_id: id.into(), cmd: cmd.to_vec(), timeout });
-        request.set_timeout(CALL_LIMIT + limit);
-        Ok(call!(self.runtime, exec_sync(request))?.into_inner())
+        // A newer gRPC server resets the stream at its deadline, which looks like a lost connection. So ours comes first.
+        request.set_timeout(CALL_LIMIT + limit + Duration::from_secs(1));
+
+        let call = RuntimeCall::start("exec_sync");
+        let answer = tokio::time::timeout(CALL_LIMIT + limit, self.runtime.clone().exec_sync(request)).await;
+        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(DEADLINE_EXCEEDED)));
+        Ok(call.end(answer)?.into_inner())
     }
 
     pub async fn update_resources(&self, id: &str, linux: LinuxContainerResources) -> CriResult<()> {
