@@ -82,7 +82,6 @@ const ERROR_MESSAGES: &[(&str, EtcdErrorKind)] = &[
     ("etcdserver: too many operations in txn request", EtcdErrorKind::TooLarge),
     ("etcdserver: mvcc: required revision has been compacted", EtcdErrorKind::Compacted),
     ("etcdserver: requested lease not found", EtcdErrorKind::LeaseGone),
-    ("grpc-status header missing", EtcdErrorKind::Foreign),
     ("etcdserver: no leader", EtcdErrorKind::Unavailable),
     ("etcdserver: not capable", EtcdErrorKind::Unavailable),
     ("etcdserver: leader changed", EtcdErrorKind::Unavailable),
@@ -120,6 +119,9 @@ impl EtcdError {
             return Self::new(*kind, endpoint, message);
         }
         let kind = match status.code() {
+            // Also the 429, 502, 503 and 504 of a proxy, behind which etcd may come back.
+            Code::Unavailable => EtcdErrorKind::Lost,
+            _ if message.contains("grpc-status header missing") => EtcdErrorKind::Foreign,
             Code::PermissionDenied | Code::Unauthenticated => EtcdErrorKind::Denied,
             Code::Unimplemented => EtcdErrorKind::Foreign,
             _ => EtcdErrorKind::Lost,
@@ -138,6 +140,11 @@ fn inner<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'stati
 
 #[cfg(test)]
 mod tests {
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tonic::transport::Channel;
+
     use super::*;
 
     #[test]
@@ -151,5 +158,35 @@ mod tests {
         let denied = kind(Code::PermissionDenied, "etcdserver: permission denied");
         assert!(denied == EtcdErrorKind::Denied && !denied.is_retriable());
         assert_eq!(kind(Code::Unimplemented, ""), EtcdErrorKind::Foreign);
+    }
+
+    /// What tonic makes of an answer of HTTP/2 that has only this status.
+    async fn kind_of_answer(status: u16) -> EtcdErrorKind {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let serve = async {
+            let answer =
+                service_fn(move |_| async move { hyper::Response::builder().status(status).body(String::new()) });
+            let stream = TokioIo::new(listener.accept().await.unwrap().0);
+            http2::Builder::new(TokioExecutor::new()).serve_connection(stream, answer).await
+        };
+        let ask = async {
+            let mut client = tonic::client::Grpc::new(Channel::from_shared(url).unwrap().connect_lazy());
+            client.ready().await.unwrap();
+            let codec = tonic_prost::ProstCodec::<(), ()>::default();
+            client.unary(tonic::Request::new(()), "/etcdserverpb.KV/Range".parse().unwrap(), codec).await
+        };
+
+        tokio::select! {
+            biased;
+            answer = ask => EtcdError::of(&answer.unwrap_err(), &"proxy".into()).kind,
+            ended = serve => panic!("the connection has ended: {ended:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_proxy_without_its_etcd_is_not_a_foreign_server() {
+        assert_eq!(kind_of_answer(503).await, EtcdErrorKind::Lost);
+        assert_eq!(kind_of_answer(400).await, EtcdErrorKind::Foreign);
     }
 }
