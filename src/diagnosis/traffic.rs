@@ -8,15 +8,31 @@ use skiff_object::{ObjectRef, Tree, TreePath};
 const NOTHING_SERVED: &str = "NothingServed";
 /// The reason of the Event that withdraws it.
 const SERVED: &str = "Served";
+/// The reasons of its Events about single requests that fail until the route is changed, each with the remedy.
+const REFUSALS: [(&str, &str); 2] = [
+    ("AssetNotRouted", "Set the application's base URL to the path of this route, or give it a host of its own."),
+    ("BodyTooLarge", "If that request should pass, raise the annotation `proxy-body-size`."),
+];
 const REWRITE_TARGET: &str = "nginx.ingress.kubernetes.io/rewrite-target";
 
 /// Only the ingress sees the answers, so here an Event does decide. The ingress repeats it while requests fail.
 pub fn of_answers(reader: &Reader<'_>, route: &ObjectRef) -> Option<Problem> {
-    let last = reader.events(route).into_iter().find(|event| [NOTHING_SERVED, SERVED].contains(&&*event.reason))?;
-    let is_recent = reader.now.secs_since(last.time).abs() < RECENT_SECS;
-    let remedy = "See the backend's log. It gets the whole path unless the route rewrites it, and plain HTTP/1.1 unless \
-        `backend-protocol` is set. It has to accept this host and a proxy. A request that succeeds ends this report.";
-    (last.reason == NOTHING_SERVED && is_recent).then(|| Problem::new(NOTHING_SERVED, route, &last.message, remedy))
+    let mut events = reader.events(route);
+    events.retain(|event| reader.now.secs_since(event.time).abs() < RECENT_SECS);
+
+    let last = events.iter().find(|event| [NOTHING_SERVED, SERVED].contains(&&*event.reason));
+    if let Some(event) = last.filter(|event| event.reason == NOTHING_SERVED) {
+        let remedy = "See the backend's log. It gets the whole path unless the route rewrites it, and plain HTTP/1.1 \
+            unless `backend-protocol` is set. It has to know its public URL, and to trust the headers of a proxy. \
+            A request that succeeds ends this report.";
+        return Some(Problem::new(NOTHING_SERVED, route, &event.message, remedy));
+    }
+
+    events.iter().find_map(|event| {
+        let (reason, remedy) = REFUSALS.iter().find(|(reason, _)| *reason == event.reason)?;
+        let remedy = format!("{remedy} This report ends 10 minutes after the Event.");
+        Some(Problem::new(reason, route, &event.message, &remedy))
+    })
 }
 
 /// A target that takes nothing from the request's path. Before ingress-nginx 0.22, `/` took off the prefix.

@@ -121,6 +121,18 @@ fn a_backend_that_serves_nothing_is_a_problem_until_the_ingress_says_otherwise()
 }
 
 #[test]
+fn a_request_that_the_route_cannot_serve_is_a_problem_for_a_while() {
+    for (reason, expected) in
+        [("AssetNotRouted", "AssetNotRouted i"), ("BodyTooLarge", "BodyTooLarge i"), ("BackendUnreachable", "")]
+    {
+        let event = changed(&event("i", 1, reason, ""), "lastTimestamp", json!(time(100)));
+        let all = [ingress(), service(80, 80), ready_pod("p"), event];
+        check(&all, expected);
+        assert_eq!(found(&everything(&all), 800), "");
+    }
+}
+
+#[test]
 fn a_rewrite_to_the_root_drops_the_rest_of_a_prefix() {
     let with = |path: &str, kind: &str, target: &str| {
         let metadata = json!({"annotations": {"nginx.ingress.kubernetes.io/rewrite-target": target}});

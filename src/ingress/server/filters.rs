@@ -16,6 +16,7 @@ use super::super::table::ACME_PATH;
 use super::super::template::Values;
 use super::auth::Check;
 use super::headers::Origin;
+use super::links::Visit;
 use super::{cors, headers};
 
 /// What filters leave to be done.
@@ -32,6 +33,8 @@ pub struct Effects {
     pub sent: Option<Uri>,
     /// The route that has matched is not that of `/`.
     pub is_below_root: bool,
+    /// Kept only until the route's backend has served a request.
+    pub(super) visit: Option<Box<Visit>>,
 }
 
 /// The status with which a filter refuses a client, whatever it asks for.

@@ -13,6 +13,7 @@ pub mod escaping_oracle;
 mod filters;
 mod forward;
 mod headers;
+mod links;
 mod listeners;
 mod memory;
 mod pool;

@@ -64,7 +64,11 @@ pub async fn handle(
             let request = &mut Request::from_parts(head, Either::Left(Full::default()));
             let proxied = proxy(&record.connection, &rule.policy, &upstream, &effects.mirrors, request, body).await;
             let server = &record.connection.server;
-            let answer = || Answer::of(proxied.as_ref().map(Response::status), effects.is_below_root);
+            let answer = || {
+                let visited = effects.visit.as_ref().zip(proxied.as_ref().ok());
+                let of_redirect = visited.and_then(|(visit, response)| visit.judge(response, &record.connection));
+                of_redirect.unwrap_or_else(|| Answer::of(proxied.as_ref().map(Response::status), effects.is_below_root))
+            };
             server.unserved.record(&server.reporter, &rule, &upstream, answer);
             proxied.inspect_err(|error| record.failed(&upstream, error)).map_err(|error| error.classify().0)
         }

@@ -4,6 +4,7 @@
 //! milliseconds waits for a separate thread, so that it stalls no other client.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::header::CONNECTION;
@@ -14,6 +15,7 @@ use super::canary;
 use super::connection::Connection;
 use super::filters::Effects;
 use super::headers::{self, Origin};
+use super::links::{self, Visit};
 use super::report::RequestRecord;
 use crate::expression::Budget;
 use crate::matching::Search;
@@ -157,7 +159,14 @@ fn route_within(
         Ok(choice) => {
             record.rule = Some(choice.route.rule.clone());
             effects.is_below_root = choice.route.path.is_below_root();
+            if !choice.route.rule.has_served.load(Ordering::Relaxed) {
+                effects.visit = Visit::of(origin, head, effects.sent.as_ref().unwrap_or(&head.uri)).map(Box::new);
+            }
             apply(choice, origin, head, effects)
+        }
+        Err(Miss::Status(StatusCode::NOT_FOUND)) if reroutes == 0 => {
+            links::note_unrouted(table, &record.connection, origin, head);
+            Err(StatusCode::NOT_FOUND)
         }
         Err(Miss::Status(status)) => Err(status),
         Err(Miss::AmbiguousPath) => Err(reject(record, effects, "backends may read a part of the path as ..")),

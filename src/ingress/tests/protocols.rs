@@ -120,6 +120,43 @@ async fn a_backend_is_reported_until_it_serves_a_request() {
 }
 
 #[tokio::test]
+async fn a_backend_that_leads_browsers_nowhere_is_reported() {
+    let mut proxy = Proxy::new().await;
+    let redirects = [
+        ("loop", "http://w/loop"),
+        ("outside", "/login?token=secret"),
+        ("inside", "/inside/login"),
+        ("cookie", "/cookie\r\nSet-Cookie: a=b"),
+        ("secure", "https://w/secure"),
+        ("foreign", "//elsewhere/login"),
+    ];
+    let mut rules = vec!["w/app a".to_owned()];
+    for (name, location) in redirects {
+        let response = format!("HTTP/1.1 302 X\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n");
+        proxy.service(name, &[backend::scripted(response.leak()).await]);
+        rules.push(format!("w/{name} {name}"));
+    }
+    proxy.apply(&ingresses(&rules.iter().map(String::as_str).collect::<Vec<_>>()));
+
+    for (name, _) in redirects {
+        proxy.check(&[(&format!("w/{name}"), "302")]).await;
+    }
+    let unrouted = ["w/config.js", "w/a.js|Referer: http://x/app", "w/favicon.ico|Referer: http://w/app"];
+    for request in unrouted.into_iter().chain(["w/static/main.js|Referer: http://w/app/"]) {
+        proxy.check(&[(request, "404")]).await;
+    }
+
+    let events = proxy.events.lock().unwrap();
+    let last_words = events.iter().map(|it| (&*it.regarding.name, it.message.rsplit(": ").next().unwrap()));
+    let expected = [
+        ("i1", "it redirects /loop to the same URL"),
+        ("i2", "it redirects to /login, which no route serves"),
+        ("i0", "a page of this route loads /static/main.js, which no route serves"),
+    ];
+    assert_eq!(last_words.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
 async fn only_idempotent_requests_are_sent_twice() {
     let mut proxy = Proxy::new().await;
     let crashes = backend::listen(|mut stream| async move { _ = backend::read_until(&mut stream, "\r\n\r\n").await });
