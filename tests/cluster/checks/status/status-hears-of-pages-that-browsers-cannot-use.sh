@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# An application below a prefix that it does not know: `skiff status` names its redirect and its script without a route,
+# and an upload that the Ingress refuses. A scanner's request for a script raises no alarm.
+. "$CHECKS/lib.sh"
+up 1
+k create deployment web --image busybox:lab -- sh -c 'mkdir -p /www/dir; echo ok >/www/page; exec httpd -f -h /www' >/dev/null
+k expose deployment web --port 80 >/dev/null
+nginx=nginx.ingress.kubernetes.io
+for name in redirect script upload healthy; do
+  k create ingress $name --rule "$name.test/app(/|$)(.*)*=web:80" \
+    --annotation "$nginx/rewrite-target=/\$2" --annotation $nginx/proxy-body-size=1k >/dev/null
+done
+k rollout status deployment/web --timeout 90s >/dev/null || broken "the backend does not start"
+serves healthy.test /app/page || broken "the backend gets no request"
+
+is "the redirect" 302 "$(code redirect.test /app/dir)"
+is "the script" 404 "$(code script.test /main.js -e http://script.test/app/page)"
+is "the upload" 413 "$(code upload.test /app/page -d "$(printf %2000s x)")"
+is "the scanner's request" 404 "$(code healthy.test /config.js)"
+
+found() { k get --raw /v1-skiff/diagnosis?namespace=default | jq -r '.problems[] | "\(.chain[0].name):\(.reason)"' | sort | xargs; }
+expected='redirect:NothingServed script:AssetNotRouted upload:BodyTooLarge'
+within 90 '[ "$(found)" = "$expected" ]'
+is "the problems" "$expected" "$(found)"
+is "the cause" '.*redirects to /dir/, which no route serves.*' "$(on 1 skiff status --data-dir $D/1 ingress/redirect)"
+tally
