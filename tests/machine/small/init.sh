@@ -19,6 +19,7 @@ ip route add default via 10.0.2.2
 
 # In place of ssh. Only the network namespace of run.py reaches it.
 nc -ll -p 23 -e /bin/sh &
+until netstat -ltn | grep -q ':23 '; do sleep 1; done
 echo "board: up"
 
 # On the disk, since a log in /run takes memory.
