@@ -86,16 +86,15 @@ def feed(address: str, kind: str, timeout_secs: float, record: Path) -> Life:
     ended = time.monotonic()
     stalls = stalled_periods(reports)
     first_stall = stalls[0][0] if stalls else reports[-1].at_secs
-    return Life(len(reports), ended - start_of_pressure(reports), ended - first_stall)
+    return Life(len(reports), ended - start_of_pressure(stalls, reports[-1].at_secs), ended - first_stall)
 
 
-def start_of_pressure(reports: list[Report]) -> float:
+def start_of_pressure(stalls: list[tuple[float, float]], last_report_secs: float) -> float:
     """The start of a stall that lasts into the last window, or else the last report.
 
     A stall that passes while the process goes on growing has another cause, such as the start of its pod.
     """
-    last = reports[-1].at_secs
-    return next((start for start, end in stalled_periods(reports) if last - end < WINDOW_SECS), last)
+    return next((start for start, end in stalls if last_report_secs - end < WINDOW_SECS), last_report_secs)
 
 
 def stalled_periods(reports: list[Report]) -> list[tuple[float, float]]:

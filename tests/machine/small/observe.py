@@ -27,9 +27,10 @@ class Tally:
 
 
 class Probe:
-    """Repeats a request in a thread, between `resume` and `pause`."""
+    """Repeats a request in a thread, between `resume` and `pause`. It waits while another thread holds `turn`."""
 
     def __init__(self, request: Callable[[], object], period_secs: float) -> None:
+        self.turn = threading.Lock()
         self.request = request
         self.period_secs = period_secs
         self.tally = Tally()
@@ -51,12 +52,13 @@ class Probe:
 
     def repeat(self, paused: threading.Event) -> None:
         while not paused.is_set():
-            start = time.monotonic()
             error = None
-            try:
-                self.request()
-            except Failure as failure:
-                error = str(failure)
+            with self.turn:
+                start = time.monotonic()
+                try:
+                    self.request()
+                except Failure as failure:
+                    error = f"at {time.strftime('%H:%M:%S')}: {failure}"
             if paused.is_set():
                 return
 

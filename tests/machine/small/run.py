@@ -17,7 +17,7 @@ stages, after the pods are deployed:
 The pods serve for --minutes in all: after the deployment, the rollout and the power cut. No request may fail then, and no pod may
 restart. While the machine is on, the API and logins must answer within 10 s, skiff and containerd may not restart, and only the greedy
 pod may be evicted or killed. Its process must be gone 10 s after memory pressure began. After a failed request or a missed time the
-trial goes on, and fails at its end.
+trial goes on, and fails at its end. No login is measured while the trial itself is logged in, to take a sample or to run `skiff status`.
 Needs root, kubectl, and what tests/machine/board/board.sh or tools/vm.sh needs; their variables apply.
 """
 
@@ -293,7 +293,7 @@ class Scenario:
                 raise Failure(f"the console says: {sign}")
 
     def measure(self, name: str) -> None:
-        sample = Sample(self.machine.run(SAMPLE_COMMAND))
+        sample = Sample(self.on_machine(SAMPLE_COMMAND))
         self.rows[name] = sample.figures(self.sample)
         before = self.sample
         self.sample = sample
@@ -306,6 +306,11 @@ class Scenario:
         # The console may have dropped a line.
         if sample.counters["oom_kill"] > oom_victims(self.console()).count(GREEDY):
             raise Failure(f"/proc/vmstat counts {sample.counters['oom_kill']} OOM kills; the console has {oom_victims(self.console())}")
+
+    def on_machine(self, command: str) -> str:
+        # All logins share the processor time of one cgroup, so the trial's own commands would slow the measured login.
+        with self.login.turn:
+            return self.machine.run(command)
 
     def fetch_kubeconfig(self) -> int:
         return (self.out / "kubeconfig").write_text(self.machine.kubeconfig())
@@ -349,7 +354,7 @@ class Scenario:
 
     def problems(self) -> set[str]:
         # It exits with 1 if a problem is an error.
-        report = json.loads(self.machine.run("skiff status -o json || [ $? = 1 ]") or "null")
+        report = json.loads(self.on_machine("skiff status -o json || [ $? = 1 ]") or "null")
         if report is None:
             raise Failure("`skiff status` printed no report")
         return {f"{problem['reason']}: {problem['message']}" for problem in report["problems"]}
