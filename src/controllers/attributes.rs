@@ -60,15 +60,21 @@ mod tests {
             &CONTROLLER,
             GOING,
             expect![[r#"
-            update volumeattributesclass/gold
-        "#]],
+                update volumeattributesclass/gold metadata.finalizers=[]
+            "#]],
         );
         check(&CONTROLLER, &format!("{GOING}\npvc data spec.volumeAttributesClassName=gold"), expect![""]);
     }
 
     #[test]
     fn a_class_gets_a_lost_finalizer_back() {
-        check(&CONTROLLER, "vac gold", expect!["update volumeattributesclass/gold\n"]);
+        check(
+            &CONTROLLER,
+            "vac gold",
+            expect![[r#"
+            update volumeattributesclass/gold metadata.finalizers=["kubernetes.io/vac-protection"]
+        "#]],
+        );
         check(&CONTROLLER, &format!("vac gold finalizer={PROTECTION}"), expect![""]);
     }
 }

@@ -170,7 +170,7 @@ mod tests {
             &key,
             &format!("{information}\n{good}"),
             expect![[r#"
-                update configmap/kube-public/cluster-info jws-kubeconfig-abcdef=eyJhbGciOiJIUzI1NiIsImtpZCI6ImFiY2RlZiJ9..v28Ea_KqmHOtFWksJ_4tbV6AFRNzMkrRUG_jsuLJz-4 kubeconfig=text
+                update configmap/kube-public/cluster-info data.jws-kubeconfig-abcdef=eyJhbGciOiJIUzI1NiIsImtpZCI6ImFiY2RlZiJ9..v28Ea_KqmHOtFWksJ_4tbV6AFRNzMkrRUG_jsuLJz-4 -data.jws-kubeconfig-gone00
             "#]],
         );
         let other = token(&[("token-id", "abcdef"), ("token-secret", "0123456789abcdef")]);
@@ -179,7 +179,7 @@ mod tests {
             &key,
             &format!("{information}\n{other}"),
             expect![[r#"
-                update configmap/kube-public/cluster-info kubeconfig=text
+                update configmap/kube-public/cluster-info -data.jws-kubeconfig-gone00
             "#]],
         );
     }

@@ -63,7 +63,7 @@ mod tests {
             &CONTROLLER,
             &format!("ns a phase=Active\n configmap a/{NAME} {described} data={{\"ca.crt\":\"other\"}}"),
             expect![[r#"
-                update configmap/a/kube-root-ca.crt kubernetes.io/description=Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters. ca.crt=PEM
+                update configmap/a/kube-root-ca.crt data.ca.crt=PEM metadata.annotations.kubernetes.io/description=Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.
             "#]],
         );
     }

@@ -15,9 +15,11 @@ use std::time::Duration;
 use expect_test::Expect;
 
 use super::runtime::plan::Step;
+use super::runtime::print::{of_tree, plain};
 use super::runtime::{Controller, Failure, Plan, Settings, Signer, SignerRef};
 use skiff_client::Snapshot;
 use skiff_object::kind::{self, BUILT_IN};
+use skiff_object::patch::merge;
 use skiff_object::tree::json;
 use skiff_object::view::CertificateRequestSpec;
 use skiff_object::{Key, Kind, Object, ObjectRef, Revision, Timestamp, Tree, TreePath};
@@ -243,6 +245,50 @@ pub fn outline(controller: &Controller, text: &str) -> Vec<String> {
     first_plan(controller, text).steps.iter().map(first_words).collect()
 }
 
+/// The plan for the fixture's first object, as text.
+pub fn first_plan_text(controller: &Controller, text: &str) -> String {
+    printed(&first_plan(controller, text), &snapshot(text))
+}
+
+/// The plan as text, in which an update shows the fields that it changes in the object of `snap`.
+pub fn printed(plan: &Plan, snap: &Snapshot) -> String {
+    let mut text = String::new();
+    for step in &plan.steps {
+        match step {
+            Step::Resume => continue,
+            Step::Update { kind, object } => {
+                let key = kind.key(object.text("metadata.namespace"), object.text("metadata.name"));
+                let before = snap.object(&key).expect("an update of an object in the fixture").tree();
+                text += &format!("update {}", of_tree(kind, object));
+                write_changes(&mut text, "", &merge::difference(&before, object));
+            }
+            other => text += &other.to_string(),
+        }
+        text.push('\n');
+    }
+    if let Some(delay) = plan.again_after {
+        text += &format!("again after {delay:?}\n");
+    }
+    text
+}
+
+/// Writes a merge patch as ` path=value`, and as ` -path` for a field that it removes.
+fn write_changes(text: &mut String, path: &str, patch: &Tree) {
+    match patch {
+        Tree::Null => *text += &format!(" -{path}"),
+        Tree::Array(owners) if path == "metadata.ownerReferences" => {
+            let names = owners.iter().map(|it| format!("{}/{}", it.text("kind").to_lowercase(), it.text("name")));
+            *text += &format!(" owners=[{}]", Vec::from_iter(names).join(","));
+        }
+        Tree::Object(fields) if !fields.is_empty() => {
+            for (name, value) in fields {
+                write_changes(text, format!("{path}.{name}").trim_start_matches('.'), value);
+            }
+        }
+        value => *text += &format!(" {path}={}", plain(value)),
+    }
+}
+
 /// The plan for the fixture's first object.
 pub fn first_plan(controller: &Controller, text: &str) -> Plan {
     let objects = situation(text);
@@ -274,6 +320,7 @@ fn plan(controller: &Controller, key: &Key, objects: Vec<ObjectRef>, failure: Op
         ..Settings::default()
     };
     let mut plan = Plan::new(Arc::new(settings), failure);
-    (controller.reconcile)(&Snapshot::of(objects, Timestamp::from_secs(NOW)), key, &mut plan);
-    plan.to_string()
+    let snap = Snapshot::of(objects, Timestamp::from_secs(NOW));
+    (controller.reconcile)(&snap, key, &mut plan);
+    printed(&plan, &snap)
 }

@@ -127,8 +127,8 @@ mod tests {
             &CONTROLLER,
             &format!("{SECRET}\n sa builder"),
             expect![[r#"
-            update secret/s kubernetes.io/service-account.name=builder kubernetes.io/service-account.uid=sa-builder ca.crt=UEVN namespace=ZGVmYXVsdA== token=YnVpbGRlciBzYS1idWlsZGVyIHM=
-        "#]],
+                update secret/s data.ca.crt=UEVN data.namespace=ZGVmYXVsdA== data.token=YnVpbGRlciBzYS1idWlsZGVyIHM= metadata.annotations.kubernetes.io/service-account.uid=sa-builder
+            "#]],
         );
     }
 

@@ -376,7 +376,7 @@ mod tests {
     }
 
     fn plan(situation: &str) -> String {
-        testing::first_plan(&CONTROLLER, situation).to_string()
+        testing::first_plan_text(&CONTROLLER, situation)
     }
 
     #[test]

@@ -37,9 +37,9 @@ fn a_new_template_takes_over_within_surge_and_unavailability() {
             "
         ),
         expect![[r#"
-            update replicaset/web-old deployment.kubernetes.io/desired-replicas=3 deployment.kubernetes.io/max-replicas=4 app=web replicas=2 owner=deployment/web
+            update replicaset/web-old metadata.annotations.deployment.kubernetes.io/desired-replicas=3 metadata.annotations.deployment.kubernetes.io/max-replicas=4 spec.replicas=2
             event deployment/web Normal ScalingReplicaSet: Scaled down replica set web-old from 3 to 2
-            update replicaset/web-new deployment.kubernetes.io/revision=1 app=web replicas=1 owner=deployment/web
+            update replicaset/web-new metadata.annotations.deployment.kubernetes.io/revision=1
             status deployment/web availableReplicas=3 Available=True(MinimumReplicasAvailable) observedGeneration=1 replicas=4 terminatingReplicas=0 updatedReplicas=1
         "#]],
     );
@@ -105,9 +105,9 @@ fn a_new_scale_in_the_middle_is_spread_over_the_sets() {
             "#
         ),
         expect![[r#"
-            update replicaset/web-old deployment.kubernetes.io/desired-replicas=10 deployment.kubernetes.io/max-replicas=11 deployment.kubernetes.io/revision=1 app=web replicas=7 owner=deployment/web
+            update replicaset/web-old metadata.annotations.deployment.kubernetes.io/desired-replicas=10 metadata.annotations.deployment.kubernetes.io/max-replicas=11 spec.replicas=7
             event deployment/web Normal ScalingReplicaSet: Scaled up replica set web-old from 4 to 7
-            update replicaset/web-new deployment.kubernetes.io/desired-replicas=10 deployment.kubernetes.io/max-replicas=11 deployment.kubernetes.io/revision=2 app=web replicas=4 owner=deployment/web
+            update replicaset/web-new metadata.annotations.deployment.kubernetes.io/desired-replicas=10 metadata.annotations.deployment.kubernetes.io/max-replicas=11 spec.replicas=4
             event deployment/web Normal ScalingReplicaSet: Scaled up replica set web-new from 2 to 4
             status deployment/web Available=False(MinimumReplicasUnavailable) observedGeneration=1 terminatingReplicas=0 unavailableReplicas=11
         "#]],
@@ -118,7 +118,7 @@ const NEW: &str =
     r#"spec.template={"metadata":{"labels":{"app":"web"}},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
 
 fn plan(situation: &str) -> String {
-    testing::first_plan(&CONTROLLER, situation).to_string()
+    testing::first_plan_text(&CONTROLLER, situation)
 }
 
 #[test]
@@ -137,7 +137,10 @@ fn a_set_that_has_the_new_scale_already_does_not_stop_rollouts() {
         "deployment web replicas=2 {ROLLING}
          rs web-old owner=web replicas=2 annotations=deployment.kubernetes.io/desired-replicas:3 {OLD}"
     ));
-    assert!(plan.contains("update replicaset/web-old deployment.kubernetes.io/desired-replicas=2"), "{plan}");
+    assert!(
+        plan.contains("update replicaset/web-old metadata.annotations.deployment.kubernetes.io/desired-replicas=2"),
+        "{plan}"
+    );
 }
 
 #[test]

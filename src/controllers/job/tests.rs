@@ -141,7 +141,7 @@ const IGNORE_42: &str =
     r#"spec.podFailurePolicy={"rules":[{"action":"Ignore","onExitCodes":{"operator":"In","values":[42]}}]}"#;
 
 fn plan(situation: &str) -> String {
-    testing::first_plan(&CONTROLLER, situation).to_string()
+    testing::first_plan_text(&CONTROLLER, situation)
 }
 
 fn outline(situation: &str) -> String {

@@ -240,17 +240,17 @@ mod tests {
             &CONTROLLER,
             &format!("{dead}\n {OTHER}"),
             expect![[r#"
-            status node/n1 Ready=Unknown MemoryPressure=Unknown(NodeStatusNeverUpdated) DiskPressure=Unknown(NodeStatusNeverUpdated) PIDPressure=Unknown(NodeStatusNeverUpdated)
-            update node/n1
-        "#]],
+                status node/n1 Ready=Unknown MemoryPressure=Unknown(NodeStatusNeverUpdated) DiskPressure=Unknown(NodeStatusNeverUpdated) PIDPressure=Unknown(NodeStatusNeverUpdated)
+                update node/n1 spec.taints=[{"effect":"NoSchedule","key":"node.kubernetes.io/unreachable","timeAdded":"2027-01-15T08:00:00Z"},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","timeAdded":"2027-01-15T08:00:00Z"}]
+            "#]],
         );
         check(
             &CONTROLLER,
             dead,
             expect![[r#"
-            status node/n1 Ready=Unknown MemoryPressure=Unknown(NodeStatusNeverUpdated) DiskPressure=Unknown(NodeStatusNeverUpdated) PIDPressure=Unknown(NodeStatusNeverUpdated)
-            update node/n1
-        "#]],
+                status node/n1 Ready=Unknown MemoryPressure=Unknown(NodeStatusNeverUpdated) DiskPressure=Unknown(NodeStatusNeverUpdated) PIDPressure=Unknown(NodeStatusNeverUpdated)
+                update node/n1 spec.taints=[{"effect":"NoSchedule","key":"node.kubernetes.io/unreachable","timeAdded":"2027-01-15T08:00:00Z"}]
+            "#]],
         );
     }
 
@@ -263,7 +263,7 @@ mod tests {
             lease kube-node-lease/n1
             "#,
             expect![[r#"
-                update node/n1
+                update node/n1 spec.taints=[{"effect":"NoExecute","key":"mine"}]
                 again after 40.1s
             "#]],
         );

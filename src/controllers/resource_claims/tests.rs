@@ -98,15 +98,15 @@ fn the_finalizer_stays_while_the_scheduler_may_allocate() {
         &release::CONTROLLER,
         &format!("resourceclaim c {OURS}"),
         expect![[r#"
-        update resourceclaim/c
-    "#]],
+            update resourceclaim/c metadata.finalizers=[]
+        "#]],
     );
     check(
         &release::CONTROLLER,
         &format!("resourceclaim c {OURS} deleting\n {NAMING}"),
         expect![[r#"
-        update resourceclaim/c
-    "#]],
+            update resourceclaim/c metadata.finalizers=[]
+        "#]],
     );
 }
 

@@ -10,7 +10,7 @@ mod execute;
 mod metrics;
 mod observation;
 pub mod plan;
-mod print;
+pub(crate) mod print;
 pub mod purge;
 mod sweep;
 mod wake;

@@ -1,4 +1,4 @@
-//! Plans as text, one line a step, for tests and for debug logs.
+//! Plans as text, one line a step.
 
 use std::fmt;
 
@@ -85,7 +85,7 @@ fn of_key(kind: &Kind, key: &Key) -> String {
     place(kind, key.namespace(), key.name())
 }
 
-fn of_tree(kind: &Kind, object: &Tree) -> String {
+pub(crate) fn of_tree(kind: &Kind, object: &Tree) -> String {
     let name = match object.text("metadata.name") {
         "" => format!("{}*", object.text("metadata.generateName")),
         name => name.to_owned(),
@@ -144,6 +144,6 @@ impl fmt::Display for Fields<'_> {
     }
 }
 
-fn plain(value: &Tree) -> String {
+pub(crate) fn plain(value: &Tree) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

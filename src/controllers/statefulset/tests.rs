@@ -104,14 +104,14 @@ const POD: &str = "pod db-0 owner=db node=n1 ready";
 fn claims_are_owned_as_the_retention_policy_says() {
     let kept = format!("{POD}\npvc data-db-0");
     let set_owned = format!("{POD}\npvc data-db-0 owner=db");
-    let set_update = "update persistentvolumeclaim/data-db-0 owner=statefulset/db\n\
+    let set_update = "update persistentvolumeclaim/data-db-0 owners=[statefulset/db]\n\
                       event statefulset/db Normal SuccessfulUpdate: Update Pod db-0 in StatefulSet db successful\n";
     assert_eq!(claim_steps(1, "Retain", "Delete", &kept), "");
     assert_eq!(claim_steps(1, "Delete", "Delete", &kept), set_update);
     assert_eq!(claim_steps(1, "Delete", "Retain", &set_owned), "");
     assert_eq!(
         claim_steps(1, "Retain", "Retain", &set_owned),
-        "update persistentvolumeclaim/data-db-0 app=db\n\
+        "update persistentvolumeclaim/data-db-0 owners=[]\n\
          event statefulset/db Normal SuccessfulUpdate: Update Pod db-0 in StatefulSet db successful\n"
     );
 }
@@ -122,7 +122,7 @@ fn claims_are_deleted_with_a_scaled_down_pod() {
     assert_eq!(claim_steps(0, "Delete", "Retain", &format!("{kept} owner=db")), "delete pod/db-0\n");
     assert_eq!(
         claim_steps(0, "Retain", "Delete", &kept),
-        "update persistentvolumeclaim/data-db-0 owner=pod/db-0\ndelete pod/db-0\n"
+        "update persistentvolumeclaim/data-db-0 owners=[pod/db-0]\ndelete pod/db-0\n"
     );
     assert_eq!(claim_steps(0, "Retain", "Delete", "pvc data-db-0"), "");
 }
@@ -131,7 +131,7 @@ fn claims_are_deleted_with_a_scaled_down_pod() {
 fn a_reverted_scale_down_keeps_the_claims_of_waiting_pods() {
     let pods = "pod db-0 owner=db node=n1 phase=Running\n pod db-1 owner=db node=n1 deleting";
     let steps = claim_steps(2, "Retain", "Delete", &format!("{pods}\n pvc data-db-1 owner=db-1"));
-    assert_eq!(steps, "update persistentvolumeclaim/data-db-1\n");
+    assert_eq!(steps, "update persistentvolumeclaim/data-db-1 owners=[]\n");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn deletions(situation: &str) -> Vec<String> {
 }
 
 fn plan(situation: &str) -> String {
-    testing::first_plan(&CONTROLLER, situation).to_string()
+    testing::first_plan_text(&CONTROLLER, situation)
 }
 
 #[test]

@@ -16,6 +16,8 @@ use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLA
 use skiff_object::{Timestamp, TreePath};
 
 const CLAIM: &str = r#"pvc data spec.accessModes=["ReadWriteOnce"] spec.resources={"requests":{"storage":"1Gi"}} spec.storageClassName="""#;
+const BINDS_RESERVED: &str = "update persistentvolume/a spec.claimRef.apiVersion=v1 spec.claimRef.kind=PersistentVolumeClaim \
+    spec.claimRef.resourceVersion=1 spec.claimRef.uid=pvc-data\n";
 const FOR_CLAIM: &str = r#"spec.claimRef={"namespace":"default","name":"data","uid":"pvc-data"}"#;
 
 /// `CLAIM→VOLUME` for each match in the class without a name.
@@ -81,7 +83,7 @@ fn a_reserved_volume_must_satisfy_its_claim_except_for_the_class() {
         r#"{CLAIM}
  pv a {FITS} spec.claimRef={{"namespace":"default","name":"data"}}"#
     );
-    assert_eq!(claim_plan("data", &format!("{reserved} spec.storageClassName=other")), "update persistentvolume/a\n");
+    assert_eq!(claim_plan("data", &format!("{reserved} spec.storageClassName=other")), BINDS_RESERVED);
     for flaw in ["spec.capacity.storage=1Mi", "spec.volumeMode=Block"] {
         let plan = claim_plan("data", &format!("{reserved} {flaw}"));
         assert!(plan.contains("VolumeMismatch") && !plan.contains("update"), "{plan}");
@@ -225,12 +227,15 @@ fn a_claim_or_volume_that_has_lost_its_finalizer_gets_it_back() {
     let claim = |more: &str| {
         plan_of(&protection::CLAIMS, &PERSISTENT_VOLUME_CLAIM.key("default", "data"), &format!("pvc data {more}"))
     };
-    assert_eq!(claim("finalizer=other"), "update persistentvolumeclaim/data\n");
+    assert_eq!(
+        claim("finalizer=other"),
+        format!("update persistentvolumeclaim/data metadata.finalizers=[\"other\",\"{PROTECTION}\"]\n")
+    );
     assert_eq!(claim(&format!("finalizer={PROTECTION}")), "");
     assert_eq!(claim("deleting"), "");
 
     let volume = |more: &str| plan_of(&protection::VOLUMES, &PERSISTENT_VOLUME.key("", "a"), &format!("pv a {more}"));
-    assert_eq!(volume(""), "update persistentvolume/a\n");
+    assert_eq!(volume(""), format!("update persistentvolume/a metadata.finalizers=[\"{}\"]\n", reclaim::PROTECTION));
     assert_eq!(volume(&format!("finalizer={}", reclaim::PROTECTION)), "");
 }
 
@@ -246,7 +251,7 @@ fn a_claim_with_a_data_source_takes_only_a_volume_that_was_made_for_it() {
     assert!(plan.starts_with("event persistentvolumeclaim/data Warning ProvisioningFailed"), "{plan}");
 
     let populated = format!(r#"{situation} spec.claimRef={{"namespace":"default","name":"data"}}"#);
-    assert_eq!(claim_plan("data", &populated), "update persistentvolume/a\n");
+    assert_eq!(claim_plan("data", &populated), BINDS_RESERVED);
 }
 
 #[test]
