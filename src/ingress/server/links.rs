@@ -4,13 +4,14 @@
 
 use http::header::{HOST, LOCATION, REFERER, SET_COOKIE};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use super::connection::Connection;
 use super::headers::Origin;
 use super::unserved::Answer;
 use crate::expression::Budget;
 use crate::matching::Search;
+use crate::path;
 use crate::table::{Route, Table};
 
 /// The reason of the Event about a page whose script or style sheet has no route.
@@ -46,8 +47,10 @@ impl Visit {
             return Some(Answer::Failed(format!("it redirects {} to the same URL", quoted(&location))));
         }
         Some(match route_of(&connection.server.table.load(), connection, &self.origin, &location) {
-            Some(_) => Answer::Inconclusive,
-            None => Answer::Failed(format!("it redirects to {}, which no route serves", quoted(&location))),
+            Some(Err(StatusCode::NOT_FOUND)) => {
+                Answer::Failed(format!("it redirects to {}, which no route serves", quoted(&location)))
+            }
+            _ => Answer::Inconclusive,
         })
     }
 
@@ -65,20 +68,32 @@ pub fn note_unrouted(table: &Table, connection: &Connection, origin: &Origin, he
         return;
     }
     let Some((visit, referer)) = Visit::of(origin, head, &head.uri).zip(head.headers.get(REFERER)) else { return };
-    let Some(route) = visit.within_host(referer).and_then(|page| route_of(table, connection, origin, &page)) else {
+    let Some(Ok(route)) = visit.within_host(referer).and_then(|page| route_of(table, connection, origin, &page)) else {
         return;
     };
+    // Any client can name any page, also one that the route would refuse to it.
+    if route.rule.has_guards() {
+        return;
+    }
 
-    let message = format!("a page of this route loads {}, which no route serves", quoted(&head.uri));
+    let message = format!("a client says that a page of this route loads {}, which no route serves", quoted(&head.uri));
     connection.server.reporter.warn(&route.rule.source, ASSET_NOT_ROUTED, message);
 }
 
-/// The route of a GET request without headers.
-fn route_of<'t>(table: &'t Table, connection: &Connection, origin: &Origin, url: &Uri) -> Option<&'t Route> {
+/// The route of a GET request without headers, or its status. `None` if the path is ambiguous, or too costly to match.
+fn route_of<'t>(
+    table: &'t Table,
+    connection: &Connection,
+    origin: &Origin,
+    url: &Uri,
+) -> Option<Result<&'t Route, StatusCode>> {
     let (mut head, ()) = Request::new(()).into_parts();
     head.uri = url.clone();
-    let mut search = Search::new(&origin.host, url.path(), &head, Budget::SHARED_THREAD);
-    table.route(connection.local, connection.session.as_ref(), &mut search).ok()
+    let path = path::normalize(url.path())?;
+
+    let mut search = Search::new(&origin.host, &path, &head, Budget::SHARED_THREAD);
+    let found = table.route(connection.local, connection.session.as_ref(), &mut search);
+    (!search.budget.is_exceeded()).then_some(found)
 }
 
 /// Without the query, which may hold a secret.

@@ -81,6 +81,8 @@ impl Unserved {
             return;
         }
         let (source, service) = (&rule.source, &upstream.service);
+        // Judging a redirect matches routes, for which other requests must not wait.
+        let answer = answer();
 
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         if routes.len() >= ROUTES_MAX && !routes.contains_key(source.object.key()) {
@@ -96,7 +98,7 @@ impl Unserved {
         if route.served.contains(service) {
             return rule.has_served.store(true, Ordering::Relaxed);
         }
-        match answer() {
+        match answer {
             Answer::Served => {
                 route.served.push(service.clone());
                 route.failing.retain(|other| other != service);

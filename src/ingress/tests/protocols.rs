@@ -151,7 +151,7 @@ async fn a_backend_that_leads_browsers_nowhere_is_reported() {
     let expected = [
         ("i1", "it redirects /loop to the same URL"),
         ("i2", "it redirects to /login, which no route serves"),
-        ("i0", "a page of this route loads /static/main.js, which no route serves"),
+        ("i0", "a client says that a page of this route loads /static/main.js, which no route serves"),
     ];
     assert_eq!(last_words.collect::<Vec<_>>(), expected);
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # An application below a prefix that it does not know: `skiff status` names its redirect and its script without a route,
-# and an upload that the Ingress refuses. A scanner's request for a script raises no alarm.
+# and an upload that the Ingress refuses. A scanner's request for a script raises no alarm, nor does a redirect to
+# another spelling of a path that has a route.
 . "$CHECKS/lib.sh"
 up 1
 k create deployment web --image busybox:lab -- sh -c 'mkdir -p /www/dir; echo ok >/www/page; exec httpd -f -h /www' >/dev/null
@@ -10,6 +11,7 @@ for name in redirect script upload healthy; do
   k create ingress $name --rule "$name.test/app(/|$)(.*)*=web:80" \
     --annotation "$nginx/rewrite-target=/\$2" --annotation $nginx/proxy-body-size=1k >/dev/null
 done
+k create ingress spelled --rule 'spelled.test/dir*=web:80' >/dev/null
 k rollout status deployment/web --timeout 90s >/dev/null || broken "the backend does not start"
 serves healthy.test /app/page || broken "the backend gets no request"
 
@@ -17,6 +19,7 @@ is "the redirect" 302 "$(code redirect.test /app/dir)"
 is "the script" 404 "$(code script.test /main.js -e http://script.test/app/page)"
 is "the upload" 413 "$(code upload.test /app/page -d "$(printf %2000s x)")"
 is "the scanner's request" 404 "$(code healthy.test /config.js)"
+is "the redirect with an escape" 302 "$(code spelled.test /%64ir)"
 
 found() { k get --raw /v1-skiff/diagnosis?namespace=default | jq -r '.problems[] | "\(.chain[0].name):\(.reason)"' | sort | xargs; }
 expected='redirect:NothingServed script:AssetNotRouted upload:BodyTooLarge'
