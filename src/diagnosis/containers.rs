@@ -7,7 +7,7 @@ use crate::reader::{
     Event, FAILURE_GRACE_SECS, RECENT_SECS, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, kubectl, true_condition,
 };
 use crate::remedies::{self, Row};
-use crate::{addresses, complaints, policies, variables};
+use crate::{addresses, complaints, mounts, policies, variables};
 use skiff_object::{ObjectRef, Quantity, Timestamp, Tree, TreePath};
 
 /// Reasons of Events.
@@ -29,6 +29,8 @@ const BATCH_SECS_MIN: i64 = 60;
 const NODE_DNS: &str =
     "Its pod asks the node's DNS server. For the names of Services, set `dnsPolicy: ClusterFirstWithHostNet`.";
 const PROBE_REFUSED: &str = "Let the probe ask for a path that needs no login, or give it `httpHeaders`.";
+const PROBE_HOST: &str = "The probe's `Host` header is the pod's address. If the program checks that header, \
+    give the probe an allowed name in `httpHeaders`. If the program expects TLS, set `scheme: HTTPS`.";
 pub const READINESS_PROBE_FAILS: &str = "ReadinessProbeFails";
 
 struct Container<'a> {
@@ -39,6 +41,7 @@ struct Container<'a> {
     /// The pod's.
     restart_policy: &'a str,
     lacks_cluster_dns: bool,
+    pod_spec: &'a Tree,
 }
 
 /// `unready_secs` is how long the pod has not been ready.
@@ -170,8 +173,13 @@ pub fn delay_secs(tree: &Tree) -> i64 {
     tree.items("spec.containers").iter().map(own_delay_secs).max().unwrap_or(0)
 }
 
-fn is_refused(probe_failure: &str) -> bool {
-    ["statuscode: 401", "statuscode: 403"].iter().any(|end| probe_failure.ends_with(end))
+/// The remedy, if the program has answered the probe with a refusal.
+fn of_refusal(probe_failure: &str) -> Option<&'static str> {
+    match probe_failure.rsplit_once("statuscode: ")?.1 {
+        "400" => Some(PROBE_HOST),
+        "401" | "403" => Some(PROBE_REFUSED),
+        _ => None,
+    }
 }
 
 fn own_delay_secs(spec: &Tree) -> i64 {
@@ -187,13 +195,22 @@ fn containers<'a>(pod: &'a ObjectRef, tree: &'a Tree) -> Vec<Container<'a>> {
         [("spec.initContainers", "status.initContainerStatuses"), ("spec.containers", "status.containerStatuses")];
     let restart_policy = tree.text("spec.restartPolicy");
     let lacks_cluster_dns = addresses::lacks_cluster_dns(&tree["spec"]);
+    let pod_spec = &tree["spec"];
 
     let mut all = Vec::new();
     for (specs, statuses) in lists {
         for status in tree.items(statuses).iter().take(CONTAINERS_MAX) {
             let name = status.text("name");
             let spec = tree.items(specs).iter().take(CONTAINERS_MAX).find(|spec| spec.text("name") == name);
-            all.extend(spec.map(|spec| Container { pod, name, spec, status, restart_policy, lacks_cluster_dns }));
+            all.extend(spec.map(|spec| Container {
+                pod,
+                name,
+                spec,
+                status,
+                restart_policy,
+                lacks_cluster_dns,
+                pod_spec,
+            }));
         }
     }
     all
@@ -213,17 +230,26 @@ impl Container<'_> {
 
     /// Where the container's own settings explain a failure better than the runtime's message.
     fn likelier_remedy(&self, reason: &str) -> Option<String> {
-        if reason == "RegistryUnreachable" && self.spec.text("imagePullPolicy") == "Always" {
-            return Some(remedies::IMPORTED.to_owned());
+        let always_pulls = self.spec.text("imagePullPolicy") == "Always";
+        match reason {
+            "RegistryUnreachable" if always_pulls => Some(format!("{} {}", remedies::REGISTRY, remedies::IMPORTED)),
+            "ImagePullDenied" if !self.pod_spec.items("imagePullSecrets").is_empty() => {
+                Some(remedies::PULL_SECRET.to_owned())
+            }
+            "ImagePullDenied" if always_pulls => Some(format!("{} {}", remedies::CREDENTIALS, remedies::IMPORTED)),
+            "CommandNotFound" => {
+                let program = self.spec.items("command").first()?.as_str()?;
+                if program.contains(' ') {
+                    return Some(remedies::ONE_STRING.to_owned());
+                }
+                let folder = mounts::covering(self.spec, program)?.text("mountPath").trim_end_matches('/');
+                Some(format!(
+                    "The volume at {folder} hides the image's files there: mount single files with `subPath`. \
+                     If the program is in that volume, check its name and `defaultMode`."
+                ))
+            }
+            _ => None,
         }
-
-        let program = self.spec.items("command").first()?.as_str().filter(|_| reason == "CommandNotFound")?;
-        let mut folders = self.spec.items("volumeMounts").iter().map(|it| it.text("mountPath").trim_end_matches('/'));
-        let folder = folders.find(|it| program.strip_prefix(it).is_some_and(|rest| rest.starts_with('/')))?;
-        Some(format!(
-            "The volume at {folder} hides the image's files there: mount single files with `subPath`. \
-             If the program is in that volume, check its name and `defaultMode`."
-        ))
     }
 
     fn runs_again(&self) -> bool {
@@ -251,7 +277,8 @@ impl Container<'_> {
             let of_objects = addresses::hint(reader, self.pod, output)
                 .or_else(|| variables::hint(reader, self.pod, self.spec, output));
             let of_words = of_objects.or_else(|| output::hint(output).map(str::to_owned));
-            of_words.or_else(|| policies::hint(reader, self.pod, output))
+            let of_mounts = || mounts::of_missing_file(self.pod_spec, self.spec, output::missing_file(output)?);
+            of_words.or_else(of_mounts).or_else(|| policies::hint(reader, self.pod, output))
         };
         hint.map_or_else(|| format!("See {}.", self.logs()), |hint| format!("{hint} See {}.", self.logs()))
     }
@@ -336,11 +363,7 @@ impl Container<'_> {
                 let failure = events.iter().find(|event| event.message.starts_with(probe));
                 let why = failure.map_or("", |event| event.message.as_str());
                 let what = format!("is killed by its {word} probe. {why}");
-                let remedy = if is_refused(why) {
-                    PROBE_REFUSED
-                } else {
-                    "Correct the probe's port or path, or give it more time."
-                };
+                let remedy = of_refusal(why).unwrap_or("Correct the probe's port or path, or give it more time.");
                 return self.problem("KilledByProbe", &what, remedy);
             }
         }
@@ -359,7 +382,8 @@ impl Container<'_> {
                 );
             }
             // A shell's codes for a program that it cannot run.
-            126 | 127 => format!("Its command may be missing or not executable: see {}.", self.logs()),
+            126 => format!("{} See {}.", remedies::EXECUTABLE, self.logs()),
+            127 => format!("Its command may be missing: see {}.", self.logs()),
             // SIGKILL. The runtime misses the kernel's notice if the container is gone at once.
             137 if !limit.is_empty() => {
                 format!("It was killed, probably at its memory limit of {limit}. {}", remedies::MEMORY)
@@ -379,8 +403,8 @@ impl Container<'_> {
         let why = failure.map_or("Its readiness probe fails", |event| event.message.as_str());
         let output = self.output(reader, false);
         let what = format!("runs, but is not ready. {why}{output}");
-        if is_refused(why) {
-            return Some(self.problem(READINESS_PROBE_FAILS, &what, PROBE_REFUSED));
+        if let Some(remedy) = of_refusal(why) {
+            return Some(self.problem(READINESS_PROBE_FAILS, &what, remedy));
         }
         if output::has_unresolved_name(&output) || policies::hint(reader, self.pod, &output).is_some() {
             return Some(self.problem(READINESS_PROBE_FAILS, &what, &self.advice(reader, &output)));

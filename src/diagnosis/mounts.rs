@@ -29,6 +29,27 @@ pub fn problem(reader: &Reader<'_>, template: &Template<'_>) -> Option<Problem> 
         .or_else(|| of_data_directory(template, &claims))
 }
 
+/// The mount of the `container` below which `path` lies.
+pub fn covering<'a>(container: &'a Tree, path: &str) -> Option<&'a Tree> {
+    container.items("volumeMounts").iter().find(|mount| {
+        let folder = mount.text("mountPath").trim_end_matches('/');
+        path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'))
+    })
+}
+
+/// A sentence for the remedy, if the `container` misses a file in the place of a ConfigMap or a Secret.
+pub fn of_missing_file(pod_spec: &Tree, container: &Tree, path: &str) -> Option<String> {
+    let mount = covering(container, path)?;
+    let volume = pod_spec.items("volumes").iter().find(|volume| volume.text("name") == mount.text("name"))?;
+    // With single files of a claim, the program's other data would end up outside of that claim.
+    ["configMap", "secret", "projected"].iter().any(|source| volume.has(source)).then(|| {
+        format!(
+            "The volume at {} has no such file. Check its keys. If the file is the image's, mount single files with `subPath`.",
+            mount.text("mountPath")
+        )
+    })
+}
+
 /// One claim of several may be left over, since a StatefulSet cannot drop it.
 fn of_unused(template: &Template<'_>, claims: &BTreeSet<&str>) -> Option<Problem> {
     let containers = addresses::containers(template.spec);

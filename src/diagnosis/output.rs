@@ -30,6 +30,7 @@ const REFUSED_LOGINS: [&str; 7] = [
 ];
 const NAMES: &str = "If that is the name of a Service, compare it with those that exist. One of another namespace is `SERVICE.NAMESPACE`, \
     and a pod of a StatefulSet is `POD.SERVICE`.";
+const LOOPBACK: &str = "In a pod, `localhost` is that pod. To reach another pod, use the name of its Service.";
 
 /// Words of a log in lower case, and a sentence for the remedy.
 const HINTS: [(&str, &str); 7] = [
@@ -78,7 +79,15 @@ fn lines(log: &str) -> Vec<&str> {
 
 pub fn hint(quoted: &str) -> Option<&'static str> {
     let known = HINTS.iter().find(|(words, _)| has_any(quoted, &[words])).map(|(_, hint)| *hint);
-    known.or_else(|| has_unresolved_name(quoted).then_some(NAMES))
+    let is_own_pod = has_any(quoted, &["refused"]) && has_any(quoted, &["127.0.0.1", "localhost"]);
+    known.or_else(|| has_unresolved_name(quoted).then_some(NAMES)).or(is_own_pod.then_some(LOOPBACK))
+}
+
+/// The last absolute path before the words with which programs report a missing file.
+pub fn missing_file(quoted: &str) -> Option<&str> {
+    let before = &quoted[..quoted.to_ascii_lowercase().find("no such file")?];
+    let line = before.rsplit(" | ").next()?;
+    line.split([' ', '"', '\'', ':']).rfind(|word| word.starts_with('/'))
 }
 
 pub fn has_unresolved_name(quoted: &str) -> bool {

@@ -89,8 +89,10 @@ fn with_likely_cause(reader: &Reader<'_>, pod: &ObjectRef, tree: &Tree, mut prob
     let mistake = if is_of_program { templates::of_pod(reader, pod, tree) } else { None };
     // Such a program runs well.
     if let Some(mistake) = mistake.filter(|it| it.reason != "DataOutsideVolume") {
+        // The program's output may have led to the same mistake.
+        let other_remedy = mistake.chain.iter().fold(problem.remedy, |text, link| text.replace(&link.message, ""));
         problem.chain.extend(mistake.chain);
-        problem.remedy = format!("{} If that is not the cause: {}", mistake.remedy, problem.remedy);
+        problem.remedy = format!("{} If that is not the cause: {}", mistake.remedy, other_remedy.trim_start());
     }
     if problem.reason != "NodeNotReady" && is_outdated(reader, pod) {
         let delete = kubectl(pod, &format!("delete pod {}", pod.key().name()));
@@ -127,8 +129,8 @@ pub fn refusal<'a>(reader: &Reader<'a>, pod: &ObjectRef) -> Option<&'a String> {
 
 fn of_refusal(reader: &Reader<'_>, pod: &ObjectRef) -> Option<Problem> {
     let message = format!("the API server keeps refusing it: {}", refusal(reader, pod)?);
-    let remedy =
-        "If it should have that right, bind its ServiceAccount to a Role, or for the cluster scope a ClusterRole.";
+    let remedy = "If it should have that right, bind its ServiceAccount to a Role, or for the cluster scope a ClusterRole. \
+        If a binding exists, check the namespace in its `subjects`.";
     Some(Problem::new("ApiForbidden", pod, &message, remedy))
 }
 

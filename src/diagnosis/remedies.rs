@@ -4,14 +4,16 @@
 pub type Row = (&'static str, &'static str, &'static str);
 
 pub const MEMORY: &str = "Raise `resources.limits.memory`, with a unit such as Mi or Gi, or make it use less.";
-pub const IMPORTED: &str = "Check the registry's name, and that the node reaches it. \
-    An image that was imported on the node needs `imagePullPolicy: IfNotPresent`.";
+pub const IMPORTED: &str = "An image that was imported on the node needs `imagePullPolicy: IfNotPresent`.";
 const PLAIN_HTTP: &str =
     "Give the registry an `http://` endpoint in `registries.yaml` on the nodes, or serve it with TLS.";
-const CREDENTIALS: &str = "Check the image's name. If it is private, add `imagePullSecrets` to the pod.";
-const REGISTRY: &str = "Check the registry's name, and that the node reaches it.";
+pub const PULL_SECRET: &str = "Check the image's name, and the pod's pull Secret: \
+    its server has to be exactly the image's registry, with the port, and its password has to be valid.";
+pub const ONE_STRING: &str = "Give the program and each of its arguments an item of their own in `command`.";
+pub const CREDENTIALS: &str = "Check the image's name. If it is private, add `imagePullSecrets` to the pod.";
+pub const REGISTRY: &str = "Check the registry's name, and that the node reaches it.";
 const COMMAND: &str = "Correct the container's `command`: the image has no such program, or may not run it.";
-const EXECUTABLE: &str =
+pub const EXECUTABLE: &str =
     "Make the container's `command` executable. For a file of a ConfigMap or a Secret, set `defaultMode: 0755`.";
 const SPREAD: &str =
     "Relax the pod's anti-affinity, run fewer replicas, or add a node. In a rollout, set `maxUnavailable: 1`.";

@@ -80,7 +80,8 @@ pub fn of_ingress(reader: &Reader<'_>, ingress: &ObjectRef) -> Option<Problem> {
                 let message = format!("the Secret {name} with its certificate does not exist");
                 let describe = kubectl(ingress, &format!("describe ingress {}", ingress.key().name()));
                 let remedy = format!(
-                    "Create it, or correct `secretName`. If it should be issued automatically, see {describe}."
+                    "Create it in the namespace of the Ingress, or correct `secretName`. \
+                     If it should be issued automatically, see {describe}."
                 );
                 return Some(Problem::new("CertificateMissing", ingress, &message, &remedy));
             }

@@ -57,7 +57,13 @@ fn is_misspelled(wanted: &StringMap, labels: &StringMap) -> bool {
     let is_there = |(key, value): (&str, &str)| {
         labels.iter().any(|(other_key, other_value)| {
             let is_telling = !matches!(value, "" | "true" | "false" | "yes" | "enabled");
-            if key == other_key { resembles(value, other_value) } else { is_telling && value == other_value }
+            // kubeadm leaves the label of a role empty, while skiff and k3s set it to "true".
+            let is_other_spelling = matches!((value, other_value), ("", "true") | ("true", ""));
+            if key == other_key {
+                is_other_spelling || resembles(value, other_value)
+            } else {
+                is_telling && value == other_value
+            }
         })
     };
     !wanted.is_empty() && wanted.iter().all(is_there)

@@ -61,10 +61,14 @@ fn remedy(other: ObjectRef, log: &str) -> String {
 
 #[test]
 fn a_refused_login_names_a_password_that_ends_with_a_line_break() {
-    let with = |encoded: &str| {
-        remedy(object(&SECRET, "db", json!({"data": {"PASSWORD": encoded}})), "password authentication failed")
+    let with_key = |key: &'static str, encoded: &str| {
+        remedy(object(&SECRET, "db", json!({"data": {key: encoded}})), "password authentication failed")
     };
-    assert!(with("cHcK").contains("The value of PASSWORD in the Secret db ends with a line break"));
+    let with = |encoded: &str| with_key("TOKEN", encoded);
+    assert!(with("cHcK").contains("The value of TOKEN in the Secret db ends with a line break"));
+    // The line break of a password is the cause in the chain, which the remedy does not repeat.
+    let of_password = with_key("PASSWORD", "cHcK");
+    assert!(of_password.starts_with("Write the value again") && !of_password.contains("line break"), "{of_password}");
     assert!(with("cHc=").starts_with("See "));
     // Two lines, like a certificate.
     assert!(with("YQpiCg==").starts_with("See "));
@@ -98,4 +102,46 @@ fn a_timeout_names_the_policies_of_the_namespace() {
     let policy = object(&NETWORK_POLICY, "deny", json!({}));
     assert!(remedy(policy.clone(), "connection to db timed out").contains("labels of this pod: deny."));
     assert!(remedy(policy, "no such table").starts_with("See "));
+}
+
+#[test]
+fn the_remedy_follows_from_the_settings_of_the_container() {
+    let advice = |spec: &Tree, status: &Tree, log: &str| {
+        let pod = object(&POD, "p", json!({"spec": spec, "status": {"containerStatuses": [status]}}));
+        with_log(&[pod], log).problems.remove(0).remedy
+    };
+    let spec = |field: &'static str, value: Tree| json!({"nodeName": "n", "containers": [{"name": "c", field: value}]});
+    let waiting = |reason: &str, message: &str| json!({"name": "c", "state": {"waiting": {"reason": reason, "message": message}}});
+    let ended = |exit: Tree| {
+        let mut status = waiting("CrashLoopBackOff", "");
+        status.set("lastState.terminated", exit);
+        status
+    };
+
+    let always = spec("imagePullPolicy", json!("Always"));
+    let mut with_secret = always.clone();
+    with_secret.set("imagePullSecrets", json!([{"name": "s"}]));
+    let mut mounted = spec("volumeMounts", json!([{"name": "v", "mountPath": "/etc/nginx"}]));
+    let mut with_claim = mounted.clone();
+    mounted.set("volumes", json!([{"name": "v", "configMap": {"name": "m"}}]));
+    with_claim.set("volumes", json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]));
+    let denied = waiting("ErrImagePull", "401 Unauthorized");
+    let not_started =
+        ended(json!({"reason": "StartError", "message": "exec: \"app --all\": executable file not found"}));
+    let crashed = ended(json!({"exitCode": 1}));
+
+    for (spec, status, log, expected) in [
+        (&always, &denied, "", "Check the image's name. If it is private, add `imagePullSecrets` to the pod. An image"),
+        (&with_secret, &denied, "", "Check the image's name, and the pod's pull Secret"),
+        (&spec("command", json!(["app --all"])), &not_started, "", "Give the program and each"),
+        (&mounted, &crashed, "open() \"/etc/nginx/mime.types\" failed (2: No such file", "The volume at /etc/nginx"),
+        (&with_claim, &crashed, "open /etc/nginx/state: no such file or directory", "See "),
+        (&mounted, &crashed, "/etc/nginx/a: no such file\nmkdir /b: permission denied", "If that is about a file"),
+        (&mounted, &crashed, "reading /etc/nginx/a\nopen /srv/b: no such file or directory", "See "),
+        (&mounted, &crashed, "Error: connect ECONNREFUSED 127.0.0.1:5432", "In a pod, `localhost`"),
+        (&mounted, &ended(json!({"exitCode": 126})), "", "Make the container's `command` executable"),
+    ] {
+        let remedy = advice(spec, status, log);
+        assert!(remedy.starts_with(expected), "{remedy}");
+    }
 }

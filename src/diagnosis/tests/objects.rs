@@ -90,6 +90,8 @@ fn a_daemon_set_may_run_nowhere_unless_a_node_nearly_fits() {
     };
     check(&[set(json!({"gpu": "true"})), node("n", json!({}))], "");
     check(&[set(json!({"disk": "SSD"})), node("n", json!({}))], "NoMatchingNode d");
+    let with_role = changed(&node("n", json!({})), "metadata.labels", json!({"role": "true"}));
+    check(&[set(json!({"role": ""})), with_role], "NoMatchingNode d");
     check(&[set(json!({"disktype": "ssd"})), node("n", json!({}))], "NoMatchingNode d");
     check(&[set(json!({})), node("n", json!({"taints": [{"key": "k"}]}))], "UntoleratedTaint d");
     check(&[set(json!({})), node("n", json!({"taints": [{"key": "node.kubernetes.io/out-of-service"}]}))], "");
