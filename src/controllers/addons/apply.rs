@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
-use skiff_object::{Kind, Status, Tree, TreePath};
+use skiff_object::kind::NAMESPACE;
+use skiff_object::{Kind, Reason, Status, Tree, TreePath};
 
 use super::declarations::Action;
 use super::files::Manifest;
@@ -84,7 +85,12 @@ impl Controller {
 
     async fn apply_file(&mut self, source: &str, manifest: &Manifest, due: &BTreeMap<&ObjectId, Action>) {
         // The next scan notices a file that has changed or vanished since this one.
-        let Some(objects) = load(manifest).await else { return };
+        let packaged = self.addons.packaged.iter().find(|it| manifest.is_packaged && it.file == source);
+        let objects = match packaged {
+            Some(packaged) => manifest::parse(packaged.text.as_bytes()).ok(),
+            None => load(manifest).await,
+        };
+        let Some(objects) = objects else { return };
 
         let mut progress = self.progress.remove(source).unwrap_or_default();
         progress.checksum = manifest.checksum.clone();
@@ -135,6 +141,16 @@ impl Controller {
             object.set("metadata.namespace", id.namespace.as_str());
         }
         let applied = write::write(client, kind, object).await?;
+
+        // A Namespace that is being deleted keeps its other objects until its pods are gone.
+        let snapshot = self.addons.cache.snapshot();
+        let namespace = snapshot.object(&NAMESPACE.key("", &id.namespace));
+        if applied.meta().is_deleting() || namespace.is_some_and(|namespace| namespace.meta().is_deleting()) {
+            return Err(Status::new(
+                Reason::Conflict,
+                "it is being deleted, and will be created again once it is gone",
+            ));
+        }
         Ok(Some(applied.meta().uid().to_owned()))
     }
 }

@@ -7,7 +7,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+
 use super::manifest::{self, Content};
+use super::shipped::Packaged;
 
 const FILES_MAX: usize = 1_000;
 /// Maximum number of directory entries of any type.
@@ -21,12 +24,14 @@ const SKIP: &str = ".skip";
 pub(super) struct Folder {
     /// Also subfolders that cannot be listed: like unreadable files, they may declare anything.
     pub files: BTreeMap<String, File>,
-    /// Subfolders on another file system than their parent.
+    /// Subfolders that are mount points, or on another file system than their parent.
     pub mounts: BTreeSet<String>,
     /// The content of the marker file; see [`super::ledger`].
     pub marker: Option<String>,
     listed: BTreeSet<String>,
     skipped: BTreeSet<String>,
+    /// Links that lead nowhere, and have no name of a manifest.
+    dangling: BTreeSet<String>,
     /// Paths below which files may exist unseen, with the cause.
     obstacles: BTreeMap<String, String>,
 }
@@ -103,6 +108,31 @@ impl Folder {
         scan.found
     }
 
+    /// Adds the enabled packaged manifests that the folder lacks: it may be read-only, or mirror a repository.
+    pub fn with_packaged(mut self, root: &Path, packaged: &[Packaged], previous: &Self) -> Self {
+        // The skip markers of a folder that cannot be listed are unknown.
+        if self.obstacles.contains_key("") {
+            return self;
+        }
+        for Packaged { file, text, .. } in packaged.iter().filter(|it| it.is_enabled) {
+            self.files.entry((*file).to_owned()).or_insert_with(|| {
+                let content = content_of(text.as_bytes(), previous.files.get(*file));
+                File { path: root.join(file), content, stamp: None, is_settled: false }
+            });
+        }
+        self
+    }
+
+    /// Counts each dangling link as an unreadable file, unless it `has_led_to` manifests, whose Addons report it then.
+    pub fn with_unknown_links(mut self, root: &Path, has_led_to: impl Fn(&str) -> bool) -> Self {
+        let room = FILES_MAX.saturating_sub(self.files.len());
+        for link in self.dangling.iter().filter(|link| !has_led_to(link)).take(room) {
+            let why = self.obstacles.get(link).cloned().unwrap_or_default();
+            self.files.insert(link.clone(), File::unreadable(&root.join(link), why));
+        }
+        self
+    }
+
     /// Whether the manifests folder itself exists and could be listed.
     pub fn is_listed(&self) -> bool {
         self.listed.contains("")
@@ -137,7 +167,7 @@ impl Scan<'_> {
         if self.ancestors.contains(&inode) {
             return Ok(()); // a link to a folder above it
         }
-        if self.ancestors.last().is_some_and(|(device, _)| *device != metadata.dev()) {
+        if self.ancestors.last().is_some_and(|(device, _)| *device != metadata.dev() || is_mount_point(path)) {
             self.found.mounts.insert(source.to_owned());
         }
 
@@ -187,6 +217,7 @@ impl Scan<'_> {
                 let why = format!("cannot read {source}: {error}");
                 self.found.obstacles.insert(source.to_owned(), why.clone());
                 if !is_manifest {
+                    self.found.dangling.extend((!source.ends_with(SKIP)).then(|| source.to_owned()));
                     return Ok(());
                 }
                 File::unreadable(&path, why)
@@ -217,12 +248,7 @@ impl Scan<'_> {
             Ok(bytes) => bytes,
             Err(error) => return File::unreadable(&path, format!("cannot read {source}: {error}")),
         };
-        let checksum = manifest::checksum(&bytes);
-        let content = match previous.filter(|file| file.content.checksum() == Some(&checksum)) {
-            Some(file) => file.content.clone(),
-            None => Arc::new(Content::of(&bytes)),
-        };
-        File { path, content, stamp, is_settled: untouched.is_some() }
+        File { path, content: content_of(&bytes, previous), stamp, is_settled: untouched.is_some() }
     }
 
     fn unlisted(&mut self, path: &Path, source: &str, error: &io::Error) {
@@ -233,6 +259,21 @@ impl Scan<'_> {
         }
         self.found.obstacles.insert(source.to_owned(), why);
     }
+}
+
+/// Parses the bytes only if they have changed.
+fn content_of(bytes: &[u8], previous: Option<&File>) -> Arc<Content> {
+    let checksum = manifest::checksum(bytes);
+    match previous.filter(|file| file.content.checksum() == Some(&checksum)) {
+        Some(file) => file.content.clone(),
+        None => Arc::new(Content::of(bytes)),
+    }
+}
+
+/// A bind mount may have the device of its parent. Kernels before 5.8 do not tell.
+fn is_mount_point(path: &Path) -> bool {
+    let found = statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 /// The entries of a folder at `depth`, sorted so that the limits always cut off the same files.
@@ -293,6 +334,18 @@ mod tests {
 
         let missing = scan(&root.path().join("missing"), &found);
         assert!(matches!(missing.absence("b.yaml"), Absence::Unreachable(_)));
+    }
+
+    #[test]
+    fn a_link_that_has_never_led_anywhere_is_unreadable() {
+        let root = folder_with(&[]);
+        for link in ["known", "mistyped", "a.yaml.skip"] {
+            symlink("nowhere", root.path().join(link)).unwrap();
+        }
+
+        let found = scan(root.path(), &Folder::default()).with_unknown_links(root.path(), |link| link == "known");
+        assert_eq!(Vec::from_iter(found.files.keys()), ["mistyped"]);
+        assert!(matches!(*found.files["mistyped"].content, Content::Unreadable(_)));
     }
 
     #[test]

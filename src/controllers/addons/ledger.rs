@@ -99,6 +99,11 @@ impl Ledger {
         });
     }
 
+    /// Whether objects were applied from files below this subfolder.
+    pub fn has_sources_in(&self, folder: &str) -> bool {
+        self.objects.values().any(|applied| Path::new(&applied.source).starts_with(folder))
+    }
+
     /// The objects of each file.
     pub fn by_source(&self) -> BTreeMap<&str, Vec<&ObjectId>> {
         let mut sources: BTreeMap<&str, Vec<&ObjectId>> = BTreeMap::new();

@@ -83,8 +83,12 @@ fn summary(mut object: Tree) -> (ObjectId, String) {
 /// The objects of a file: CRDs first, then namespaces, then the rest in file order.
 pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
     // A failed export or a full disk leaves such a file. A file with only comments does declare nothing.
-    if bytes.is_empty() {
+    let text = text::to_utf8(bytes);
+    if text.trim_ascii().is_empty() {
         return Err("the file is empty; to delete its objects, remove it".into());
+    }
+    if let Some(line) = line_of_second_object(&text) {
+        return Err(format!("line {line} belongs to a second object in its document; separate objects with `---`"));
     }
 
     let mut objects = Vec::new();
@@ -93,6 +97,22 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
     }
     objects.sort_by_key(rank);
     Ok(objects)
+}
+
+/// The line at which a document turns out to have two objects. The later one would win, and the earlier count as removed.
+fn line_of_second_object(text: &[u8]) -> Option<usize> {
+    let (mut kinds, mut metadatas) = (0, 0);
+    for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
+        if line.starts_with(b"---") || line.starts_with(b"...") {
+            (kinds, metadatas) = (0, 0);
+        }
+        kinds += usize::from(line.starts_with(b"kind:"));
+        metadatas += usize::from(line.starts_with(b"metadata:"));
+        if kinds > 1 && metadatas > 1 {
+            return Some(number);
+        }
+    }
+    None
 }
 
 fn documents(bytes: &[u8]) -> Result<Vec<Tree>, String> {
@@ -118,6 +138,9 @@ fn flatten(tree: Tree, objects: &mut Vec<Tree>) -> Result<(), String> {
         return Err("a document has no apiVersion and kind".into());
     }
     if let Some(item_kind) = kind.strip_suffix("List").filter(|_| tree.get("items").is_some()) {
+        if !tree["items"].is_array() && !tree["items"].is_null() {
+            return Err(format!("the items of a {kind} are not a list"));
+        }
         // The API leaves the kind out of the items of a list.
         return tree.items("items").iter().cloned().try_for_each(|mut item| {
             if item.is_object() {
@@ -129,6 +152,10 @@ fn flatten(tree: Tree, objects: &mut Vec<Tree>) -> Result<(), String> {
     }
     if tree.text("metadata.name").is_empty() {
         return Err(format!("a {kind} has no metadata.name"));
+    }
+    // It would count as missing, and the object would go to the default namespace.
+    if tree.at("metadata.namespace").is_some_and(|namespace| !namespace.is_string() && !namespace.is_null()) {
+        return Err(format!("the metadata.namespace of a {kind} is not a string; put it in quotes"));
     }
     if objects.len() == OBJECTS_MAX {
         return Err(format!("there are more than {OBJECTS_MAX} objects"));
@@ -176,6 +203,20 @@ items:
         for file in [text.into(), format!("{text}\n").into(), text.replace('\n', "\r\n").into(), utf16] {
             assert_eq!(parse(&file).unwrap()[0].text("data.hosts"), "one\n");
         }
+    }
+
+    #[test]
+    fn a_slip_that_would_lose_an_object_is_rejected() {
+        let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
+        assert_eq!(names(&format!("{map}---\n{map}")).unwrap().len(), 2);
+        assert!(names(&map.repeat(2)).unwrap_err().starts_with("line 6 belongs to a second object"));
+        assert_eq!(names(&format!("{map}kind: ConfigMap")).unwrap().len(), 1);
+
+        for blank in [&b"\n"[..], b"\xff\xfe", b"\xef\xbb\xbf \r\n"] {
+            assert!(parse(blank).unwrap_err().starts_with("the file is empty"), "{blank:?}");
+        }
+        assert!(names("{apiVersion: v1, kind: List, items: {kind: Pod}}").unwrap_err().contains("not a list"));
+        assert!(names(&map.replace("name: a", "name: a, namespace: 2024")).unwrap_err().contains("quotes"));
     }
 
     #[test]

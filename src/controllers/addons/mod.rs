@@ -219,7 +219,10 @@ impl Controller {
         let root = self.addons.folder.clone();
         let marker = root.join(self.ledger.marker_name());
         let previous = self.folder.clone();
-        self.folder = Arc::new(Scope::blocking(move || Folder::scan(&root, &marker, &previous, reread)).await);
+        let packaged = self.addons.packaged.clone();
+        let scan = move || Folder::scan(&root, &marker, &previous, reread).with_packaged(&root, &packaged, &previous);
+        let folder = Scope::blocking(scan).await;
+        self.folder = Arc::new(folder.with_unknown_links(&self.addons.folder, |link| self.ledger.has_sources_in(link)));
     }
 
     async fn sync(&mut self) -> Result<(), Status> {

@@ -17,7 +17,15 @@ pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Res
         object.unset(&format!("metadata.{field}"));
     }
 
-    match client.apply(kind, object.clone(), MANAGER, true).await {
+    let mut applied = client.apply(kind, object.clone(), MANAGER, true).await;
+    if let Some(patch) = applied.as_ref().err().and_then(|refusal| without_rolling_update(&object, refusal)) {
+        let key = kind.key(object.text("metadata.namespace"), object.text("metadata.name"));
+        let patched = client.patch(kind, &key, "", PatchKind::Merge, &patch).await?;
+        client.patch(kind, &key, "", PatchKind::Merge, &disowning(&patched.tree())).await?;
+        applied = client.apply(kind, object.clone(), MANAGER, true).await;
+    }
+
+    match applied {
         // Applying cannot remove the fields that an earlier patch has set.
         Ok(applied) if applied.meta().annotation(LAST_PATCHED).is_none() => Ok(applied),
         Ok(_) => patch(client, kind, object).await,
@@ -25,6 +33,25 @@ pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Res
         Err(status) if status.message.contains("duplicate entries for key") => patch(client, kind, object).await,
         Err(status) => Err(status),
     }
+}
+
+/// The patch that changes the type of a strategy. Applying keeps the defaults of a rolling update, which other types forbid.
+fn without_rolling_update(object: &Tree, refusal: &Status) -> Option<Tree> {
+    ["strategy", "updateStrategy"].into_iter().find_map(|field| {
+        let defaults = format!("spec.{field}.rollingUpdate");
+        let wanted = object.at(&format!("spec.{field}.type"))?;
+        let is_left_over = refusal.message.contains(&defaults) && object.at(&defaults).is_none();
+        is_left_over.then(|| json!({"spec": {field: {"type": wanted, "rollingUpdate": null}}}))
+    })
+}
+
+/// The patch that gives up the fields of an earlier patch. A later apply could not remove them otherwise.
+fn disowning(patched: &Tree) -> Tree {
+    let is_of_patch = |entry: &&Tree| entry.text("manager") == MANAGER && entry.text("operation") == "Update";
+    let others: Vec<Tree> =
+        patched.items("metadata.managedFields").iter().filter(|it| !is_of_patch(it)).cloned().collect();
+    let version = patched.text("metadata.resourceVersion");
+    json!({"metadata": {"resourceVersion": version, "managedFields": Tree::Array(others)}})
 }
 
 /// Creates the object, or replaces its declared fields and lists.
