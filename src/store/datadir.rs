@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-use super::files::{Disk, quarantine, remove_all};
+use super::files::{Disk, aside, quarantine, remove_all};
 use skiff_base::fs::{FileError, private_dir, read_if_exists, remove_if_exists, write_atomic};
 use skiff_base::rand::Rand;
 
@@ -148,6 +148,23 @@ impl DataDir {
         if let Err(error) = removed.and_then(|()| fs::remove_file(self.path.join("replaces"))) {
             tracing::warn!(%error, "cannot remove the files of the corrupted store");
         }
+    }
+
+    /// Puts back the files that [`Self::rejoin_as_new_member`] has moved aside. Call it only if no state has arrived.
+    pub fn take_back_quarantined(&self, disk: &dyn Disk) -> Result<(), DataDirError> {
+        for part in [self.log(), self.snapshots(), self.checkpoint()] {
+            if aside(&part).exists() {
+                let moved = remove_all(&part).and_then(|()| disk.move_away(&aside(&part), &part));
+                moved.map_err(|source| cannot("put back", &part, source))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// No cluster has sent the state, so the files that were moved aside stay.
+    pub fn stop_rejoining(&mut self) -> Result<(), DataDirError> {
+        self.replaces = None;
+        remove_if_exists(&self.path.join("replaces")).map_err(file_error)
     }
 
     /// Records whether only one copy of the state is on this disk.

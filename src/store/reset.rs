@@ -59,7 +59,13 @@ impl PendingReset {
         rand: &dyn Rand,
     ) -> Result<Self, ResetError> {
         let data = DataDir::open(dir, rand, false, false)?;
-        let existing = replay(&data, disk, seal, clock);
+        let mut existing = replay(&data, disk, seal, clock.clone());
+
+        // The server has moved a damaged store aside to fetch the state from the others, which have not answered.
+        if data.replaces.is_some() && existing.as_ref().is_ok_and(is_blank) {
+            data.take_back_quarantined(&**disk)?;
+            existing = replay(&data, disk, seal, clock);
+        }
         Ok(Self { data, disk: disk.clone(), existing, added: Vec::new() })
     }
 
@@ -75,7 +81,12 @@ impl PendingReset {
 
     /// Turns the store into a single-member cluster with its own state.
     pub fn keep_state(self, seal: &SealRef, rand: &dyn Rand) -> Result<Reset, ResetError> {
-        let existing = self.existing?.state;
+        let existing = self.existing?;
+        if self.data.is_joining && is_blank(&existing) {
+            return Err(OpenError::Lost { checkpoint: self.data.checkpoint(), log_base: 0 }.into());
+        }
+
+        let existing = existing.state;
         write(self.data, &self.disk, &existing, existing.clone(), self.added, seal, rand)
     }
 
@@ -127,6 +138,11 @@ pub fn import(
     pending.replace_state(given, &[], seal, rand)
 }
 
+/// Whether the store has neither received a state nor applied an entry.
+fn is_blank(base: &SnapshotState) -> bool {
+    base.state.position() == Position::default()
+}
+
 /// Writes `state` as the successor of `old`.
 fn write(
     mut data: DataDir,
@@ -152,6 +168,7 @@ fn write(
     if seal.generation() != 0 {
         data.seals()?;
     }
+    data.stop_rejoining()?;
     data.rename_member(rand)?;
     let base = SnapshotState { state, members: Members::alone(data.member) };
     snapshot::save(&**disk, &data.snapshots(), &base, &*seal.now())?;

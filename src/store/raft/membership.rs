@@ -22,8 +22,8 @@ pub enum ChangeError {
     #[error("another membership change is in progress: try again")]
     Busy,
     #[error(
-        "without server {id:x} only {alive} of {voters} voters would be reachable, which is not a majority: start the \
-         others first"
+        "after this change of server {id:x}, only {alive} of {voters} voters would be reachable, which is not a \
+         majority: first start the servers that `skiff member status` shows as down"
     )]
     NoMajority { id: u64, alive: usize, voters: usize },
     #[error("server {id:x} is not a learner of this cluster")]

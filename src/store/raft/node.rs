@@ -233,9 +233,21 @@ impl Node {
             }
         } else if message.get_msg_type() == MessageType::MsgTimeoutNow && self.is_installing() {
             tracing::debug!("cannot become leader before the received snapshot is on the disk");
+        } else if self.has_forgotten(&message) {
+            let reason = "this server lacks entries that it has acknowledged, so its disk is an earlier copy or a clone. Run \
+                `skiff member remove` for it on another server, unless it is a clone, and let it join again";
+            self.failure = Some(LogError::Failed { reason: reason.into() });
+            self.end();
         } else if let Some(Err(error)) = self.work(|node| node.raw.step(message)) {
             tracing::debug!(%error, "dropped a message");
         }
+    }
+
+    /// A heartbeat commits only what this server has acknowledged. Raft panics if the log ends before that.
+    fn has_forgotten(&self, message: &Message) -> bool {
+        message.get_msg_type() == MessageType::MsgHeartbeat
+            && message.term >= self.raw.raft.term
+            && message.commit > self.last_index()
     }
 
     /// Appends an entry; returns its position, or `None` if this node is not the leader.

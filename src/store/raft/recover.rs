@@ -170,7 +170,11 @@ pub(crate) fn replay(
     let log = Log::open(&dir.log(), disk.clone(), seal.clone(), limits.file_bytes())?;
     let saved = log.saved()?;
     let database = StateDatabase::new(dir.checkpoint(), disk.clone(), limits.block_bytes());
-    let base = load(dir, disk, &database, seal, saved.base.index, &damages)?.map(|(base, _)| base).unwrap_or_default();
+    let base = match load(dir, disk, &database, seal, saved.base.index, &damages)? {
+        Some((base, _)) => base,
+        None if saved.base.index <= GENESIS.index => SnapshotState::default(),
+        None => return Err(OpenError::Lost { checkpoint: dir.checkpoint(), log_base: saved.base.index }),
+    };
     let mut applier = Applier::new(WatchCache::new(base.state, RingLimits::default()), Arc::default(), clock);
     let mut next = applier.state().position().index.max(saved.base.index) + 1;
     while next <= saved.last.index {

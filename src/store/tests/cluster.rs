@@ -395,6 +395,46 @@ async fn member_removal_is_rejected_if_it_would_lose_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_silent_learner_is_not_promoted_at_the_cost_of_the_quorum() {
+    let cluster = Cluster::of(1, 1).await;
+    let store = cluster.store(cluster.leader().await);
+    store.change_members(Change::Add(2)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    let refused = store.change_members(Change::Promote(2)).await.unwrap_err();
+    assert_eq!(refused, ChangeError::NoMajority { id: 2, alive: 1, voters: 2 });
+    cluster.run("create a/x 1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_server_stops_naming_a_leader() {
+    let cluster = Cluster::of(3, 1).await;
+    let leader = cluster.leader().await;
+    let removed = leader % 3 + 1;
+    cluster.store(leader).change_members(Change::Remove(removed)).await.unwrap();
+
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(matches!(*cluster.store(removed).role().borrow(), crate::Role::Follower { leader: None, .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_with_an_earlier_copy_of_its_disk_stops_taking_part() {
+    let mut cluster = Cluster::of(3, 1).await;
+    let follower = cluster.leader().await % 3 + 1;
+    let earlier = cluster.dir.path().join("earlier");
+    copy(&cluster.path(follower), &earlier);
+    cluster.run("create a/x 1").await;
+    cluster.agreed().await;
+
+    cluster.stop(follower).await;
+    cluster.open(follower, earlier).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let health = cluster.store(follower).health().borrow().clone();
+    assert!(matches!(&health, crate::Health::LogFailed { reason } if reason.contains("earlier copy")), "{health:?}");
+    cluster.run("create a/y 1").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn cluster_reset_lets_the_last_server_run_alone() {
     let mut cluster = Cluster::of(3, 1).await;
     for n in 0..20 {

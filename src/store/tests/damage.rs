@@ -125,3 +125,24 @@ async fn a_follower_with_a_corrupted_log_rejoins_as_a_new_member() {
     cluster.stop(9).await;
     assert!(cluster.path(corrupted).join("log.damaged").exists() && !cluster.path(corrupted).join("replaces").exists());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_takes_back_the_store_of_a_follower_that_could_not_rejoin() {
+    let mut cluster = super::cluster::Cluster::of(3, 1).await;
+    for n in 0..30 {
+        cluster.run(&format!("create a/x{n} {n}")).await;
+    }
+    cluster.agreed().await;
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    change(&cluster.path(2), 900, 30, |byte| byte ^ 0x5a);
+    cluster.start_or_rejoin(2, 9).await;
+    assert!(cluster.store(9).state().is_empty());
+    cluster.stop(9).await;
+
+    let Options { dir, disk, clock, rand, seal, .. } = Options::new(cluster.path(2));
+    let done = PendingReset::open(&dir, &disk, &seal, clock, &*rand).unwrap().keep_state(&seal, &*rand).unwrap();
+    assert!(done.objects > 0, "the entries before the corruption are recovered");
+    assert!(!dir.join("replaces").exists());
+}

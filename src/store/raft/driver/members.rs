@@ -48,8 +48,13 @@ impl Driver {
             Change::Promote(id) if !members.contains(id) => return Err(ChangeError::NotLearner { id }),
             // Only this process holds the leases, so no other server may lead yet.
             Change::Promote(_) if self.shared.leases.holds_any() => return Err(ChangeError::Busy),
-            Change::Remove(id) => self.check_majority_without(id, &members)?,
-            Change::Promote(_) | Change::Add(_) => (),
+            Change::Promote(id) if !members.is_voter(id) => {
+                self.check_majority(id, &[&members.voters[..], &[id]].concat())?;
+            }
+            Change::Remove(id) if members.is_voter(id) => {
+                self.check_majority(id, &Vec::from_iter(members.voters.iter().copied().filter(|voter| *voter != id)))?;
+            }
+            Change::Promote(_) | Change::Remove(_) | Change::Add(_) => (),
         }
         let Some(wanted) = members.raft_change(change) else { return Ok(None) };
         if change == Change::Remove(self.id) {
@@ -68,16 +73,18 @@ impl Driver {
         }
     }
 
-    fn check_majority_without(&self, id: u64, members: &Members) -> Result<(), ChangeError> {
-        if !members.is_voter(id) {
-            return Ok(());
-        }
-        let rest: Vec<u64> = members.voters.iter().copied().filter(|voter| *voter != id).collect();
-        let alive = rest.iter().filter(|voter| **voter == self.id || self.is_alive(**voter)).count();
-        match alive > rest.len() / 2 {
+    /// `voters` are those that the change of the server `id` would leave.
+    fn check_majority(&self, id: u64, voters: &[u64]) -> Result<(), ChangeError> {
+        let alive = voters.iter().filter(|voter| **voter == self.id || self.is_alive(**voter)).count();
+        match alive > voters.len() / 2 {
             true => Ok(()),
-            false => Err(ChangeError::NoMajority { id, alive, voters: rest.len() }),
+            false => Err(ChangeError::NoMajority { id, alive, voters: voters.len() }),
         }
+    }
+
+    /// Raft lets only voters time out, so a learner or a removed server would name its last leader for ever.
+    pub(super) fn has_lost(&self, leader: u64) -> bool {
+        !self.members.current().is_voter(self.id) && !self.is_alive(leader)
     }
 
     fn is_alive(&self, id: u64) -> bool {
@@ -97,8 +104,8 @@ impl Driver {
         let members = self.members.current();
         if !members.contains(self.id) && !members.voters.is_empty() {
             tracing::error!(
-                "this server was removed from the cluster and receives no updates: to join again, stop it and remove its \
-                 data directory"
+                "this server was removed from the cluster and receives no updates: to join again, stop it and move the \
+                 folder `server` out of its data directory"
             );
         }
         if members.contains(self.id) {

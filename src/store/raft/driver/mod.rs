@@ -577,7 +577,9 @@ impl Driver {
         let role = match (self.node.role(), self.leading) {
             (Role::Leader { term }, Some((_, true))) => Role::Leader { term },
             (Role::Leader { term }, _) => Role::Follower { term, leader: None },
-            (follower, _) => follower,
+            (Role::Follower { term, leader }, _) => {
+                Role::Follower { term, leader: leader.filter(|leader| !self.has_lost(*leader)) }
+            }
         };
         let leads = matches!(role, Role::Leader { .. });
         self.shared.alone.store(self.is_alone(), Ordering::Release);
