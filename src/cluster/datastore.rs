@@ -91,6 +91,11 @@ fn instance_file(server_dir: &Path) -> PathBuf {
     server_dir.join("etcd-instance")
 }
 
+/// Whether an embedded store has ever been opened there. Its folder alone may be the mount point of a new disk.
+pub(crate) fn has_embedded(server_dir: &Path) -> bool {
+    ["db/member", "db/log"].iter().any(|part| server_dir.join(part).exists())
+}
+
 /// Fails if the state of the server is in etcd.
 pub fn refuse_external(server_dir: &Path) -> Result<()> {
     let file = instance_file(server_dir);
@@ -190,6 +195,8 @@ async fn adopt(
         bail!("--token does not match the cluster in etcd: `skiff token` prints the token on its servers");
     };
     let shared: SharedData = serde_json::from_slice(&text).context("the shared keys in etcd are damaged")?;
+    // The rotation may have gone on while this server was off, and etcd has its latest step.
+    skiff_security::rotation::unstage(&folder.join("tls"))?;
     Pki::adopt(&folder.join("tls"), &shared.files)?;
     let mut network: NetworkConfig = shared.network.into();
     network.backend = config.backend.unwrap_or(network.backend);

@@ -20,7 +20,7 @@ pub async fn open_identities(
     let now = Timestamp::from_nanos(clock.wall_nanos()).as_secs();
     let (folder, sans) = (server_dir.join("tls"), sans(config));
     let pki = Scope::blocking(move || Pki::open(&folder, sans, now)).await.context("cannot open the certificates")?;
-    let given = config.token.as_ref().map(|token| token.0.as_str());
+    let mut given = config.token.as_ref().map(|token| token.0.as_str());
     if let Some(given) = given.map(JoinToken::parse)
         && server_dir.join("token").exists()
         && !given.accepts_authority(pki.server_ca.pem())
@@ -31,6 +31,14 @@ pub async fn open_identities(
             server_dir.display()
         );
     }
+    if let Some(token) = given.map(JoinToken::parse)
+        && server_dir.join("token").exists()
+        && crate::join::retired::contains(server_dir, token.secret())?
+    {
+        tracing::info!("--token was rotated, and is ignored: set it to what `skiff token` prints");
+        given = None;
+    }
+
     let token = JoinToken::ensure(&server_dir.join("token"), given, pki.server_ca.pem());
     Ok((Arc::new(pki), token.context("cannot save the join token")?))
 }

@@ -82,6 +82,11 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
     let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder.clone()) }.start(root);
+    if joined.is_offline {
+        root.supervise_with("join response", (config.clone(), joined.credentials.clone()), |(config, credentials)| {
+            Box::pin(join::agent::renew_when_reachable(config, credentials))
+        });
+    }
     // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());

@@ -40,8 +40,9 @@ pub fn remember_for_agent(own_dir: &Path, name: &str) {
 /// The name of a node without `--node-name`.
 pub(crate) fn choose(own_dir: &Path, warnings: &mut Vec<String>) -> Result<String> {
     let machine = Machine::this()?;
-    // An agent that becomes a server stays the same node.
-    let path = if own_dir.exists() { own_dir.join(FILE) } else { own_dir.with_file_name("agent").join(FILE) };
+    // An agent that becomes a server stays the same node, also after a failed attempt has created `own_dir`.
+    let own_file = own_dir.join(FILE);
+    let path = if own_file.exists() { own_file } else { own_dir.with_file_name("agent").join(FILE) };
     // Also false for users without access to the directory, who may still run `skiff check`.
     let text = if path.exists() { read_if_exists(&path)? } else { None };
     let record = text.map(|text| serde_json::from_str::<Record>(&text)).transpose();

@@ -51,6 +51,7 @@ const SERVER_NAMES: &[&str] = &[
     "restored-encryption-config.yaml",
     "restored-from.json",
     "restored.yaml",
+    "retired-tokens",
     "snapshot-ledger",
     "snapshot-ledger.v2",
     "snapshots",

@@ -86,7 +86,8 @@ fn advice(status: &Status) -> &'static str {
     if message.contains("--tls-san") {
         "; to reconnect, it needs a server whose certificate has the address in --server"
     } else if message.contains("unknownissuer") || message.contains("badsignature") {
-        "; the server has another CA: check --server, or restart this agent with the --token of that cluster"
+        "; the server has another CA: check --server, or restart this agent with the --token of that cluster. If \
+         the cluster was restored with earlier CAs, first delete agent/server-ca.crt in the data directory"
     } else if status.is(Reason::Unauthorized) || message.contains("certificate") {
         "; to rejoin, set this machine's clock, and if its certificates have expired, restart it with a valid --token"
     } else {

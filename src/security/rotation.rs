@@ -74,11 +74,15 @@ pub fn check(pki: &Pki, next: &SharedFiles) -> Result<(), RotationError> {
 
 /// Saves the files for the next start.
 pub fn stage(pki: &Pki, next: &SharedFiles) -> Result<(), SecurityError> {
-    let path = pki.folder().join(STAGED);
     if *next == pki.shared()? {
-        return Ok(fs::remove_if_exists(&path)?);
+        return unstage(pki.folder());
     }
     stage_in(pki.folder(), next)
+}
+
+/// Removes the files that are saved for the next start.
+pub fn unstage(folder: &Path) -> Result<(), SecurityError> {
+    Ok(fs::remove_if_exists(&folder.join(STAGED))?)
 }
 
 /// Saves the files for the next start of the server whose certificates are in `folder`.
@@ -106,7 +110,7 @@ pub(super) fn apply_staged(folder: &Path) -> Result<(), SecurityError> {
         adopted => adopted?,
     }
     tracing::info!("installed the rotated certificate authorities");
-    Ok(fs::remove_if_exists(&folder.join(STAGED))?)
+    unstage(folder)
 }
 
 /// The certificate file with which `new` replaces `old`.

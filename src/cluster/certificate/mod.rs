@@ -66,6 +66,12 @@ async fn send(flags: &AdminFlags, path: &str, request: &impl Serialize, action: 
 }
 
 fn read_authorities(dir: &Path) -> Result<SharedFiles> {
+    ensure!(
+        !dir.join("service.key").exists(),
+        "--path {} has a service.key, which this command does not replace: move it away",
+        dir.display()
+    );
+
     let mut files = SharedFiles::new();
     for name in AUTHORITIES.iter().flat_map(|name| [format!("{name}.crt"), format!("{name}.key")]) {
         files.extend(read_pem(&dir.join(&name))?.map(|pem| (name, pem)));

@@ -91,6 +91,9 @@ pub async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
 fn next_files(pki: &Pki, request: RotateCaRequest, now_secs: i64) -> Result<SharedFiles, RotationError> {
     match (request, rotation::staged(pki.folder())?) {
         (RotateCaRequest::Finish, _) => rotation::finish(&pki.shared()?),
+        (RotateCaRequest::Begin(_), Some(staged)) if rotation::finish(&pki.shared()?).is_ok_and(|it| it == staged) => {
+            Err(RotationError::Unfinished)
+        }
         // A repeated command must not generate other keys: some server may use the staged ones already.
         (RotateCaRequest::Begin(given), Some(staged)) if given.is_empty() => Ok(staged),
         (RotateCaRequest::Begin(given), _) => rotation::begin(&pki.shared()?, &given, now_secs),

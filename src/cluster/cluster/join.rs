@@ -8,9 +8,9 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{Member, SERVER, peer_discovery};
-use crate::encryption;
 use crate::join::ClusterNetwork;
 use crate::join::agent::{JoinError, ask_as, saved_password};
+use crate::{datastore, encryption};
 use skiff_base::fs;
 use skiff_client::remote::Endpoint;
 use skiff_config::{NetworkConfig, ServerConfig};
@@ -68,9 +68,20 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
     let mut members = peer_discovery::last_known(&folder);
     let joined = match fs::read_if_exists(&file)? {
         Some(text) => serde_json::from_str::<JoinedCluster>(&text).context("joined.json is damaged")?,
-        None if config.server.is_none() => return Ok(Prepared { config, joins: false, members }),
+        None if config.server.is_none() => {
+            // A founder that has lost its store still has the CAs, so agents would obey an empty cluster of its own.
+            let joins = config.datastore.is_none() && !members.is_empty() && !datastore::has_embedded(&folder);
+            if joins {
+                tracing::warn!(
+                    "the store is missing, so this server joins the servers that it knew; to found a new cluster instead, \
+                     move {} away",
+                    folder.display()
+                );
+            }
+            return Ok(Prepared { config, joins, members });
+        }
         None => {
-            if folder.join("db").exists() {
+            if datastore::has_embedded(&folder) {
                 // A founding member. It may use --server to find the others after they moved.
                 return Ok(Prepared { config, joins: false, members });
             }

@@ -38,6 +38,7 @@ struct Inner {
     own: OnceLock<Identity>,
     member: watch::Sender<Member>,
     remotes: Mutex<HashMap<String, Arc<RemoteBackend>>>,
+    rejection: watch::Sender<Option<String>>,
 }
 
 struct Identity {
@@ -52,11 +53,21 @@ impl PeerClient {
             own: OnceLock::new(),
             member: watch::Sender::default(),
             remotes: Mutex::default(),
+            rejection: watch::Sender::default(),
         }))
     }
 
     pub fn directory(&self) -> &MemberDirectory {
         &self.0.directory
+    }
+
+    /// Why the other servers reject this one, while it has no leader.
+    pub fn rejection(&self) -> Option<String> {
+        self.0.rejection.borrow().clone()
+    }
+
+    pub(super) fn set_rejection(&self, why: Option<String>) {
+        self.0.rejection.send_replace(why);
     }
 
     /// Sets the identity of this server. Requests fail before this.

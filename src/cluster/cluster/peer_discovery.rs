@@ -68,6 +68,9 @@ async fn run(peer_client: &PeerClient, store: &Store, seed: Option<String>) {
     let mut is_registered = false; // a witness has no stored objects to compare with
     loop {
         let now = *role.borrow_and_update();
+        if !matches!(now, Role::Follower { leader: None, .. }) {
+            peer_client.set_rejection(None);
+        }
         let again = match now {
             // After a reset, the known addresses are those of the former cluster.
             Role::Follower { leader: None, .. } if store.is_alone() => None,
@@ -139,9 +142,12 @@ async fn call_all(peer_client: &PeerClient, seed: Option<&str>) {
             Ok(()) => (),
             Err(failure) if failure.status.is(Reason::Forbidden) => {
                 tracing::error!(address, why = failure.status.message, "the other servers reject this one");
+                return Some(failure.status.message);
             }
             Err(failure) => tracing::debug!(address, status = %failure.status, "cannot reach a server"),
         }
+        None
     });
-    futures_util::future::join_all(calls).await;
+    let rejections = futures_util::future::join_all(calls).await;
+    peer_client.set_rejection(rejections.into_iter().flatten().next());
 }

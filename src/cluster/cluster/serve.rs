@@ -36,6 +36,7 @@ use skiff_config::values::SecretText;
 use skiff_object::{Reason, Status};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{Pki, SERVER_USER};
+use skiff_security::rotation;
 use skiff_store::network::BODY_BYTES_MAX;
 use skiff_store::{Change, ChangeError, PeerRequest, Role};
 
@@ -43,6 +44,8 @@ const ADDRESS_BYTES_MAX: usize = 256;
 /// Retries of a membership change while another one is running or the leader changes.
 const RETRIES_MAX: u32 = 40;
 const RETRY: std::time::Duration = std::time::Duration::from_millis(250);
+/// Time for a new leader to become known.
+const HANDOVER: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub struct ClusterServer {
     pub api: Arc<Api>,
@@ -78,7 +81,9 @@ impl ClusterServer {
         crate::join::server::audit_node_name(&own.name);
         version::check(&own.version)?;
         self.check_name(&own.name, "")?;
-        let files = self.pki.shared().map_err(Status::internal)?;
+        // During a rotation, the new server starts as the others will: no later step would give it the staged CAs.
+        let staged = rotation::staged(self.pki.folder()).map_err(Status::internal)?;
+        let files = staged.map_or_else(|| self.pki.shared(), Ok).map_err(Status::internal)?;
         tracing::info!(name = own.name, "a server is joining");
         let network = (&self.network).into();
         let keys = self.encryption.as_ref().map(|it| it.keyring.text()).unwrap_or_default();
@@ -146,7 +151,8 @@ impl ClusterServer {
         let (id, address) = (header(FROM), header(ADDRESS));
         let id = u64::from_str_radix(id, 16).unwrap_or_default();
         if self.peer_client.directory().stored(id).is_some_and(|member| member.is_removed) {
-            let why = "this server was removed from the cluster: to join again, stop it and delete its --data-dir";
+            let why = "this server was removed from the cluster: to join again, stop it, move the folder `server` out of \
+                its data directory, and start it with --server and --token";
             return Err(Status::new(Reason::Forbidden, why));
         }
         if id != 0 && !address.is_empty() && address.len() <= ADDRESS_BYTES_MAX {
@@ -344,7 +350,17 @@ async fn members(State(server): ServerState, context: RequestContext, body: Body
 }
 
 async fn remove(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
-    server.change(&context, read_body(body).await?, Change::Remove).await
+    let body = read_body(body).await?;
+    let role = *server.api.store.role().borrow();
+    let answer = server.change(&context, body.clone(), Change::Remove).await;
+    if !answer.as_ref().is_err_and(|status| status.is(Reason::ServiceUnavailable)) || !context.header(FROM).is_empty() {
+        return answer;
+    }
+
+    // A leader cannot remove itself. It hands over instead, and its successor has to be asked.
+    tokio::time::sleep(HANDOVER).await;
+    let has_new_leader = *server.api.store.role().borrow() != role;
+    if has_new_leader { server.change(&context, body, Change::Remove).await } else { answer }
 }
 
 async fn promote(State(server): ServerState, context: RequestContext, body: Body) -> Result<Reply, Status> {
@@ -359,7 +375,13 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
     }
     let text = std::str::from_utf8(&body).map_err(|_| Status::bad_request("the new token is not valid UTF-8"))?;
     let token = text.parse::<SecretText>().map_err(Status::bad_request)?;
-    let rotated = server.tokens.rotate(JoinToken::parse(&token.0).secret()).await?;
+    let token = JoinToken::parse(&token.0);
+    // A machine that joins sends the token in a header.
+    if !token.secret().chars().all(|character| character.is_ascii_graphic() || character == ' ') {
+        return Err(Status::bad_request("the new token may contain only printable ASCII characters"));
+    }
+
+    let rotated = server.tokens.rotate(token.secret()).await?;
     if let Some(repositories) = &server.repositories {
         repositories::reseal_soon(repositories).await;
         // The destination and the new token restore a site only with a snapshot that this token opens.

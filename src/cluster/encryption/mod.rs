@@ -132,6 +132,17 @@ pub async fn run(command: EncryptCommand) -> Result<()> {
     let body = serde_json::to_vec(&ChangeRequest { wish })?;
     let answer = admin::send(&flags.kubeconfig, Method::POST, PATH, body.into()).await?;
     let servers: EncryptionStatus = serde_json::from_slice(&answer).context("unexpected response from the server")?;
+    let failed: Vec<&ServerStatus> = servers.servers.iter().filter(|it| !it.failure.is_empty()).collect();
+    if wish == EncryptionChange::Reencrypt {
+        let failures =
+            Vec::from_iter(failed.iter().map(|server| format!("server {}: {}", server.name, server.failure)));
+        ensure!(
+            failures.is_empty(),
+            "{}; keep the old keys, and run it again when that is mended",
+            failures.join("; ")
+        );
+    }
+
     println!(
         "{}",
         match wish {
@@ -145,11 +156,9 @@ pub async fn run(command: EncryptCommand) -> Result<()> {
                 "rewrote all stored data with the current settings; existing snapshots are unchanged",
         }
     );
-    let failed: Vec<&ServerStatus> = servers.servers.iter().filter(|it| !it.failure.is_empty()).collect();
     for server in &failed {
-        println!("server {} is not reachable and updates later: {}", server.name, server.failure);
+        println!("server {} has not taken the change yet: {}", server.name, server.failure);
     }
-    ensure!(wish != EncryptionChange::Reencrypt || failed.is_empty(), "run it again when all servers are reachable");
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use skiff_apiserver::extension::Reply;
 use skiff_base::service::Scope;
 use skiff_client::remote::Undelivered;
 use skiff_object::{Reason, Status};
-use skiff_security::encryption::{EncryptionError, Keyring};
+use skiff_security::encryption::{EncryptionError, Keyring, Resources, View};
 use skiff_store::Store;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,9 +79,25 @@ impl Encryption {
         let mut servers = self.exchange().await;
         if wanted.wish == EncryptionChange::Reencrypt {
             self.rewrite().await?;
-            servers = self.ask_all(REWRITE, Bytes::new(), REWRITE_TIMEOUT, |_, _| ()).await;
+            servers.extend(self.compare_rules().await);
+            servers.extend(self.ask_all(REWRITE, Bytes::new(), REWRITE_TIMEOUT, |_, _| ()).await);
+
+            // Each server is listed once, with its first failure.
+            servers.sort_by_key(|server| (server.name.clone(), server.failure.is_empty()));
+            servers.dedup_by(|later, first| later.name == first.name);
         }
         Ok(Reply::json(&EncryptionStatus { servers }))
+    }
+
+    /// A server with other rules rewrites its data too, but goes on needing its old key.
+    async fn compare_rules(&self) -> Vec<ServerStatus> {
+        let own = rules_of(self.keyring.view());
+        self.ask_all(VIEW, Bytes::new(), ASK_TIMEOUT, |server, answer| {
+            if !serde_json::from_slice(answer).is_ok_and(|view| rules_of(view) == own) {
+                server.failure = "it uses other keys: see its log, and `skiff secrets-encrypt status`".into();
+            }
+        })
+        .await
     }
 
     /// Handles a request of another server.
@@ -152,4 +168,13 @@ impl Encryption {
     fn own_name(&self) -> String {
         self.peer_client.own().map_or_else(String::new, |own| own.name.clone())
     }
+}
+
+/// Which key encrypts which resources. Each server has its own key for a KMS plugin, so only the plugin counts there.
+fn rules_of(view: View) -> Vec<Resources> {
+    let mut rules = view.resources;
+    for Resources { key, .. } in rules.iter_mut().filter(|rule| rule.key.starts_with("kms:")) {
+        key.truncate(key.rfind(':').unwrap_or(key.len()));
+    }
+    rules
 }

@@ -16,6 +16,7 @@ use http_body_util::Full;
 use serde::{Deserialize, Serialize};
 
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER, predecessor};
+use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
@@ -34,6 +35,7 @@ use skiff_tunnel::ServerPool;
 
 /// Maximum difference between the clocks of agent and server.
 const CLOCK_SKEW_MAX_SECS: u64 = 86_400;
+const OFFLINE_RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 const RETRY: Duration = Duration::from_secs(3);
 /// Time limit for a server's response if other servers or an earlier response are available.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -209,6 +211,18 @@ pub async fn renew(config: &AgentConfig, credentials: &AgentCredentials) -> Resu
     credentials.backend.reconnect();
     files.save(&answer)?;
     Ok(())
+}
+
+/// After an offline start, gets the response that the start has missed. It may have new CAs, which the next start needs.
+pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCredentials) {
+    for failures in 1.. {
+        tokio::time::sleep(OFFLINE_RETRY.delay(failures)).await;
+        match renew(config, credentials).await {
+            Ok(()) => return,
+            Err(JoinError::Unreachable(status)) => tracing::debug!(%status, "cannot renew the join response yet"),
+            Err(JoinError::Final(error)) => return tracing::warn!("cannot renew the join response: {error:#}"),
+        }
+    }
 }
 
 /// The certificates of the agent in `data_dir`, by name; none if it has never joined.

@@ -11,6 +11,7 @@ mod api_names;
 mod name_claim;
 pub mod passwords;
 mod predecessor;
+pub(crate) mod retired;
 pub mod server;
 #[cfg(test)]
 mod tests;

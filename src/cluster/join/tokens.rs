@@ -2,10 +2,10 @@
 //!
 //! The server token is in a file on each server. `skiff token rotate` writes the new one to the store, encrypted with a
 //! key that all servers have, together with the retired ones. A server that still has a retired token switches to the
-//! new one, also after downtime.
+//! new one, also after downtime. So does a server that had yet another token when the rotation reached it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 
+use super::retired;
 use crate::datastore;
 use skiff_base::service::Scope;
 use skiff_object::tree::json;
@@ -58,7 +59,7 @@ pub struct JoinTokens {
     /// The token that admits agents but not servers.
     pub agent: Option<JoinToken>,
     authority_pem: String,
-    file: PathBuf,
+    folder: PathBuf,
     store: Store,
     /// The external datastore, if any.
     etcd: Option<Etcd>,
@@ -66,6 +67,10 @@ pub struct JoinTokens {
     sealing: String,
     /// The last rotation that was read, and its revision.
     known: Mutex<(Revision, Rotation)>,
+    /// The revision of the first state that this process had. An earlier rotation does not override a changed `--token`.
+    first_revision: OnceLock<Revision>,
+    /// The secret with which this process started.
+    first_secret: String,
     /// Held from reading a rotation to adopting it, so that an older one cannot overtake it.
     adopting: tokio::sync::Mutex<()>,
     rotations: tokio::sync::watch::Sender<()>,
@@ -84,10 +89,12 @@ impl JoinTokens {
         let agent = JoinToken::keep_if_any(&folder.join("agent-token"), agent, AGENT, &authority_pem);
         let sealing = pki.sealing_key()?;
         Ok(Arc::new(Self {
+            first_revision: OnceLock::new(),
+            first_secret: server.secret().to_owned(),
             server: ArcSwap::from_pointee(server),
             agent: agent.context("cannot save --agent-token")?,
             authority_pem,
-            file: folder.join("token"),
+            folder: folder.to_owned(),
             store,
             etcd,
             sealing,
@@ -122,14 +129,32 @@ impl JoinTokens {
     }
 
     async fn apply_rotation(&self) -> Result<()> {
-        if self.store.state().get(&key()).is_none() {
+        let (rotation, _) = self.rotation().await?;
+        if rotation.secret.is_empty() {
             return Ok(());
         }
         self.catch_up().await?;
 
-        // The file comes second, so that a full disk does not keep a retired token valid.
-        JoinToken::clone(&self.server.load()).kept(&self.file)?;
-        Ok(())
+        // The files come second, so that a full disk does not keep a retired token valid.
+        let token = JoinToken::clone(&self.server.load()).kept(&self.folder.join("token"))?;
+        let former = [rotation.retired, vec![self.first_secret.clone()]].concat();
+        Ok(retired::add(&self.folder, &former, token.secret())?)
+    }
+
+    /// The stored rotation, and the secret that follows from it for this server.
+    async fn rotation(&self) -> Result<(Rotation, String)> {
+        let state = self.store.state();
+        // A server that joins has no state at first.
+        let first_revision = (!state.is_empty()).then(|| *self.first_revision.get_or_init(|| state.revision()));
+        let stored = state.get(&key()).cloned();
+        let is_new = stored.as_ref().zip(first_revision).is_some_and(|(stored, first)| stored.revision() > first);
+
+        let rotation = self.read(stored).await?.unwrap_or_default();
+        let current = match is_new && !rotation.secret.is_empty() {
+            true => rotation.secret.clone(),
+            false => rotation.current(self.server.load().secret()).to_owned(),
+        };
+        Ok((rotation, current))
     }
 
     /// Stops accepting a token that the local state has retired.
@@ -166,14 +191,12 @@ impl JoinTokens {
 
     /// The secret of the server token, also if it was rotated a moment ago.
     pub async fn current_secret(&self) -> Result<String> {
-        let rotation = self.read(self.store.state().get(&key()).cloned()).await?.unwrap_or_default();
-        Ok(rotation.current(self.server.load().secret()).to_owned())
+        Ok(self.rotation().await?.1)
     }
 
     /// The secret of the server token, and the retired ones with the newest first.
     pub(crate) async fn secrets(&self) -> Result<(String, Vec<String>)> {
-        let rotation = self.read(self.store.state().get(&key()).cloned()).await?.unwrap_or_default();
-        let current = rotation.current(self.server.load().secret()).to_owned();
+        let (rotation, current) = self.rotation().await?;
 
         // After a restore, the stored token may itself be older than that of this server.
         let former = rotation.retired.into_iter().chain([rotation.secret]).rev();
@@ -189,8 +212,9 @@ impl JoinTokens {
     /// Replaces the server token with `new` on all servers. Works only on the leader.
     pub async fn rotate(&self, new: &str) -> Result<JoinToken, Status> {
         let failed = |error: anyhow::Error| Status::internal(format!("{error:#}"));
-        let stored = self.read(self.store.state().get(&key()).cloned()).await.map_err(failed)?.unwrap_or_default();
-        let own = self.server.load().secret().to_owned();
+        // Of two rotations at once, the second has to retire the token of the first.
+        let _adopting = self.adopting.lock().await;
+        let (stored, own) = self.rotation().await.map_err(failed)?;
         let next = stored.next(&own, new);
         let (sealing, text) = (self.sealing.clone(), serde_json::to_vec(&next).map_err(Status::internal)?);
         let sealed = Scope::blocking(move || sealed::seal(&sealing, &text)).await.map_err(Status::internal)?;

@@ -60,7 +60,7 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
     datastore::refuse_external(&server_dir)?;
     refuse_incomplete(&server_dir)?;
     ensure!(
-        server_dir.join("db").exists(),
+        datastore::has_embedded(&server_dir),
         "{} contains no cluster: check --data-dir, or restore a snapshot with --from",
         data_dir.display()
     );
@@ -292,11 +292,12 @@ fn report(Reset { objects, revision }: Reset) {
     println!("this server is now the only member of its cluster: {objects} objects at revision {revision}");
 }
 
+/// The rest of their data directories holds the local volumes.
+pub(super) const OTHERS_JOIN_AGAIN: &str =
+    "on each other server, move the folder `server` out of the data directory, and let it join again";
+
 fn print_next_step(data_dir: &Path) {
-    println!(
-        "start it on {} without --cluster-reset and --server; other servers have to join again with an empty --data-dir",
-        data_dir.display()
-    );
+    println!("start it on {} without --cluster-reset and --server; {OTHERS_JOIN_AGAIN}", data_dir.display());
 }
 
 fn rename(from: &Path, to: &Path) -> Result<()> {

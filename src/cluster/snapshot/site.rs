@@ -139,7 +139,7 @@ impl SiteSnapshot {
     /// Whether the data directory has this cluster already. Its state may be newer than any snapshot then.
     pub fn is_restored(&self) -> bool {
         let dir = self.source.server_dir();
-        self.has_own_authorities && dir.join("db").exists() && refuse_incomplete(&dir).is_ok()
+        self.has_own_authorities && crate::datastore::has_embedded(&dir) && refuse_incomplete(&dir).is_ok()
     }
 
     /// The server must be stopped.
@@ -147,7 +147,7 @@ impl SiteSnapshot {
         let Self { source, snapshot, purpose, .. } = self;
         let note = restore::replace_state(source, self.file(), snapshot, Mode::OwnCluster, *purpose).await?;
         if self.origin.servers.len() > 1 && *purpose == Purpose::Recovery {
-            println!("other servers have to join again with an empty --data-dir");
+            println!("{}", restore::OTHERS_JOIN_AGAIN);
         }
         println!("{note}");
         Ok(())

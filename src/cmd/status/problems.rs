@@ -59,13 +59,22 @@ pub fn of_store(health: &Health) -> Option<Problem> {
         ),
         Health::LogFailed { reason } => {
             let message = format!("the store rejects writes: {reason}");
-            Problem::error("StoreReadOnly", message, "Check the disk (`dmesg`), then restart skiff.")
+            Problem::error(
+                "StoreReadOnly",
+                message,
+                "Unless that names a remedy, check the disk (`dmesg`), then restart skiff.",
+            )
         }
         Health::Unreachable { reason } => {
             let message = format!("etcd does not respond: {reason}");
             Problem::error("DatastoreUnreachable", message, "Check etcd and `--datastore-endpoint`.")
         }
     })
+}
+
+pub fn rejected(why: &str) -> Problem {
+    let remedy = "The other servers may be healthy without this one. Run `skiff status` on one of them.";
+    Problem::error("ServerRejected", format!("the other servers answer: {why}"), remedy)
 }
 
 pub fn of_servers(servers: &[Server], datastore: Datastore) -> Vec<Problem> {

@@ -133,7 +133,11 @@ impl StatusServer {
         let datastore = if api.store.is_external() { Datastore::Etcd } else { Datastore::Embedded };
         report.datastore = Some(datastore);
         report.servers = self.servers().await?;
-        report.add(problems::of_servers(&report.servers, datastore));
+        // The servers that reject this one only seem to be down.
+        match peer_client.rejection() {
+            Some(why) => report.add([problems::rejected(&why)]),
+            None => report.add(problems::of_servers(&report.servers, datastore)),
+        }
 
         let nodes = self.all(&NODE);
         report.add(problems::of_registration(&nodes, &self.process).filter(|_| self.has_node));
