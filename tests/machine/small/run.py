@@ -220,10 +220,14 @@ class Scenario:
         if life.in_pressure_secs > GREEDY_SECS_MAX:
             self.miss(f"the greedy process lived for {life.in_pressure_secs:.1f} s")
 
-        if kind == "tmpfs":
-            self.wait("its eviction", lambda: self.get(path)["status"].get("reason") == "Evicted")
         # An eviction that comes too late would take another pod.
         self.hold(15)
+
+        # The phase of an evicted pod changes only when the runtime has stopped its sandbox, which may take a while.
+        is_evicted = any(condition["type"] == "DisruptionTarget" for condition in self.get(path)["status"]["conditions"])
+        if kind == "tmpfs" or is_evicted:
+            self.wait("its eviction", lambda: self.get(path)["status"].get("reason") == "Evicted")
+            self.hold(15)
         status = self.get(path)["status"]
         if status.get("reason") != "Evicted" and GREEDY not in oom_victims(self.console()):
             raise Failure(f"the greedy pod did not end by taking memory: {status}")
