@@ -49,6 +49,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
         "unsafe {",
         &[
             "src/base/service/priority.rs",
+            "src/base/writers.rs",
             "src/kubelet/evict/memory/release.rs",
             "src/volumes/syscalls.rs",
             "src/runtime/startup_code.rs",

@@ -35,3 +35,4 @@ pub mod turns;
 pub mod version;
 pub mod watch;
 pub mod work_queue;
+pub mod writers;

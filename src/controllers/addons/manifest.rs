@@ -1,11 +1,13 @@
 //! Reads and parses a manifest (YAML or JSON documents, including lists) into objects in apply order.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use skiff_base::hex::hex;
 use skiff_base::text;
+use skiff_base::writers::has_writer;
 use skiff_object::codec::yaml;
 use skiff_object::{Tree, TreePath};
 
@@ -64,8 +66,14 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(too_large());
     }
 
+    let file = std::fs::File::open(path)?;
     let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    (&file).take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+
+    // A copy that has stalled at the end of a line is valid YAML. One that ended during the read has another length.
+    if has_writer(&file) || file.metadata()?.len() != metadata.len() {
+        return Err(io::Error::other("a program is still writing it"));
+    }
     if bytes.len() as u64 > BYTES_MAX { Err(too_large()) } else { Ok(bytes) }
 }
 
@@ -92,7 +100,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Tree>, String> {
     }
 
     let mut objects = Vec::new();
-    for tree in documents(bytes)? {
+    for tree in documents(text)? {
         flatten(tree, &mut objects)?;
     }
     objects.sort_by_key(rank);
@@ -115,9 +123,8 @@ fn line_of_second_object(text: &[u8]) -> Option<usize> {
     None
 }
 
-fn documents(bytes: &[u8]) -> Result<Vec<Tree>, String> {
+fn documents(mut text: Cow<'_, [u8]>) -> Result<Vec<Tree>, String> {
     // kubectl and k3s end the last line too with a newline, which a block scalar keeps.
-    let mut text = text::to_utf8(bytes);
     if !text.ends_with(b"\n") {
         text.to_mut().push(b'\n');
     }

@@ -94,6 +94,8 @@ pub enum Role {
 /// Syncs one server's manifests folder with the cluster.
 pub struct Controller {
     addons: Addons,
+    /// Those of `addons`, shared with the thread that scans.
+    packaged: Arc<[Packaged]>,
     folder: Arc<Folder>,
     ledger: Ledger,
     /// The ledger as it was last written.
@@ -139,6 +141,7 @@ impl Controller {
         let rand = addons.rand.clone();
         let ledger = Scope::blocking(move || Ledger::load(&path, &*rand)).await;
         Self {
+            packaged: addons.packaged.clone().into(),
             addons,
             folder: Arc::default(),
             saved: Some(ledger.clone()),
@@ -219,7 +222,7 @@ impl Controller {
         let root = self.addons.folder.clone();
         let marker = root.join(self.ledger.marker_name());
         let previous = self.folder.clone();
-        let packaged = self.addons.packaged.clone();
+        let packaged = self.packaged.clone();
         let scan = move || Folder::scan(&root, &marker, &previous, reread).with_packaged(&root, &packaged, &previous);
         let folder = Scope::blocking(scan).await;
         self.folder = Arc::new(folder.with_unknown_links(&self.addons.folder, |link| self.ledger.has_sources_in(link)));
