@@ -13,6 +13,7 @@ const K0S_STACK: &str = "k0s.k0sproject.io/stack";
 
 pub const COREDNS: &str = "deployments.apps/kube-system/coredns";
 pub const DNS_SERVICE: &str = "services/kube-system/kube-dns";
+pub const KUBE_PROXY: &str = "daemonsets.apps/kube-system/kube-proxy";
 pub const METRICS_API: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
 
 enum Condition {
@@ -35,7 +36,7 @@ const RULES: &[(&str, Condition, &str)] = &[
     ("ipaddresses.networking.k8s.io/", Label("ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io"), INTERNAL),
     ("leases.coordination.k8s.io/kube-system/", Has("apiserver.kubernetes.io/identity"), INTERNAL),
     ("pods/", Has("kubernetes.io/config.mirror"), STATIC),
-    ("daemonsets.apps/kube-system/kube-proxy", Always, REPLACED),
+    (KUBE_PROXY, Always, REPLACED),
     ("daemonsets.apps/kube-system/konnectivity-agent", Packaged(&["konnectivity"]), REPLACED),
     ("daemonsets.apps/", Has("svccontroller.k3s.cattle.io/svcname"), REPLACED),
     ("deployments.apps/kube-system/local-path-provisioner", Packaged(&["local-storage"]), REPLACED),

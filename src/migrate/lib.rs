@@ -8,6 +8,7 @@ pub mod database;
 mod decrypt;
 pub mod devices;
 mod filter;
+mod gaps;
 pub mod images;
 mod node_passwords;
 pub mod runtime;
@@ -50,6 +51,14 @@ const UNMANAGED: &[(&str, &str)] = &[
     ("helmcharts.helm.cattle.io", "HelmCharts are no longer reconciled: their releases remain; upgrade them with helm"),
     ("plans.upgrade.cattle.io", "Plans are kept: delete those that upgrade k3s"),
     ("charts.helm.k0sproject.io", "Charts are no longer reconciled: their releases remain; upgrade them with helm"),
+];
+
+/// The packaged components of k3s that skiff has too, each with its manifest and its Deployment.
+const SKIPPABLE: [(&str, &str, &str); 4] = [
+    ("coredns", "coredns.yaml", "coredns"),
+    ("local-storage", "local-storage.yaml", "local-path-provisioner"),
+    ("metrics-server", "metrics-server/metrics-server-deployment.yaml", "metrics-server"),
+    ("traefik", "traefik.yaml", "traefik"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -126,8 +135,12 @@ impl Plan {
 
         let has_servicelb =
             source.distribution == Distribution::K3s && !plan.flags.items("disable").any(|name| name == "servicelb");
+        if !plan.unreadable.is_empty() {
+            plan.changed = gaps::keep_dependents(&mut plan.objects);
+        }
         plan.omitted = filter::remove_replaced(&mut plan.objects);
-        plan.changed = filter::remove_finalizers(&mut plan.objects, source.distribution, has_servicelb);
+        plan.changed.extend(filter::remove_finalizers(&mut plan.objects, source.distribution, has_servicelb));
+        plan.keep_skipped_off(source);
         settings::translate(&mut plan.flags, source.distribution, &plan.objects);
         plan.keep_encrypted(&encryption);
         Ok(plan)
@@ -162,7 +175,11 @@ impl Plan {
         self.flags.set_default("node-name", &source.node_name().unwrap_or_default());
         let name = self.flags.last("node-name").unwrap_or_default();
         match self.objects.get(&format!("nodes//{name}")) {
-            Some(node) => self.flags.0.extend(settings::of_k3s_node(&node.tree()).unwrap_or_default().0),
+            Some(node) => {
+                let node = node.tree();
+                self.flags.0.extend(settings::of_k3s_node(&node).unwrap_or_default().0);
+                self.warnings.extend(settings::check_k3s_variables(&node));
+            }
             None => self.warnings.push(
                 "found no Node of this machine: set node-name if it has one, or disable-agent to run no pods here"
                     .into(),
@@ -174,6 +191,25 @@ impl Plan {
             self.flags.0.insert("node-name".into(), vec![name]);
         }
         source.server_names().iter().for_each(|name| self.flags.add("tls-san", name));
+    }
+
+    /// Disables the components whose manifests k3s has never applied, because of a file `NAME.yaml.skip`.
+    fn keep_skipped_off(&mut self, source: &Source) {
+        for (component, manifest, deployment) in SKIPPABLE {
+            let marker = source.path(&format!("server/manifests/{manifest}.skip"));
+            if source.distribution != Distribution::K3s || !marker.exists() {
+                continue;
+            }
+
+            // A marker that came later has only kept k3s from undoing the user's changes.
+            let key = format!("deployments.apps/kube-system/{deployment}");
+            if self.omitted.values().any(|keys| keys.contains(&key)) {
+                self.warnings
+                    .push(format!("skiff's {component} replaces that of k3s and resets your changes to its objects, although {} exists", marker.display()));
+            } else {
+                self.flags.add("disable", component);
+            }
+        }
     }
 
     /// Copies the file, since uninstalling k3s deletes it.
@@ -193,6 +229,12 @@ impl Plan {
 
     fn check(&mut self, source: &Source) -> Result<(), MigrateError> {
         self.warnings.extend(settings::check_networks(&self.flags, &self.objects));
+        self.check_other_servers();
+        if source.distribution != Distribution::K3s && !self.objects.contains_key(filter::KUBE_PROXY) {
+            self.warnings
+                .push("the source has no kube-proxy: if its CNI plugin replaces that, set disable-kube-proxy".into());
+        }
+
         let unmanaged = UNMANAGED.iter().filter(|(resource, _)| of_resource(&self.objects, resource).next().is_some());
         self.warnings.extend(unmanaged.map(|(_, warning)| (*warning).to_owned()));
         for volume in of_resource(&self.objects, "persistentvolumes").map(|volume| volume.tree()) {
@@ -213,6 +255,16 @@ impl Plan {
             }
         }
         Ok(())
+    }
+
+    fn check_other_servers(&mut self) {
+        let nodes = of_resource(&self.objects, "nodes");
+        let servers = nodes.filter(|node| node.meta().label("node-role.kubernetes.io/control-plane").is_some()).count();
+        if servers > 1 {
+            let warning =
+                format!("the source has {servers} servers: stop all of them first, or their later changes are lost");
+            self.warnings.push(warning);
+        }
     }
 
     /// Encrypts what the source encrypted. If that is only Secrets and no KMS, skiff manages the keys.

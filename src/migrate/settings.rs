@@ -3,6 +3,7 @@
 //! skiff's flags have the names of k3s and kube-apiserver, so most are carried over as they are.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
 
 use ipnet::IpNet;
 
@@ -13,6 +14,13 @@ use skiff_security::tokens;
 
 /// Flags that have another name in skiff.
 const RENAMED: &[(&str, &str)] = &[("service-cluster-ip-range", "service-cidr"), ("secure-port", "https-listen-port")];
+
+/// The short flags of k3s that matter after a migration.
+const SHORT: &[(&str, &str)] = &[("-d", "data-dir"), ("-i", "node-ip")];
+
+/// Beginnings of the variables of k3s that concern only the source.
+const CONSUMED_VARIABLES: &[&str] =
+    &["K3S_AGENT_TOKEN", "K3S_CLUSTER_", "K3S_CONFIG_FILE", "K3S_DATA", "K3S_NODE_NAME", "K3S_TOKEN", "K3S_URL"];
 
 /// Flags that name the source's own files and connections, or that the migration replaces. `*` ends a prefix.
 const CONSUMED: &[&str] = &[
@@ -61,10 +69,14 @@ impl Flags {
     pub fn parse<'a>(args: impl IntoIterator<Item = &'a str>) -> Self {
         let (mut flags, mut args) = (Self::default(), args.into_iter().peekable());
         while let Some(arg) = args.next() {
-            let Some(flag) = arg.strip_prefix("--") else { continue };
-            let separate = || (flag, args.next_if(|next| !next.starts_with('-')).unwrap_or("true"));
-            let (name, value) = flag.split_once('=').unwrap_or_else(separate);
-            flags.add(name, value);
+            let short = || SHORT.iter().find(|(short, _)| *short == arg).map(|(_, name)| *name);
+            let Some(flag) = arg.strip_prefix("--").or_else(short) else { continue };
+            let (name, value) = match flag.split_once('=') {
+                Some((name, value)) => (name, value.to_owned()),
+                None if flag.ends_with("-arg") => (flag, component_argument(&mut args)),
+                None => (flag, args.next_if(|next| !next.starts_with('-')).unwrap_or("true").to_owned()),
+            };
+            flags.add(name, &value);
         }
         flags
     }
@@ -96,6 +108,16 @@ impl Flags {
     }
 }
 
+/// The value of `--kubelet-arg` and the like, which is a flag itself. If that has dashes, k3s may have split it at `=`.
+fn component_argument<'a>(args: &mut Peekable<impl Iterator<Item = &'a str>>) -> String {
+    let argument = args.next().unwrap_or_default();
+    let is_split = argument.starts_with("--") && !argument.contains('=');
+    match args.next_if(|next| is_split && !next.starts_with("--")) {
+        Some(value) => format!("{argument}={value}"),
+        None => argument.to_owned(),
+    }
+}
+
 /// Replaces k3s's `kube-apiserver-arg` by the flags in it.
 pub fn of_k3s(mut flags: Flags) -> Flags {
     for arg in flags.0.remove("kube-apiserver-arg").unwrap_or_default() {
@@ -112,6 +134,15 @@ pub fn of_k3s_node(node: &Tree) -> Option<Flags> {
     let mut flags = Flags::parse(args.iter().map(String::as_str));
     flags.0.retain(|_, values| !values.iter().any(|value| value == "********"));
     (args.first()? == "server").then(|| of_k3s(flags))
+}
+
+/// Reports the settings that a k3s server had from its environment.
+pub(super) fn check_k3s_variables(node: &Tree) -> Vec<String> {
+    let recorded = node["metadata"]["annotations"]["k3s.io/node-env"].as_str().unwrap_or_default();
+    // Only k3s writes the annotation.
+    let variables: BTreeMap<String, String> = serde_json::from_str(recorded).unwrap_or_default();
+    let lost = variables.keys().filter(|name| !CONSUMED_VARIABLES.iter().any(|start| name.starts_with(start)));
+    lost.map(|name| format!("the variable {name} is not carried over: add its setting to the configuration")).collect()
 }
 
 /// The flags in kubeadm's static pods.
@@ -148,7 +179,17 @@ pub fn of_k0s(config: &Tree) -> Flags {
         flags.add("service-cidr", config.text("spec.network.dualStack.IPv6serviceCIDR"));
     }
     flags.set_default("service-account-issuer", "https://kubernetes.default.svc");
+
+    let kine = Some(config.text("spec.storage.kine.dataSource")).filter(|_| sqlite_of_k0s(config).is_none());
+    let etcd = texts(config, "spec.storage.etcd.externalCluster.endpoints");
+    kine.into_iter().chain(etcd).for_each(|endpoint| flags.add("datastore-endpoint", endpoint));
     flags
+}
+
+/// The SQLite file that a ClusterConfig of k0s names.
+pub(super) fn sqlite_of_k0s(config: &Tree) -> Option<&str> {
+    let url = config.text("spec.storage.kine.dataSource").strip_prefix("sqlite://")?;
+    url.trim_start_matches("file:").split('?').next()
 }
 
 /// Adds the networks and names that are recorded in objects.

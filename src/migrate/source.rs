@@ -127,7 +127,29 @@ impl Source {
                 return Ok(Some(self.path(volume.text("hostPath.path")).join("member/snap/db")));
             }
         }
-        Ok(self.layout.databases.iter().map(|path| self.path(path)).find(|path| path.exists()))
+        let k0s = if self.distribution == Distribution::K0s { read_yaml(&self.config)? } else { Tree::default() };
+        let has_kine = k0s.text("spec.storage.type") == "kine";
+        if let Some(path) = settings::sqlite_of_k0s(&k0s).filter(|_| has_kine) {
+            return Ok(Some(self.path(path)));
+        }
+
+        let paths = self.layout.databases.iter().filter(|path| !has_kine || path.ends_with("state.db"));
+        Ok(paths.map(|path| self.path(path)).find(|path| path.exists()))
+    }
+
+    /// Whether the source with `flags` keeps its state on other machines. A local database is then a leftover.
+    pub fn has_remote_datastore(&self, flags: &Flags) -> bool {
+        let is_local = |url: &str| ["//127.", "//localhost", "//[::1]"].iter().any(|host| url.contains(host));
+        let has_remote_etcd = self.distribution == Distribution::Kubeadm
+            && !self.path("manifests/etcd.yaml").exists()
+            && flags.last("etcd-servers").is_some_and(|urls| !is_local(urls));
+        has_remote_etcd || flags.last("datastore-endpoint").is_some()
+    }
+
+    /// The directory that `flags` name, if it is not the one that this source reads.
+    pub fn other_dir(&self, flags: &Flags) -> Option<PathBuf> {
+        let dir = self.path(flags.last("data-dir")?);
+        (dir.canonicalize().ok() != self.dir.canonicalize().ok()).then_some(dir)
     }
 
     /// CA, client certificate and key for the source's etcd, if they exist.

@@ -36,8 +36,11 @@ const VOLUME_FIELDS: &[&str] = &[
     "volumeMode",
 ];
 /// Parts of the host paths at which the source offers sockets, and their purpose.
-const SOCKETS: &[(&str, &str)] =
-    &[("/run/k3s/containerd", "the containerd of k3s"), ("/run/k0s/containerd.sock", "the containerd of k0s")];
+const SOCKETS: &[(&str, &str)] = &[
+    ("/run/k3s/containerd", "the containerd of k3s"),
+    ("/run/k0s/containerd.sock", "the containerd of k0s"),
+    ("/var/lib/k0s/kubelet", "the kubelet directory of k0s: change that path to /var/lib/kubelet"),
+];
 /// kubeadm's static pods, which skiff replaces.
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
@@ -284,8 +287,9 @@ fn static_pods(source: &Source, plan: &Plan) -> Vec<String> {
         }
     }
 
-    let is_replaced =
-        |key: &str| CONTROL_PLANE.iter().any(|name| key.starts_with(&format!("pods/kube-system/{name}-")));
-    pods.retain(|key| source.distribution != Distribution::Kubeadm || !is_replaced(key));
+    let nodes = of_resource(&plan.objects, "nodes").map(|node| node.key().name()).chain([node]);
+    let replaced: BTreeSet<String> =
+        nodes.flat_map(|node| CONTROL_PLANE.map(|name| format!("pods/kube-system/{name}-{node}"))).collect();
+    pods.retain(|key| source.distribution != Distribution::Kubeadm || !replaced.contains(key));
     pods
 }

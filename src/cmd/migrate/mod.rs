@@ -38,6 +38,15 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
         Distribution::Kubeadm => source.kubeadm_flags()?,
         Distribution::K0s => settings::of_k0s(&source::read_yaml(&source.config)?),
     };
+    if let Some(dir) = source.other_dir(&settings).filter(|_| flags.source.source_dir.is_none()) {
+        bail!(
+            "{} names another directory than {}: set --from k3s --source-dir {}",
+            source.config.display(),
+            source.dir.display(),
+            dir.display()
+        );
+    }
+
     let (datastore, contents) = read_datastore(&source, &settings, &flags).await?;
     let mut plan = Plan::new(&source, settings, contents, flags.source.encryption_provider_config.as_deref())?;
     plan.warnings.extend(obstacle.map(|error| format!("{error:#}")));
@@ -75,8 +84,8 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
          or set --allow-unsupported"
     );
     Target::validate(&source, &plan).context(
-        "skiff would not start with these settings, and nothing was written: correct the source's, or set \
-         --skip-setting NAME",
+        "skiff would not start with these settings, and nothing was written: correct the source's and start it once, \
+         or set --skip-setting NAME",
     )?;
     if flags.dry_run {
         eprintln!("Dry run: nothing was written.");
@@ -146,7 +155,7 @@ async fn read_datastore(source: &Source, settings: &Flags, flags: &MigrateFlags)
         Some(path) => path.clone(),
         None => source
             .database()?
-            .filter(|_| settings.last("datastore-endpoint").is_none())
+            .filter(|_| !source.has_remote_datastore(settings))
             .context("the source has no local datastore: set --datastore-endpoint or --datastore-file")?,
     };
     ensure!(
