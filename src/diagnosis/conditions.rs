@@ -61,6 +61,9 @@ const STOPPED: [&str; 5] =
 
 pub fn problem(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {
     let health = KINDS.iter().find(|health| health.kind.is(object.key().resource()))?;
+    if let Some(problem) = (health.kind == &PLAN).then(|| of_failed_plan(reader, object)).flatten() {
+        return Some(problem);
+    }
     if reader.age_secs(object) < SLOW_GRACE_SECS {
         return None;
     }
@@ -99,6 +102,16 @@ pub fn problem(reader: &Reader<'_>, object: &ObjectRef) -> Option<Problem> {
 
     let message = format!("{} is not true: {}: {}", failed.text("type"), failed.text("reason"), failed.text("message"));
     Some(Problem::new(health.reason, object, &message, health.remedy))
+}
+
+/// Such a Plan does not recover by itself, so there is nothing to wait for.
+fn of_failed_plan(reader: &Reader<'_>, plan: &ObjectRef) -> Option<Problem> {
+    let tree = reader.tree(plan);
+    let complete = condition(&tree, "Complete").filter(|complete| complete.text("reason") == "Failed")?;
+    let message = format!("it upgrades no more nodes: {}", complete.text("message"));
+    let remedy =
+        "Remove the cause, then change the Plan's `spec` to try again, or delete the Plan. Both lift its cordon.";
+    Some(Problem::new("PlanFailed", plan, &message, remedy))
 }
 
 /// Judges an object of a kind that skiff does not know. Most operators call their verdict `Ready`.

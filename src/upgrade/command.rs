@@ -32,7 +32,11 @@ impl UpgradeCommand {
         let output =
             tokio::time::timeout(RESOLVE_LIMIT, command.output()).await.unwrap_or_else(|late| Err(late.into()));
         let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
-        if output.status.success() { Ok(last_line(&output.stdout)) } else { Err(last_line(&output.stderr)) }
+        if output.status.success() {
+            return Ok(last_line(&output.stdout));
+        }
+        let said = [last_line(&output.stderr), last_line(&output.stdout)].into_iter().find(|line| !line.is_empty());
+        Err(said.unwrap_or_else(|| format!("the upgrade command has failed with {}", output.status)))
     }
 
     /// Runs the command unless it was already started for `id`, and waits for its result. `dir` holds the last run.

@@ -37,7 +37,7 @@ async fn a_plan_follows_its_channel_and_waits_for_a_disruption_budget() {
     let server = Server::start_with(&[&format!("--upgrade-command={}", command.display())]).await;
     let api = Objects(server.admin().await);
     api.apply(PLAN, "Plan", "spec: {channel: stable, nodeSelector: {}, drain: {force: true, gracePeriod: 0}}").await;
-    api.until_has(PLAN, "0 of 0 nodes").await;
+    api.until_has(PLAN, "matches no node").await;
     api.until_has("/api/v1/namespaces/default/serviceaccounts/default", "uid").await;
     api.apply(BUDGET, "PodDisruptionBudget", "spec: {minAvailable: 1, selector: {}}").await;
     api.apply(NODE, "Node", "spec: {}").await;

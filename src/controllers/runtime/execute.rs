@@ -53,7 +53,7 @@ pub(super) async fn execute(client: &Client, recorder: &EventRecorder, steps: Ve
         let (at_once, skip_on_failure) = match step {
             Step::Create { .. } => (creates_at_once, Skip::UntilResume),
             Step::Delete { .. } | Step::Collect { .. } => (usize::MAX, Skip::UntilResume),
-            Step::Patch { subresource: "status", .. } => (1, Skip::UntilResume),
+            Step::Patch { subresource: "status", .. } | Step::Post { .. } => (1, Skip::UntilResume),
             _ => (1, Skip::AllButStatuses),
         };
         let mut batch = vec![step];

@@ -83,7 +83,7 @@ pub enum Step {
         key: Key,
         uid: String,
     },
-    /// The plan goes on here if only creates, deletes and patches of a status have failed.
+    /// The plan goes on here if only creates, deletes, posts and patches of a status have failed.
     Resume,
     /// Aborts the plan if the API server has an object in the namespace, written no later than `until`, that is missing
     /// from `seen` or differs. One resource's cache may lag behind another's.

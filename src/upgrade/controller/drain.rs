@@ -4,10 +4,10 @@ use serde::Deserialize;
 
 use skiff_client::{DeleteOptions, ObjectView, Snapshot};
 use skiff_controllers::runtime::plan::Step;
-use skiff_object::TreePath;
 use skiff_object::kind::POD;
 use skiff_object::tree::json;
 use skiff_object::view::{LabelSelector, Pod};
+use skiff_object::{Timestamp, TreePath};
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
@@ -25,10 +25,14 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// The pods that have yet to leave `node`. Fails if one of them must not be removed.
-    pub fn remaining(&self, snap: &Snapshot, node: &str) -> Result<Vec<ObjectView<Pod>>, String> {
+    /// The pods that have yet to leave `node`, whose drain began at `since`. Fails if one of them must not be removed.
+    pub fn remaining(&self, snap: &Snapshot, node: &str, since: Timestamp) -> Result<Vec<ObjectView<Pod>>, String> {
         let mut pods = snap.pods_on_node(node);
-        pods.retain(|pod| !self.skips(snap, pod));
+        // The replacement of a pod that tolerates the cordon may come back, again and again.
+        // A time in the future is from a clock that was ahead.
+        let is_later =
+            |pod: &ObjectView<Pod>| pod.meta().creation_timestamp.is_some_and(|at| since < at && at <= snap.now());
+        pods.retain(|pod| !is_later(pod) && !self.skips(snap, pod));
         pods.sort_by_cached_key(name);
         match pods.iter().find_map(|pod| Some((pod, self.objection(pod)?))) {
             Some((pod, objection)) => Err(format!("pod {} {objection}", name(pod))),

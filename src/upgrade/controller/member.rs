@@ -2,11 +2,11 @@
 
 use crate::request::{Annotation, Phase, Request, Response};
 use crate::version::Version;
-use skiff_client::{ObjectView, Snapshot};
+use skiff_client::{ObjectEvent, ObjectView, Snapshot};
 use skiff_controllers::runtime::Plan;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
-use skiff_object::view::Node;
+use skiff_object::view::{Node, Reference};
 use skiff_object::{PatchKind, Timestamp, Tree, TreePath};
 
 const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
@@ -56,14 +56,29 @@ impl Member {
         self.write(json!({"metadata": {"annotations": {request: null, response: null}}}), false, plan);
     }
 
+    /// Answers a drain in place of the node. Otherwise it would go on at any hour, once the pod in its way has ended.
+    pub fn record_failed_drain(&self, error: String, plan: &mut Plan) {
+        let is_open =
+            |request: &&Request| request.phase == Phase::Drain && request.response(self.node.meta()).is_none();
+        if let Some(request) = self.request.as_ref().filter(is_open) {
+            self.write(Response { id: request.id(), error: Some(error) }.patch(), request.cordoned, plan);
+        }
+    }
+
     /// Withdraws the request, but lets a running installation end first.
     pub fn cancel(&self, now: Timestamp, plan: &mut Plan) {
         let Some(request) = &self.request else { return };
-        let is_installing = request.phase == Phase::Install && request.response(self.node.meta()).is_none();
+        let response = request.response(self.node.meta());
+        let is_installing = request.phase == Phase::Install && response.is_none();
         match request.deadline {
             None if is_installing => (),
             Some(deadline) if is_installing && now < deadline => plan.again_after(deadline.since(now)),
             _ => self.release(plan),
+        }
+
+        // The status of a Plan that has changed meanwhile does not show it.
+        if let Some(error) = response.and_then(|response| response.error) {
+            plan.note(ObjectEvent::warning(Reference::to(&NODE, self.node.object()), "UpgradeFailed", &error));
         }
     }
 

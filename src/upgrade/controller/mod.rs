@@ -50,9 +50,10 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
     for member in members.iter().filter(|member| rollouts.iter().all(|it| it.request_of(member).is_none())) {
         member.cancel(snap.now(), plan);
     }
-    // A refused eviction aborts the steps after it.
+
+    // A refused eviction skips the steps up to the next `Resume`.
     let evictions: Vec<_> = plan.steps.extract_if(.., |step| matches!(step, Step::Post { .. })).collect();
-    plan.steps.extend(evictions);
+    plan.steps.extend(evictions.into_iter().flat_map(|eviction| [Step::Resume, eviction]));
 }
 
 fn reconcile_one<'a>(

@@ -35,22 +35,34 @@ impl Rollout<'_> {
 
     pub fn advance(&self, members: &mut [Member], plan: &mut Plan) -> Progress {
         let failure = members.iter().find_map(|member| Some(format!("{}: {}", member.name(), self.failure(member)?)));
+        let is_down = |member: &&Member| member.is_server() && !member.node.is_ready();
+        let servers_down: Vec<String> = members.iter().filter(is_down).map(|it| it.name().to_owned()).collect();
+
         let mut activities = Vec::new();
-        for member in members.iter_mut().filter(|member| self.failure(member).is_none()) {
+        for member in members.iter_mut() {
             let Some(request) = self.request_of(member).cloned() else { continue };
-            if failure.is_some() && matches!(request.phase, Phase::Download | Phase::Drain) {
+            // Another server may have failed since this one began.
+            let risks_quorum = member.is_server() && servers_down.iter().any(|name| name != member.name());
+
+            if let Some(error) = self.failure(member) {
+                member.record_failed_drain(error, plan);
+            } else if (failure.is_some() || risks_quorum) && matches!(request.phase, Phase::Download | Phase::Drain) {
                 member.release(plan);
             } else {
                 let activity = self.step(member, &request, plan);
                 activities.push(format!("{}: {activity}", member.name()));
             }
         }
+
         let obstacle = if failure.is_none() { self.begin(members, plan) } else { None };
         let applying: Vec<_> =
             members.iter().filter(|it| self.request_of(it).is_some()).map(|it| it.name().to_owned()).collect();
         let selected = || members.iter().filter(|member| self.selects(member));
         let done = selected().filter(|member| member.version >= self.version && member.request.is_none()).count();
-        let count = format!("{done} of {} nodes are up to date", selected().count());
+        let count = match selected().count() {
+            0 => "spec.nodeSelector matches no node".to_owned(),
+            all => format!("{done} of {all} nodes are up to date"),
+        };
         activities.truncate(DESCRIBED_MAX);
         let (state, message) = match (failure, obstacle) {
             (Some(failure), _) => (State::Failed, failure),
@@ -73,7 +85,7 @@ impl Rollout<'_> {
         }
         let is_late = request.deadline.is_some_and(|deadline| deadline <= self.snap.now());
         match request.phase {
-            Phase::Drain => match self.spec.drain.as_ref()?.remaining(self.snap, member.name()) {
+            Phase::Drain => match self.spec.drain.as_ref()?.remaining(self.snap, member.name(), request.since) {
                 Err(objection) => Some(objection),
                 Ok(pods) => is_late.then(|| {
                     let pod = pods.first().map(|pod| format!(" pod {}", drain::name(pod))).unwrap_or_default();
@@ -108,7 +120,7 @@ impl Rollout<'_> {
                 }
                 "downloading".into()
             }
-            Phase::Drain => self.drain(member, plan).unwrap_or_else(|| {
+            Phase::Drain => self.drain(member, request, plan).unwrap_or_else(|| {
                 self.enter(Phase::Install, member, plan);
                 "installing".into()
             }),
@@ -130,14 +142,15 @@ impl Rollout<'_> {
     }
 
     /// Returns what the drain waits for, or `None` if it is done.
-    fn drain(&self, member: &Member, plan: &mut Plan) -> Option<String> {
+    fn drain(&self, member: &Member, request: &Request, plan: &mut Plan) -> Option<String> {
         let drain = self.spec.drain.as_ref()?;
-        let pods = drain.remaining(self.snap, member.name()).ok()?;
+        let pods = drain.remaining(self.snap, member.name(), request.since).ok()?;
         let running = || pods.iter().filter(|pod| !pod.is_deleting());
         let first = drain::name(running().next().or(pods.first())?);
         plan.steps.extend(running().map(|pod| drain.removal(pod)));
         plan.again_after(DRAIN_PERIOD);
-        let refusal = plan.failure().filter(|failure| failure.reason != Reason::Conflict);
+        // The refusal may concern another node, if all pods of this one are ending.
+        let refusal = plan.failure().filter(|failure| failure.reason != Reason::Conflict && running().next().is_some());
         Some(format!("draining pod {first}{}", refusal.map(|it| format!(": {}", it.message)).unwrap_or_default()))
     }
 

@@ -97,5 +97,8 @@ fn duration(tree: &Tree, path: &str) -> Result<Option<Duration>, String> {
     let nanos =
         value.as_i64().or_else(|| go_duration(value.as_str()?).ok()).and_then(|nanos| u64::try_from(nanos).ok());
     let nanos = nanos.ok_or_else(|| format!("{path}: expected a duration such as 90s, not {value}"))?;
+    if value.is_number() && (1..1_000_000_000).contains(&nanos) {
+        return Err(format!("{path}: a bare number counts nanoseconds; write {value}s for seconds"));
+    }
     Ok((nanos > 0).then(|| Duration::from_nanos(nanos)))
 }

@@ -140,9 +140,41 @@ fn neither_a_second_plan_nor_a_failed_server_costs_the_quorum() {
     let mut c = Cluster::new("s1 s2 s3", "");
     c.plan("system-upgrade", "");
     assert_eq!(c.settle(), "s1:Download");
+    assert_eq!(c.answer("s1", None), "s1:Install");
     c.node("s3", "status: {conditions: []}");
-    assert_eq!(c.upgrade("s1"), "");
+    assert_eq!(c.answer("s1", None), "");
     assert_eq!(c.status(), "Waiting: 1 of 3 nodes are up to date; s3 is not Ready");
+}
+
+#[test]
+fn a_server_does_not_restart_if_another_has_failed_during_its_download() {
+    let mut c = Cluster::new("s1 s2 s3", "");
+    assert_eq!(c.settle(), "s1:Download");
+    c.node("s3", "status: {conditions: []}");
+    assert_eq!([c.settle(), c.status()], ["", "Waiting: 0 of 3 nodes are up to date; s3 is not Ready"]);
+}
+
+#[test]
+fn a_failed_drain_stays_failed_when_its_cause_is_gone() {
+    let mut c = Cluster::new("a", "drain: {}");
+    c.patch(POD.key("default", "bare"), "spec: {nodeName: a}");
+    c.answer("a", None);
+    c.objects.remove(&POD.key("default", "bare"));
+    assert_eq!(c.settle(), "a:Drain!");
+    assert!(c.status().starts_with("Failed: a: pod default/bare has no controller"));
+}
+
+#[test]
+fn a_pod_from_the_future_is_drained_but_not_one_that_came_after_the_cordon() {
+    let mut c = Cluster::new("a", "drain: {force: true}");
+    let pod =
+        |second: u8| format!("metadata: {{creationTimestamp: '1970-01-01T00:00:0{second}Z'}}, spec: {{nodeName: a}}");
+    c.patch(POD.key("default", "late"), &pod(9));
+    assert_eq!(c.answer("a", None), "a:Drain!");
+
+    c.now_secs = 5;
+    c.patch(POD.key("default", "late"), &pod(3));
+    assert_eq!(c.settle(), "a:Install!");
 }
 
 #[test]
@@ -214,6 +246,8 @@ fn a_plan_that_does_nothing_says_why() {
         ("prepare: {image: x}", "Invalid: spec.prepare"),
         ("window: {timeZone: Mars}", "Invalid: spec.window.timeZone"),
         ("postCompleteDelay: -1s", "Invalid: spec.postCompleteDelay"),
+        ("drain: {timeout: 300}", "write 300s"),
+        ("nodeSelector: {matchLabels: {typo: 'true'}}", "matches no node"),
         ("concurrency: 0", "spec.concurrency is 0"),
         ("nodeSelector: {matchLabels: {agent: 'true'}}", "server s must be upgraded first"),
     ] {
