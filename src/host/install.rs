@@ -29,7 +29,7 @@ const CANNOT_WRITE: &str = "cannot write the files of the service";
 pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Result<()> {
     options.wait()?;
     if let Some(step) = options.plan_step()? {
-        return run_plan_step(init, &options, &request::from_arguments(&options, arguments)?, step);
+        return run_plan_step(init, &options, &as_installed(init, request::from_arguments(&options, arguments)?), step);
     }
 
     let request = Request::read(init, &mut options, arguments)?;
@@ -72,6 +72,13 @@ pub fn run(init: InitSystem, mut options: Options, arguments: Vec<String>) -> Re
         remove_replaced(init, replaced, &service.layout)?;
     }
     activate(&attempt, &options)
+}
+
+/// The upgrade command passes the arguments of the installation that wrote it. The service may have others by now.
+fn as_installed(init: InitSystem, recorded: Service) -> Service {
+    let installed = request::same_name(init, &recorded).and_then(|installed| overrides::known_in_full(init, installed));
+    let Some(Service { role, flags, .. }) = installed else { return recorded };
+    Service { role, flags, ..recorded }
 }
 
 /// Replaces only the binary and the installer, so that changes to the unit and the environment file remain.
@@ -290,8 +297,13 @@ fn write_upgrade_source(options: &Options, request: &Request) -> Result<()> {
     let service = &request.service;
     let layout = &service.layout;
     let command = service.files().upgrade_command;
-    // An upgrade from a file does not change where releases are downloaded from.
-    let stays = |file: &Path| request.kept.is_some() && options.text("URL").is_none() && file.is_file();
+    // Neither an upgrade from a file nor new flags change where releases are downloaded from.
+    let names_source = match request.kept {
+        Some(_) => options.text("URL").is_some(),
+        // A moved binary has no installer beside it.
+        None => options.releases_url().is_some() || options.releases_key().is_some() || !layout.installer().is_file(),
+    };
+    let stays = |file: &Path| !names_source && file.is_file();
 
     match options.releases_url().zip(options.releases_key()) {
         _ if options.is_on(Switch::SkipPlans) => remove_if_exists(&command)?,
@@ -301,10 +313,12 @@ fn write_upgrade_source(options: &Options, request: &Request) -> Result<()> {
             write(&command, &templates::upgrade_command(service, options, url, options.wait()?), 0o700)?;
         }
         source => {
-            remove_if_exists(&command)?;
             if source.is_some() {
                 say("warning: Plans cannot upgrade this machine: found no verified install.sh to keep");
+            } else if command.is_file() {
+                say("warning: Plans can no longer upgrade this machine: run the install.sh of a release on it");
             }
+            remove_if_exists(&command)?;
         }
     }
 

@@ -45,6 +45,11 @@ pub fn foresee(init: InitSystem, new: &Service, installed: Option<&Service>) -> 
     Service { flags: if keeps_flags { flags } else { new.flags.clone() }, variables, ..new.clone() }
 }
 
+/// The service as it runs, unless a part of its flags is known only to systemd.
+pub(crate) fn known_in_full(init: InitSystem, installed: Service) -> Option<Service> {
+    apply(init, installed).ok().filter(|service| !service.flags.iter().any(|flag| flag.contains(UNKNOWN)))
+}
+
 /// A drop-in with a command of its own would make an installation succeed without its binary or its flags.
 pub fn refuse_other_command(init: InitSystem, service: &Service, has_new_flags: bool) -> Result<()> {
     let drop_ins = if init == InitSystem::Systemd { property(&service.name, "DropInPaths") } else { String::new() };
