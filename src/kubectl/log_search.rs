@@ -81,6 +81,7 @@ fn request(cx: &Context) -> Result<Request> {
         "" => String::new(),
         namespace => format!("/namespaces/{}", super::api::escape(namespace)),
     };
+    ensure!(!cx.text("since").starts_with('-'), "--since must not be negative");
     let since = cx.duration("since").map(|since| since.as_secs_f64().ceil().to_string()).unwrap_or_default();
     let request = Request::get(&format!("/api/v1{scope}/pods/{ALL_PODS}/log")).query("sinceSeconds", &since);
     let request = PARAMETERS.iter().fold(request, |request, (flag, name)| request.query(name, cx.text(flag)));

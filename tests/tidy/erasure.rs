@@ -25,7 +25,10 @@ const CALLS: &[(&[&str], &[&str])] = &[
     (&["remove_file", "remove_dir_all", "remove_all", "remove_tree(&", "remove_if_exists", "unlink"], EVERYWHERE),
     (&["erase(", "erase_", "erase::", "dir.remove(", "parent.remove(", "disk.remove(", "\"rm\"", "rm -"], EVERYWHERE),
     (&["fs::rename", "renameat", "disk.rename(", "fs::copy", "fs::write", "File::create("], EVERYWHERE),
-    (&["write_atomic", "write_together", "truncate(true)", "OFlags::TRUNC", "O_TRUNC", "ftruncate"], EVERYWHERE),
+    (
+        &["write_atomic", "write_together", "truncate(true)", "OFlags::TRUNC", "O_TRUNC", "ftruncate", "PUNCH_HOLE"],
+        EVERYWHERE,
+    ),
     (&["umount", "unmount(", "unmount_", "\"mkfs.{", "\"mkfs\"", "\"e2fsck\",", "wipefs", "blkdiscard"], EVERYWHERE),
     (&[".delete(", ".delete_with(", ".delete_all(", ".delete_collection(", "push(Step::Delete"], EVERYWHERE),
     (

@@ -9,11 +9,12 @@
 //! Retired files do not end in `.log`, so that log collectors do not read them again.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::fs::FallocateFlags;
 use serde::{Deserialize, Serialize};
 
 use skiff_base::beneath::Dir;
@@ -135,6 +136,30 @@ impl LogFiles {
     pub fn retire(&self, file: &LogFile) -> io::Result<()> {
         let ((from, name), to) = (self.parent(&file.path)?, self.create_dir(&file.pod.history_dir())?);
         fs::rename(from.at(name)?, to.at(format!("{}.{}.{}", file.container, name.display(), file.inode))?)
+    }
+
+    /// Frees all of a retired file but its first line and the lines in its last `bytes`. Returns its size on disk.
+    ///
+    /// A hole keeps the offsets and the first line, by which the forwarder knows the file. Readers skip it as an invalid line.
+    pub(super) fn keep_tail(&self, log: &LogFile, bytes: u64) -> io::Result<u64> {
+        let (dir, name) = self.parent(&log.path)?;
+        let pinned = dir.pin(name)?;
+        let file = File::options().read(true).write(true).open(pinned.path())?;
+        let disk_bytes = || file.metadata().map(|meta| meta.blocks() * 512);
+
+        // Another hole would renew the file's change time, from which its age counts.
+        if disk_bytes()? < 2 * bytes {
+            return disk_bytes();
+        }
+
+        let mut lines = BufReader::new(&file);
+        let start = lines.skip_until(b'\n')? as u64;
+        let from = lines.seek(SeekFrom::Start(log.bytes.saturating_sub(bytes)))?;
+        let newline = (from + lines.skip_until(b'\n')? as u64).saturating_sub(1);
+
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        rustix::fs::fallocate(&file, mode, start, newline.saturating_sub(start))?;
+        disk_bytes()
     }
 
     /// Removes a file or directory, and logs a failure.

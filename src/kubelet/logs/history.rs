@@ -15,6 +15,7 @@ use crate::config::Paths;
 use crate::context::{Context, ContextRef};
 use crate::pods::manager::Pods;
 use crate::spec::Pod;
+use crate::static_pods::mirror;
 use crate::usage::disk::Disk;
 use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
@@ -27,6 +28,8 @@ const DISK_PERCENT_DEFAULT: u64 = 5;
 const FILES_MAX: usize = 2_000;
 /// The disk space of a file's last block, and of its pod's directory and record.
 const FILE_OVERHEAD_BYTES: u64 = 12 << 10;
+/// What stays of the last file of a container, if that file alone exceeds the limit.
+const TAIL_BYTES: u64 = 256 << 10;
 /// Minimum pause between scans.
 const SCAN_PAUSE: Duration = Duration::from_secs(5);
 const API_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,7 +90,7 @@ async fn namespace_uid(ctx: &Context, pod: &Pod) -> Option<String> {
     let uid = ctx.client.get(&NAMESPACE, "", pod.namespace()).await.ok()?.meta().uid().to_owned();
     // If the pod still exists afterwards, that was its namespace and not a later one of the same name.
     let stored = ctx.client.get(&POD, pod.namespace(), pod.name()).await.ok()?;
-    (stored.meta().uid() == pod.uid()).then_some(uid)
+    (stored.meta().uid() == pod.uid() || mirror::is_of(&stored, pod)).then_some(uid)
 }
 
 /// Moves the selected files of a pod into the history, or removes them if that is disabled or fails.
@@ -189,8 +192,15 @@ pub(super) fn trim(files: &LogFiles, deleted: &[Arc<PodId>], limits: Limits, now
     let mut retired = all_retired(files);
     // Rotated files go first, so that one verbose container does not displace the last lines of all others.
     retired.sort_by_key(|file| (file.is_rotated, -file.changed_secs, -file.modified_secs));
+
+    let limit = room;
     let mut kept = Vec::new();
-    for file in retired {
+    for mut file in retired {
+        if !file.is_rotated && file.bytes + FILE_OVERHEAD_BYTES > limit && limit >= 2 * TAIL_BYTES {
+            // If the file system cannot do that, the file is removed.
+            file.bytes = files.keep_tail(&file, TAIL_BYTES).unwrap_or(file.bytes);
+        }
+
         match room.checked_sub(file.bytes + FILE_OVERHEAD_BYTES) {
             Some(left) if kept.len() < FILES_MAX && age(&file) < limits.age => {
                 room = left;

@@ -183,3 +183,23 @@ fn invalid_destinations_name_the_cause() {
         assert!(result.starts_with(expected), "{url}: {result}");
     }
 }
+
+#[test]
+fn a_last_file_above_the_limit_keeps_its_first_and_last_lines() {
+    let node = Node::new();
+    let filler = "x".repeat(1_000);
+    node.append("a_loud_1/main/0.log", line(1, "first"));
+    (0..2_000).for_each(|_| node.append("a_loud_1/main/0.log", line(2, &filler)));
+    node.append("a_loud_1/main/0.log", line(3, "last"));
+    let deleted = [node.retire("a_loud_1")];
+    let now = node.files.retired(&deleted[0])[0].changed_secs;
+
+    let limits = Limits { age: Duration::from_secs(3_600), bytes: Some(1 << 20) };
+    for _ in 0..2 {
+        trim(&node.files, &deleted, limits, now);
+        assert_eq!(node.texts(r#"{"texts": ["st"]}"#), ["first", "last"]);
+    }
+    let forwarded = node.forward();
+    assert!((200..300).contains(&forwarded.len()), "{} lines", forwarded.len());
+    assert!(forwarded[1..forwarded.len() - 1].iter().all(|text| *text == filler));
+}

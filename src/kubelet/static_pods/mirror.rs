@@ -23,9 +23,13 @@ pub fn is_mirror(object: &ObjectRef) -> bool {
     object.meta().annotation(ANNOTATION).is_some()
 }
 
+pub(crate) fn is_of(object: &ObjectRef, pod: &Pod) -> bool {
+    object.meta().annotation(ANNOTATION) == Some(pod.uid())
+}
+
 pub fn of<'a>(snap: &'a Snapshot, pod: &Pod) -> Option<&'a ObjectRef> {
     let object = snap.object(&POD.key(pod.namespace(), pod.name()));
-    object.filter(|object| object.meta().annotation(ANNOTATION) == Some(pod.uid()))
+    object.filter(|object| is_of(object, pod))
 }
 
 /// Keeps one mirror pod for each static pod.

@@ -5,12 +5,17 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::reply::Reply;
 use skiff_base::backoff::Backoff;
 use skiff_base::metrics::metrics;
+use skiff_base::problems::Problems;
 
+/// The reason of the node's problem while the receiver takes no lines.
+pub const NOT_FORWARDED: &str = "LogsNotForwarded";
+/// A receiver may restart without an alarm.
+const PROBLEM_DELAY: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A receiver that objects to one batch usually objects to the next, a second later.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
@@ -25,11 +30,14 @@ pub struct Delivery {
     next_warning: Instant,
     /// Lines rejected since the start.
     rejected: usize,
+    /// The first failure or rejection since the receiver has last accepted a line.
+    failing_since: Option<Instant>,
+    problems: Problems,
 }
 
 impl Delivery {
-    pub fn new(destination: String) -> Self {
-        Self { destination, next_warning: Instant::now(), rejected: 0 }
+    pub fn new(destination: String, problems: Problems) -> Self {
+        Self { destination, next_warning: Instant::now(), rejected: 0, failing_since: None, problems }
     }
 
     /// `send` makes one attempt with some of the `count` lines.
@@ -67,20 +75,44 @@ impl Delivery {
         self.rejected
     }
 
-    async fn pause(&self, failures: u32, error: &str, retry_after: Duration) {
+    /// The receiver's message may quote lines, so only the log has it.
+    fn report_failure(&mut self) {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= PROBLEM_DELAY {
+            let message = format!(
+                "{} takes no log lines; the node's log has its answer. Check the receiver and --log-forward-url",
+                self.destination
+            );
+            self.problems.set(NOT_FORWARDED, Some(message));
+        }
+    }
+
+    async fn pause(&mut self, failures: u32, error: &str, retry_after: Duration) {
         let delay = RETRY.delay(failures).max(retry_after);
         if failures.is_power_of_two() {
             let destination = &self.destination;
             tracing::warn!(%destination, %error, ?delay, "cannot forward logs: check the receiver; retrying");
         }
         RETRIES.with(&[]).add(1);
-        sleep(delay).await;
+
+        // The problem must not wait for the end of a long pause.
+        let end = Instant::now() + delay;
+        let due = *self.failing_since.get_or_insert_with(Instant::now) + PROBLEM_DELAY;
+        sleep_until(due.min(end)).await;
+        self.report_failure();
+        sleep_until(end).await;
     }
 
     fn record(&mut self, accepted: usize, rejected: usize, reason: &str) {
         LINES.with(&["accepted"]).add(accepted as u64);
         LINES.with(&["rejected"]).add(rejected as u64);
         self.rejected += rejected;
+
+        if accepted > 0 {
+            self.failing_since = None;
+            self.problems.set(NOT_FORWARDED, None);
+        } else {
+            self.report_failure();
+        }
 
         let has_objection = rejected > 0 || !reason.is_empty();
         if !has_objection || Instant::now() < self.next_warning {

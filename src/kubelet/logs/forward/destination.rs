@@ -8,8 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncWriteExt, BufWriter};
-use tokio::net::UdpSocket;
+use tokio::net::{TcpStream, UdpSocket};
+use tokio_util::either::Either;
 
 use super::encode::{self, Line};
 use super::reply::{self, Reply};
@@ -22,6 +24,7 @@ use skiff_transport::{Connector, Route, http1, resolver};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The status alone decides if the body of a response is later or longer than this.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_POLL: Duration = Duration::from_millis(20);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Scheme, protocol, whether it uses TLS, and default port.
@@ -80,6 +83,12 @@ impl Destination {
         })
     }
 
+    /// Tells receivers apart. The path may contain a secret.
+    pub(super) fn digest(&self) -> String {
+        let url = format!("{:?} {} {self}{}", self.protocol, self.connector.tls.is_some(), self.path);
+        skiff_base::hex::hex(&Sha256::digest(url))
+    }
+
     /// Makes one attempt.
     pub(super) async fn send(&self, scope: &Scope, node: &str, lines: &[Line<'_>], now: Timestamp) -> Reply {
         let sent = async {
@@ -109,7 +118,7 @@ impl Destination {
         Ok(reply::of_otlp(&head, &body, now))
     }
 
-    /// Syslog has no acknowledgments, but a receiver that closes its side after ours has read everything.
+    /// Syslog has no acknowledgments, but a receiver that closes the connection without reading everything resets it.
     async fn send_stream(&self, node: &str, lines: &[Line<'_>]) -> io::Result<()> {
         let direct = Connector { route: Route::Direct, ..self.connector.clone() };
         let mut connection = BufWriter::new(direct.connect().await?);
@@ -121,8 +130,13 @@ impl Destination {
         connection.shutdown().await?;
         match tokio::io::copy(&mut connection, &mut tokio::io::sink()).await {
             // Many receivers send no TLS close_notify.
-            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
-            _ => Ok(()),
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error),
+            _ => (),
+        }
+
+        match connection.get_ref() {
+            Either::Left(plain) => closed(plain).await,
+            Either::Right(tls) => closed(tls.get_ref().0).await,
         }
     }
 
@@ -138,6 +152,17 @@ impl Destination {
         }
         Ok(())
     }
+}
+
+/// Waits for the end of a connection that both sides have shut down, and fails if that is a reset.
+///
+/// A proxy without a backend closes its side before the lines reach it, and resets the connection only when they do.
+async fn closed(stream: &TcpStream) -> io::Result<()> {
+    // The socket has a peer until that has acknowledged or refused all data. No event announces this.
+    while stream.peer_addr().is_ok() {
+        tokio::time::sleep(CLOSE_POLL).await;
+    }
+    stream.take_error()?.map_or(Ok(()), Err)
 }
 
 impl fmt::Display for Destination {

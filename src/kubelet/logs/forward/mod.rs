@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::delivery::Delivery;
+pub use self::delivery::NOT_FORWARDED;
 pub use self::destination::Destination;
 use self::reader::Reader;
 use super::files::LogFiles;
@@ -31,10 +32,13 @@ pub async fn run(ctx: ContextRef, scope: Scope) {
     let Some(destination) = ctx.config.logging.as_ref().and_then(|config| config.destination.as_ref()) else { return };
     let files = &ctx.log_history.files;
     let mut reader = Reader::new(files.clone(), ctx.paths.kubelet.join("log-offsets.json"));
+    let receiver = destination.digest();
+    (reader, ()) = blocking(reader, move |reader| reader.start_over_unless_for(&receiver)).await;
+
     let mut retired = ctx.log_history.changed.subscribe();
     let mut watch = Watch::new();
     let (mut with_retired, mut next_save) = (true, Instant::now());
-    let mut delivery = Delivery::new(destination.to_string());
+    let mut delivery = Delivery::new(destination.to_string(), ctx.config.problems.clone());
     loop {
         watch_logs(&mut watch, files);
         with_retired |= retired.borrow_and_update().has_changed();

@@ -49,6 +49,25 @@ impl Reader {
         Self { files, state_file, offsets, is_dirty: false, queue: Vec::new() }
     }
 
+    /// Forgets the offsets if they are those of another receiver. That may have been a mistake, and have rejected every line.
+    pub fn start_over_unless_for(&mut self, receiver: &str) {
+        let path = self.state_file.with_extension("receiver");
+        // Offsets without this file are of an earlier version, and most likely of the same receiver.
+        match std::fs::read_to_string(&path) {
+            Ok(former) if former == receiver => return,
+            Ok(_) => {
+                tracing::info!("--log-forward-url has changed: forwarding all lines that this node has");
+                self.offsets.clear();
+                self.is_dirty = true;
+                self.save();
+            }
+            Err(_) => (),
+        }
+        if let Err(error) = write_atomic(&path, receiver.as_bytes(), 0o600) {
+            tracing::warn!(error = %ErrorChain(&error), "cannot note the receiver of logs");
+        }
+    }
+
     /// Finds the files with unread lines.
     pub fn scan(&mut self, with_retired: bool) {
         let files = &self.files;

@@ -12,6 +12,7 @@ use super::reader::{Chunk, Reader};
 use super::reply::{self, Reply};
 use super::{Destination, encode};
 use crate::logs::files::LogFiles;
+use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 
@@ -43,7 +44,8 @@ fn batch(texts: &[&str]) -> Vec<Chunk> {
 async fn attempts(count: usize, mut receiver: impl FnMut(Range<usize>) -> Reply) -> (String, usize) {
     let start = Instant::now();
     let mut log = Vec::new();
-    let mut delivery = Delivery::new("receiver".into());
+    let run_dir = tempfile::tempdir().unwrap();
+    let mut delivery = Delivery::new("receiver".into(), Problems::in_dir(run_dir.path()));
     let send = |part: Range<usize>| {
         log.push(format!("{}s:{part:?}", start.elapsed().as_secs()));
         std::future::ready(receiver(part))
@@ -108,6 +110,22 @@ async fn rejected_lines_are_counted_and_not_sent_again() {
     assert_eq!(attempts(0, |_| Reply::ACCEPTED).await, (String::new(), 0));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lasting_failure_is_a_problem_until_a_line_is_accepted() {
+    let run_dir = tempfile::tempdir().unwrap();
+    let problems = Problems::in_dir(run_dir.path());
+    let start = Instant::now();
+    let mut seen = Vec::new();
+
+    let receiver = |_| {
+        seen.push((start.elapsed().as_secs(), problems.all().len()));
+        std::future::ready(reply(if seen.len() < 7 { 401 } else { 200 }, &[], b""))
+    };
+    Delivery::new("receiver".into(), problems.clone()).deliver(1, receiver).await;
+    assert_eq!(seen[4..], [(15, 0), (31, 1), (61, 1)]);
+    assert_eq!(problems.all(), []);
+}
+
 /// Answers 413 to a request of over 2,000 bytes, and others with a partial success. Returns the body of the latter.
 async fn answer(listener: &TcpListener) -> Option<String> {
     let mut stream = BufReader::new(listener.accept().await.unwrap().0);
@@ -136,7 +154,8 @@ async fn each_part_of_a_split_batch_names_its_container() {
     let lines = encode::lines(&batch);
 
     let scope = Scope::root("test");
-    let mut delivery = Delivery::new(url);
+    let run_dir = tempfile::tempdir().unwrap();
+    let mut delivery = Delivery::new(url, Problems::in_dir(run_dir.path()));
     let sending = delivery.deliver(lines.len(), |part| destination.send(&scope, "n1", &lines[part], now()));
     let receiving = async { [answer(&listener).await, answer(&listener).await, answer(&listener).await] };
     let both = tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(sending, receiving) });
