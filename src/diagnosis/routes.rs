@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use crate::pods::{self, State};
 use crate::ports::{self, Front, WRONG_TARGET_PORT};
 use crate::problem::Problem;
-use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, kubectl};
+use crate::reader::{FAILURE_GRACE_SECS, Lookup, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, condition, kubectl};
 use crate::selectors::{labels_at, ready_pod};
 use crate::{aliases, traffic, workloads};
 use skiff_object::kind::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, INGRESS_CLASS, SECRET, SERVICE, STATEFUL_SET};
-use skiff_object::view::LabelSelector;
+use skiff_object::view::{LabelSelector, servicelb};
 use skiff_object::{ObjectRef, Tree, TreePath};
 
 /// Of the workloads that one Service selects, so many are examined.
@@ -146,8 +146,13 @@ pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
             return None;
         }
         let events = reader.events(service);
-        let message = format!("it has no external address. {}", events.first().map_or("", |it| it.message.as_str()));
-        let remedy = "Choose ports that no other LoadBalancer or the ingress uses, or check the load balancer.";
+        let verdict = condition(&tree, servicelb::CONDITION);
+        let cause = verdict.map(|it| it.text("message")).or(events.first().map(|it| it.message.as_str()));
+        let message = format!("it has no external address. {}", cause.unwrap_or_default());
+        let remedy = match verdict.map(|it| it.text("reason")) {
+            Some("AllocationFailed") => "Correct the Service's request, or `--servicelb-pool` on all servers.",
+            _ => "Choose ports that no other LoadBalancer or the ingress uses, or check the load balancer.",
+        };
         Some(Problem::new("NoExternalAddress", service, &message, remedy))
     })
 }

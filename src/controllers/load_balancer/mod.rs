@@ -18,7 +18,9 @@ use crate::shared::conditions::{Conditions, condition};
 use skiff_client::{Change, EventType, Indexer, ObjectView, Snapshot};
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
 use skiff_object::tree::json;
-use skiff_object::view::servicelb::{self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OTHER_CONTROLLER};
+use skiff_object::view::servicelb::{
+    self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, NODES_POOL, OTHER_CONTROLLER, POOL_ANNOTATION,
+};
 use skiff_object::view::{Node, Pod, Service};
 use skiff_object::{Key, ObjectRef, Tree, TreePath, View};
 
@@ -127,10 +129,21 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
                 other.name()
             );
             plan.event(service, EventType::Normal, OTHER_CONTROLLER, message);
-        } else if let Some(assigned) = pools.assign(service) {
-            publish(snap, service, ADDRESS_POOL, assigned, plan);
-        } else if !is_new || nodes.addresses().next().is_some() {
-            publish(snap, service, NODE_ADDRESSES, nodes.assign(service), plan);
+        } else {
+            match pools.assign(service) {
+                Some(Ok(ips)) => publish(snap, service, ADDRESS_POOL, Ok(ips), plan),
+                // The status is the only record of the address, and a missing flag is no order to erase that.
+                _ if pools.lacks_pool_of(service) => {
+                    let message = format!(
+                        "The Service keeps its address, although the leading server's --servicelb-pool lacks it. For \
+                         the addresses of the nodes, set the annotation {POOL_ANNOTATION}={NODES_POOL}"
+                    );
+                    plan.event(service, EventType::Warning, "PoolMissing", message);
+                }
+                Some(pending) => publish(snap, service, ADDRESS_POOL, pending, plan),
+                None if is_new && nodes.addresses().next().is_none() => (),
+                None => publish(snap, service, NODE_ADDRESSES, nodes.assign(service), plan),
+            }
         }
     }
 }

@@ -108,6 +108,14 @@ impl<'a> PoolAllocator<'a> {
         Some(assigned.map_err(|message| Pending { reason: "AllocationFailed", message }))
     }
 
+    /// Whether `service` has addresses from a pool that is no longer configured, and has not asked for those of nodes.
+    pub fn lacks_pool_of(&self, service: &ObjectView<Service>) -> bool {
+        let is_configured = |ip: IpAddr| self.ranges.iter().any(|range| range.contains(ip));
+        servicelb::state(service) == Some(ADDRESS_POOL)
+            && request::pool(service, true).as_deref() != Some(NODES_POOL)
+            && !servicelb::addresses(service).into_iter().any(is_configured)
+    }
+
     fn choose(&self, service: &ObjectView<Service>, pool: &str, requested: &[&str]) -> Result<Vec<IpAddr>, String> {
         let families = &service.spec.ip_families;
         let is_usable = |range: &&PoolRange| range.pool == pool && families.iter().any(|it| it == family(range.first));

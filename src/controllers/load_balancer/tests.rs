@@ -57,6 +57,14 @@ fn ready_nodes_are_used_and_external_addresses_preferred() {
 }
 
 #[test]
+fn a_pool_address_outlasts_the_flag_until_the_service_asks_for_nodes() {
+    let pooled = assigned(ADDRESS_POOL, "192.0.2.201");
+    check(Some(""), &[node(1, ""), service("web", 80, &pooled)], &[]);
+    let moved = format!(r#"{pooled} metadata.annotations={{"{POOL_ANNOTATION}":"nodes"}}"#);
+    check(Some(""), &[node(1, ""), service("web", 80, &moved)], &["web NodeAddresses 192.0.2.1"]);
+}
+
+#[test]
 fn labels_select_nodes() {
     let (enable, pool) = ("svccontroller.k3s.cattle.io/enablelb:true", "svccontroller.k3s.cattle.io/lbpool");
     let objects = [

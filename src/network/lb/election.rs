@@ -2,8 +2,11 @@
 //!
 //! As in VRRP without preemption: the holder sends heartbeats, and a candidate that hears none takes over. Each
 //! candidate has another rank for each address, which spreads addresses over machines and decides between two holders.
+//!
+//! A node that has lost its server still sends heartbeats, but forwards to pods that may be gone. A Ready node therefore
+//! seizes the address from a node that it knows not to be Ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -38,8 +41,8 @@ pub enum Action {
 enum State {
     /// Becomes the holder at `takeover`, which each heartbeat postpones.
     Standby { takeover: Duration },
-    /// Returns to standby when it hears a holder of a better rank.
-    Holder { renewal: Duration, announcements: u8 },
+    /// Returns to standby when it hears a holder of a better rank, or one that seizes the address.
+    Holder { renewal: Duration, announcements: u8, seized_from: Option<u64> },
 }
 
 /// One machine's state. Times count from any fixed moment.
@@ -47,11 +50,13 @@ pub struct Election {
     id: u64,
     addresses: BTreeMap<IpAddr, State>,
     next_heartbeat: Duration,
+    /// The IDs of the Ready nodes, as this machine knows them. Without its own, it seizes nothing.
+    pub ready: BTreeSet<u64>,
 }
 
 impl Election {
     pub fn new(id: u64) -> Self {
-        Self { id, addresses: BTreeMap::new(), next_heartbeat: Duration::ZERO }
+        Self { id, addresses: BTreeMap::new(), next_heartbeat: Duration::ZERO, ready: BTreeSet::new() }
     }
 
     /// Becomes a candidate unless it is one. `is_held`: the address is still there from before a restart.
@@ -69,18 +74,30 @@ impl Election {
 
     pub fn hear(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<(IpAddr, Action)> {
         let mut actions = Vec::new();
-        for &(ip, claim) in heartbeat.claims.iter().filter(|_| heartbeat.sender != self.id) {
+        let sender = heartbeat.sender;
+        let is_unready = self.ready.contains(&self.id) && !self.ready.contains(&sender);
+
+        for &(ip, claim) in heartbeat.claims.iter().filter(|_| sender != self.id) {
             let Some(state) = self.addresses.get_mut(&ip) else { continue };
-            if let State::Holder { announcements, .. } = state {
-                if claim == Claim::Released || rank(self.id, ip) < rank(heartbeat.sender, ip) {
-                    // Neighbours may have learnt the other machine's hardware address.
-                    *announcements = ANNOUNCEMENTS;
-                    continue;
+            // Two nodes may each take the other for failed. The address then stays with the first that has seized it.
+            let seizes = is_unready && claim == Claim::Held;
+
+            match state {
+                State::Standby { .. } if seizes => continue,
+                State::Standby { .. } => (),
+                State::Holder { announcements, seized_from, .. } => {
+                    *seized_from = seizes.then_some(sender).or(*seized_from);
+                    let own = (seized_from.is_none(), rank(self.id, ip));
+                    if claim == Claim::Released || own < (claim != Claim::Seized, rank(sender, ip)) {
+                        // Neighbours may have learnt the other machine's hardware address.
+                        *announcements = ANNOUNCEMENTS;
+                        continue;
+                    }
+                    // The winner may not have heard this machine yet, and has to announce itself again.
+                    actions.extend([(ip, Action::Remove), (ip, Action::Claim(Claim::Held))]);
                 }
-                // The winner may not have heard this machine yet, and has to announce itself again.
-                actions.extend([(ip, Action::Remove), (ip, Action::Claim(Claim::Held))]);
             }
-            let wait = if claim == Claim::Held { TIMEOUT } else { Duration::ZERO };
+            let wait = if claim == Claim::Released { Duration::ZERO } else { TIMEOUT };
             *state = State::Standby { takeover: now + wait + skew(self.id, ip) };
         }
         actions
@@ -95,11 +112,16 @@ impl Election {
         for (&ip, state) in &mut self.addresses {
             match state {
                 State::Standby { takeover } if now >= *takeover => {
-                    *state = State::Holder { renewal: now + RENEW_INTERVAL, announcements: ANNOUNCEMENTS };
+                    *state = State::Holder {
+                        renewal: now + RENEW_INTERVAL,
+                        announcements: ANNOUNCEMENTS,
+                        seized_from: None,
+                    };
                     actions.extend([Action::Acquire, Action::Announce, Action::Claim(Claim::Held)].map(|it| (ip, it)));
                 }
-                State::Holder { renewal, announcements } if is_heartbeat_due => {
-                    actions.push((ip, Action::Claim(Claim::Held)));
+                State::Holder { renewal, announcements, seized_from } if is_heartbeat_due => {
+                    seized_from.take_if(|former| self.ready.contains(former) || !self.ready.contains(&self.id));
+                    actions.push((ip, Action::Claim(if seized_from.is_some() { Claim::Seized } else { Claim::Held })));
                     if now >= *renewal {
                         actions.push((ip, Action::Renew));
                         actions.extend((*announcements > 0).then_some((ip, Action::Announce)));
@@ -226,6 +248,31 @@ mod tests {
         assert!(lan.run(700).is_empty());
         lan.join(id, true);
         assert_eq!(lan.run(5_000), [id]);
+    }
+
+    #[test]
+    fn an_address_leaves_each_node_that_the_others_know_not_to_be_ready() {
+        let mut lan = Lan::new();
+        for _ in 0..6 {
+            let cut_off = lan.run(0)[0];
+            for machine in &mut lan.machines {
+                machine.ready = (1..=3).filter(|id| *id != cut_off || machine.id == cut_off).collect();
+            }
+            let holders = lan.run(3_000);
+            assert!(holders == [lan.last_announcer] && holders != [cut_off]);
+
+            lan.machines.iter_mut().for_each(|machine| machine.ready = (1..=3).collect());
+            assert_eq!(lan.run(3_000), holders);
+        }
+    }
+
+    #[test]
+    fn nodes_that_take_each_other_for_failed_settle_on_one_holder() {
+        let mut lan = Lan::new();
+        lan.machines.iter_mut().for_each(|machine| machine.ready = [machine.id].into());
+        let holders = lan.run(5_000);
+        assert_eq!(holders.len(), 1);
+        assert!((0..100).all(|_| lan.run(100) == holders));
     }
 
     #[test]

@@ -23,6 +23,8 @@ const CLAIM_BYTES: usize = 17;
 pub enum Claim {
     Held,
     Released,
+    /// Held, and taken from a node that is not Ready. Earlier versions read it as `Held`.
+    Seized,
 }
 
 /// Like ARP, heartbeats are not authenticated and do not leave their network.
@@ -41,7 +43,11 @@ impl Heartbeat {
                 IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
                 IpAddr::V6(ip) => ip.octets(),
             });
-            payload.push(u8::from(*claim == Claim::Held));
+            payload.push(match claim {
+                Claim::Released => 0,
+                Claim::Held => 1,
+                Claim::Seized => 2,
+            });
         }
         ethernet(BROADCAST, from, HEARTBEAT, &[&payload])
     }
@@ -50,7 +56,12 @@ impl Heartbeat {
         let (sender, rest) = frame.get(HEADER_BYTES..)?.strip_prefix(MAGIC)?.split_first_chunk()?;
         let (count, rest) = rest.split_first()?;
         let claims = rest.as_chunks::<CLAIM_BYTES>().0.get(..usize::from(*count))?.iter().map(|[ip @ .., held]| {
-            (Ipv6Addr::from(*ip).to_canonical(), if *held == 0 { Claim::Released } else { Claim::Held })
+            let claim = match held {
+                0 => Claim::Released,
+                2 => Claim::Seized,
+                _ => Claim::Held,
+            };
+            (Ipv6Addr::from(*ip).to_canonical(), claim)
         });
         Some(Self { sender: u64::from_be_bytes(*sender), claims: claims.collect() })
     }
@@ -98,7 +109,7 @@ mod tests {
     #[test]
     fn heartbeats_round_trip_and_other_frames_are_ignored() {
         let (mac, ip) = (Mac::derived_from("n1"), "192.0.2.9".parse().unwrap());
-        let claims = vec![(ip, Claim::Held), ("2001:db8::9".parse().unwrap(), Claim::Released)];
+        let claims = vec![(ip, Claim::Held), (ip, Claim::Seized), ("2001:db8::9".parse().unwrap(), Claim::Released)];
         let heartbeat = Heartbeat { sender: 7, claims };
         let frame = heartbeat.encode(mac);
         assert_eq!(Heartbeat::decode(&frame), Some(heartbeat));

@@ -67,6 +67,12 @@ pub fn place(ip: IpAddr, own: &[OwnAddress], interfaces: &[Interface]) -> Result
     if permanent().any(|own| own.ip == ip) {
         return Err("it is one of the machine's own addresses; choose an unused one");
     }
+    // A /31 has neither.
+    let has_ends = |own: &&OwnAddress| own.network.addr().is_ipv4() && own.network.prefix_len() < 31;
+    if permanent().filter(has_ends).any(|own| [own.network.network(), own.network.broadcast()].contains(&ip)) {
+        return Err("it is the first or last address of its network; choose another one");
+    }
+
     let mut around = permanent().filter(|own| own.network.contains(&ip));
     let interface = around.find_map(|own| interfaces.iter().find(|interface| interface.index == own.link));
     interface.copied().ok_or("no connected Ethernet interface is in its network; `ip address` lists the networks")

@@ -48,9 +48,26 @@ enum AnnounceError {
 
 /// Makes the machine `node` a candidate for the addresses in `wanted` until the scope stops.
 pub fn start(scope: &Scope, node: &str, wanted: watch::Receiver<BTreeSet<IpAddr>>, on_stop: OnStop) {
-    let state = (scope.clone(), election::id_of(node), wanted, on_stop);
-    scope.supervise_to_end("floating addresses", state, |(scope, id, wanted, on_stop)| {
-        Box::pin(announce_while_wanted(scope, *id, wanted, *on_stop))
+    start_among(scope, node, wanted, watch::channel(BTreeSet::new()).1, on_stop);
+}
+
+/// Why this machine cannot hold `ip`, if that is known.
+pub async fn obstacle(ip: IpAddr) -> Option<&'static str> {
+    let own = with_netlink(|links| async move { links.addresses().await }).await.ok()?;
+    link::place(ip, &own, &link::interfaces().ok()?).err()
+}
+
+/// As [`start`], for a node that knows the IDs of the `ready` nodes.
+fn start_among(
+    scope: &Scope,
+    node: &str,
+    wanted: watch::Receiver<BTreeSet<IpAddr>>,
+    ready: watch::Receiver<BTreeSet<u64>>,
+    on_stop: OnStop,
+) {
+    let state = (scope.clone(), election::id_of(node), wanted, ready, on_stop);
+    scope.supervise_to_end("floating addresses", state, |(scope, id, wanted, ready, on_stop)| {
+        Box::pin(announce_while_wanted(scope, *id, wanted, ready, *on_stop))
     });
 }
 
@@ -58,6 +75,7 @@ async fn announce_while_wanted(
     scope: &Scope,
     id: u64,
     wanted: &mut watch::Receiver<BTreeSet<IpAddr>>,
+    ready: &watch::Receiver<BTreeSet<u64>>,
     on_stop: OnStop,
 ) {
     let mut pause = Duration::ZERO;
@@ -73,7 +91,7 @@ async fn announce_while_wanted(
         }
 
         let candidacy = scope.owned_child("floating addresses");
-        let ended = async { Announcer::new(id)?.run(&candidacy, wanted, on_stop).await }.await;
+        let ended = async { Announcer::new(id)?.run(&candidacy, wanted, ready.clone(), on_stop).await }.await;
         pause = if ended.is_ok() { Duration::ZERO } else { RETRY };
         if let Err(error) = ended {
             tracing::error!(error = %ErrorChain(&error), "cannot announce addresses; retrying");
@@ -103,9 +121,11 @@ impl Announcer {
         mut self,
         scope: &Scope,
         wanted: &mut watch::Receiver<BTreeSet<IpAddr>>,
+        mut ready: watch::Receiver<BTreeSet<u64>>,
         on_stop: OnStop,
     ) -> Result<(), AnnounceError> {
         let mut link_changes = monitor::start(scope);
+        ready.mark_changed();
         let mut has_changed = true;
         loop {
             if has_changed {
@@ -115,6 +135,10 @@ impl Announcer {
                     return Ok(());
                 }
             }
+            if ready.has_changed().is_ok_and(|is_new| is_new) {
+                self.election.ready = ready.borrow_and_update().clone();
+            }
+
             // Read first: after a pause of this process, the holder's heartbeats are in the socket.
             let (now, mut actions) = (self.started.elapsed(), Vec::new());
             for frame in std::iter::from_fn(|| self.socket.receive()).take(FRAMES_PER_TURN_MAX) {

@@ -3,7 +3,7 @@
 //! After the first time, only the Services that changed are read again.
 
 use std::collections::{BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
@@ -215,8 +215,15 @@ fn load_balancer(service: &ObjectView<Service>, node_ip: IpAddr, own_ips: &[IpAd
     let is_built_in = matches!(state, Some(servicelb::NODE_ADDRESSES | servicelb::ADDRESS_POOL));
     let annotated = service.meta().annotation(SOURCE_RANGES_ANNOTATION).filter(|_| is_built_in && listed.is_empty());
     let ranges = listed.iter().map(String::as_str).chain(annotated.into_iter().flat_map(|all| all.split(',')));
-    let ranges = ranges.filter_map(|range| range.trim().parse().ok());
-    let mut sources: Vec<IpNet> = ranges.filter(|range| Family::of_network(range) == family).collect();
+    let ranges: Vec<IpNet> = ranges.filter_map(|range| range.trim().parse().ok()).collect();
+    let mut sources: Vec<IpNet> = ranges.iter().copied().filter(|range| Family::of_network(range) == family).collect();
+
+    // kube-proxy leaves a family without ranges open, but a cloud's load balancer stands in front of it.
+    let is_restricted = !ranges.is_empty() && ranges.iter().all(|range| range.prefix_len() > 0);
+    if is_built_in && is_restricted && sources.is_empty() {
+        let nobody = if node_ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
+        sources.push(nobody.into());
+    }
     if sources.iter().any(|range| range.prefix_len() == 0) {
         sources.clear();
     }

@@ -99,9 +99,9 @@ fn write_services(family: Family, to: &mut Transaction) {
         range(address([127, 0, 0, 2].into()), address([127, 255, 255, 255].into()))
     };
     to.add_rule(PUBLISHED, vec![is(destination(family), unpublished), Statement::Return(None)]);
-    to.add_rule(PUBLISHED, vec![look_up(family, PortMap::HostPorts)]);
 
     let is_not_pooled = is_not(destination(family), named(POOL_ADDRESSES));
+    to.add_rule(PUBLISHED, vec![is_not_pooled.clone(), look_up(family, PortMap::HostPorts)]);
     to.add_rule(PUBLISHED, vec![is_not_pooled, look_up(family, PortMap::LoadBalancerPorts)]);
 }
 

@@ -86,7 +86,7 @@ fn the_table_of_a_node_without_services() {
         add rule published ip daddr != 127.0.0.0/8 ip daddr @node-port-addresses meta l4proto . th dport vmap @node-ports
         add rule published ip daddr . meta l4proto . th dport vmap @host-ip-ports
         add rule published ip daddr 127.0.0.2-127.255.255.255 return
-        add rule published meta l4proto . th dport vmap @host-ports
+        add rule published ip daddr != @pool-addresses meta l4proto . th dport vmap @host-ports
         add rule published ip daddr != @pool-addresses meta l4proto . th dport vmap @load-balancer-ports
         add rule unserved ip daddr . meta l4proto . th dport vmap @unserved-ips
         add rule unserved ip daddr != 127.0.0.0/8 ip daddr != @service-addresses fib daddr type local ip daddr @node-port-addresses meta l4proto . th dport vmap @unserved-node-ports
