@@ -1,5 +1,6 @@
 //! `skiff agent`: joins this machine to a cluster as a node. It runs the same node as a server does, over TLS.
 
+mod admission;
 mod reach;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::dns;
 use super::node;
 use super::notify;
 use super::signals::Signals;
+use admission::JoinBeforeRegistering;
 use reach::OwnNode;
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
@@ -68,6 +70,7 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
         tracing::error!("{error:#}; without the key of the offline copy, pods need a server to start");
         None
     });
+    let keeps_copy = storage.is_some();
     let uplink = offline::Setup {
         servers: pool.clone(),
         node: config.node.name.clone(),
@@ -76,7 +79,14 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
         starts_offline: joined.is_offline,
         heartbeat_interval: config.node.kubelet.heartbeat_interval,
     };
-    let backend: Arc<dyn Backend> = Uplink::start(root, uplink);
+    let mut backend: Arc<dyn Backend> = Uplink::start(root, uplink);
+    if joined.is_offline {
+        backend = Arc::new(JoinBeforeRegistering {
+            servers: backend,
+            config: config.clone(),
+            credentials: joined.credentials.clone(),
+        });
+    }
     let reader = Client::new(backend.clone(), node_user.clone(), "skiff-agent");
     let recorder = EventRecorder::start(root, reader.clone(), clock.clone(), "skiff", &config.node.name);
     let certificates = AgentCertificates::new(config.clone(), joined.credentials.clone());
@@ -91,6 +101,11 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>>
     let follows_dns = joined.components.has(&COREDNS).then(dns::config_map);
     let config_maps = Cache::start(root, reader.clone(), clock.clone(), follows_dns.into_iter().collect());
     let cache = Cache::start(root, reader, clock.clone(), follows(&config.node.name));
+    if !keeps_copy {
+        root.supervise_with("outdated copy", (config.clone(), cache.clone()), |(config, cache)| {
+            Box::pin(drop_copy(config, cache))
+        });
+    }
     super::no_proxy::exempt_cluster(&joined.network);
     super::no_proxy::exempt_nodes(&cache);
     quarantine::start_reporting(root, cache.clone(), recorder);
@@ -137,6 +152,14 @@ fn follows(node: &str) -> Vec<WatchSelector> {
     let own_pods = WatchSelector { field_selector: format!("spec.nodeName={node}"), ..WatchSelector::all(&POD) };
     let kinds: [&Kind; 3] = [&SERVICE, &ENDPOINT_SLICE, &NODE];
     kinds.into_iter().map(WatchSelector::all).chain([own_pods]).collect()
+}
+
+/// A copy that this process cannot update would bring back deleted pods. It is valid until a server has answered.
+async fn drop_copy(config: &AgentConfig, cache: &Cache) {
+    cache.synced().await;
+    if let Err(error) = join::agent::remove_offline_copy(config) {
+        tracing::warn!(error = %format!("{error:#}"), "cannot remove the outdated offline copy: delete it");
+    }
 }
 
 /// Keeps `pool` in sync with the endpoints of the `kubernetes` Service, and saves them for the next start.

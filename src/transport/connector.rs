@@ -27,6 +27,9 @@ use skiff_base::address::join_host_port;
 
 /// How long the preferred way is tried alone, and how long the choice waits for a name server.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// What the kernel may queue for an API server beyond the data in flight. A node's heartbeats share their connection with
+/// the output of `kubectl exec`, and cannot overtake what is queued there.
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
 
 /// Plain on the left, with TLS on the right.
 pub type Connection = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -124,6 +127,11 @@ impl Connector {
                 Some(proxy) => proxy.tunnel(&self.authority()).await?,
                 None => resolver::connect(&self.host, self.port).await?,
             };
+            if matches!(self.route, Route::Server) {
+                // Without it, only heartbeats on a slow link suffer.
+                let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+            }
+
             let Some(config) = self.tls.clone() else { return Ok(Either::Left(stream)) };
             let name = self.server_name.as_ref().unwrap_or(&self.host);
             Ok(Either::Right(Box::new(secure(config, name, stream).await?)))

@@ -183,7 +183,7 @@ pub fn offline_storage(config: &AgentConfig) -> Result<Option<Storage>> {
     let files = AgentFiles(config.data_dir.join("agent"));
     let secret = match &config.offline {
         Offline::Disabled => {
-            fs::remove_if_exists(&files.at(OFFLINE_COPY))?;
+            remove_offline_copy(config)?;
             return Ok(None);
         }
         Offline::WithOwnKey => files.ensure(OFFLINE_KEY, || Ok(hex(&random_bytes::<32>())))?.into_bytes(),
@@ -199,6 +199,11 @@ pub fn offline_storage(config: &AgentConfig) -> Result<Option<Storage>> {
     // A renamed node has other pods.
     let secret = [&secret, config.node.name.as_bytes()].join(&0);
     Ok(Some(Storage { file: files.at(OFFLINE_COPY), secret }))
+}
+
+/// Without the copy, pods need a server to start.
+pub fn remove_offline_copy(config: &AgentConfig) -> Result<()> {
+    Ok(fs::remove_if_exists(&config.data_dir.join("agent").join(OFFLINE_COPY))?)
 }
 
 /// Joins again with the same keys to renew the certificates. They are used at once and kept for the next start.

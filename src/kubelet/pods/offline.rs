@@ -55,6 +55,8 @@ pub async fn confirm(ctx: &Context, pod: &Pod) -> Result<(), String> {
         Ok(now)
             if now.meta().uid() == pod.uid() && !now.meta().is_deleting() && !now.view::<view::Pod>().is_terminal() =>
         {
+            // The server has not learnt of the end, so the pod lives on. If the file stays, the next start asks again.
+            let _ = skiff_base::fs::remove_if_exists(&ended_file(ctx, pod));
             Ok(())
         }
         Ok(_) => Err("it has ended".into()),

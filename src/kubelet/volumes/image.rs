@@ -52,7 +52,12 @@ async fn one(
         waiting: Waiting::new("CreateContainerError", format!("ImageVolumeMountFailed: volume {name:?}: {why}")),
         retry_at: ctx.now() + RETRY,
     };
-    let request = PullRequest { image: &source.reference, policy: &source.pull_policy, container: None };
+
+    let mut request = PullRequest { image: &source.reference, policy: &source.pull_policy, container: None };
+    // As for a container's own image. The mount point shows that the registry has given this pod the image before.
+    if request.policy == "Always" && ctx.client.is_offline() && path.exists() {
+        request.policy = "IfNotPresent";
+    }
     let image = images.ensure(ctx, pod, request, sandbox).await?;
     if mounts::is_mounted(path).unwrap_or_default() {
         return Ok(());
