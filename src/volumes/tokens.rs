@@ -13,6 +13,7 @@ use skiff_pod::spec::{Pod, Volume};
 
 /// Renew after this part of the lifetime.
 const RENEW_AFTER_PERCENT: u32 = 80;
+const LIFE_SECS_DEFAULT: i64 = 3600;
 /// Maximum age of a token.
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -22,6 +23,8 @@ pub struct Tokens(BTreeMap<(String, String), Token>);
 
 struct Token {
     text: String,
+    /// If this lies in the future, the clock was set back, and `renew_at` is too late.
+    fetched_at: Timestamp,
     renew_at: Timestamp,
 }
 
@@ -39,7 +42,8 @@ impl Tokens {
         let sources = volume.projected.iter().flat_map(|projected| &projected.sources);
         for wanted in sources.filter_map(|source| source.service_account_token.as_ref()) {
             let place = (volume.name.clone(), wanted.path.clone());
-            let is_stale = self.0.get(&place).is_none_or(|token| token.renew_at <= ctx.now());
+            let is_stale =
+                self.0.get(&place).is_none_or(|token| !(token.fetched_at..token.renew_at).contains(&ctx.now()));
             if is_stale {
                 match request(ctx, pod, wanted).await {
                     Ok(token) => drop(self.0.insert(place.clone(), token)),
@@ -72,7 +76,7 @@ pub async fn issue(ctx: &Context, pod: &Pod, audience: &str, expiration_seconds:
         "kind": "TokenRequest",
         "spec": {
             "audiences": audiences,
-            "expirationSeconds": expiration_seconds.unwrap_or(3600),
+            "expirationSeconds": expiration_seconds.unwrap_or(LIFE_SECS_DEFAULT),
             "boundObjectRef": {
                 "apiVersion": "v1", "kind": "Pod", "name": pod.name(), "uid": pod.uid(),
             },
@@ -86,7 +90,10 @@ async fn request(ctx: &Context, pod: &Pod, wanted: &TokenProjection) -> Result<T
     let status = issue(ctx, pod, &wanted.audience, wanted.expiration_seconds).await?;
     let now = ctx.now();
     let expires_at = Timestamp::parse(status.text("expirationTimestamp")).unwrap_or(now);
-    let life = expires_at.since(now);
+
+    // The server's clock has set the expiry, and this machine's may be behind.
+    let requested_secs = wanted.expiration_seconds.unwrap_or(LIFE_SECS_DEFAULT).unsigned_abs();
+    let life = expires_at.since(now).min(Duration::from_secs(requested_secs));
     let renew_in = (life * RENEW_AFTER_PERCENT / 100).clamp(Duration::from_secs(10), AGE_MAX);
-    Ok(Token { text: status.text("token").to_owned(), renew_at: now + renew_in })
+    Ok(Token { text: status.text("token").to_owned(), fetched_at: now, renew_at: now + renew_in })
 }
