@@ -7,7 +7,7 @@ use axum::extract::State;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{ClusterServer, parse_body};
+use crate::cluster::{ClusterServer, Member, parse_body};
 use skiff_apiserver::answer::read_body;
 use skiff_apiserver::extension::Reply;
 use skiff_base::error::ErrorChain;
@@ -35,6 +35,9 @@ pub enum RotateCaRequest {
 struct StageRequest {
     files: SharedFiles,
     dry_run: bool,
+    /// The sender has just generated the CAs. They must not replace those that another server has generated meanwhile.
+    #[serde(default)]
+    is_generated: bool,
 }
 
 type Server = State<Arc<ClusterServer>>;
@@ -52,25 +55,36 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
     let (pki, now_secs) = (server.pki.clone(), server.api.now().as_secs());
-    let files = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;
+    let (files, is_generated) = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;
+
     let (store, peers) = (&server.api.store, &server.peer_client);
     let members = store.members().borrow().clone();
-    let mut others = peers.directory().all_stored();
-    others.retain(|it| it.number() != store.id() && members.contains(it.number()));
+    let mut servers = peers.directory().all_stored();
+    servers.retain(|it| it.number() != store.id() && members.contains(it.number()));
+    servers.extend(peers.own());
+    // All senders use this order, so the first server decides between two commands that run at once.
+    servers.sort_by_key(Member::number);
+
     for (dry_run, outcome) in [(true, "nothing was changed"), (false, "repeat the command before you restart a server")]
     {
-        let request = serde_json::to_vec(&StageRequest { files: files.clone(), dry_run });
+        let request = serde_json::to_vec(&StageRequest { files: files.clone(), dry_run, is_generated });
         let request = Bytes::from(request.map_err(Status::internal)?);
-        stage_here(&server.pki, &request).await?;
-        for other in &others {
-            peers.post(other.number(), STAGE, request.clone()).await.map_err(|failed| {
-                Status::new(Reason::Conflict, format!("server {}: {}; {outcome}", other.name, failed.status.message))
+        for member in &servers {
+            let staged = match member.number() == store.id() {
+                true => stage_here(&server.pki, &request).await.map(drop),
+                false => {
+                    peers.post(member.number(), STAGE, request.clone()).await.map(drop).map_err(|failed| failed.status)
+                }
+            };
+            staged.map_err(|status| {
+                Status::new(Reason::Conflict, format!("server {}: {}; {outcome}", member.name, status.message))
             })?;
         }
     }
+
     let shared = server.tokens.share_in_etcd(files).await;
     shared.map_err(|error| Status::internal(format!("{error:#}; repeat the command before you restart a server")))?;
-    Ok(Reply::json(&peers.own().iter().chain(&others).map(|member| &member.name).collect::<Vec<_>>()))
+    Ok(Reply::json(&servers.iter().map(|member| &member.name).collect::<Vec<_>>()))
 }
 
 pub async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {
@@ -78,8 +92,16 @@ pub async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {
 }
 
 pub async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
-    let (StageRequest { files, dry_run }, pki) = (parse_body(body)?, pki.clone());
+    static STAGING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let (StageRequest { files, dry_run, is_generated }, pki) = (parse_body(body)?, pki.clone());
+    let _staging = STAGING.lock().await;
+
     rotation::check(&pki, &files).map_err(conflict)?;
+    let staged = rotation::staged(pki.folder()).map_err(|error| conflict(error.into()))?;
+    if is_generated && staged.is_some_and(|staged| staged != files) {
+        return Err(Status::new(Reason::Conflict, "other new CAs wait for its restart, so run the command there"));
+    }
+
     if !dry_run {
         Scope::blocking(move || rotation::stage(&pki, &files))
             .await
@@ -88,15 +110,21 @@ pub async fn stage_here(pki: &Arc<Pki>, body: &[u8]) -> Result<Reply, Status> {
     Ok(Reply::text("ok".to_owned()))
 }
 
-fn next_files(pki: &Pki, request: RotateCaRequest, now_secs: i64) -> Result<SharedFiles, RotationError> {
+/// The files for the next start, and whether their CAs were generated just now.
+fn next_files(pki: &Pki, request: RotateCaRequest, now_secs: i64) -> Result<(SharedFiles, bool), RotationError> {
     match (request, rotation::staged(pki.folder())?) {
-        (RotateCaRequest::Finish, _) => rotation::finish(&pki.shared()?),
+        (RotateCaRequest::Finish, _) => Ok((rotation::finish(&pki.shared()?)?, false)),
         (RotateCaRequest::Begin(_), Some(staged)) if rotation::finish(&pki.shared()?).is_ok_and(|it| it == staged) => {
             Err(RotationError::Unfinished)
         }
         // A repeated command must not generate other keys: some server may use the staged ones already.
-        (RotateCaRequest::Begin(given), Some(staged)) if given.is_empty() => Ok(staged),
-        (RotateCaRequest::Begin(given), _) => rotation::begin(&pki.shared()?, &given, now_secs),
+        (RotateCaRequest::Begin(given), Some(staged)) if given.is_empty() => Ok((staged, false)),
+        (RotateCaRequest::Begin(given), _) => {
+            let current = pki.shared()?;
+            let next = rotation::begin(&current, &given, now_secs)?;
+            let is_generated = given.is_empty() && next != current;
+            Ok((next, is_generated))
+        }
     }
 }
 

@@ -111,7 +111,14 @@ async fn delete(flags: DeleteTokenFlags) -> Result<()> {
 
 async fn rotate(flags: RotateTokenFlags) -> Result<()> {
     let secret = flags.new_token.map_or_else(new_secret, |token| JoinToken::parse(&token.0).secret().to_owned());
-    let answer = admin::send(&flags.admin.kubeconfig, Method::POST, ROTATE_TOKEN, secret.clone().into()).await;
+    let answer = match admin::exchange(&flags.admin.kubeconfig, Method::POST, ROTATE_TOKEN, secret.clone().into()).await
+    {
+        // The server refuses these before it writes anything.
+        Ok(Err(status)) if matches!(status.reason, Reason::BadRequest | Reason::Unauthorized | Reason::Forbidden) => {
+            bail!("{}", status.message)
+        }
+        answer => answer.and_then(|answer| answer.map_err(|status| anyhow::anyhow!("{}", status.message))),
+    };
     let answer = answer.with_context(|| {
         format!("it is not known whether the token was replaced: if the old one is refused, the new one is {secret:?}")
     })?;
