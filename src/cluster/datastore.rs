@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::founding;
 use super::identities::open_identities;
-use super::join::ClusterNetwork;
+use super::join::{ClusterNetwork, retired, tokens};
 use skiff_base::clock::ClockRef;
 use skiff_base::fs;
 use skiff_base::service::Scope;
 use skiff_base::text;
 use skiff_config::{DatastoreConfig, NetworkConfig, ServerConfig};
 use skiff_security::join::JoinToken;
-use skiff_security::pki::{Pki, SharedFiles};
+use skiff_security::pki::{self, Pki, SharedFiles};
 use skiff_security::{Identity, hex, random_bytes, sealed, tls};
 use skiff_store::{Etcd, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError, RingLimits, Store};
 
@@ -36,6 +37,35 @@ const SHARED: &str = "bootstrap";
 struct SharedData {
     files: BTreeMap<String, String>,
     network: ClusterNetwork,
+}
+
+struct Identities {
+    pki: Arc<Pki>,
+    token: JoinToken,
+    /// What the shared data in etcd is encrypted with.
+    note_secret: String,
+}
+
+/// How the CAs in etcd relate to those in the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kinship {
+    /// They are the same or have replaced them, or the directory has none.
+    EtcdIsCurrent,
+    EtcdIsOlder,
+    Unrelated,
+}
+
+impl Kinship {
+    /// Each rotation adds to a lineage.
+    fn of(own: &[String], in_etcd: &[String]) -> Self {
+        if own.iter().all(|hash| in_etcd.contains(hash)) {
+            Self::EtcdIsCurrent
+        } else if in_etcd.iter().all(|hash| own.contains(hash)) {
+            Self::EtcdIsOlder
+        } else {
+            Self::Unrelated
+        }
+    }
 }
 
 /// The store in etcd, and the identity of this server.
@@ -60,7 +90,7 @@ pub async fn open(
     scope: &Scope,
 ) -> Result<OpenedDatastore> {
     let folder = config.data_dir.join("server");
-    if folder.join("db").exists() {
+    if has_embedded(&folder) {
         bail!(
             "{} contains an embedded datastore, which --datastore-endpoint does not migrate: choose another --data-dir, or delete it",
             folder.join("db").display()
@@ -69,7 +99,8 @@ pub async fn open(
     fs::private_dir(&folder)?;
     let (instance, lock) = take_instance(&folder)?;
     let etcd = connect(datastore).await?;
-    let (pki, token) = identities(config, &folder, &etcd, &clock).await.map_err(|error| explain(error, datastore))?;
+    let Identities { pki, token, note_secret } =
+        identities(config, &folder, &etcd, &clock).await.map_err(|error| explain(error, datastore))?;
     let external = External {
         etcd: etcd.clone(),
         id: id_of(&config.node.name),
@@ -82,6 +113,12 @@ pub async fn open(
         ExternalError::Etcd(error) => explain(error.into(), datastore),
         duplicate @ ExternalError::DuplicateName => duplicate.into(),
     })?;
+
+    // Unless the cluster has gone back to the earlier token while this server was off, etcd was restored.
+    if token.secret() != note_secret && !tokens::is_retired(&store, &pki, token.secret()).await? {
+        tracing::warn!("etcd has a retired token, as after a restore: storing the current one there");
+        reseal(&etcd, note_secret, token.secret().to_owned()).await?;
+    }
     Ok(OpenedDatastore { store, pki, token, etcd, lock })
 }
 
@@ -155,56 +192,89 @@ pub async fn connect(datastore: &DatastoreConfig) -> Result<Etcd> {
 }
 
 /// Certificates and token of the cluster, which the first server creates.
-async fn identities(
-    config: &mut ServerConfig,
-    folder: &Path,
-    etcd: &Etcd,
-    clock: &ClockRef,
-) -> Result<(Arc<Pki>, JoinToken)> {
+async fn identities(config: &mut ServerConfig, folder: &Path, etcd: &Etcd, clock: &ClockRef) -> Result<Identities> {
     if let Some(note) = etcd.note(SHARED).await? {
-        return adopt(config, folder, note.to_vec(), clock).await;
+        return adopt(config, folder, etcd, note.to_vec(), clock).await;
     }
+    founding::refuse(
+        folder,
+        "etcd has no cluster",
+        "check --datastore-endpoint and --datastore-prefix, or restore etcd",
+    )?;
+
     let (pki, token) = open_identities(config, folder, clock.clone()).await?;
     let shared = SharedData { files: pki.shared()?, network: (&config.network).into() };
     let (secret, text) = (token.secret().to_owned(), serde_json::to_vec(&shared)?);
     let note = Scope::blocking(move || sealed::seal(&secret, &text)).await?;
     if etcd.create_note(SHARED, note.into()).await? {
-        return Ok((pki, token));
+        return Ok(Identities { pki, note_secret: token.secret().to_owned(), token });
     }
     // Another server stored its keys first.
     let note = etcd.note(SHARED).await?.context("the shared keys are missing in etcd")?;
-    adopt(config, folder, note.to_vec(), clock).await
+    adopt(config, folder, etcd, note.to_vec(), clock).await
 }
 
 async fn adopt(
     config: &mut ServerConfig,
     folder: &Path,
+    etcd: &Etcd,
     note: Vec<u8>,
     clock: &ClockRef,
-) -> Result<(Arc<Pki>, JoinToken)> {
-    let given = config.token.as_ref().map(|token| token.0.clone());
-    let stored = fs::read_if_exists(&folder.join("token"))?;
-    let Some(token) = given.or(stored) else {
-        bail!(
-            "etcd contains a cluster: set its --token or --token-file; `skiff token` prints the token on another server"
-        );
-    };
-    let secret = JoinToken::parse(&token).secret().to_owned();
-    let opened = Scope::blocking(move || sealed::open(&secret, &note)).await?;
-    let Some(text) = opened else {
-        bail!("--token does not match the cluster in etcd: `skiff token` prints the token on its servers");
-    };
-    let shared: SharedData = serde_json::from_slice(&text).context("the shared keys in etcd are damaged")?;
-    // The rotation may have gone on while this server was off, and etcd has its latest step.
-    skiff_security::rotation::unstage(&folder.join("tls"))?;
-    Pki::adopt(&folder.join("tls"), &shared.files)?;
+) -> Result<Identities> {
+    let (shared, secret) = open_note(config, folder, note).await?;
+
+    let tls = folder.join("tls");
+    let kinship = Kinship::of(&pki::lineage(&tls), &pki::lineage_of(&shared.files));
+    // A server that has never run may have created CAs, and then lost the race to found the cluster.
+    ensure!(
+        kinship != Kinship::Unrelated || !founding::has_had_cluster(folder),
+        "etcd has another cluster than {}: check --datastore-endpoint and --datastore-prefix, or choose an empty --data-dir",
+        folder.display()
+    );
+    if kinship != Kinship::EtcdIsOlder {
+        // The rotation may have gone on while this server was off, and etcd has its latest step.
+        skiff_security::rotation::unstage(&tls)?;
+        Pki::adopt(&tls, &shared.files)?;
+    }
+
     let mut network: NetworkConfig = shared.network.into();
     network.backend = config.backend.unwrap_or(network.backend);
     if config.network != network {
         tracing::info!("using the networks of the cluster in etcd instead of those in this server's configuration");
         config.network = network;
     }
-    open_identities(config, folder, clock.clone()).await
+    let (pki, token) = open_identities(config, folder, clock.clone()).await?;
+
+    // After a restore, etcd must not hand retired credentials to the next server.
+    if kinship == Kinship::EtcdIsOlder {
+        tracing::warn!("etcd has CAs that were replaced, as after a restore: storing the current ones there");
+        replace_files(etcd, secret.clone(), pki.shared()?).await?;
+    }
+    Ok(Identities { pki, token, note_secret: secret })
+}
+
+/// Decrypts the shared data. Also returns the secret that has opened it.
+async fn open_note(config: &ServerConfig, folder: &Path, note: Vec<u8>) -> Result<(SharedData, String)> {
+    let secret_of = |token: &str| JoinToken::parse(token).secret().to_owned();
+    let given = config.token.as_ref().map(|token| secret_of(&token.0));
+    let is_retired = given.as_deref().map(|secret| retired::contains(folder, secret)).transpose()?;
+    let stored = fs::read_if_exists(&folder.join("token"))?.filter(|_| is_retired != Some(false));
+
+    let secrets: Vec<String> = stored.as_deref().map(secret_of).into_iter().chain(given).collect();
+    ensure!(
+        !secrets.is_empty(),
+        "etcd contains a cluster: set its --token or --token-file; `skiff token` prints the token on another server"
+    );
+    for secret in secrets {
+        let (key, note) = (secret.clone(), note.clone());
+        if let Some(text) = Scope::blocking(move || sealed::open(&key, &note)).await? {
+            return Ok((serde_json::from_slice(&text).context("the shared keys in etcd are damaged")?, secret));
+        }
+    }
+    bail!(
+        "--token does not match the cluster in etcd: `skiff token` prints the token on its servers. If etcd was restored \
+         from before a rotation, set the earlier token for one start"
+    )
 }
 
 /// Re-encrypts the shared data in etcd with the secret that replaces `old`.
@@ -263,6 +333,17 @@ mod tests {
     fn the_server_id_depends_on_the_name_only() {
         assert_eq!(id_of("a"), id_of("a"));
         assert_ne!(id_of("a"), id_of("b"));
+    }
+
+    #[test]
+    fn only_cas_that_are_the_same_or_newer_are_current() {
+        let kinship = |own: &str, in_etcd: &str| {
+            let [own, in_etcd] = [own, in_etcd].map(|hashes| Vec::from_iter(hashes.chars().map(String::from)));
+            Kinship::of(&own, &in_etcd)
+        };
+        assert_eq!([kinship("", "a"), kinship("a", "a"), kinship("a", "ab")], [Kinship::EtcdIsCurrent; 3]);
+        assert_eq!(kinship("abc", "a"), Kinship::EtcdIsOlder);
+        assert_eq!([kinship("a", "x"), kinship("ab", "ac")], [Kinship::Unrelated; 2]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod dashboard;
 pub mod datastore;
 pub mod dialer;
 pub mod encryption;
+pub mod founding;
 pub mod identities;
 pub mod join;
 pub mod kubeconfig;

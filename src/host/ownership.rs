@@ -41,6 +41,7 @@ const SERVER_NAMES: &[&str] = &[
     "encryption-keys.json",
     "etcd-instance",
     "iface-addresses",
+    "has-cluster",
     "joined-ca.crt",
     "joined.json",
     "manifests",

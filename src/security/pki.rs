@@ -179,6 +179,12 @@ pub fn lineage(folder: &Path) -> Vec<String> {
     read(FORMER_HASHES).lines().map(str::to_owned).chain([current]).collect()
 }
 
+/// As [`lineage`], for the shared files of another server.
+pub fn lineage_of(shared: &SharedFiles) -> Vec<String> {
+    let former = shared.get(FORMER_HASHES).into_iter().flat_map(|list| list.lines()).map(str::to_owned);
+    former.chain(shared.get("server-ca.crt").map(|pem| super::join::hash(pem))).collect()
+}
+
 /// Fails if users' certificates would be accepted as those of a proxy, which may act as any user.
 pub fn check_separate(client_ca: &Authority, request_header_ca: &Authority) -> Result<(), SecurityError> {
     let users = tls::certificates(client_ca.pem())?;

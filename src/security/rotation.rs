@@ -145,7 +145,10 @@ fn successor(current: &SharedFiles) -> Result<SharedFiles, SecurityError> {
     let mut next = current.clone();
     next.entry(SEALING_KEY.into()).or_insert(file(current, "server-ca.key")?.to_owned());
     let former = next.entry(FORMER_HASHES.into()).or_default();
-    *former = join::with_former(former, file(current, "server-ca.crt")?);
+    // The other CAs show that a rotation has happened, also if it has left the server CA as it was.
+    for name in AUTHORITIES {
+        *former = join::with_former(former, file(current, &format!("{name}.crt"))?);
+    }
     Ok(next)
 }
 

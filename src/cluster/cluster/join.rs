@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Member, SERVER, peer_discovery};
 use crate::join::ClusterNetwork;
 use crate::join::agent::{JoinError, ask_as, saved_password};
-use crate::{datastore, encryption};
+use crate::{datastore, encryption, founding};
 use skiff_base::fs;
 use skiff_client::remote::Endpoint;
 use skiff_config::{NetworkConfig, ServerConfig};
@@ -70,7 +70,12 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
         Some(text) => serde_json::from_str::<JoinedCluster>(&text).context("joined.json is damaged")?,
         None if config.server.is_none() => {
             // A founder that has lost its store still has the CAs, so agents would obey an empty cluster of its own.
-            let joins = config.datastore.is_none() && !members.is_empty() && !datastore::has_embedded(&folder);
+            let lacks_store = config.datastore.is_none() && !datastore::has_embedded(&folder);
+            let joins = lacks_store && !members.is_empty();
+            if lacks_store && !joins {
+                datastore::refuse_external(&folder)?;
+                founding::refuse_without_store(&folder)?;
+            }
             if joins {
                 tracing::warn!(
                     "the store is missing, so this server joins the servers that it knew; to found a new cluster instead, \

@@ -38,6 +38,15 @@ struct Rotation {
 }
 
 impl Rotation {
+    async fn open(stored: &ObjectRef, sealing: String) -> Result<Self> {
+        let text = BASE64.decode(stored.tree().text("spec.sealed")).context("the stored join token is damaged")?;
+        match Scope::blocking(move || sealed::open(&sealing, &text)).await? {
+            Some(opened) => serde_json::from_slice(&opened).context("the stored join token is damaged"),
+            // It came with the snapshot of another cluster, and says nothing about the tokens of this one.
+            None => Ok(Self::default()),
+        }
+    }
+
     /// The secret of a server that has `own`.
     fn current<'a>(&'a self, own: &'a str) -> &'a str {
         if self.retired.iter().any(|retired| retired == own) { &self.secret } else { own }
@@ -177,14 +186,7 @@ impl JoinTokens {
                 return Ok(Some(known.1.clone()));
             }
         }
-        let text = BASE64.decode(stored.tree().text("spec.sealed")).context("the stored join token is damaged")?;
-        let sealing = self.sealing.clone();
-        let opened = Scope::blocking(move || sealed::open(&sealing, &text)).await?;
-        let rotation: Rotation = match opened {
-            Some(opened) => serde_json::from_slice(&opened).context("the stored join token is damaged")?,
-            // It came with the snapshot of another cluster, and says nothing about the tokens of this one.
-            None => Rotation::default(),
-        };
+        let rotation = Rotation::open(&stored, self.sealing.clone()).await?;
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = (stored.revision(), rotation.clone());
         Ok(Some(rotation))
     }
@@ -249,6 +251,12 @@ impl JoinTokens {
     pub fn accepts_agent(&self, secret: &str) -> bool {
         self.accepts_server(secret) || self.agent.as_ref().is_some_and(|token| token.accepts_secret(secret))
     }
+}
+
+/// Whether a rotation in `store` has retired `secret`.
+pub(crate) async fn is_retired(store: &Store, pki: &Pki, secret: &str) -> Result<bool> {
+    let Some(stored) = store.state().get(&key()).cloned() else { return Ok(false) };
+    Ok(Rotation::open(&stored, pki.sealing_key()?).await?.current(secret) != secret)
 }
 
 /// Where the store keeps the rotations.

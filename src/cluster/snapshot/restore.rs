@@ -67,6 +67,11 @@ pub async fn reset(data_dir: &Path, config: &EncryptionConfig) -> Result<()> {
 
     let seal = encryption::open(&server_dir, config).await?.seal();
     let mut pending = lock(&server_dir, &seal)?;
+    ensure!(
+        !pending.existing().is_some_and(State::is_empty),
+        "this server has never received the cluster's state: reset another server, or restore a snapshot with --from"
+    );
+
     // The disk may be a clone, and the other servers may still be running.
     let identity = pending.existing().and_then(ended);
     begin_incarnation(&mut pending, identity, data_dir)?;
@@ -103,7 +108,7 @@ pub async fn replace_state(
     let access = access(source, &snapshot.keys);
 
     if purpose == Purpose::Drill {
-        let has_cluster = authorities == Authorities::Own && server_dir.join("db").exists();
+        let has_cluster = authorities == Authorities::Own && datastore::has_embedded(&server_dir);
         // Removing the drill would erase the agent's volumes.
         let is_agent = source.data_dir.join("agent/joined.json").exists();
         ensure!(!(has_cluster || is_agent) || drill::is_drill(&source.data_dir)?, drill::NO_SPARE_MACHINE);
@@ -112,7 +117,7 @@ pub async fn replace_state(
 
     // Locking creates a store, after which a server would no longer join another one. So what is refused even for an
     // empty store is refused first.
-    if !server_dir.join("db").exists() {
+    if !datastore::has_embedded(&server_dir) {
         refuse(choose(mode, Existing::Nothing, authorities, access), source)?;
     }
     eprintln!("[2/3] opening the store in {}", server_dir.display());

@@ -165,6 +165,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, is_drill, clock).await?;
     bootstrapping::ensure(&server).await?;
+    skiff_cluster::founding::note(&server.config.data_dir.join("server"), &server.api.store);
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;
     server_addresses::hold_vip(&stages.next(root, "virtual IP"), &server.config, server.api.store.clone());

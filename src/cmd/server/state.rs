@@ -9,8 +9,8 @@ use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_cluster::cluster::{self, MemberDirectory, PeerClient};
 use skiff_cluster::datastore::{self, OpenedDatastore};
-use skiff_cluster::encryption;
 use skiff_cluster::identities::open_identities;
+use skiff_cluster::{encryption, founding};
 use skiff_config::ServerConfig;
 use skiff_security::encryption::Keyring;
 use skiff_security::join::JoinToken;
@@ -87,6 +87,7 @@ async fn open_built_in(
     let joins = options.joins;
     let (store, opened) = tokio::join!(Store::open(options, scope), open_identities(config, &folder, clock));
     let store = store.with_context(|| format!("cannot open the store in {}", folder.join("db").display()))?;
+    founding::refuse_empty(&folder, &store)?;
     store.set_election_timeout(config.election_timeout).await;
     let (pki, token) = opened?;
     if !joins && config.server.is_some() && store.members().borrow().voters == [store.id()] {

@@ -114,6 +114,17 @@ impl Etcd {
         self.0.newest.fetch_max(revision(header), Ordering::Relaxed);
     }
 
+    /// Forgets the revisions that a restore has undone.
+    pub(super) fn roll_back_to(&self, revision: u64) {
+        self.0.newest.store(revision, Ordering::Relaxed);
+    }
+
+    /// An error that concerns the content of etcd, and so all endpoints.
+    pub(super) fn error(&self, kind: EtcdErrorKind, why: &str) -> EtcdError {
+        let endpoints: Vec<&str> = self.0.endpoints.iter().map(|(name, _)| &**name).collect();
+        EtcdError::new(kind, &endpoints.join(",").into(), why)
+    }
+
     /// Reads a key, linearizably.
     pub(super) async fn read(&self, key: Bytes) -> Result<Option<KeyValue>, EtcdError> {
         let response = self.read_small(RangeRequest { key, ..RangeRequest::default() }).await?;

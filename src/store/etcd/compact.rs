@@ -32,6 +32,11 @@ pub(super) async fn run(etcd: Etcd, role: watch::Receiver<Role>, mut health: wat
             true => tokio::time::sleep(FULL_PERIOD).await,
             false => drop(tokio::time::timeout(age, becomes_full(&mut health)).await),
         }
+
+        // A restore has taken the revisions back.
+        if etcd.newest() < before {
+            (before, compacted) = (FIRST, FIRST);
+        }
         let to = if is_full { etcd.newest() } else { before };
         if matches!(*role.borrow(), Role::Leader { .. }) && to > compacted {
             match compact(&etcd, to).await {

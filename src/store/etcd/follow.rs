@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::client::{Etcd, ResponseStream};
 use super::election::LeaderElection;
 use super::error::{EtcdError, EtcdErrorKind};
-use super::layout::{modified, signed};
+use super::layout::{decode, modified, signed};
 use super::lease::report_writable;
 use super::mirror::EtcdMirror;
 use super::proto::{EventType, RangeRequest, WatchEvent, WatchResponse, revision};
@@ -21,6 +21,7 @@ use crate::raft::Members;
 use crate::watch_cache::WatchCache;
 use skiff_base::clock::ClockRef;
 use skiff_object::Revision;
+use skiff_object::kind::NAMESPACE;
 
 /// Objects per read request.
 const PAGE_LEN: i64 = 250;
@@ -65,11 +66,15 @@ impl Follower {
     pub async fn run(mut self) {
         // After a working connection retry immediately: another endpoint may continue without a visible interruption.
         let mut retry = Duration::ZERO;
+        let mut is_just_read = true;
         loop {
-            let error = match self.follow(&mut retry).await {
+            let error = match self.follow(&mut retry, std::mem::take(&mut is_just_read)).await {
                 Ok(never) => match never {},
                 Err(error) if error.kind == EtcdErrorKind::Compacted => match self.relist().await {
-                    Ok(()) => continue,
+                    Ok(()) => {
+                        is_just_read = true;
+                        continue;
+                    }
                     Err(error) => error,
                 },
                 Err(error) => error,
@@ -83,7 +88,16 @@ impl Follower {
         }
     }
 
-    async fn follow(&mut self, retry: &mut Duration) -> Result<std::convert::Infallible, EtcdError> {
+    async fn follow(
+        &mut self,
+        retry: &mut Duration,
+        is_just_read: bool,
+    ) -> Result<std::convert::Infallible, EtcdError> {
+        // Before the watch: while nobody reads its missed events, they would hold up all answers on the connection.
+        if !is_just_read && (self.rolled_back(0).await? || self.has_diverged().await?) {
+            return Err(self.etcd.error(EtcdErrorKind::Compacted, "it has another history"));
+        }
+
         let mut responses = self.etcd.watch(self.mirror.state.revision().0 + 1).await?;
         let mut part = Vec::new();
         loop {
@@ -132,6 +146,19 @@ impl Follower {
         Ok(revision(self.etcd.range(head).await?.header.as_ref()) < ours)
     }
 
+    /// Whether etcd had other objects than the mirror at the mirror's revision. After a restore, new writes use the old
+    /// revisions again. They do not repeat the newest object, and they rarely lead to the same count.
+    async fn has_diverged(&self) -> Result<bool, EtcdError> {
+        let (state, layout) = (&self.mirror.state, self.etcd.layout());
+        let Some(newest) = state.objects.values().max_by_key(|object| object.revision()) else { return Ok(false) };
+        let revision = signed(state.revision().0);
+
+        let request = RangeRequest { key: layout.object(newest.key()), revision, ..RangeRequest::default() };
+        let stored = self.etcd.range(request).await?.kvs.pop().and_then(|kv| decode(newest.key().clone(), &kv).ok());
+        let count = self.etcd.range(RangeRequest { revision, ..layout.object_count() }).await?.count;
+        Ok(stored.is_none_or(|stored| stored.bytes() != newest.bytes()) || usize::try_from(count) != Ok(state.len()))
+    }
+
     fn apply_events(&mut self, events: &[WatchEvent]) {
         if events.is_empty() {
             return;
@@ -149,8 +176,14 @@ impl Follower {
 
     async fn relist(&mut self) -> Result<(), EtcdError> {
         let mut mirror = read_all(&self.etcd).await?;
+        // The nodes would end all pods. While the mirror has its leader, this server writes no objects there.
+        if cluster_id(&self.mirror).is_some_and(|id| cluster_id(&mirror) != Some(id)) {
+            return Err(self.etcd.error(EtcdErrorKind::Unavailable, "it no longer has this cluster: restore its data"));
+        }
+
         let rolled_back = mirror.state.revision() < self.mirror.state.revision();
         if rolled_back {
+            self.etcd.roll_back_to(mirror.state.revision().0);
             tracing::error!(
                 had = %self.mirror.state.revision(), now = %mirror.state.revision(),
                 "etcd's revision decreased: was it restored from a snapshot? clients must list again"
@@ -161,7 +194,9 @@ impl Follower {
                 self.watch_cache.publish(mirror.state.clone(), Vec::new(), self.clock.elapsed());
             }
             false => {
-                tracing::warn!("etcd compacted events that this server had not received: closing all watches");
+                tracing::warn!(
+                    "etcd was restored, or has compacted events that this server lacks: closing all watches"
+                );
                 self.watch_cache.reset(mirror.state.clone());
             }
         }
@@ -206,6 +241,11 @@ impl Follower {
             tracing::warn!(%error, "etcd is unreachable: serving reads from memory, rejecting writes");
         }
     }
+}
+
+/// The namespace `kube-system` lasts as long as its cluster.
+fn cluster_id(mirror: &EtcdMirror) -> Option<&str> {
+    Some(mirror.state.get(&NAMESPACE.key("", "kube-system"))?.meta().uid())
 }
 
 /// The number of `events` before the last revision, which may be incomplete.

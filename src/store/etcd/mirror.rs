@@ -104,7 +104,7 @@ impl EtcdMirror {
                 .objects
                 .iter()
                 .zip(other.state.objects.iter())
-                .all(|((one, object), (two, old))| one == two && object.revision() == old.revision());
+                .all(|((one, object), (two, old))| one == two && object.bytes() == old.bytes());
         if same {
             self.state.objects = other.state.objects.clone();
         }

@@ -1,0 +1,46 @@
+//! Keeps a server that has had a cluster from founding an empty one. Its agents trust its CAs, and would end their pods.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+
+use skiff_base::fs;
+use skiff_store::Store;
+
+/// In `server`, and so outside of the store.
+const MARKER: &str = "has-cluster";
+
+/// Records that the server in `server_dir` has a cluster, if its store has objects.
+pub fn note(server_dir: &Path, store: &Store) {
+    fs::create_marker((!store.state().is_empty()).then(|| marker(server_dir)));
+}
+
+/// Fails if the server has had a cluster, and its embedded store has just founded a new one.
+pub fn refuse_empty(server_dir: &Path, store: &Store) -> Result<()> {
+    // Only a leader has certainly applied its whole log.
+    if store.leads() && store.state().is_empty() { refuse_without_store(server_dir) } else { Ok(()) }
+}
+
+/// Fails if the server, whose embedded store is gone, has had a cluster.
+pub(crate) fn refuse_without_store(server_dir: &Path) -> Result<()> {
+    let cause = format!("the store in {} has lost its cluster", server_dir.join("db").display());
+    refuse(server_dir, &cause, "mount its disk, or run `skiff snapshot restore FILE`")
+}
+
+/// Fails with `cause` and `remedy` if the server has had a cluster.
+pub(crate) fn refuse(server_dir: &Path, cause: &str, remedy: &str) -> Result<()> {
+    ensure!(
+        !has_had_cluster(server_dir),
+        "{cause}, and an empty one would end all pods: {remedy}. To start with an empty cluster instead, delete {}",
+        marker(server_dir).display()
+    );
+    Ok(())
+}
+
+pub(crate) fn has_had_cluster(server_dir: &Path) -> bool {
+    marker(server_dir).exists()
+}
+
+fn marker(server_dir: &Path) -> PathBuf {
+    server_dir.join(MARKER)
+}
