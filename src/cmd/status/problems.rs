@@ -3,6 +3,7 @@
 //! An error is something that does not work now. A warning is something that will stop working, or leaves no reserve.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use super::process::Process;
 use super::report::{
@@ -11,6 +12,7 @@ use super::report::{
 use skiff_cluster::certificate::list::Validity;
 use skiff_ingress::node::{CANNOT_LISTEN, UNUSABLE_PORT};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
+use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
 use skiff_kubelet::usage::disk::Disk;
 use skiff_network::nft::UNFIT_HOST_NFT;
@@ -49,9 +51,14 @@ pub fn of_registration(nodes: &[ObjectRef], process: &Process) -> Option<Problem
     nodes.iter().all(|node| node.key().name() != name).then(|| problem.about("node", name))
 }
 
-pub fn of_store(health: &Health) -> Option<Problem> {
+pub fn of_store(health: &Health, datastore: Datastore) -> Option<Problem> {
     Some(match health {
         Health::Good => return None,
+        Health::DiskFull if datastore != Datastore::Embedded => Problem::error(
+            "StoreReadOnly",
+            "the store rejects writes: etcd has no space left",
+            "Delete objects or raise etcd's `--quota-backend-bytes`, then run `etcdctl defrag --cluster` and `etcdctl alarm disarm`.",
+        ),
         Health::DiskFull => Problem::error(
             "StoreReadOnly",
             "the store rejects writes: its disk has no space or no inodes left",
@@ -66,10 +73,16 @@ pub fn of_store(health: &Health) -> Option<Problem> {
             )
         }
         Health::Unreachable { reason } => {
-            let message = format!("etcd does not respond: {reason}");
-            Problem::error("DatastoreUnreachable", message, "Check etcd and `--datastore-endpoint`.")
+            let remedy =
+                "Check etcd and `--datastore-endpoint`. If you have replaced the certificates for etcd, restart skiff.";
+            Problem::error("DatastoreUnreachable", format!("etcd does not respond: {reason}"), remedy)
         }
     })
+}
+
+pub fn of_virtual_ip(ip: IpAddr, obstacle: &str) -> Problem {
+    let message = format!("this server cannot hold the virtual IP {ip}: {obstacle}");
+    Problem::warning("VirtualIpUnusable", message, "Correct `--control-plane-vip`.")
 }
 
 pub fn rejected(why: &str) -> Problem {
@@ -203,7 +216,7 @@ fn of_condition(node: &str, condition: &Condition) -> Option<Problem> {
 /// What a node has found on its machine. The message has the remedy.
 pub fn of_host(node: &str, reason: &str, message: &str) -> Problem {
     // Pods run in spite of these. A condition with several problems has only the reason of the first.
-    let minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED, UNFIT_HOST_NFT, UNUSABLE_PORT];
+    let minor = [host::CGROUPS_MISSING, host::OPEN_FILES_LIMITED, NOT_FORWARDED, UNFIT_HOST_NFT, UNUSABLE_PORT];
     // Any tenant can make the ingress try a port, which must not turn a warning into an error.
     let count = message.split(host::ALSO).filter(|part| !part.starts_with(CANNOT_LISTEN)).count();
     let is_minor = minor.contains(&reason) && count <= 1;

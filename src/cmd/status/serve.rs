@@ -1,5 +1,6 @@
 //! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,7 @@ pub struct StatusServer {
     drill_marker: Option<PathBuf>,
     /// For a server that has no member object yet.
     address: String,
+    virtual_ips: Vec<IpAddr>,
     ingress: Option<workloads::Ingress>,
     diagnoses: Turns,
 }
@@ -95,6 +97,7 @@ impl StatusServer {
             schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
             backups: if config.volume_backups.is_some() { Backups::On } else { Backups::Off },
             has_node: config.run_node,
+            virtual_ips: config.load_balancer.control_plane_vip.clone(),
             issues_certificates: config.certificates.is_some(),
             is_safe_mode: config.is_safe_mode,
             drill_marker: Some(drill::marker(&config.data_dir)).filter(|marker| marker.exists()),
@@ -126,11 +129,14 @@ impl StatusServer {
         let address = member.map_or_else(|| self.address.clone(), |member| member.address);
         report.api = ApiState { url: format!("https://{address}"), reachable: true };
         report.add(self.own_problems());
+        for ip in &self.virtual_ips {
+            report.add(skiff_network::lb::obstacle(*ip).await.map(|why| problems::of_virtual_ip(*ip, why)));
+        }
         if self.issues_certificates {
             report.add(super::acme::problems(api));
         }
 
-        let datastore = if api.store.is_external() { Datastore::Etcd } else { Datastore::Embedded };
+        let datastore = self.datastore();
         report.datastore = Some(datastore);
         report.servers = self.servers().await?;
         // The servers that reject this one only seem to be down.
@@ -199,9 +205,13 @@ impl StatusServer {
         .await
     }
 
+    fn datastore(&self) -> Datastore {
+        if self.cluster().api.store.is_external() { Datastore::Etcd } else { Datastore::Embedded }
+    }
+
     fn own_problems(&self) -> Vec<Problem> {
         let ClusterServer { api, backup, encryption, .. } = self.cluster();
-        let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow()));
+        let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow(), self.datastore()));
 
         if let Err(why) = tasks::check() {
             let remedy = "Please report this bug, with the file that `skiff status --bundle` writes.";
