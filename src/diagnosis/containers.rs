@@ -38,9 +38,6 @@ struct Container<'a> {
     name: &'a str,
     spec: &'a Tree,
     status: &'a Tree,
-    /// The pod's.
-    restart_policy: &'a str,
-    lacks_cluster_dns: bool,
     pod_spec: &'a Tree,
 }
 
@@ -193,8 +190,6 @@ fn own_delay_secs(spec: &Tree) -> i64 {
 fn containers<'a>(pod: &'a ObjectRef, tree: &'a Tree) -> Vec<Container<'a>> {
     let lists =
         [("spec.initContainers", "status.initContainerStatuses"), ("spec.containers", "status.containerStatuses")];
-    let restart_policy = tree.text("spec.restartPolicy");
-    let lacks_cluster_dns = addresses::lacks_cluster_dns(&tree["spec"]);
     let pod_spec = &tree["spec"];
 
     let mut all = Vec::new();
@@ -202,15 +197,7 @@ fn containers<'a>(pod: &'a ObjectRef, tree: &'a Tree) -> Vec<Container<'a>> {
         for status in tree.items(statuses).iter().take(CONTAINERS_MAX) {
             let name = status.text("name");
             let spec = tree.items(specs).iter().take(CONTAINERS_MAX).find(|spec| spec.text("name") == name);
-            all.extend(spec.map(|spec| Container {
-                pod,
-                name,
-                spec,
-                status,
-                restart_policy,
-                lacks_cluster_dns,
-                pod_spec,
-            }));
+            all.extend(spec.map(|spec| Container { pod, name, spec, status, pod_spec }));
         }
     }
     all
@@ -271,7 +258,7 @@ impl Container<'_> {
 
     /// The remedy for a failure with this `output`.
     fn advice(&self, reader: &Reader<'_>, output: &str) -> String {
-        let hint = if self.lacks_cluster_dns && output::has_unresolved_name(output) {
+        let hint = if addresses::lacks_cluster_dns(self.pod_spec) && output::has_unresolved_name(output) {
             Some(NODE_DNS.to_owned())
         } else {
             let of_objects = addresses::hint(reader, self.pod, output)
@@ -287,7 +274,8 @@ impl Container<'_> {
     fn is_fault(&self, problem: &Problem, exit: &Tree) -> bool {
         let time = |field: &str| Timestamp::parse(exit.text(field));
         let run_secs = time("finishedAt").zip(time("startedAt")).map_or(0, |(end, start)| end.secs_since(start));
-        problem.reason != "ExitsAtOnce" || (self.restart_policy == "Always" && run_secs < BATCH_SECS_MIN)
+        problem.reason != "ExitsAtOnce"
+            || (self.pod_spec.text("restartPolicy") == "Always" && run_secs < BATCH_SECS_MIN)
     }
 
     fn of_tiny_limit(&self) -> Option<Problem> {
