@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::pods::{self, State};
 use crate::problem::Problem;
-use crate::reader::{FAILURE_GRACE_SECS, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, condition, kubectl};
+use crate::reader::{FAILURE_GRACE_SECS, Reader, SILENT_GRACE_SECS, SLOW_GRACE_SECS, condition, kubectl, mentions};
 use crate::workloads::{owned_pods, workload_of};
 use skiff_object::kind::{DAEMON_SET, DEPLOYMENT, POD};
 use skiff_object::{ObjectRef, Tree, TreePath};
@@ -60,7 +60,10 @@ fn of_failed_pods(reader: &Reader<'_>, workload: &ObjectRef, replicas: &Replicas
     let owned = owned_pods(reader, workload);
     let owner_of = |pod: &ObjectRef| pod.meta().controller().map(|owner| owner.uid.clone());
     let is_current = owned.iter().copied().max_by_key(created).is_some_and(|newest| owner_of(newest) == owner_of(last));
-    let recent = failed.iter().filter(|pod| reader.age_secs(pod) < SILENT_GRACE_SECS).count();
+    // A pod that its node has rejected was never ready, so ready replicas show that the rejections are over.
+    let counts =
+        |pod: &ObjectRef| replicas.are_missing() || (reader.may_scan(pod) && mentions(pod, r#""containerStatuses""#));
+    let recent = failed.iter().filter(|pod| reader.age_secs(pod) < SILENT_GRACE_SECS && counts(pod)).count();
     let is_coming = owned.iter().any(|pod| reader.may_scan(pod) && pods::state(pod) == State::Unready);
     if !is_current || !(recent >= FAILURES_MIN || (replicas.are_missing() && !is_coming)) {
         return None;

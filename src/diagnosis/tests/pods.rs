@@ -255,9 +255,10 @@ fn causes_are_followed_only_as_far_as_the_reader_may_list() {
 fn a_deployment_whose_new_pods_all_fail_is_a_problem_until_one_of_them_lasts() {
     let deployment =
         |ready: i64| object(&DEPLOYMENT, "d", json!({"spec": {"replicas": 1}, "status": {"readyReplicas": ready}}));
-    let failed = |name: &str| {
-        owned(&object(&POD, name, json!({"status": {"phase": "Failed", "reason": "Evicted"}})), "ReplicaSet", "r")
-    };
+    let pod = |name: &str, status: Tree| owned(&object(&POD, name, json!({"status": status})), "ReplicaSet", "r");
+    let failed =
+        |name| pod(name, json!({"phase": "Failed", "reason": "Evicted", "containerStatuses": [{"name": "c"}]}));
+    let rejected = |name| pod(name, json!({"phase": "Failed", "reason": "Evicted"}));
     let mut all =
         vec![deployment(0), owned(&object(&REPLICA_SET, "r", json!({})), "Deployment", "d"), failed("p"), failed("q")];
     check(&all, "Evicted d>q");
@@ -267,6 +268,12 @@ fn a_deployment_whose_new_pods_all_fail_is_a_problem_until_one_of_them_lasts() {
     all.push(owned(&ready_pod("s"), "ReplicaSet", "r"));
     check(&all, "Evicted d>q");
     assert_eq!(found(&everything(&all), 4_000), "");
+
+    // Pods that never ran matter only while replicas are missing.
+    (all[2], all[3]) = (rejected("p"), rejected("q"));
+    check(&all, "");
+    all[0] = deployment(0);
+    check(&all, "Evicted d>q");
 }
 
 #[test]
