@@ -272,7 +272,7 @@ async fn open_note(config: &ServerConfig, folder: &Path, note: Vec<u8>) -> Resul
         }
     }
     bail!(
-        "--token does not match the cluster in etcd: `skiff token` prints the token on its servers. If etcd was restored \
+        "--token does not match the cluster in etcd: a running server has the token in its file server/token. If etcd was restored \
          from before a rotation, set the earlier token for one start"
     )
 }

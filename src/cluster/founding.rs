@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
+use crate::cluster::peer_discovery;
 use skiff_base::fs;
 use skiff_store::Store;
 
@@ -18,7 +19,18 @@ pub fn note(server_dir: &Path, store: &Store) {
 /// Fails if the server has had a cluster, and its embedded store has just founded a new one.
 pub fn refuse_empty(server_dir: &Path, store: &Store) -> Result<()> {
     // Only a leader has certainly applied its whole log.
-    if store.leads() && store.state().is_empty() { refuse_without_store(server_dir) } else { Ok(()) }
+    if !store.leads() || !store.state().is_empty() {
+        return Ok(());
+    }
+
+    // A restore beside the other servers would split the cluster.
+    ensure!(
+        peer_discovery::last_known(server_dir).is_empty() || !has_had_cluster(server_dir),
+        "the store in {dir}/db has lost its cluster, which has other servers: run `skiff member remove` for this server \
+         on one of them, move {dir} away, and start with --server",
+        dir = server_dir.display()
+    );
+    refuse_without_store(server_dir)
 }
 
 /// Fails if the server, whose embedded store is gone, has had a cluster.

@@ -10,7 +10,7 @@ mod join_members;
 mod leader_forwarder;
 mod member_directory;
 mod peer_client;
-mod peer_discovery;
+pub(crate) mod peer_discovery;
 mod serve;
 mod version;
 mod witness;

@@ -215,7 +215,7 @@ impl JoinTokens {
     pub async fn rotate(&self, new: &str) -> Result<JoinToken, Status> {
         let failed = |error: anyhow::Error| Status::internal(format!("{error:#}"));
         // Of two rotations at once, the second has to retire the token of the first.
-        let _adopting = self.adopting.lock().await;
+        let adopting = self.adopting.lock().await;
         let (stored, own) = self.rotation().await.map_err(failed)?;
         let next = stored.next(&own, new);
         let (sealing, text) = (self.sealing.clone(), serde_json::to_vec(&next).map_err(Status::internal)?);
@@ -232,6 +232,10 @@ impl JoinTokens {
         }
         let written = self.store.propose(Command::new(vec![write])).await;
         written.map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))?;
+
+        // With etcd, a restart needs the new token on this disk. If that fails now, `follow` logs it and tries again.
+        drop(adopting);
+        let _ = self.apply_rotation().await;
         Ok(JoinToken::new(SERVER, new, &self.authority_pem))
     }
 
