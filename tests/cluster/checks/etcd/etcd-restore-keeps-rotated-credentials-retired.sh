@@ -3,7 +3,7 @@
 # and the current administrator keeps access.
 . "$CHECKS/lib.sh"; . "$here/etcd.bash"
 restart() { lab stop $L 1; start 1 "$@" || broken "n1 does not start: $(tail -n 1 $D/1.log)"; }
-lab hosts $L 1; start_etcd; new=new-token-new-token
+lab hosts $L 1; start_etcd; new='new-token-new-token'
 restart "${server[@]}" --token $TOKEN --write-kubeconfig $D/kc
 lab stop $L 1; lab stop $L etcd; cp -a $D/etcd $D/snapshot; start_etcd; restart
 cat $D/1/server/tls/client-admin.{crt,key} >$D/old.pem
