@@ -2,7 +2,7 @@
 # An etcd that has lost its data is no order to end pods. A server that had a cluster there does not found an empty one with the same CAs,
 # whether it runs meanwhile or starts afterwards.
 . "$CHECKS/lib.sh"; . "$here/etcd.bash"
-runs() { local p c; for p in $(ip netns pids lab-$L-2); do for c in $(descendants $p); do grep -qsa 86401 /proc/$c/cmdline && echo yes && return; done; done; }
+runs() { [ -n "$(processes_with 2 86401)" ] && echo yes; }
 lab hosts $L 2; start_etcd
 start 1 "${server[@]}" --token $TOKEN --write-kubeconfig $D/kc || broken "no server"
 lab start $L 2 agent --server $API --token $TOKEN

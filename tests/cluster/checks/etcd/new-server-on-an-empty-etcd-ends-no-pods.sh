@@ -2,7 +2,7 @@
 # etcd has lost its data, and a server with an empty data directory founds a new cluster there. A server of the old cluster that still runs
 # does not serve the new cluster to its agents, so their pods keep running.
 . "$CHECKS/lib.sh"; . "$here/etcd.bash"
-runs() { local p c; for p in $(ip netns pids lab-$L-2); do for c in $(descendants $p); do grep -qsa 86401 /proc/$c/cmdline && echo yes && return; done; done; }
+runs() { [ -n "$(processes_with 2 86401)" ] && echo yes; }
 lab hosts $L 3; start_etcd
 start 1 "${server[@]}" --token $TOKEN --write-kubeconfig $D/kc || broken "no server"
 lab start $L 2 agent --server $API --token $TOKEN

@@ -1,13 +1,7 @@
 #!/usr/bin/env bash
 # A Plan checks a release with the flags that the service has now, not with those of its first installation.
 # A machine keeps its source of releases when `skiff install` gives it new flags.
-. "$CHECKS/lib.sh"; . "$here/machine.bash"
-new=v9.0.0+skiff9.0.0; site=$D/root/site; release=$site/$new; mkdir -p $release
-for file in $(command -v openssl) $(ldd "$(command -v openssl)" | grep -o '/[^ ]*'); do install -D $file $D/root$file; done
-cp "$CHECKS/../../../install.sh" $release/
-printf '#!/bin/sh\n[ "$*" != --version ] || exec echo skiff %s\nexec /new/skiff "$@"\n' $new >$release/skiff-"$(uname -m)"
-(cd $release && sha256sum install.sh skiff-* >sha256sum.txt) && openssl ecparam -genkey -name prime256v1 -noout -out $D/key &&
-  openssl pkey -in $D/key -pubout -out $site/key.pem && openssl dgst -sha256 -sign $D/key -out $release/sha256sum.txt{.sig,} || broken "no release"
+. "$CHECKS/lib.sh"; . "$here/machine.bash"; . "$here/release.bash"
 
 cases systemd <<'END'
 booted; new=v9.0.0+skiff9.0.0; flags='server --disable-agent --write-kubeconfig /root/kc'; unit=/etc/systemd/system/skiff.service

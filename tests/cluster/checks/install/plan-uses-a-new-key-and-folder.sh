@@ -1,13 +1,7 @@
 #!/usr/bin/env bash
 # `skiff install` with flags keeps the address of the releases, but not a key or a folder that this run replaces.
 # Afterwards a Plan refuses releases with the former key, and does not report success for a binary that the service no longer runs.
-. "$CHECKS/lib.sh"; . "$here/machine.bash"
-new=v9.0.0+skiff9.0.0; site=$D/root/site; release=$site/$new; mkdir -p $release
-for file in $(command -v openssl) $(ldd "$(command -v openssl)" | grep -o '/[^ ]*'); do install -D $file $D/root$file; done
-cp "$CHECKS/../../../install.sh" $release/
-printf '#!/bin/sh\n[ "$*" != --version ] || exec echo skiff %s\nexec /new/skiff "$@"\n' $new >$release/skiff-"$(uname -m)"
-(cd $release && sha256sum install.sh skiff-* >sha256sum.txt) && openssl ecparam -genkey -name prime256v1 -noout -out $D/key &&
-  openssl pkey -in $D/key -pubout -out $site/key.pem && openssl dgst -sha256 -sign $D/key -out $release/sha256sum.txt{.sig,} || broken "no release"
+. "$CHECKS/lib.sh"; . "$here/machine.bash"; . "$here/release.bash"
 
 openssl ecparam -genkey -name prime256v1 -noout | openssl pkey -pubout -out $site/other.pem || broken "no second key"
 

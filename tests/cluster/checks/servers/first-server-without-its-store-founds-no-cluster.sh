@@ -6,7 +6,7 @@
 servers 3; lab hosts $L 4
 lab start $L 4 agent --server $API --token $TOKEN; within 60 ready n4 || broken
 pod app 'exec sleep 86399' 'nodeName: n4'; running pod/app
-process() { local p; for p in $(ip netns pids lab-$L-4); do descendants $p; done | sort -u | while read -r p; do grep -qs 86399 /proc/$p/cmdline && echo $p; done; }
+process() { processes_with 4 86399; }
 before=$(process); [ -n "$before" ] || broken "the pod has no process"
 uid=$(field namespace/kube-system .metadata.uid)
 

@@ -5,7 +5,7 @@
 up 1 --disable-agent; lab hosts $L 2
 lab start $L 2 agent --server $API --token $TOKEN; within 60 ready n2 || broken
 pod app 'exec sleep 86399' 'nodeName: n2'; running pod/app
-process() { local p; for p in $(ip netns pids lab-$L-2); do descendants $p; done | sort -u | while read -r p; do grep -qs 86399 /proc/$p/cmdline && echo $p; done; }
+process() { processes_with 2 86399; }
 before=$(process); [ -n "$before" ] || broken "the pod has no process"
 
 lab stop $L 1; rm -rf $D/1/server/db; lab start $L 1; within 25 '[ "$(process)" != "$before" ]'
