@@ -38,10 +38,12 @@ in_network() { ip netns exec skiffvm "$@"; }
 # The machines' common disk. Copying these files through ssh would take minutes.
 make_disk() {
   local images=/var/lib/skiff/agent/images
-  "$sources/tools/lab/mkimage" "$image" "$dir/image.tar" >/dev/null
   cp "$SKIFF_BINARY" "$dir/skiff"
   cp "$(command -v restic)" "$sources/install.sh" "$image_dir"/{kernel,initrd,key} "$dir/"
   cp --sparse=always "$image_dir/base.img" "$dir/"
+  # A system for another processor brings its own BusyBox and restic. debugfs overwrites no file.
+  vm read /usr/bin/busybox "$dir/busybox" || cp "$(command -v busybox)" "$dir/"
+  "$sources/tools/lab/mkimage" "$image" "$dir/image.tar" --busybox "$dir/busybox" >/dev/null
 
   # The image's NFS server listens on random ports, which can be WireGuard's.
   env -C "$dir" debugfs -w -f - base.img >/dev/null 2>&1 <<COMMANDS
@@ -56,7 +58,7 @@ rm /etc/systemd/system/multi-user.target.wants/nfs-server.service
 COMMANDS
   # debugfs exits with 0 whatever happens.
   debugfs -R 'cat /root/skiff' "$dir/base.img" 2>/dev/null | cmp -s - "$dir/skiff" || fail "cannot write to $dir/base.img"
-  rm "$dir"/{image.tar,restic,install.sh,skiff}
+  rm "$dir"/{image.tar,busybox,restic,install.sh,skiff}
 }
 
 make_laptop() {
@@ -250,7 +252,7 @@ esac
 [ -f "$page" ] || usage
 [ -x "${SKIFF_BINARY:-}" ] || fail "set SKIFF_BINARY"
 for program in busybox nft restic "${KUBECTL:-kubectl}"; do command -v "$program" >/dev/null || fail "install $program"; done
-image_dir=$(realpath -m "${SKIFF_VM_DIR:-/var/tmp/skiff-vm}")
+image_dir=$(realpath -m "$("$sources/tools/vm.sh" dir)")
 
 if [ $mode = keep ]; then
   dir=$(realpath -m "$2")
