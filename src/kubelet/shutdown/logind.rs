@@ -18,6 +18,9 @@ const MANAGER: &str = "org.freedesktop.login1.Manager";
 const DROP_IN: &str = "/run/systemd/logind.conf.d/zz-skiff.conf";
 /// systemd's default for stopping a service.
 const LAST_STAGE_MAX: Duration = Duration::from_secs(90);
+/// logind reads its files some time after the signal.
+const RELOAD_CHECKS: u32 = 20;
+const RELOAD_CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogindError {
@@ -107,11 +110,8 @@ impl Logind {
 
     /// logind waits for 5 s by default. What it does not wait for is done when skiff's service stops.
     async fn allow_delay(&self, delay: Duration) -> Result<(), LogindError> {
-        let reply = self.property("InhibitDelayMaxUSec").await?;
-        let is_enough =
-            matches!(reply.body().deserialize()?, Variant::U64(micros) if Duration::from_micros(micros) >= delay);
         // A skiff that was started by hand leaves the machine's configuration alone.
-        if is_enough || std::env::var_os("NOTIFY_SOCKET").is_none() {
+        if self.waits_for(delay).await? || std::env::var_os("NOTIFY_SOCKET").is_none() {
             return Ok(());
         }
 
@@ -121,6 +121,25 @@ impl Logind {
             tracing::warn!(%error, "cannot write {DROP_IN}: set InhibitDelayMaxSec={} in logind.conf", delay.as_secs());
             return Ok(());
         }
-        Ok(systemd::reload("systemd-logind.service").await?)
+        systemd::reload("systemd-logind.service").await?;
+
+        // A later file may override this one, and Debian's SELinux policy does not let logind read it.
+        for _ in 0..RELOAD_CHECKS {
+            if self.waits_for(delay).await? {
+                return Ok(());
+            }
+            tokio::time::sleep(RELOAD_CHECK_PERIOD).await;
+        }
+        tracing::warn!(
+            "systemd-logind ignores {DROP_IN}, so other services may stop before the pods at a shutdown: set \
+             InhibitDelayMaxSec={} in /etc/systemd/logind.conf",
+            delay.as_secs()
+        );
+        Ok(())
+    }
+
+    async fn waits_for(&self, delay: Duration) -> Result<bool, LogindError> {
+        let reply = self.property("InhibitDelayMaxUSec").await?;
+        Ok(matches!(reply.body().deserialize()?, Variant::U64(micros) if Duration::from_micros(micros) >= delay))
     }
 }
