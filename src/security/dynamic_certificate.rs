@@ -94,3 +94,22 @@ impl ResolvesClientCert for DynamicCertificate {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ca::{Authority, Subject};
+
+    #[test]
+    fn a_printed_certificate_is_the_same_for_any_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let authority =
+            Authority::open(&folder.path().join("ca"), &folder.path().join("key"), "ca", 1_800_000_000).unwrap();
+        let [first, second] = [(); 2].map(|()| {
+            DynamicCertificate::new(authority.issue(&Subject::client("a", "b"), 1_800_000_000).unwrap()).unwrap()
+        });
+
+        assert_ne!(first.identity().key, second.identity().key);
+        assert_eq!(format!("{first:?}"), format!("{second:?}"));
+    }
+}

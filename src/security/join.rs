@@ -166,4 +166,11 @@ mod tests {
         assert_eq!(JoinToken::parse(&token.reveal()), token);
         assert_eq!(JoinToken::parse("abcdef.0123456789abcdef").secret(), token.secret());
     }
+
+    #[test]
+    fn a_printed_token_has_no_secret() {
+        let printed = |text: &str| format!("{:?}", JoinToken::parse(text));
+        assert_eq!(printed("K10ab::server:hush"), "K10ab::(secret)");
+        assert_eq!(printed("hush"), "K10::(secret)");
+    }
 }

@@ -430,4 +430,6 @@ impl Seal for KeyringSeal {
 }
 
 #[cfg(test)]
+mod mounted_tests;
+#[cfg(test)]
 mod tests;

@@ -1,8 +1,9 @@
 //! Changes of keys and rules. Existing data can always be decrypted.
 
+use super::kms::testing::{Answers, TestPlugin};
 use super::*;
 
-fn config(provider: &str) -> Option<Config> {
+pub(super) fn config(provider: &str) -> Option<Config> {
     let text = format!(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n- resources: [configmaps]\n  providers: [{provider}]\n"
     );
@@ -105,4 +106,56 @@ async fn the_name_of_a_removed_key_can_be_used_again() {
         let provider = format!("{{aesgcm: {{keys: [{{name: {name}, secret: {secret}}}]}}}}");
         ring.configure(config(&provider), 1, false).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn no_key_is_stored_or_used_that_a_kms_plugin_has_wrapped_wrongly() {
+    type Fault = fn(&mut Answers);
+    let faults: [(Fault, &str); 7] = [
+        (|answers| answers.version = "v1beta1", "version \"v1beta1\", expected v2"),
+        (|answers| answers.key_id.clear(), "a key ID of 0 bytes"),
+        (|answers| answers.key_id = "k".repeat(1025), "a key ID of 1025 bytes"),
+        (|answers| answers.ciphertext = Some(Vec::new()), "a ciphertext of 0 bytes"),
+        (|answers| answers.ciphertext = Some(vec![7; 1025]), "a ciphertext of 1025 bytes"),
+        (|answers| answers.annotation_bytes = 32 << 10, "annotations of 32769 bytes"),
+        (|answers| answers.ciphertext = Some(vec![7; 32]), "it cannot decrypt what it encrypted"),
+    ];
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("keys.json");
+    let ring = Keyring::open(file.clone()).unwrap();
+
+    for (fault, why) in faults {
+        let plugin = TestPlugin::start();
+        plugin.change(fault);
+        let error = ring.configure(config(&plugin.provider), 1, false).await.unwrap_err().to_string();
+        assert!(error.starts_with(&format!("KMS plugin \"vault\" returned an invalid response: {why}")), "{error}");
+        assert!(!file.exists() && !ring.seal().covers("configmaps"), "{why}");
+    }
+
+    ring.configure(config(&TestPlugin::start().provider), 1, false).await.unwrap();
+    assert!(file.exists() && ring.seal().covers("configmaps"));
+}
+
+#[test]
+fn a_copy_of_a_copy_of_the_rules_keeps_their_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let ring = Keyring::open(folder.path().join("keys.json")).unwrap();
+    ring.begin(1).unwrap();
+    let key = |seal: SealRef| skiff_base::seal::key_of(&seal.seal("secrets", b"a", b"").unwrap());
+    let copy = ring.seal().now();
+    let first = key(ring.seal());
+
+    ring.rotate(2).unwrap();
+    assert_ne!(key(ring.seal()), first);
+    assert_eq!(key(copy.now()), first);
+}
+
+#[test]
+fn a_printed_configuration_is_the_same_for_any_secret() {
+    let printed = |secret: &str| {
+        format!("{:?}", config(&format!("{{aesgcm: {{keys: [{{name: spring, secret: {secret}}}]}}}}")).unwrap())
+    };
+    let first = printed("MDEyMzQ1Njc4OWFiY2RlZg==");
+    assert!(first.contains("configmaps") && first.contains("spring"), "{first}");
+    assert_eq!(first, printed("MTEyMzQ1Njc4OWFiY2RlZg=="));
 }
