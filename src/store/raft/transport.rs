@@ -13,7 +13,7 @@ pub(crate) trait Transport: Send + 'static {
     fn send(&mut self, messages: Vec<Message>);
 
     /// Restricts sending to `members`.
-    fn keep(&mut self, _members: &dyn Fn(u64) -> bool) {}
+    fn keep(&mut self, members: &dyn Fn(u64) -> bool);
 }
 
 /// Messages and events from the network.
