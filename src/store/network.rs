@@ -48,3 +48,13 @@ impl Network for NoPeers {
         Box::pin(std::future::ready(Err(NetworkError::NoAddress { id: to })))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_single_server_has_no_address_of_another() {
+        assert_eq!(NoPeers.ask(2, PeerRequest::Messages, Bytes::new()).await, Err(NetworkError::NoAddress { id: 2 }));
+    }
+}

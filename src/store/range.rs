@@ -58,3 +58,13 @@ pub(super) fn ranges_of(key: &Key) -> [&str; 4] {
     let namespace = resource + key.namespace().len() + 1;
     ["", &text[..resource], &text[..namespace], text]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_printed_range_names_its_resource_and_namespace() {
+        assert_eq!(format!("{:?}", KeyRange::namespace(&GroupResource::new("", "pods"), "shop")), "pods/shop/*");
+    }
+}

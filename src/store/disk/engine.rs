@@ -324,3 +324,18 @@ fn open(dir: &Path) -> Result<sled::Db, EngineError> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_without_room_or_without_its_key_is_no_corruption() {
+        let full = Failure::Io(io::ErrorKind::StorageFull.into());
+        let keyless = Failure::Seal(SealError::NoKey { key: "k".into() });
+        for failure in [full, keyless] {
+            let error = EngineError::from(failure);
+            assert!(!error.is_corruption(), "{error}");
+        }
+    }
+}

@@ -159,3 +159,47 @@ impl WriteExt for Cursor {
         self.file.file.allocate(offset as u64, len as u64)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::{Disk, SystemDisk};
+
+    /// Cannot make names durable.
+    struct FailingDirectories;
+
+    impl Disk for FailingDirectories {
+        fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+            SystemDisk.create(path)
+        }
+        fn open(&self, path: &Path, writable: bool) -> io::Result<Box<dyn DiskFile>> {
+            SystemDisk.open(path, writable)
+        }
+        fn remove(&self, path: &Path) -> io::Result<()> {
+            SystemDisk.remove(path)
+        }
+        fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+            SystemDisk.rename(from, to)
+        }
+        fn sync_dir(&self, _: &Path) -> io::Result<()> {
+            Err(io::Error::other("I/O error"))
+        }
+    }
+
+    #[test]
+    fn no_file_is_deleted_after_a_rename_that_may_not_be_durable() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second, third] = ["1", "2", "3"].map(|name| dir.path().join(name));
+        std::fs::write(&first, "entries").unwrap();
+
+        let healthy = EngineFiles::new(SystemDisk::shared());
+        healthy.rename(&first, &second).unwrap();
+        assert!(healthy.failure().is_none() && !first.exists());
+
+        let failing = EngineFiles::new(Arc::new(FailingDirectories));
+        failing.rename(&second, &third).unwrap_err();
+        assert_eq!(failing.failure().as_deref(), Some("fsync of the folder: I/O error"));
+        failing.delete(&third).unwrap_err();
+        assert_eq!(std::fs::read(third).unwrap(), b"entries");
+    }
+}

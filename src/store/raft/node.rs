@@ -649,4 +649,45 @@ mod tests {
         let again = Node::new(1, node.log().clone(), &members, GIVEN.index, SystemRand::seeded(2));
         assert!(matches!(again.err(), Some(LogError::Failed { .. })));
     }
+
+    #[test]
+    fn a_follower_that_has_not_fetched_its_snapshot_is_offered_one_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut node, members) = given(dir.path());
+        let write = node.start_write().unwrap();
+        node.log().append(&write).unwrap();
+        node.written(0);
+
+        let answer = |kind| Message { term: GIVEN.term + 1, ..from_second(kind) };
+        node.campaign().unwrap();
+        node.receive(answer(MessageType::MsgRequestPreVoteResponse));
+        node.receive(answer(MessageType::MsgRequestVoteResponse));
+        node.set_offer(Some((GIVEN, &members)));
+
+        let offers_after = |node: &mut Node, message| {
+            node.receive(message);
+            kinds(&node.step().messages).contains(&MessageType::MsgSnapshot)
+        };
+        let has_no_entries = Message { reject: true, index: GIVEN.index, ..answer(MessageType::MsgAppendResponse) };
+        assert!(offers_after(&mut node, has_no_entries));
+        assert!(!offers_after(&mut node, answer(MessageType::MsgHeartbeatResponse)));
+
+        node.snapshot_failed(2);
+        assert!(offers_after(&mut node, answer(MessageType::MsgHeartbeatResponse)));
+    }
+
+    #[test]
+    fn an_entry_that_removes_the_last_voter_is_an_error_not_a_panic() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = member(dir.path());
+        let mut remove = |id| {
+            let change = Members::alone(id).raft_change(crate::Change::Remove(id)).unwrap();
+            let data = protobuf::Message::write_to_bytes(&change).unwrap();
+            node.change_members(&Entry { entry_type: EntryType::EntryConfChangeV2.into(), data, ..Entry::default() })
+        };
+
+        remove(3).unwrap();
+        assert_eq!(remove(2).unwrap(), Some(Members::alone(1)));
+        assert!(matches!(remove(1), Err(LogError::Failed { reason }) if reason.contains("removed all voters")));
+    }
 }
