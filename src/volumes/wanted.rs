@@ -160,6 +160,8 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
     use super::*;
 
     #[test]
@@ -175,6 +177,23 @@ mod tests {
         ] {
             let wanted = Wanted::inline("v", source, read_only);
             assert_eq!(wanted.mounted_at("/v".into()).may_relabel, expected, "{wanted:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_writable_volume_is_given_to_the_fs_group() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        fs::write(&file, "").unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+        // The process may always set its own group.
+        let spec = format!(r#"{{"spec": {{"securityContext": {{"fsGroup": {}}}}}}}"#, file.metadata().unwrap().gid());
+        let pod = Pod::parse(spec.as_bytes()).unwrap();
+
+        for (read_only, mode) in [(true, 0o600), (false, 0o660)] {
+            let wanted = Wanted::inline("v", Source::Csi(CsiSource::default()), read_only);
+            wanted.give_to_group(&pod, dir.path()).await.unwrap();
+            assert_eq!(file.metadata().unwrap().mode() & 0o777, mode);
         }
     }
 }

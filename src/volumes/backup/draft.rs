@@ -114,6 +114,9 @@ impl Draft {
 }
 
 #[cfg(test)]
+mod mounted_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -216,3 +216,26 @@ impl Sink for Batcher {
 fn cancelled() -> io::Error {
     io::Error::other("the copy was cancelled")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_ends_when_its_stream_is_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = dir.path().join("volume");
+        std::fs::create_dir(&volume).unwrap();
+        std::fs::write(volume.join("file"), "data").unwrap();
+        let scan = |wanted: Weak<()>| {
+            let (parts, _receiver) = sync_channel(1);
+            let mut batcher = Batcher { parts, wanted, data: Vec::new(), compared_bytes: 0, reported_bytes: 0 };
+            let scanned = batcher.scan(&volume, &dir.path().join("index"), None, Pass::Last, 0);
+            scanned.map(drop).map_err(|error| error.to_string())
+        };
+
+        let stream = Arc::new(());
+        assert_eq!(scan(Arc::downgrade(&stream)), Ok(()));
+        assert!(scan(Weak::new()).unwrap_err().contains("the copy was cancelled"));
+    }
+}

@@ -187,12 +187,14 @@ mod tests {
     fn an_error_has_the_output_but_not_the_arguments() {
         let error = run("sh", &["-c", "echo refused >&2; exit 24", "password"], None).unwrap_err();
         assert_eq!(error.to_string(), "sh failed (exit status: 24): refused");
+        assert_eq!(error.exit_code(), Some(24));
     }
 
     #[test]
     fn a_missing_program_is_reported_with_its_package() {
         let error = require("mount.nfs.absent").unwrap_err();
         assert!(error.to_string().contains("install the package nfs-common"), "{error}");
+        assert_eq!(error.exit_code(), None);
     }
 
     #[test]

@@ -156,3 +156,32 @@ fn a_copy_stops_at_the_end_of_its_room() {
     let error = fixture.staging.finish(&fixture.source, &|| false).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 }
+
+#[test]
+fn a_file_that_is_replaced_during_its_copy_is_left_to_the_frozen_pass() {
+    let replacements: [fn(PathBuf) -> io::Result<()>; 3] =
+        [|_| Ok(()), fs::create_dir, |path| symlink("/etc/passwd", path)];
+    for (replace, is_live) in replacements.into_iter().flat_map(|replace| [(replace, true), (replace, false)]) {
+        let mut fixture = Fixture::new(Extent::WHOLE);
+        fixture.write("file", 10, 1);
+        let file = fixture.at("file");
+        // A pass asks this between reading an entry's metadata and opening it.
+        let is_cancelled = || {
+            if file.symlink_metadata().is_ok_and(|meta| meta.is_file()) {
+                fs::remove_file(&file).and_then(|()| replace(file.clone())).unwrap();
+            }
+            false
+        };
+
+        let Fixture { source, staging, .. } = &mut fixture;
+        let begin = if is_live { Pass::live } else { Pass::frozen };
+        let passed = begin(source, &staging.dir, staging.rules, &is_cancelled).unwrap().run(&mut staging.tree);
+        assert_eq!(passed.is_ok(), is_live, "{:?}", passed.err());
+
+        if is_live {
+            assert_eq!(fs::read_dir(fixture.staging.dir().handle()).unwrap().count(), 0);
+            fixture.finish();
+            assert_eq!(fixture.differences(), "");
+        }
+    }
+}
