@@ -513,26 +513,4 @@ impl Memory {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{completed, snapshot_id};
-
-    #[test]
-    fn a_snapshot_that_has_had_an_object_stays_known() {
-        let ids = |digits: &str| -> BTreeSet<String> { digits.chars().map(snapshot_id).collect() };
-        let mut memory = Memory::default();
-        memory.note_snapshots(&ids("12"), &[]);
-        memory.note_snapshots(&ids("123"), &[completed("a", '3')]);
-        memory.note_snapshots(&ids("234"), &[]);
-        assert_eq!(memory.known, Some(ids("23")));
-    }
-
-    #[test]
-    fn prunes_keep_their_distance() {
-        let mut memory = Memory { pruned: Some(Duration::ZERO), ..Memory::default() };
-        memory.owe_prune(Duration::from_secs(1), PRUNE_PERIOD);
-        assert_eq!(memory.prune_due, Some(PRUNE_PERIOD));
-        memory.owe_prune(Duration::from_secs(2), REQUESTED_PRUNE_PERIOD);
-        assert_eq!(memory.prune_due, Some(REQUESTED_PRUNE_PERIOD));
-    }
-}
+mod tests;

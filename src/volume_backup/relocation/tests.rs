@@ -1,6 +1,7 @@
 //! The decisions against a model of two nodes, which is interrupted before each step.
 
 mod admission;
+mod execution;
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
