@@ -23,6 +23,8 @@ pub mod server;
 pub mod settings;
 pub mod shutdown;
 pub mod static_pods;
+#[cfg(test)]
+mod testing;
 pub mod usage;
 mod volume_jobs;
 pub mod volumes;
@@ -366,4 +368,47 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         clock: clock.clone(),
         cgroups,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_cri::v1::{LinuxRuntimeConfiguration, RuntimeConfigResponse, StatusRequest, StatusResponse};
+    use prost::Message;
+
+    use super::*;
+    use crate::testing::{RuntimeAnswer, TestNode};
+
+    /// The driver of a kubelet with `--cgroup-driver cgroupfs` and an external runtime.
+    async fn driver_with(runtime: fn(&str, &[u8]) -> RuntimeAnswer) -> CgroupDriver {
+        let node = TestNode::new(Vec::new(), runtime).await;
+        let config = Config { cgroup_driver: Some(CgroupDriver::Cgroupfs), ..node.ctx.config.clone() };
+        cgroup_driver(&config, &node.ctx.cri).await
+    }
+
+    #[tokio::test]
+    async fn the_cgroup_driver_that_an_external_runtime_reports_overrides_the_flag() {
+        let current = |method: &str, _: &[u8]| {
+            let linux = Some(LinuxRuntimeConfiguration { cgroup_driver: k8s_cri::v1::CgroupDriver::Systemd.into() });
+            Ok(if method == "RuntimeConfig" { RuntimeConfigResponse { linux }.encode_to_vec() } else { Vec::new() })
+        };
+        assert_eq!(driver_with(current).await, CgroupDriver::Systemd);
+
+        let containerd_1 = |method: &str, request: &[u8]| match method {
+            "Status" if StatusRequest::decode(request).unwrap().verbose => {
+                let config = r#"{"containerd": {"defaultRuntimeName": "r", "runtimes": {"r": {"options": {"SystemdCgroup": true}}}}}"#;
+                let info = [("config".to_owned(), config.to_owned())].into();
+                Ok(StatusResponse { info, ..StatusResponse::default() }.encode_to_vec())
+            }
+            _ => Err(tonic::Status::unimplemented(method)),
+        };
+        assert_eq!(driver_with(containerd_1).await, CgroupDriver::Systemd);
+
+        assert_eq!(driver_with(|method, _| Err(tonic::Status::unimplemented(method))).await, CgroupDriver::Cgroupfs);
+    }
+
+    #[tokio::test]
+    async fn a_printed_configuration_has_nothing_of_its_certificates() {
+        let printed = format!("{:?}", TestNode::with(Vec::new()).await.ctx.config);
+        assert!(printed.contains("tls: ServingTls, "), "{printed}");
+    }
 }

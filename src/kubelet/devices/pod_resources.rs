@@ -108,3 +108,60 @@ fn device(resources: &Resources, name: &str, id: &str) -> ResourceDevices {
     let topology = resources.get(name).and_then(|resource| resource.devices.get(id)?.topology.clone());
     ResourceDevices { resource_name: name.into(), device_ids: vec![id.into()], topology }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::devices::{Device, Resource, Source};
+    use crate::testing::{TestNode, object, pod_of};
+    use skiff_object::kind::POD;
+    use skiff_object::tree::json;
+
+    #[tokio::test]
+    async fn only_healthy_devices_are_allocatable() {
+        let node = TestNode::with(Vec::new()).await;
+        let devices = [("good", true), ("bad", false)]
+            .map(|(id, is_healthy)| (id.to_owned(), Device { is_healthy, ..Device::default() }));
+        let resource = Resource { source: Source::Disconnected, devices: devices.into() };
+        node.ctx.devices.send_replace([("a.io/gpu".to_owned(), resource)].into());
+
+        let good =
+            ResourceDevices { resource_name: "a.io/gpu".into(), device_ids: vec!["good".into()], topology: None };
+        assert_eq!(allocatable(&node.ctx), AllocatableResources { devices: vec![good], cpu_ids: Vec::new() });
+    }
+
+    #[test]
+    fn a_container_is_listed_with_the_devices_of_its_claims() {
+        let spec = json!({
+            "resourceClaims": [{"name": "gpu", "resourceClaimName": "training"}],
+            "containers": [{"name": "app", "resources": {"claims": [{"name": "gpu"}]}}, {"name": "proxy"}],
+        });
+        let device = dra::proto::Device {
+            requests: Vec::new(),
+            pool: "rack".into(),
+            name: "gpu-0".into(),
+            cdi_ids: vec!["a.io/gpu=0".into()],
+            share_id: Some("half".into()),
+        };
+        let record = dra::records::Record {
+            claim: dra::proto::ClaimId { namespace: "default".into(), uid: "c".into(), name: "training".into() },
+            devices: [("a.io".to_owned(), vec![device])].into(),
+            exclusive: Default::default(),
+            prepared_in: None,
+        };
+        let dir = tempfile::tempdir().unwrap();
+        dra::records::write(dir.path(), &[record]).unwrap();
+
+        let listed = of_pod(&pod_of(&object(&POD, "web", json!({"spec": spec}))), dir.path(), &Resources::new());
+        let devices = vec![ClaimResource {
+            cdi_devices: vec![CdiDevice { name: "a.io/gpu=0".into() }],
+            driver: "a.io".into(),
+            pool: "rack".into(),
+            device: "gpu-0".into(),
+            share_id: Some("half".into()),
+        }];
+        let claim = DynamicResource { claim_name: "training".into(), claim_namespace: "default".into(), devices };
+        assert_eq!(listed.containers[0].dynamic_resources, [claim]);
+        assert!(listed.containers[1].dynamic_resources.is_empty());
+    }
+}

@@ -185,3 +185,30 @@ impl<'a> PodClaims<'a> {
         Scope::blocking(move || records::write(&dir, &records).map(|()| lock)).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TestNode, object};
+    use skiff_object::kind::POD;
+    use skiff_object::tree::json;
+
+    #[tokio::test]
+    async fn a_damaged_record_holds_up_a_claim_only_if_the_scheduler_may_have_given_its_devices_away() {
+        let pod = |name: &str, phase: &str| {
+            object(&POD, name, json!({"spec": {"nodeName": "n1"}, "status": {"phase": phase}}))
+        };
+        for (owner, is_prepared) in [("running", true), ("ended", false), ("deleted", false)] {
+            let node = TestNode::with(vec![pod("running", "Running"), pod("ended", "Succeeded")]).await;
+            std::fs::create_dir(node.ctx.paths.pod(owner)).unwrap();
+            std::fs::write(node.ctx.paths.pod(owner).join(records::FILE), "damaged").unwrap();
+
+            let claim = ClaimId { namespace: "default".into(), uid: "c".into(), name: "c".into() };
+            let record =
+                Record { claim, devices: Default::default(), exclusive: Default::default(), prepared_in: None };
+            let result = PodClaims::read(&node.ctx, "new").await.prepare(record).await;
+            assert_eq!(matches!(result, Err(ClaimError::Unreadable(_))), !is_prepared, "{owner}: {result:?}");
+            assert_eq!(has_any(&node.ctx, "new"), is_prepared, "{owner}");
+        }
+    }
+}

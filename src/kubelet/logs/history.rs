@@ -226,4 +226,22 @@ mod tests {
         assert!(takes_space_of_pods(&paths, dir.path()));
         assert!(!takes_space_of_pods(&paths, Path::new("/proc")));
     }
+
+    #[tokio::test]
+    async fn only_retired_logs_make_room_for_the_runtime() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::of(dir.path());
+        let [current, retired] =
+            ["a_p_1/main/1.log", ".history/a_p_1/main.0.log.7"].map(|name| paths.pod_logs.join(name));
+        for file in [&current, &retired] {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "line").unwrap();
+        }
+        std::fs::create_dir_all(&paths.containerd).unwrap();
+
+        let on_another_disk = Paths { containerd: "/proc".into(), ..paths.clone() };
+        assert_eq!(reclaim_in(&on_another_disk).await, 0);
+        assert_eq!(reclaim_in(&paths).await, 1);
+        assert!(current.exists() && !retired.exists());
+    }
 }

@@ -297,4 +297,13 @@ mod tests {
         let names: Vec<&str> = status.items("declaredFeatures").iter().filter_map(|name| name.as_str()).collect();
         assert!(names.contains(&"RestartAllContainersOnContainerExits") && names.is_sorted_by(|a, b| a < b));
     }
+
+    #[test]
+    fn a_runtime_handler_shows_only_the_features_that_it_reports() {
+        let shown = |features| handler(&k8s_cri::v1::RuntimeHandler { name: "crun".into(), features });
+        let entry = |has_user_namespaces: bool| json!({"name": "crun", "features": {"recursiveReadOnlyMounts": false, "userNamespaces": has_user_namespaces}});
+        let features = k8s_cri::v1::RuntimeHandlerFeatures { user_namespaces: true, recursive_read_only_mounts: false };
+        assert_eq!(shown(Some(features)), entry(true));
+        assert_eq!(shown(None), entry(false));
+    }
 }

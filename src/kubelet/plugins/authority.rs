@@ -123,4 +123,24 @@ mod tests {
         let (request, _) = connection.accept().await.unwrap().unwrap();
         assert_eq!(request.uri().path(), "/a/B");
     }
+
+    #[tokio::test]
+    async fn an_invalid_frame_ends_the_connection_and_is_not_passed_on() {
+        let frame =
+            |kind, flags, stream, payload: &[u8]| Frame { kind, flags, stream, payload: payload.to_vec() }.encode();
+        let unfinished = frame(HEADERS, 0, 1, &[]);
+        let part = frame(CONTINUATION, 0, 1, &[0; FRAME_BYTES_MAX]);
+        for (what, frames) in [
+            ("too long", frame(0, 0, 1, &[0; FRAME_BYTES_MAX + 1])),
+            ("more padding than payload", frame(HEADERS, PADDED | END_HEADERS, 1, &[9, 0])),
+            ("an index beyond the table", frame(HEADERS, END_HEADERS, 1, &[0xfe])),
+            ("data among headers", [&unfinished[..], &frame(0, 0, 1, &[])].concat()),
+            ("another stream", [&unfinished[..], &frame(CONTINUATION, END_HEADERS, 3, &[])].concat()),
+            ("endless headers", [&unfinished[..], &part, &part, &part].concat()),
+        ] {
+            let mut passed_on = Vec::new();
+            let error = copy([&[0; PREFACE_BYTES][..], &frames].concat().as_slice(), &mut passed_on).await.unwrap_err();
+            assert_eq!((error.kind(), passed_on.len()), (io::ErrorKind::InvalidData, PREFACE_BYTES), "{what}");
+        }
+    }
 }

@@ -53,7 +53,11 @@ impl Listing {
 
 #[cfg(test)]
 mod tests {
+    use k8s_cri::v1::{ListContainersResponse, ListPodSandboxResponse};
+    use prost::Message;
+
     use super::*;
+    use crate::testing::{DEADLINE, TestNode};
 
     fn listing(running: &[&str], exited: &[&str]) -> Listing {
         let states = [(running, ContainerState::ContainerRunning), (exited, ContainerState::ContainerExited)];
@@ -70,5 +74,33 @@ mod tests {
         let mut exits: Vec<_> = current.exits_since(&previous).collect();
         exits.sort();
         assert_eq!(exits, ["brief", "exits", "removed"]);
+    }
+
+    #[tokio::test]
+    async fn the_first_listing_reports_the_containers_and_sandboxes_that_have_stopped() {
+        let container =
+            |id: &str, state: ContainerState| Container { id: id.into(), state: state.into(), ..Default::default() };
+        let sandbox =
+            |id: &str, state: PodSandboxState| PodSandbox { id: id.into(), state: state.into(), ..Default::default() };
+        let containers =
+            vec![container("a", ContainerState::ContainerRunning), container("b", ContainerState::ContainerExited)];
+        let items = vec![sandbox("c", PodSandboxState::SandboxReady), sandbox("d", PodSandboxState::SandboxNotready)];
+        let containers = ListContainersResponse { containers };
+        let sandboxes = ListPodSandboxResponse { items };
+        let node = TestNode::new(Vec::new(), move |method, _| match method {
+            "ListContainers" => Ok(containers.encode_to_vec()),
+            "ListPodSandbox" => Ok(sandboxes.encode_to_vec()),
+            _ => Ok(Vec::new()),
+        });
+        let node = node.await;
+
+        let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+        let mut exits = Vec::new();
+        tokio::select! {
+            () = run(&node.ctx.cri, |id| sender.send(id.to_owned()).unwrap()) => (),
+            _ = tokio::time::timeout(DEADLINE, receiver.recv_many(&mut exits, 4)) => (),
+        }
+        exits.sort();
+        assert_eq!(exits, ["b", "d"]);
     }
 }

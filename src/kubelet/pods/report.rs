@@ -251,6 +251,7 @@ pub async fn delete(client: &Client, pod: &Pod) -> Result<(), Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{TestNode, object, pod_of};
     use skiff_object::tree::json;
 
     fn begin(report: &mut Report, api: &Tree, seconds: u64) -> Option<Write> {
@@ -301,5 +302,22 @@ mod tests {
         let stale = json!({"conditions": [{"type": "DisruptionTarget", "status": "False"}]});
         let evicted = json!({"conditions": [{"type": "DisruptionTarget", "status": "True", "reason": BY_KUBELET}]});
         assert_eq!(with_others(&evicted, &stale), evicted);
+    }
+
+    #[tokio::test]
+    async fn a_status_of_which_the_server_drops_a_field_is_written_only_twice() {
+        let stored = json!({"phase": "Running"});
+        let in_api = object(&POD, "web", json!({"status": stored.clone()}));
+        let pod = pod_of(&in_api);
+        let node = TestNode::with(vec![in_api]).await;
+
+        let mut report = Report::default();
+        let mut patches = Vec::new();
+        for field in ["a", "a", "a", "a", "b"] {
+            report.send(&node.ctx, &pod, "web", &stored, json!({"phase": "Running", "dropped": field})).await.unwrap();
+            node.clock.advance(REPEAT.max);
+            patches.push(node.patches());
+        }
+        assert_eq!(patches, [1, 2, 2, 2, 3]);
     }
 }

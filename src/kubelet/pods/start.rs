@@ -360,7 +360,13 @@ pub(super) fn log_link(ctx: &Context, pod: &Pod, container: &str, id: &str) -> s
 
 #[cfg(test)]
 mod tests {
+    use k8s_cri::v1::RuntimeHandler;
+    use prost::Message;
+
     use super::*;
+    use crate::testing::{TestNode, object, pod_of};
+    use skiff_object::kind::POD;
+    use skiff_object::tree::json;
 
     #[test]
     fn only_a_network_that_is_not_ready_holds_up_a_sandbox() {
@@ -385,5 +391,30 @@ mod tests {
         let event = unlimited_event(&Pod::default(), &error);
         assert_eq!(event.reason, "FailedCreatePodContainer");
         assert!(event.message.contains("/kubepods") && event.message.contains("read-only"), "{event:?}");
+    }
+
+    #[tokio::test]
+    async fn a_pod_gets_a_user_namespace_only_from_a_handler_that_supports_it() {
+        let class = |handler: &str| object(&RUNTIME_CLASS, handler, json!({"handler": handler}));
+        let node = TestNode::new(vec![class("old"), class("unlisted")], |method, _| {
+            let runtime_handlers = [("old", false), ("", true)].map(|(name, user_namespaces)| RuntimeHandler {
+                name: name.into(),
+                features: Some(RuntimeHandlerFeatures { user_namespaces, recursive_read_only_mounts: true }),
+            });
+            let status = StatusResponse { runtime_handlers: runtime_handlers.into(), ..StatusResponse::default() };
+            Ok(if method == "Status" { status.encode_to_vec() } else { Vec::new() })
+        });
+        let node = node.await;
+        let mapping = async |name: &str, class: &str| {
+            let pod = pod_of(&object(&POD, name, json!({"spec": {"hostUsers": false, "runtimeClassName": class}})));
+            user_namespace(&node.ctx, &pod).await.map_err(|error| error.to_string())
+        };
+
+        let first = mapping("a", "").await.unwrap().unwrap();
+        assert_ne!(mapping("b", "").await.unwrap().unwrap(), first);
+        assert_eq!(mapping("a", "").await, Ok(Some(first)));
+        for class in ["old", "unlisted"] {
+            assert!(mapping("c", class).await.unwrap_err().contains("does not support user namespaces"), "{class}");
+        }
     }
 }

@@ -177,4 +177,27 @@ mod tests {
         assert_eq!(common_pool("kubelet:65536:196608", ""), 1..4);
         assert!(common_pool("kubelet:65536:65536", "kubelet:655360:65536").is_empty());
     }
+
+    #[test]
+    fn the_sandbox_its_containers_and_their_volumes_get_the_same_ids() {
+        let mapping = Mapping { host_id: 3 * IDS_PER_POD, container_id: 0, length: IDS_PER_POD };
+        let ids = vec![IdMapping { host_id: 196_608, container_id: 0, length: 65_536 }];
+        let expected = UserNamespace { mode: NamespaceMode::Pod.into(), uids: ids.clone(), gids: ids.clone() };
+        // The other namespaces stay as they are.
+        let before = NamespaceOption { pid: NamespaceMode::Container.into(), ..NamespaceOption::default() };
+        let after = Some(NamespaceOption { userns_options: Some(expected), ..before.clone() });
+
+        let mut sandbox = PodSandboxConfig::default();
+        sandbox.linux.get_or_insert_default().security_context.get_or_insert_default().namespace_options =
+            Some(before.clone());
+        mapping.apply_to_sandbox(&mut sandbox);
+        assert_eq!(sandbox.linux.unwrap().security_context.unwrap().namespace_options, after);
+
+        let mut container = ContainerConfig { mounts: vec![Default::default(); 2], ..ContainerConfig::default() };
+        container.linux.get_or_insert_default().security_context.get_or_insert_default().namespace_options =
+            Some(before);
+        mapping.apply_to_container(&mut container);
+        assert_eq!(container.linux.unwrap().security_context.unwrap().namespace_options, after);
+        assert!(container.mounts.iter().all(|mount| mount.uid_mappings == ids && mount.gid_mappings == ids));
+    }
 }

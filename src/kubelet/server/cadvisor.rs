@@ -187,3 +187,19 @@ fn device(number: &str) -> String {
     let link = fs::read_link(format!("/sys/dev/block/{number}")).unwrap_or_default();
     link.file_name().map_or_else(|| number.into(), |name| format!("/dev/{}", name.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_device_has_the_kernels_name_or_else_its_number() {
+        assert_eq!(device("4095:1"), "4095:1");
+
+        let partitions = fs::read_to_string("/proc/partitions").unwrap();
+        if let Some(line) = partitions.lines().nth(2) {
+            let [major, minor, _, name] = Vec::from_iter(line.split_whitespace())[..] else { panic!("{line}") };
+            assert_eq!(device(&format!("{major}:{minor}")), format!("/dev/{name}"));
+        }
+    }
+}

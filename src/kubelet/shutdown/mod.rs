@@ -153,11 +153,32 @@ async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<Pod>, seen: &See
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{DEADLINE, TestNode};
 
     #[test]
     fn a_shutdown_and_its_cancellation_are_events_of_the_node() {
         let events = [Notice::Begun, Notice::Cancelled].map(|notice| notice.event("n1"));
         assert!(events.iter().all(|event| event.reason == "Shutdown" && event.regarding.name == "n1"));
         assert_ne!(events[0].message, events[1].message, "equal Events would be counted as one");
+    }
+
+    #[tokio::test]
+    async fn a_node_is_ready_again_after_a_cancelled_shutdown_and_stops_at_the_next() {
+        let node = TestNode::with(Vec::new()).await;
+        let obstacle = Obstacle::default();
+        let shutdown = Shutdown::new(Periods::split(DEADLINE, Duration::ZERO), obstacle.clone());
+        // `attach` would also ask this machine's logind.
+        shutdown.kubelet.get_or_init(|| (node.ctx.clone(), Pods::new(&node.scope, node.ctx.clone())));
+
+        obstacle.send_replace(Some("another obstacle".into()));
+        shutdown.resume();
+        assert_eq!(obstacle.borrow().as_deref(), Some("another obstacle"));
+
+        for _ in 0..2 {
+            shutdown.stop_pods().await;
+            assert_eq!(obstacle.borrow().as_deref(), Some(SHUTTING_DOWN));
+            shutdown.resume();
+            assert_eq!(*obstacle.borrow(), None);
+        }
     }
 }

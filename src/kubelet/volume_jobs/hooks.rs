@@ -236,7 +236,14 @@ fn write(record: &Path, owed: &[Command]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use k8s_cri::v1::{Container, ExecSyncRequest, ExecSyncResponse, ListContainersRequest, ListContainersResponse};
+    use prost::Message;
+    use tokio::sync::mpsc;
+
     use super::*;
+    use crate::pods::manager::Pods;
+    use crate::server::Server;
+    use crate::testing::{DEADLINE, TestNode};
 
     #[test]
     fn untrusted_hooks_and_fsfreeze_do_not_run() {
@@ -270,5 +277,76 @@ mod tests {
 
         strike(&record, &command).unwrap();
         assert!(!record.exists());
+    }
+
+    fn owe(node: &TestNode, namespace: &str, program: &str) {
+        let command = Command {
+            title: program.into(),
+            namespace: namespace.into(),
+            pod_uid: "u".into(),
+            container: "db".into(),
+            arguments: vec![program.into()],
+            timeout_seconds: 30,
+        };
+        add(&node.ctx.paths.kubelet.join(RECORD), command).unwrap();
+    }
+
+    /// A node on which the container `db` of the pod `u` runs, and the programs that are executed in it.
+    async fn node_with_database() -> (TestNode, mpsc::UnboundedReceiver<String>) {
+        let (sender, executed) = mpsc::unbounded_channel();
+        let node = TestNode::new(Vec::new(), move |method, request| match method {
+            "ListContainers" => {
+                let labels = ListContainersRequest::decode(request).unwrap().filter.unwrap().label_selector;
+                let container = |(state, id): (ContainerState, String)| Container {
+                    id,
+                    state: state.into(),
+                    ..Container::default()
+                };
+                let running = format!("{}/{}", labels[POD_UID], labels[CONTAINER_NAME]);
+                let states =
+                    [(ContainerState::ContainerExited, "old".into()), (ContainerState::ContainerRunning, running)];
+                Ok(ListContainersResponse { containers: states.map(container).into() }.encode_to_vec())
+            }
+            "ExecSync" => {
+                let ExecSyncRequest { container_id, cmd, .. } = ExecSyncRequest::decode(request).unwrap();
+                assert_eq!(container_id, "u/db");
+                sender.send(cmd.concat()).unwrap();
+                Ok(ExecSyncResponse { exit_code: (cmd == ["false"]).into(), ..Default::default() }.encode_to_vec())
+            }
+            _ => Ok(Vec::new()),
+        });
+        (node.await, executed)
+    }
+
+    #[tokio::test]
+    async fn the_next_process_runs_each_owed_post_hook_once_and_the_last_one_first() {
+        let (node, mut executed) = node_with_database().await;
+        for (namespace, program) in [("shop", "unlock"), ("shop", "false"), ("bank", "bank"), ("", "of 0.3")] {
+            owe(&node, namespace, program);
+        }
+        recover(&node.ctx).await;
+
+        let mut programs = Vec::from_iter(std::iter::from_fn(|| executed.try_recv().ok()));
+        // Namespaces run beside each other.
+        programs.sort_by_key(|program| ["bank", "of 0.3"].iter().position(|other| other == program));
+        assert_eq!(programs, ["false", "unlock", "bank", "of 0.3"]);
+        assert!(!are_owed(&node.ctx));
+    }
+
+    #[tokio::test]
+    async fn a_post_hook_stays_owed_while_the_runtime_does_not_answer() {
+        let node = TestNode::new(Vec::new(), |_, _| Err(tonic::Status::unavailable("starting"))).await;
+        owe(&node, "shop", "unlock");
+        recover(&node.ctx).await;
+        assert!(are_owed(&node.ctx));
+    }
+
+    #[tokio::test]
+    async fn a_new_server_runs_an_owed_post_hook_without_being_asked() {
+        let (node, mut executed) = node_with_database().await;
+        owe(&node, "shop", "unlock");
+
+        let _server = Server::new(node.ctx.clone(), Pods::new(&node.scope, node.ctx.clone()), &node.scope);
+        assert_eq!(tokio::time::timeout(DEADLINE, executed.recv()).await.unwrap().unwrap(), "unlock");
     }
 }

@@ -82,3 +82,18 @@ async fn fill(
         error = disk_full => Err(error),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_valid_tag_lowers_the_room_that_a_restore_needs() {
+        let holes = |tags: &[&str]| {
+            let tags = tags.iter().map(ToString::to_string).collect();
+            hole_bytes(&Snapshot { id: String::new(), time: skiff_object::Timestamp::UNIX_EPOCH, tags, bytes: 0 })
+        };
+        assert_eq!(holes(&["skiff", "hole-bytes=4096"]), 4096);
+        assert_eq!(holes(&["skiff", "name=hole-bytes=1", "hole-bytes=-1"]), 0);
+    }
+}

@@ -195,3 +195,21 @@ async fn a_long_line_continues_in_further_syslog_messages() {
     assert_eq!(texts[..3].concat(), long);
     assert_eq!(texts[3..], ["", "short"]);
 }
+
+#[tokio::test]
+async fn each_line_is_one_datagram_without_framing() {
+    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("syslog+udp://{}", socket.local_addr().unwrap());
+    let destination = Destination::new(&url, Default::default(), None).unwrap();
+    let batch = batch(&["one", "two"]);
+    assert_eq!(destination.send(&Scope::root("test"), "n1", &encode::lines(&batch), now()).await, Reply::ACCEPTED);
+
+    for text in ["one", "two"] {
+        let mut datagram = [0; 200];
+        let len = tokio::time::timeout(crate::testing::DEADLINE, socket.recv(&mut datagram)).await.unwrap().unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&datagram[..len]),
+            format!("<14>1 {} n1 main a/p - - {text}", now().micros())
+        );
+    }
+}

@@ -110,7 +110,13 @@ async fn delete(bin_dir: &Path, plugin: &Tree, attachment: &Attachment) -> io::R
 
 #[cfg(test)]
 mod tests {
+    use k8s_cri::v1::{ListPodSandboxResponse, PodSandbox};
+    use prost::Message;
+
     use super::*;
+    use crate::config::Paths;
+    use crate::testing::TestNode;
+    use skiff_object::tree::json;
 
     #[test]
     fn only_the_addresses_of_sandboxes_count() {
@@ -122,5 +128,48 @@ mod tests {
             attachments(dir.path()),
             [Attachment { sandbox_id: "ab12".into(), interface: "eth0".into() }].into()
         );
+    }
+
+    /// Installs a CNI plugin that runs `script`, and gives an address to each of the sandboxes `aa` and `bb`.
+    fn install_plugin(paths: &Paths, script: &str) {
+        let state_dir = paths.kubelet.join("addresses");
+        for dir in [&state_dir, &paths.cni_conf, &paths.cni_bin] {
+            std::fs::create_dir_all(dir).unwrap();
+        }
+        std::fs::write(state_dir.join("10.0.0.2"), "aa eth0").unwrap();
+        std::fs::write(state_dir.join("10.0.0.3"), "bb eth1").unwrap();
+        let list =
+            json!({"cniVersion": "1.0.0", "plugins": [{"type": "plugin", "stateDir": state_dir.to_str().unwrap()}]});
+        std::fs::write(paths.cni_conf.join(CONFLIST), list.to_string()).unwrap();
+
+        // A file that this process has written may still be open in the child of another test, and could not be run.
+        std::fs::write(paths.cni_bin.join("text"), format!("#!/bin/sh\n{script}\n")).unwrap();
+        let mut install = std::process::Command::new("install");
+        assert!(install.args(["text", "plugin"]).current_dir(&paths.cni_bin).status().unwrap().success());
+    }
+
+    #[tokio::test]
+    async fn the_address_of_a_lost_sandbox_is_released_at_the_second_sweep() {
+        let node = TestNode::new(Vec::new(), |method, _| {
+            let items = vec![PodSandbox { id: "aa".into(), ..PodSandbox::default() }];
+            Ok(if method == "ListPodSandbox" { ListPodSandboxResponse { items }.encode_to_vec() } else { Vec::new() })
+        });
+        let node = node.await;
+        let pods = Pods::new(&node.scope, node.ctx.clone());
+        let calls = node.ctx.paths.cni_bin.join("plugin.log");
+        install_plugin(&node.ctx.paths, r#"echo "$CNI_COMMAND $CNI_CONTAINERID $CNI_IFNAME $(cat)" >>"$0.log""#);
+
+        let mut suspects = Suspects::default();
+        pods.release_addresses(&mut suspects).await.unwrap();
+        assert!(!calls.exists());
+
+        pods.release_addresses(&mut suspects).await.unwrap();
+        let config = plugin_config(&node.ctx.paths.cni_conf).unwrap();
+        assert_eq!(config.text("cniVersion"), "1.0.0");
+        assert_eq!(std::fs::read_to_string(calls).unwrap(), format!("DEL bb eth1 {config}\n"));
+
+        install_plugin(&node.ctx.paths, "cat >/dev/null; echo no lock; exit 1");
+        let error = pods.release_addresses(&mut suspects).await.unwrap_err();
+        assert_eq!(error.to_string(), "cannot release the address of a lost sandbox: no lock");
     }
 }

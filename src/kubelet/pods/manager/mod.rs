@@ -82,7 +82,20 @@ struct WorkerEntry {
 impl Pods {
     /// Starts the background tasks.
     pub fn start(scope: &Scope, ctx: ContextRef) -> Arc<Self> {
-        let pods = Arc::new(Self {
+        let pods = Self::new(scope, ctx);
+        scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
+        scope.supervise_with("static pods", pods.clone(), |pods| Box::pin(static_pods::run(&pods.ctx, pods)));
+        scope.supervise_with("mirror pods", pods.clone(), |pods| Box::pin(mirror::run(&pods.ctx, pods)));
+        scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
+        scope.supervise_with("pod cpu shares", pods.clone(), |pods| Box::pin(pods.share_cpu()));
+        scope.supervise_with("pod devices", pods.clone(), |pods| Box::pin(pods.follow_devices()));
+        scope.supervise_with("pod addresses and times", pods.clone(), |pods| Box::pin(pods.follow_machine()));
+        scope.supervise_with("pod sweep", pods.clone(), |pods| Box::pin(pods.sweep()));
+        pods
+    }
+
+    pub(crate) fn new(scope: &Scope, ctx: ContextRef) -> Arc<Self> {
+        Arc::new(Self {
             images: Arc::new(Images::new(ctx.config.settings.parallel_pulls_max)),
             ctx,
             scope: scope.child("pods"),
@@ -96,16 +109,7 @@ impl Pods {
             knows_static_pods: CancellationToken::new(),
             static_pod_ended: Notify::new(),
             mirrors_changed: Notify::new(),
-        });
-        scope.supervise_with("pods", pods.clone(), |pods| Box::pin(pods.follow()));
-        scope.supervise_with("static pods", pods.clone(), |pods| Box::pin(static_pods::run(&pods.ctx, pods)));
-        scope.supervise_with("mirror pods", pods.clone(), |pods| Box::pin(mirror::run(&pods.ctx, pods)));
-        scope.supervise_with("runtime events", pods.clone(), |pods| Box::pin(pods.listen()));
-        scope.supervise_with("pod cpu shares", pods.clone(), |pods| Box::pin(pods.share_cpu()));
-        scope.supervise_with("pod devices", pods.clone(), |pods| Box::pin(pods.follow_devices()));
-        scope.supervise_with("pod addresses and times", pods.clone(), |pods| Box::pin(pods.follow_machine()));
-        scope.supervise_with("pod sweep", pods.clone(), |pods| Box::pin(pods.sweep()));
-        pods
+        })
     }
 
     /// Finds a pod and its state in the runtime.

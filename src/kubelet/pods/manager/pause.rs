@@ -59,3 +59,85 @@ impl Paused {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_cri::v1::{Container, ContainerState, ContainerStatus, ContainerStatusResponse, ListContainersResponse};
+    use k8s_cri::v1::{ListPodSandboxResponse, PodSandbox, RunPodSandboxRequest};
+    use prost::Message;
+
+    use super::*;
+    use crate::testing::{DEADLINE, RuntimeAnswer, TestNode, object};
+    use crate::usage::stats;
+    use skiff_object::kind::POD;
+    use skiff_object::tree::json;
+
+    /// A node that the API gives the pod `web`.
+    async fn node_with_pod(runtime: impl Fn(&str, &[u8]) -> RuntimeAnswer + Send + Sync + 'static) -> TestNode {
+        let spec = json!({"nodeName": "n1", "containers": [{"name": "app", "image": "app"}]});
+        TestNode::new(vec![object(&POD, "web", json!({"spec": spec}))], runtime).await
+    }
+
+    /// Pauses the node before it learns of its pods.
+    async fn paused(node: &TestNode) -> Arc<Pods> {
+        let pods = Pods::new(&node.scope, node.ctx.clone());
+        pods.pause(|_| true).await;
+        pods.apply(pods.without_worker()).await;
+        pods
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_arrives_during_a_shutdown_starts_when_that_is_cancelled() {
+        let (sender, mut sandboxes) = tokio::sync::mpsc::unbounded_channel();
+        let node = node_with_pod(move |method, request| match method {
+            "RunPodSandbox" => {
+                sender
+                    .send(RunPodSandboxRequest::decode(request).unwrap().config.unwrap().metadata.unwrap().name)
+                    .unwrap();
+                Err(tonic::Status::aborted("the test ends here"))
+            }
+            _ => Ok(Vec::new()),
+        });
+        let node = node.await;
+        let pods = paused(&node).await;
+        assert!(pods.lock()["web"].handle.updates.borrow().is_paused);
+
+        pods.resume();
+        assert!(!pods.pauses_new.load(Relaxed));
+        assert_eq!(tokio::time::timeout(DEADLINE, sandboxes.recv()).await.unwrap().unwrap(), "web");
+    }
+
+    #[tokio::test]
+    async fn a_paused_pod_has_statistics_and_its_disk_is_measured_on_request() {
+        let state = ContainerState::ContainerRunning.into();
+        let node = node_with_pod(move |method, _| {
+            Ok(match method {
+                "ListPodSandbox" => {
+                    ListPodSandboxResponse { items: vec![PodSandbox { id: "s".into(), ..Default::default() }] }
+                        .encode_to_vec()
+                }
+                "ListContainers" => {
+                    let container =
+                        Container { id: "c".into(), pod_sandbox_id: "s".into(), state, ..Default::default() };
+                    ListContainersResponse { containers: vec![container] }.encode_to_vec()
+                }
+                "ContainerStatus" => {
+                    let status = Some(ContainerStatus { id: "c".into(), state, ..Default::default() });
+                    ContainerStatusResponse { status, ..Default::default() }.encode_to_vec()
+                }
+                _ => Vec::new(),
+            })
+        });
+        let node = node.await;
+        let pods = paused(&node).await;
+
+        let has_disk_usage = async |disks: bool| loop {
+            if let Some(pod) = stats::take(&node.ctx, &pods, disks).await.unwrap().pods.pop() {
+                break pod.local.is_some();
+            }
+        };
+        for disks in [false, true] {
+            assert_eq!(tokio::time::timeout(DEADLINE, has_disk_usage(disks)).await, Ok(disks));
+        }
+    }
+}
