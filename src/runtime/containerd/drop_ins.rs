@@ -134,4 +134,11 @@ mod tests {
             assert!(error.contains(why) && !error.contains("sesame"), "{error}");
         }
     }
+
+    #[test]
+    fn only_a_proxy_plugin_provides_a_snapshotter() {
+        let files = DropIns(parse("[proxy_plugins.stargz]\ntype = 'snapshot'\n[plugins.nydus]").unwrap());
+        assert!(files.has_plugin("stargz") && !files.has_plugin("nydus"));
+        assert!(!DropIns(Table::new()).has_plugin("stargz"));
+    }
 }

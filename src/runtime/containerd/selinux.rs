@@ -49,4 +49,10 @@ mod tests {
         assert!(!confines("1", "system_u:object_r:bin_t:s0\0"));
         assert!(!confines("1", "system_u:object_r:container_runtime_exec_t:s0\0"));
     }
+
+    #[test]
+    fn the_remedy_is_one_command_for_all_programs() {
+        let text = remedy(&["/usr/bin/containerd".into(), "/usr/sbin/runc".into()]);
+        assert!(text.ends_with("run `chcon -t bin_t /usr/bin/containerd /usr/sbin/runc`"), "{text}");
+    }
 }

@@ -281,4 +281,9 @@ mod tests {
     fn a_variable_needs_no_value() {
         assert_eq!(serde_json::from_str::<Variable>(r#"{"name": "A"}"#).unwrap().value, "");
     }
+
+    #[test]
+    fn a_printed_provider_has_neither_arguments_nor_variables() {
+        assert_eq!(format!("{:?}", provider("login sesame", Path::new("hush"))), r#""sh""#);
+    }
 }

@@ -384,4 +384,16 @@ mod tests {
             assert_eq!(repository(name), wanted);
         }
     }
+
+    #[test]
+    fn copies_of_a_secret_fill_a_record_only_up_to_its_limit() {
+        let mut access = Access::default();
+        let mut copies = (0..2 * SECRETS_MAX).map(|number| secret(&number.to_string(), "same"));
+        while access.has_room() {
+            assert!(access.add(&Access::of(Some(&copies.next().unwrap()))));
+        }
+
+        assert_eq!(access.kubernetes_secrets.len(), SECRETS_MAX);
+        assert!(access.holder(&[secret("unrecorded", "same")]).is_some());
+    }
 }

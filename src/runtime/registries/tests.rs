@@ -92,3 +92,8 @@ fn an_invalid_mirror_is_an_error_if_only_mirrors_may_be_used() {
     let error = Registries::parse("mirrors:\n  a: {endpoint: ['ftp://b']}", true, &mut Vec::new()).unwrap_err();
     assert!(error.to_string().starts_with("line 2: invalid address"), "{error}");
 }
+
+#[test]
+fn printed_registries_have_no_credentials() {
+    assert_eq!(format!("{:?}", parse(FILE)), r#"Registries { mirrors: ["*", "a.example", "b.example"], .. }"#);
+}
