@@ -305,3 +305,25 @@ async fn a_drill_reads_and_locks_but_changes_nothing() {
     assert!(drill.directory().await.unwrap().is_none());
     assert_eq!(tree_of(site.dir.path()), before);
 }
+
+#[tokio::test]
+async fn restic_is_told_not_to_retry_where_a_file_stands_in_for_a_folder() {
+    let site = Site::new();
+    let server = site.server();
+    let access = server.access("n1", &id(), Rights::Append).await.unwrap();
+    let location = PathBuf::from(server.storage.location(&id()));
+    std::fs::create_dir_all(&location).unwrap();
+    std::fs::write(location.join("snapshots"), "").unwrap();
+
+    assert_eq!(status(&server, &access, &format!("POST /snapshots/{}", hash("a")), "a").await, 403);
+}
+
+#[test]
+fn only_a_failure_of_the_directory_that_needs_an_operator_is_permanent() {
+    use std::io::ErrorKind::{NotFound, StaleNetworkFileHandle, TimedOut};
+    use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+
+    let status = |kind: std::io::ErrorKind| Error::File { path: PathBuf::new(), source: kind.into() }.status().as_u16();
+    assert_eq!([PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull].map(status), [403; 4]);
+    assert_eq!([NotFound, StaleNetworkFileHandle, TimedOut].map(status), [503; 3]);
+}

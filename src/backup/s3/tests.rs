@@ -212,3 +212,28 @@ async fn completing_an_upload_survives_errors_with_status_200() {
     s3.put(&path, "a.snapshot").await.unwrap();
     assert_eq!(completions.load(Ordering::SeqCst), 3);
 }
+
+#[test]
+fn only_a_refusal_that_needs_an_operator_is_permanent() {
+    let is_permanent = |error: S3Error| crate::repositories::Error::from(error).is_permanent();
+    for (status, code, expected) in [
+        (StatusCode::FORBIDDEN, "SignatureDoesNotMatch", true),
+        (StatusCode::NOT_FOUND, "NoSuchBucket", true),
+        (StatusCode::MOVED_PERMANENTLY, "PermanentRedirect", true),
+        (StatusCode::BAD_REQUEST, "RequestTimeout", false),
+        (StatusCode::SERVICE_UNAVAILABLE, "SlowDown", false),
+    ] {
+        let error = refusal("upload", status, &format!("<Error><Code>{code}</Code></Error>"));
+        assert_eq!(is_permanent(error), expected, "{code}");
+    }
+
+    assert!(is_permanent(S3Error::Bucket { bucket: "a/b".into() }));
+    assert!(!is_permanent(S3Error::Timeout { endpoint: "e".into(), seconds: 1 }));
+}
+
+#[test]
+fn a_printed_configuration_has_no_credentials() {
+    let (config, _) = server(|_, _| (200, Vec::new()));
+    let config = S3Config { session_token: Some("sesame".into()), ..config };
+    assert_eq!(format!("{config:?}"), format!("bucket b at {}", config.endpoint));
+}
