@@ -293,3 +293,40 @@ fn static_pods(source: &Source, plan: &Plan) -> Vec<String> {
     pods.retain(|key| source.distribution != Distribution::Kubeadm || !replaced.contains(key));
     pods
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_object::kind::STORAGE_CLASS;
+    use skiff_object::tree::json;
+    use skiff_object::{Object, Revision};
+
+    #[test]
+    fn a_claim_without_a_class_needs_the_provisioner_of_the_newest_default_class() {
+        let class = |name: &str, year: u32, is_default: bool| {
+            let metadata = json!({
+                "name": name,
+                "creationTimestamp": format!("{year}-01-01T00:00:00Z"),
+                "annotations": {"storageclass.kubernetes.io/is-default-class": is_default.to_string()},
+            });
+            let tree = json!({"metadata": metadata, "provisioner": format!("kubernetes.io/{name}")});
+            let key = STORAGE_CLASS.key("", name);
+            (key.as_str().to_owned(), Object::new(key, Revision(1), tree.to_string().into()))
+        };
+        let objects = Objects::from([
+            class("a", 2020, true),
+            class("b", 2022, true),
+            class("c", 2021, true),
+            class("d", 2023, false),
+        ]);
+        let node = NodeSupport { allows_sysctl: &|_| true, runtime_handlers: None, has_mount_options: |_| true };
+        let lacking = |spec: Tree| {
+            let mut needs = Needs { objects: &objects, node: &node, namespace: "shop", lacking: BTreeSet::new() };
+            needs.of_claim(&json!({"spec": spec}));
+            Vec::from_iter(needs.lacking)
+        };
+
+        assert_eq!(lacking(json!({})), ["volumes of the provisioner kubernetes.io/b"]);
+        assert!(lacking(json!({"storageClassName": ""})).is_empty(), "the empty name asks for no class");
+    }
+}
