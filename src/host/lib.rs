@@ -17,6 +17,8 @@ mod killall;
 mod layout;
 mod links;
 pub mod machine;
+#[cfg(test)]
+mod mounted_tests;
 mod neighbours;
 mod options;
 mod overrides;

@@ -171,3 +171,18 @@ pub fn is_for_service(variable: &str) -> bool {
 pub fn is_service_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"_.-".contains(&c))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_switch_that_is_on_by_default_can_be_turned_off() {
+        for (given, is_on) in [(None, true), (Some(""), true), (Some("false"), false)] {
+            let variables = given.map(|value| (Switch::SkipPlans.variable(), value.to_owned())).into_iter().collect();
+            let mut options = Options { variables };
+            options.default_to_on(Switch::SkipPlans);
+            assert_eq!(options.is_on(Switch::SkipPlans), is_on, "{given:?}");
+        }
+    }
+}

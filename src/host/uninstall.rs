@@ -3,7 +3,7 @@
 //! The programs go last, so that an interrupted run can be repeated.
 
 use std::fs;
-use std::io::{IsTerminal, Write};
+use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     let erases_data = !target.locations.is_empty();
     ensure!(erases_data || !names_data_dir || !target.services.is_empty(), "nothing was removed");
     if erases_data && !is_confirmed && std::io::stdin().is_terminal() {
-        confirm(&target)?;
+        confirm(&target, std::io::stdin().lock(), std::io::stderr())?;
     }
 
     let layout = Layout::chosen(options, &target.services.first().map(|it| it.layout.clone()).unwrap_or_default());
@@ -83,16 +83,12 @@ pub fn run(init: InitSystem, options: &Options, data_dir: Option<PathBuf>, is_co
     Ok(())
 }
 
-fn confirm(target: &Target) -> Result<()> {
+fn confirm(target: &Target, mut input: impl BufRead, mut output: impl Write) -> Result<()> {
     let dirs: Vec<_> = target.locations.iter().map(|it| it.data_dir.to_string_lossy()).collect();
-    write!(
-        std::io::stderr(),
-        "This erases the cluster's state and the local volumes in {}. Go on? [y/N] ",
-        dirs.join(" and ")
-    )?;
+    write!(output, "This erases the cluster's state and the local volumes in {}. Go on? [y/N] ", dirs.join(" and "))?;
 
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
+    input.read_line(&mut answer)?;
     ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was removed");
     Ok(())
 }
@@ -205,4 +201,30 @@ fn remove_programs(layout: &Layout) -> Result<()> {
 
     let programs = [layout.script("install"), layout.script("killall"), layout.script("uninstall"), layout.binary()];
     Ok(programs.iter().filter(|file| file.exists()).try_for_each(|file| remove_if_exists(file))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_yes_confirms_the_erasure_of_the_named_directories() {
+        let at = |dir: &str| Locations {
+            data_dir: dir.into(),
+            kubeconfig: PathBuf::new(),
+            config_file: None,
+            has_node: true,
+            needs_cni_plugin: false,
+        };
+        let target = Target { services: Vec::new(), locations: vec![at("/a"), at("/b")] };
+        let is_confirmed = |answer: &str| {
+            let mut question = Vec::new();
+            let result = confirm(&target, answer.as_bytes(), &mut question);
+            assert!(question.ends_with(b"local volumes in /a and /b. Go on? [y/N] "));
+            result.is_ok()
+        };
+
+        assert_eq!(["y\n", " Yes\r\n"].map(is_confirmed), [true; 2]);
+        assert_eq!(["", "\n", "n\ny\n", "yesterday\n"].map(is_confirmed), [false; 4]);
+    }
 }
