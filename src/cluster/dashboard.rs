@@ -103,3 +103,46 @@ async fn open_browser(url: &str) -> Result<()> {
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
 }
+
+#[cfg(test)]
+mod mounted_tests;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skiff_apiserver::server::{App, RequestHandler, serve};
+    use skiff_transport::listener::{Limits, PER_SOURCE_DEFAULT};
+
+    /// Advertises this address.
+    struct Advertising(&'static str);
+
+    impl RequestHandler for Advertising {
+        fn app(self: Arc<Self>) -> App {
+            let versions = format!(r#"{{"serverAddressByClientCIDRs": [{{"serverAddress": "{}"}}]}}"#, self.0);
+            Router::new().route("/api", axum::routing::get(move || std::future::ready(versions.clone()))).into()
+        }
+    }
+
+    #[tokio::test]
+    async fn no_loopback_address_is_offered_for_other_machines() {
+        let folder = tempfile::tempdir().unwrap();
+        let scope = skiff_base::service::Scope::root("test");
+        let pki = skiff_security::pki::Pki::open(folder.path(), Vec::new(), skiff_apiserver::testing::NOW).unwrap();
+
+        for (address, is_offered) in [("192.0.2.1:6443", true), ("127.0.0.1:6443", false), ("[::1]:6443", false)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let kubeconfig = folder.path().join("kubeconfig");
+            let text = format!(
+                "{{current-context: c, contexts: [{{name: c, context: {{cluster: k, user: u}}}}], users: [{{name: u, user: {{token: t}}}}], \
+                 clusters: [{{name: k, cluster: {{server: 'https://{}', insecure-skip-tls-verify: true}}}}]}}",
+                listener.local_addr().unwrap()
+            );
+            fs::write(&kubeconfig, text).unwrap();
+            let config = skiff_security::tls::server_config(pki.serving.current().clone(), &[]).unwrap();
+            serve(Arc::new(Advertising(address)), listener, config, Limits::authenticating(PER_SOURCE_DEFAULT), &scope);
+
+            assert_eq!(advertised_address(&kubeconfig).await, is_offered.then(|| address.parse().unwrap()));
+        }
+        scope.cancel();
+    }
+}

@@ -278,6 +278,7 @@ async fn with_connect_timeout(connecting: impl Future<Output = io::Result<BoxWir
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -318,5 +319,33 @@ mod tests {
         assert!(is_allowed(&["192.0.2.1:80", "[2001:db8::1]:80"]));
         assert!(!is_allowed(&["192.0.2.1:80", "127.0.0.1:80"]));
         assert!(!is_allowed(&["[fe80::1]:80"]));
+    }
+
+    #[tokio::test]
+    async fn a_host_name_that_stands_for_loopback_is_not_connected_to() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // With brackets it is no IP address, and the resolver needs no name server for it.
+        let refused = connect_to_host_name("[127.0.0.1]", listener.local_addr().unwrap().port()).await;
+        assert_eq!(refused.err().unwrap().to_string(), "address not allowed");
+    }
+
+    #[tokio::test]
+    async fn a_pod_is_reached_over_tls_whatever_its_certificate_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let scope = Scope::root("test");
+        let pki = Arc::new(Pki::open(folder.path(), Vec::new(), now_secs()).unwrap());
+        let (_, pod) = TestServer::start(&pki, &scope, Box::new(|_| None)).await;
+        let mut config = tls::unverified_client_config(None).unwrap();
+        config.alpn_protocols.clear();
+
+        let wire = connect_address((Ipv4Addr::LOCALHOST, pod.port).into()).await.unwrap();
+        let mut wire = secure(Arc::new(config), "pod.test", wire).await.unwrap();
+        wire.write_all(b"GET /open HTTP/1.1\r\nhost: pod.test\r\n\r\n").await.unwrap();
+        wire.flush().await.unwrap();
+
+        let mut start = [0; 12];
+        wire.read_exact(&mut start).await.unwrap();
+        assert_eq!(&start, b"HTTP/1.1 200");
+        scope.cancel();
     }
 }

@@ -16,5 +16,7 @@ pub mod kubeconfig;
 pub mod member;
 pub mod repositories;
 pub mod snapshot;
+#[cfg(test)]
+mod testing;
 pub mod token;
 pub mod tunnel;

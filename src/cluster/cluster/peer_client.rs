@@ -227,3 +227,15 @@ fn unknown_address(to: u64) -> Undelivered {
 fn unsent(status: Status) -> Undelivered {
     Undelivered { status, was_sent: false }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_to_a_server_without_an_address_can_be_repeated() {
+        let failure = PeerClient::new(MemberDirectory::new()).post(0xab, MESSAGES, Bytes::new()).await.err().unwrap();
+        assert!(!failure.was_sent && failure.status.is(Reason::ServiceUnavailable));
+        assert_eq!(failure.status.message, "the address of server ab is unknown");
+    }
+}

@@ -420,3 +420,81 @@ pub(crate) fn parse_body<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Resul
 fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::new(Reason::ServiceUnavailable, error.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::extract::FromRequestParts;
+
+    use super::*;
+    use crate::cluster::{MemberDirectory, hex};
+    use crate::testing::credentials;
+    use skiff_apiserver::testing::{World, world};
+
+    fn server_of(world: &World, folder: &std::path::Path) -> Arc<ClusterServer> {
+        let (pki, tokens) = credentials(folder, &world.api.store);
+        let peer_client = PeerClient::new(MemberDirectory::new());
+        peer_client.directory().open(world.api.store.clone());
+        let network = NetworkConfig {
+            cluster_cidrs: Vec::new(),
+            service_cidrs: Vec::new(),
+            node_ports: 30_000..=32_767,
+            cluster_dns: Vec::new(),
+            cluster_domain: "cluster.local".into(),
+            backend: Default::default(),
+            has_policies: true,
+            masquerades_ipv6: false,
+        };
+        Arc::new(ClusterServer {
+            api: world.api.clone(),
+            certificates: ServerCertificates::new(pki.clone(), peer_client.clone(), None),
+            peer_client,
+            pki,
+            network,
+            data_dir: folder.to_owned(),
+            backup: None,
+            encryption: None,
+            tokens,
+            repositories: None,
+        })
+    }
+
+    #[tokio::test]
+    async fn a_server_that_has_lost_its_data_replaces_only_the_member_with_its_name() {
+        let world = world().await;
+        let folder = tempfile::tempdir().unwrap();
+        let server = server_of(&world, folder.path());
+        let join = async |id: u64, name: &str, replaces: Option<u64>| {
+            let version = skiff_base::version::VERSION.into();
+            let member = Member { id: hex(id), name: name.into(), version, ..Member::default() };
+            let body =
+                serde_json::to_vec(&AddMemberRequest { member, replaces: replaces.map(hex).unwrap_or_default() });
+
+            let request = Request::new(Body::empty());
+            let state = RequestState::new(&request, world.admin(), std::time::Duration::ZERO);
+            let (mut parts, _) = request.into_parts();
+            parts.extensions.insert(state);
+            let context = RequestContext::from_request_parts(&mut parts, &()).await.unwrap();
+            add_member(State(server.clone()), context, body.unwrap().into())
+                .await
+                .map(drop)
+                .map_err(|status| status.message)
+        };
+        let members = || Vec::from_iter((2..=4).filter(|id| world.api.store.members().borrow().contains(*id)));
+        let may_call = |id: u64| {
+            let mut headers = HeaderMap::new();
+            headers.insert(FROM, hex(id).parse().unwrap());
+            server.learn(&headers).is_ok()
+        };
+
+        join(2, "b", None).await.unwrap();
+        assert!(join(3, "b", None).await.unwrap_err().contains("is in use"));
+        join(4, "c", Some(2)).await.unwrap();
+        assert_eq!((members(), may_call(2)), (vec![2, 4], true));
+
+        // The answer to the first request may get lost.
+        for _ in 0..2 {
+            join(3, "b", Some(2)).await.unwrap();
+            assert_eq!((members(), may_call(2), may_call(3)), (vec![3, 4], false, true));
+        }
+    }
+}

@@ -596,4 +596,26 @@ mod tests {
         );
         assert!(compare_clocks(&headers("no date"), now).is_ok(), "a missing header is accepted");
     }
+
+    #[tokio::test]
+    async fn an_agent_that_cannot_keep_its_keys_fails_instead_of_waiting_for_its_server() {
+        let folder = tempfile::tempdir().unwrap();
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let file = folder.path().join("empty");
+        std::fs::write(&file, "").unwrap();
+        let flags = format!(
+            "skiff agent --server=https://{} --token=sesame --node-name=edge-1 --node-ip=127.0.0.1 --data-dir={} --config={}",
+            silent.local_addr().unwrap(),
+            folder.path().display(),
+            file.display()
+        );
+        let Ok(skiff_config::Task::Agent(config)) =
+            skiff_config::parse(Vec::from_iter(flags.split(' ').map(Into::into)))
+        else {
+            panic!("no agent")
+        };
+
+        let Err(JoinError::Final(error)) = ask(&config, &AgentFiles(file), "/").await else { panic!("not final") };
+        assert!(format!("{error:#}").contains("/empty"), "{error:#}");
+    }
 }

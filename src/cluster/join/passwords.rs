@@ -112,32 +112,13 @@ pub fn revoke_for_server(scope: &Scope, store: Store, client: Client, node: Stri
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use futures_util::future::BoxFuture;
-
     use super::*;
-    use skiff_apiserver::Api;
     use skiff_apiserver::testing::{World, world};
-    use skiff_client::{Backend, WatchStream};
-    use skiff_object::{Answer, Call, User};
-
-    struct Local(Arc<Api>);
-
-    impl Backend for Local {
-        fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            self.0.handle(call)
-        }
-
-        fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
-            Box::pin(async move { self.0.watch(call) })
-        }
-    }
 
     /// A cluster in which the nodes `a` and `b` have the password `first`.
     async fn cluster() -> (World, Client) {
         let world = world().await;
-        let client = Client::new(Arc::new(Local(world.api.clone())), User::named("t", &["system:masters"]), "test");
+        let client = crate::testing::client(&world);
         world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": NAMESPACE}})).await;
         for node in ["a", "b"] {
             StoredPassword::of(&world.api.state(), node).replace(&client, "first").await.unwrap();

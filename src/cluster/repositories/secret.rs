@@ -90,3 +90,29 @@ fn bytes(secret: &ObjectRef, path: &str) -> Vec<u8> {
 fn text(secret: &ObjectRef, path: &str) -> String {
     String::from_utf8_lossy(&bytes(secret, path)).into_owned()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{client, credentials};
+
+    #[tokio::test]
+    async fn the_offered_token_is_deleted_and_the_key_stays() {
+        let world = skiff_apiserver::testing::world().await;
+        let folder = tempfile::tempdir().unwrap();
+        let secret = KeySecret { client: client(&world), tokens: credentials(folder.path(), &world.api.store).1 };
+        world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": SYSTEM}})).await;
+        secret.write(&StoredKey { sealed: b"key".to_vec(), ..StoredKey::default() }).await.unwrap();
+
+        let offer = json!({"metadata": {"name": TOKEN_SECRET}, "stringData": {"token": "K10ab::server:former\n"}});
+        world.ok("POST /api/v1/namespaces/kube-system/secrets", offer).await;
+        assert_eq!(secret.read().await.unwrap().offered_token.as_deref(), Some("former"));
+
+        // Another server may have deleted it already.
+        for _ in 0..2 {
+            secret.delete_offered_token().await.unwrap();
+            let state = secret.read().await.unwrap();
+            assert_eq!((state.offered_token, state.stored.unwrap().sealed), (None, b"key".to_vec()));
+        }
+    }
+}

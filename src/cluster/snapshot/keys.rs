@@ -116,3 +116,28 @@ impl KeySource for ServerKeys {
         Box::pin(async move { self.seal(lineage).await.map_err(KeyError::from) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_that_are_sealed_without_a_state_open_with_the_token_and_have_no_lineage() {
+        let folder = tempfile::tempdir().unwrap();
+        let (pki, tokens) = crate::testing::credentials(folder.path(), &skiff_store::Store::temporary().await);
+        let keyring = Keyring::open(folder.path().join("keys.json")).unwrap();
+        keyring.begin(1).unwrap();
+        let keys = ServerKeys {
+            files: pki.shared().unwrap(),
+            tls_dir: pki.folder().to_owned(),
+            authority_hash: String::new(),
+            settings: Settings::new(),
+            tokens,
+            keyring: keyring.clone(),
+        };
+
+        let sealed = SealedKeys::parse(&keys.sealed().await.unwrap()).unwrap();
+        assert!(sealed.lineage.is_none());
+        assert_eq!(sealed.open("sesame").unwrap().unwrap().encryption_keys, keyring.text());
+    }
+}

@@ -1,0 +1,40 @@
+//! Parts of a server for this crate's tests.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use crate::join::tokens::JoinTokens;
+use skiff_apiserver::Api;
+use skiff_apiserver::testing::{NOW, World};
+use skiff_client::{Backend, Client, WatchStream};
+use skiff_object::{Answer, Call, Status, User};
+use skiff_security::join::JoinToken;
+use skiff_security::pki::Pki;
+use skiff_store::Store;
+
+struct Local(Arc<Api>);
+
+impl Backend for Local {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
+        self.0.handle(call)
+    }
+
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<WatchStream, Status>> {
+        Box::pin(async move { self.0.watch(call) })
+    }
+}
+
+/// A client of an administrator.
+pub fn client(world: &World) -> Client {
+    Client::new(Arc::new(Local(world.api.clone())), User::named("t", &["system:masters"]), "test")
+}
+
+/// The certificates and tokens of a server whose token has the secret `sesame`.
+pub fn credentials(folder: &Path, store: &Store) -> (Arc<Pki>, Arc<JoinTokens>) {
+    let pki = Pki::open(&folder.join("tls"), Vec::new(), NOW).unwrap();
+    let token = JoinToken::ensure(&folder.join("token"), Some("sesame"), pki.server_ca.pem()).unwrap();
+    let tokens = JoinTokens::open(token, None, folder, &pki, (store.clone(), None)).unwrap();
+    (Arc::new(pki), tokens)
+}
