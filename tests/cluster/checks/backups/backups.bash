@@ -11,7 +11,7 @@ export RESTIC_CACHE_DIR=$D/restic-cache
 
 k() { on $host "${KUBECTL:-kubectl}" --cache-dir $D/cache -n $ns "$@"; }
 second() { host=2 LAB_KUBECONFIG=$D/kc2 "$@"; }   # runs a function against a server on host 2
-volume() { on $host timeout ${COMMAND_SECS:-150} skiff volume "$@" --kubeconfig "${LAB_KUBECONFIG:-$D/kc}" </dev/null; }
+volume() { on $host timeout $((${COMMAND_SECS:-150} * SLOWDOWN)) skiff volume "$@" --kubeconfig "${LAB_KUBECONFIG:-$D/kc}" </dev/null; }
 problems() { on $host env SKIFF_DATA_DIR=$D/$host skiff status -o json | jq -r '.problems[] | [.[] | strings] | join(" ")'; }
 
 # give_up TEXT: ends the check as wrong, after printing what the cluster says.
@@ -100,10 +100,10 @@ stock() (
 # unpack BACKUP: restores it with stock restic to $D/out/data.
 unpack() { rm -rf $D/out; must stock $(repository_of $1) restore $(field volumebackup/$1 .status.snapshotId) --target $D/out; }
 
-is_frozen() {
-  local group; group=kubepods-$(host_id 1)
-  grep -qsxE 'FROZEN|1' /sys/fs/cgroup/freezer/$group/{,*/}pod*/freezer.state /sys/fs/cgroup/$group/{,*/}pod*/cgroup.freeze
-}
+# Patterns for the files that tell whether a pod of host 1 is frozen, with both versions of cgroups and both drivers.
+FREEZERS=(/sys/fs/cgroup/{"freezer/kubepods-$(host_id 1)/"{,"*/"}"pod*/freezer.state","kubepods?$(host_id 1)*/"{,"*/"}"*pod*/cgroup.freeze"})
+# shellcheck disable=SC2068 # The patterns are expanded here.
+is_frozen() { grep -qsxE 'FROZEN|1' ${FREEZERS[@]}; }
 # restore_site: brings the cluster back on the empty host 2, with the steps of `skiff restore` for machines without a service.
 restore_site() {
   lab hosts $L 2

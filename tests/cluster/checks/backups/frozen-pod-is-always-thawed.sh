@@ -11,8 +11,8 @@ restarts() { field pod/busy '.status.containerStatuses[0].restartCount'; }
 copies() { find $D/1/storage -mindepth 1 -maxdepth 1 ! -path $dir | wc -l; }
 
 # A freeze lasts for as long as $D/stall exists.
-group=kubepods-$(host_id 1); touch $D/stall
-background 1 python3 $here/stall.py $dir/log $D/stall "/sys/fs/cgroup/freezer/$group/*/pod*/freezer.state" "/sys/fs/cgroup/$group/*/pod*/cgroup.freeze"
+touch $D/stall
+background 1 python3 $here/stall.py $dir/log $D/stall "${FREEZERS[@]}"
 within 30 grep -q 'on guard' $D/background.log || broken "$(tail -n 1 $D/background.log)"
 
 # Longer than the probe allows.

@@ -8,7 +8,7 @@ use_own_shim
 up 2; pod p1 '' 'nodeName: n1'; pod p2 '' 'nodeName: n2'; running pod/p1 pod/p2
 for name in p1 p2; do
   for websockets in true false; do
-    unread() { KUBECTL_REMOTE_COMMAND_WEBSOCKETS=$websockets on 1 timeout 20 "${KUBECTL:-kubectl}" exec -i $name -- sh -c 'sleep 1; echo last; exit 3' </dev/zero 2>$D/errors; echo $?; }
+    unread() { KUBECTL_REMOTE_COMMAND_WEBSOCKETS=$websockets on 1 timeout $((20 * SLOWDOWN)) "${KUBECTL:-kubectl}" exec -i $name -- sh -c 'sleep 1; echo last; exit 3' </dev/zero 2>$D/errors; echo $?; }
     is "$name, WebSocket $websockets" "(last 3 ?){3}" "$(for _ in 1 2 3; do unread; done | xargs)"
   done
 done

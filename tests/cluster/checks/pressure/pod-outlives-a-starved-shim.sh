@@ -3,7 +3,7 @@
 . "$CHECKS/lib.sh"
 up 1
 pod p 'exec sleep 4242'; running pod/p
-process=$(find /sys/fs/cgroup -path "*/pod$(field pod/p .metadata.uid)/*" -name cgroup.procs -exec cat {} + | sort -n | tail -n 1)
+process=$(pod_processes $(field pod/p .metadata.uid) | tail -n 1)
 shim=$(awk '$1 == "PPid:" { print $2 }' /proc/$process/status)
 grep -q containerd-shim /proc/$shim/comm || broken "the pod's shim is not found"
 debugger() { field pod/p .status.ephemeralContainerStatuses[0].state | jq -r 'keys[0]'; }

@@ -13,7 +13,7 @@ pod greedy 'until [ -e /signal/go ]; do sleep 0.2; done; cat /dev/zero >/cache/f
   "volumes: [{name: v, emptyDir: {medium: Memory}}, {name: w, emptyDir: {medium: Memory}}, {name: s, hostPath: {path: $D/signal}}]" \
   'volumeMounts: [{name: v, mountPath: /cache}, {name: w, mountPath: /more}, {name: s, mountPath: /signal}]'
 running pod/small pod/greedy
-processes() { find /sys/fs/cgroup -path "*/pod$1/*" -name cgroup.procs -exec cat {} + 2>/dev/null | wc -l; }
+processes() { pod_processes $1 | wc -l; }
 greedy=$(field pod/greedy .metadata.uid)
 [ "$(processes $greedy)" -gt 0 ] || broken "the pod's cgroup is not found"
 
