@@ -1,0 +1,70 @@
+#!/usr/bin/env bash
+# selinux.sh FILE - installs the file of a release on an emulated Debian 13 that enforces SELinux.
+#
+# An application must run without and with --selinux, also after a power cut. With the flag and the policy module of docs/node.md,
+# its volume gets the label of its container, and another pod cannot read it.
+# shellcheck source=tests/machine/systems/machine.bash
+. "$(dirname "$0")/machine.bash"
+[ -x "${1:-}" ] || usage
+
+installation() {
+  is "the mode" Enforcing "$(on 1 getenforce)"
+  on 1 './skiff install; . ./application.sh; deploy'
+  await_starts 1 1
+  await 1 'skiff status | grep "No problems"'
+}
+
+# The policy keeps logind from reading skiff's setting.
+shutdown_delay() {
+  await 1 'journalctl -u skiff | grep "set InhibitDelayMaxSec=70 in /etc/systemd/logind.conf"'
+  on 1 'echo InhibitDelayMaxSec=70 >>/etc/systemd/logind.conf'
+}
+
+# The pod gets the level $1.
+set_level() {
+  on 1 "kubectl patch deployment web -p 'spec: {strategy: {type: Recreate, rollingUpdate: null},
+    template: {spec: {terminationGracePeriodSeconds: 1, securityContext: {seLinuxOptions: {level: \"$1\"}}}}}'"
+}
+has_level() {
+  is "the container's label" "system_u:system_r:container_t:$1" "$(on 1 "ps -o label= -p \$(pgrep -f '[h]ttpd -f')")"
+  is "the volume's label" "system_u:object_r:container_file_t:$1" "$(on 1 'stat -c %C /var/lib/skiff/storage/pvc-*/index.html')"
+}
+
+relabelled_volume() {
+  # The commands of the manual.
+  sed -n '/^cat >skiff.cil/,/^semodule/p' "$SOURCES/docs/node.md" | vm 1 sh 'sh -e'
+  on 1 "echo 'selinux: true' >/etc/skiff/config.yaml; systemctl restart skiff"
+  set_level s0:c1,c2
+  await_starts 1 2
+  has_level s0:c1,c2
+  on 1 'echo text | kubectl exec -i deployment/web -- cat | grep -x text'
+  on 1 'kubectl logs deployment/web | grep -F 10.43.0.80'
+}
+
+# Root in another pod may not read the volume, although it has the directory.
+neighbour_is_kept_out() {
+  vm 1 sh 'kubectl apply -f -' <<END
+apiVersion: v1
+kind: Pod
+metadata: {name: neighbour}
+spec:
+  terminationGracePeriodSeconds: 1
+  volumes: [{name: v, hostPath: {path: $(on 1 'echo /var/lib/skiff/storage/pvc-*')}}]
+  containers: [{name: c, image: "skiff.test/busybox:1", command: [sleep, 1d], volumeMounts: [{name: v, mountPath: /v}]}]
+END
+  await 1 'kubectl exec neighbour -- true'
+  on 1 'kubectl exec neighbour -- cat /v/index.html 2>&1 | grep "Permission denied"; kubectl delete pod neighbour'
+}
+
+power_cut() {
+  vm 1 cut
+  vm 1 boot
+  await_starts 1 3
+  has_level s0:c1,c2
+  is "the mode" Enforcing "$(on 1 getenforce)"
+  is "warnings about the delay" "" "$(on 1 'journalctl -b -u skiff | sed -n /InhibitDelay/p')"
+}
+
+start 1 selinux
+provide 1 "$1"
+for name in installation shutdown_delay relabelled_volume neighbour_is_kept_out power_cut; do step $name; done
