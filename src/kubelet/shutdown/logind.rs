@@ -32,6 +32,14 @@ pub enum LogindError {
     Closed,
 }
 
+/// What has become of the time for which logind delays a shutdown.
+#[derive(PartialEq)]
+enum Delay {
+    Unchanged,
+    /// logind has been told to read a longer one.
+    Requested,
+}
+
 struct Logind {
     bus: Connection,
     signals: MessageStream,
@@ -54,8 +62,21 @@ fn is_missing(error: &zbus::Error) -> bool {
 }
 
 async fn follow(shutdown: &Shutdown) -> Result<(), LogindError> {
-    let mut logind = Logind::connect().await?;
-    logind.allow_delay(shutdown.delay()).await?;
+    let logind = Logind::connect().await?;
+    let delay = logind.allow_delay(shutdown.delay()).await?;
+
+    // The lock does not wait for this.
+    let bus = logind.bus.clone();
+    let confirmation = async {
+        if delay == Delay::Requested {
+            warn_unless_allowed(&bus, shutdown.delay()).await;
+        }
+        Ok(())
+    };
+    tokio::try_join!(hold_lock(logind, shutdown), confirmation).map(drop)
+}
+
+async fn hold_lock(mut logind: Logind, shutdown: &Shutdown) -> Result<(), LogindError> {
     loop {
         // logind gives no lock during a shutdown, which may have begun before this process did.
         let mut lock = None;
@@ -99,47 +120,51 @@ impl Logind {
     }
 
     async fn is_shutting_down(&self) -> Result<bool, LogindError> {
-        let reply = self.property("PreparingForShutdown").await?;
+        let reply = property(&self.bus, "PreparingForShutdown").await?;
         Ok(matches!(reply.body().deserialize()?, Variant::Bool(true)))
     }
 
-    async fn property(&self, name: &str) -> zbus::Result<Message> {
-        let interface = Some("org.freedesktop.DBus.Properties");
-        self.bus.call_method(Some(SERVICE), PATH, interface, "Get", &(MANAGER, name)).await
-    }
-
     /// logind waits for 5 s by default. What it does not wait for is done when skiff's service stops.
-    async fn allow_delay(&self, delay: Duration) -> Result<(), LogindError> {
+    async fn allow_delay(&self, delay: Duration) -> Result<Delay, LogindError> {
         // A skiff that was started by hand leaves the machine's configuration alone.
-        if self.waits_for(delay).await? || std::env::var_os("NOTIFY_SOCKET").is_none() {
-            return Ok(());
+        if waits_for(&self.bus, delay).await? || std::env::var_os("NOTIFY_SOCKET").is_none() {
+            return Ok(Delay::Unchanged);
         }
 
         let text = format!("# Written by skiff.\n[Login]\nInhibitDelayMaxSec={}\n", delay.as_secs());
         let dir = Path::new(DROP_IN).with_file_name("");
         if let Err(error) = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(DROP_IN, text)) {
             tracing::warn!(%error, "cannot write {DROP_IN}: set InhibitDelayMaxSec={} in logind.conf", delay.as_secs());
-            return Ok(());
+            return Ok(Delay::Unchanged);
         }
         systemd::reload("systemd-logind.service").await?;
+        Ok(Delay::Requested)
+    }
+}
 
-        // A later file may override this one, and Debian's SELinux policy does not let logind read it.
-        for _ in 0..RELOAD_CHECKS {
-            if self.waits_for(delay).await? {
-                return Ok(());
-            }
-            tokio::time::sleep(RELOAD_CHECK_PERIOD).await;
+/// A later file may override the drop-in, and Debian's SELinux policy does not let logind read it.
+async fn warn_unless_allowed(bus: &Connection, delay: Duration) {
+    for _ in 0..RELOAD_CHECKS {
+        // The calls for the lock report a failure of the bus.
+        if waits_for(bus, delay).await.unwrap_or(true) {
+            return;
         }
-        tracing::warn!(
-            "systemd-logind ignores {DROP_IN}, so other services may stop before the pods at a shutdown: set \
-             InhibitDelayMaxSec={} in /etc/systemd/logind.conf",
-            delay.as_secs()
-        );
-        Ok(())
+        tokio::time::sleep(RELOAD_CHECK_PERIOD).await;
     }
 
-    async fn waits_for(&self, delay: Duration) -> Result<bool, LogindError> {
-        let reply = self.property("InhibitDelayMaxUSec").await?;
-        Ok(matches!(reply.body().deserialize()?, Variant::U64(micros) if Duration::from_micros(micros) >= delay))
-    }
+    tracing::warn!(
+        "systemd-logind ignores {DROP_IN}, so other services may stop before the pods at a shutdown: set \
+         InhibitDelayMaxSec={} in the last file of /etc/systemd/logind.conf.d, and reboot",
+        delay.as_secs()
+    );
+}
+
+async fn waits_for(bus: &Connection, delay: Duration) -> Result<bool, LogindError> {
+    let reply = property(bus, "InhibitDelayMaxUSec").await?;
+    Ok(matches!(reply.body().deserialize()?, Variant::U64(micros) if Duration::from_micros(micros) >= delay))
+}
+
+async fn property(bus: &Connection, name: &str) -> zbus::Result<Message> {
+    let interface = Some("org.freedesktop.DBus.Properties");
+    bus.call_method(Some(SERVICE), PATH, interface, "Get", &(MANAGER, name)).await
 }

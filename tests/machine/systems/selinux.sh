@@ -16,8 +16,9 @@ installation() {
 
 # The policy keeps logind from reading skiff's setting.
 shutdown_delay() {
-  await 1 'journalctl -u skiff | grep "set InhibitDelayMaxSec=70 in /etc/systemd/logind.conf"'
-  on 1 'echo InhibitDelayMaxSec=70 >>/etc/systemd/logind.conf'
+  await 1 'journalctl -u skiff | grep "set InhibitDelayMaxSec=80 in the last file"'
+  on 1 'systemd-inhibit --list | grep skiff'
+  on 1 'mkdir -p /etc/systemd/logind.conf.d; printf "[Login]\nInhibitDelayMaxSec=80\n" >/etc/systemd/logind.conf.d/zz-skiff.conf; sync'
 }
 
 # The pod gets the level $1.
@@ -38,7 +39,10 @@ relabelled_volume() {
   await_starts 1 2
   has_level s0:c1,c2
   on 1 'echo text | kubectl exec -i deployment/web -- cat | grep -x text'
-  on 1 'kubectl logs deployment/web | grep -F 10.43.0.80'
+  on 1 'script -qec "kubectl exec -it deployment/web -- tty" /dev/null | grep -a /dev/pts'
+  # As the images of nginx and Apache do for their logs.
+  on 1 'kubectl exec deployment/web -- sh -c "echo reopened >>/proc/1/fd/2"'
+  await 1 'kubectl logs deployment/web | grep -x reopened'
 }
 
 # Root in another pod may not read the volume, although it has the directory.
@@ -62,7 +66,8 @@ power_cut() {
   await_starts 1 3
   has_level s0:c1,c2
   is "the mode" Enforcing "$(on 1 getenforce)"
-  is "warnings about the delay" "" "$(on 1 'journalctl -b -u skiff | sed -n /InhibitDelay/p')"
+  is "logind's delay" 't 80000000' "$(on 1 'busctl get-property org.freedesktop.login1 /org/freedesktop/login1 \
+    org.freedesktop.login1.Manager InhibitDelayMaxUSec')"
 }
 
 start 1 selinux
