@@ -25,6 +25,9 @@ pub fn with_own_mounts(test: impl FnOnce(&Path)) -> String {
     let mut command = Command::new("unshare");
     command.arg("--mount").arg(std::env::current_exe().expect("the program of this test"));
     command.args(["--exact", "--nocapture", thread.name().expect("a thread with the name of its test")]);
+    // The test may put its stand-ins for programs into `/usr/local/bin`, and files into its home.
+    command.env("PATH", format!("/usr/local/bin:{}", std::env::var("PATH").expect("a PATH")));
+    command.env("HOME", temporary.join("home"));
     let output = command.env(IS_INSIDE, "1").output().expect("util-linux's unshare");
 
     let printed = String::from_utf8_lossy(&output.stdout);
