@@ -37,13 +37,14 @@ limits() {
 }
 
 reboot() {
-  local emulator
+  local emulator features
   emulator=$(cat "$D/1/pid1")
   on 1 'reboot' || true
   timeout $WAIT_SECS tail --pid "$emulator" -f /dev/null || fail "the machine does not shut down"
   # Otherwise a container or a mount of skiff has kept the root file system from becoming read-only.
   qemu-img convert -O raw "$D/1/disk1.qcow2" "$D/disk.img"
-  ! dumpe2fs -h "$D/disk.img" 2>/dev/null | grep needs_recovery || fail "the shutdown has left the disk unclean"
+  features=$(dumpe2fs -h "$D/disk.img" | grep '^Filesystem features')
+  [[ $features != *needs_recovery* ]] || fail "the shutdown has left the disk unclean"
   rm "$D/disk.img"
 
   vm 1 boot
@@ -81,8 +82,8 @@ END
 
 removal() {
   on 1 'skiff uninstall'
-  is "what is left" "" "$(on 1 "ls -d /etc/init.d/skiff /etc/runlevels/*/skiff /var/lib/skiff /etc/skiff /usr/local/bin/* 2>/dev/null || true
-    pidof skiff supervise-daemon containerd pause || true; find /sys/fs/cgroup -name '*kubepods*'")"
+  is "what is left" end "$(on 1 "ls -d /etc/init.d/skiff /etc/runlevels/*/skiff /var/lib/skiff /etc/skiff /usr/local/bin/* 2>/dev/null || true
+    pidof skiff supervise-daemon containerd pause || true; find /sys/fs/cgroup -name '*kubepods*'; echo end")"
 }
 
 start 1 openrc

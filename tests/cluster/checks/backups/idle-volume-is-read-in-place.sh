@@ -5,7 +5,7 @@
 . "$here/backups.bash"
 site 1 --volume-backup-bandwidth-limit 1Mi; filled data n1 note; dir=$(directory_of data)
 # restic reads one count before the slow file, and the other after it.
-echo 0 >$dir/a; echo 0 >$dir/z; head -c 8M /dev/urandom >$dir/slow
+echo 0 >$dir/a; echo 0 >$dir/z; head -c $((8 * SLOWDOWN))M /dev/urandom >$dir/slow
 user db data; running pod/db; sleep 61
 is_reading() { [ -n "$(find $STORE -path "*/locks/*")" ]; }
 copies() { find $D/1/storage -maxdepth 1 -name '.copy-*' | wc -l; }

@@ -4,6 +4,8 @@
 . "$CHECKS/lib.sh"
 . $here/claims.bash
 up; truncate -s 16M $D/raw.img; disk raw; device=$(realpath $D/raw.dev)
+# After a failure, the kubelet's pin would keep the device.
+trap 'lab stop $L 1 KILL; losetup -nO NAME -j $device | xargs -r losetup -d; losetup -d $loops; clean_up' EXIT
 touch $D/calls; background 1 python3 $here/csi.py $D/1/agent/kubelet $D/calls
 within 40 'field csinode/n1 .spec.drivers | grep lab.example' || broken "the driver does not register"
 attachment() { k get volumeattachments -o name | grep .; }
