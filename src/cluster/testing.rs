@@ -38,3 +38,17 @@ pub fn credentials(folder: &Path, store: &Store) -> (Arc<Pki>, Arc<JoinTokens>) 
     let tokens = JoinTokens::open(token, None, folder, &pki, (store.clone(), None)).unwrap();
     (Arc::new(pki), tokens)
 }
+
+/// The settings of a cluster without address ranges.
+pub fn network() -> skiff_config::NetworkConfig {
+    skiff_config::NetworkConfig {
+        cluster_cidrs: Vec::new(),
+        service_cidrs: Vec::new(),
+        node_ports: 30_000..=32_767,
+        cluster_dns: Vec::new(),
+        cluster_domain: "cluster.local".into(),
+        backend: Default::default(),
+        has_policies: true,
+        masquerades_ipv6: false,
+    }
+}

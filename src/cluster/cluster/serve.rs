@@ -427,23 +427,14 @@ mod tests {
 
     use super::*;
     use crate::cluster::{MemberDirectory, hex};
-    use crate::testing::credentials;
+    use crate::testing::{credentials, network};
     use skiff_apiserver::testing::{World, world};
 
     fn server_of(world: &World, folder: &std::path::Path) -> Arc<ClusterServer> {
         let (pki, tokens) = credentials(folder, &world.api.store);
         let peer_client = PeerClient::new(MemberDirectory::new());
         peer_client.directory().open(world.api.store.clone());
-        let network = NetworkConfig {
-            cluster_cidrs: Vec::new(),
-            service_cidrs: Vec::new(),
-            node_ports: 30_000..=32_767,
-            cluster_dns: Vec::new(),
-            cluster_domain: "cluster.local".into(),
-            backend: Default::default(),
-            has_policies: true,
-            masquerades_ipv6: false,
-        };
+        let network = network();
         Arc::new(ClusterServer {
             api: world.api.clone(),
             certificates: ServerCertificates::new(pki.clone(), peer_client.clone(), None),

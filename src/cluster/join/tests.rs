@@ -9,6 +9,7 @@ use super::agent::{certificates, join};
 use super::{JoinRequest, JoinResponse, PROXY_USER};
 use crate::certificate_manager::test_server::{Join, TestServer, after, get, now_secs};
 use crate::certificate_manager::{AgentCertificates, CertificateSet};
+use crate::testing::network;
 use skiff_base::service::Scope;
 use skiff_config::components::Components;
 use skiff_config::{self as config, NetworkConfig, Task};
@@ -34,23 +35,13 @@ fn admitting(pki: &Arc<Pki>, is_long: &Arc<AtomicBool>, is_closed: &Arc<AtomicBo
         let client =
             |request: &str, subject: &Subject| pki.client_ca.sign_request(request, subject, life, now_secs()).unwrap();
         let serving = node_server(name, vec![name.clone()]);
-        let network = NetworkConfig {
-            cluster_cidrs: Vec::new(),
-            service_cidrs: Vec::new(),
-            node_ports: 30_000..=32_767,
-            cluster_dns: Vec::new(),
-            cluster_domain: "cluster.local".into(),
-            backend: Default::default(),
-            has_policies: true,
-            masquerades_ipv6: false,
-        };
         let answer = JoinResponse {
             kubelet: client(&request.kubelet, &node_client(name)),
             proxy: client(&request.proxy, &Subject::client(PROXY_USER, "")),
             serving: pki.server_ca.sign_request(&request.serving, &serving, life, now_secs()).unwrap(),
             server_ca: pki.server_ca.pem().to_owned(),
             client_ca: pki.client_ca.pem().to_owned(),
-            network: (&network).into(),
+            network: (&network()).into(),
             disabled: Components::default(),
             images: Default::default(),
         };

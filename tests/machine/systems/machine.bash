@@ -24,8 +24,7 @@ on() { vm "$1" sh "set -e; export SKIFF_INSTALL_WAIT_SECS=$WAIT_SECS; $2" </dev/
 # start I SYSTEM: boots a new machine. The image is built at its first use, and kept.
 start() {
   local image
-  # The default system has no suffix in the name of its directory.
-  local tool=(env -u SKIFF_VM_DIR SKIFF_VM_SYSTEM="${2#debian}" "$SOURCES/tools/vm.sh")
+  local tool=(env -u SKIFF_VM_DIR SKIFF_VM_SYSTEM="$2" "$SOURCES/tools/vm.sh")
   image=$("${tool[@]}" dir)
   [ -f "$image/base.img" ] || "${tool[@]}" build
 
