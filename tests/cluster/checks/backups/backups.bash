@@ -95,7 +95,7 @@ repository_of() { field volumebackup/$1 .status.repository; }
 stock() (
   settings=$(on 0 skiff volume restic-env $1 --token $TOKEN "${DESTINATION[@]}") || exit
   eval "$settings"
-  AWS_ACCESS_KEY_ID=${ACCESS_KEY:-} AWS_SECRET_ACCESS_KEY=${SECRET_KEY:-} on 0 timeout 100 restic "${@:2}"
+  AWS_ACCESS_KEY_ID=${ACCESS_KEY:-} AWS_SECRET_ACCESS_KEY=${SECRET_KEY:-} on 0 timeout $((100 * SLOWDOWN)) restic "${@:2}"
 )
 # unpack BACKUP: restores it with stock restic to $D/out/data.
 unpack() { rm -rf $D/out; must stock $(repository_of $1) restore $(field volumebackup/$1 .status.snapshotId) --target $D/out; }
@@ -111,5 +111,5 @@ restore_site() {
   lab start $L 2 server --write-kubeconfig $D/kc2 --token $TOKEN --volume-backup-schedule-cron never "${DESTINATION[@]}"
   export LAB_KUBECONFIG=$D/kc2; host=2
   await "the restored server" 'k get --raw /readyz'
-  must on 2 timeout 200 skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2 --replace-node n1
+  must on 2 timeout $((200 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2 --replace-node n1
 }

@@ -29,7 +29,7 @@ export LAB_KUBECONFIG=$D/kc2; host=2
 await "the restored server" 'k get --raw /readyz'
 # The snapshot names the folders of the lab that has saved it.
 separate_storage
-must on 2 timeout 200 skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2
+must on 2 timeout $((200 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2
 
 mkdir $D/expected; fill $D/expected || broken
 is "the object" value "$(field configmap/precious .data.key)"

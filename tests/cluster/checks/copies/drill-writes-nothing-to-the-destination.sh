@@ -26,7 +26,7 @@ is "a second drill that can reach them" ".*this machine can reach.*" \
 hide
 lab start $L 3 server --write-kubeconfig $D/kc3 --token $TOKEN "${DESTINATION[@]}" "${addresses[@]}" --snapshot-dir $STORE \
   --snapshot-schedule-cron '@every 2s' --snapshot-retention 1 --volume-backup-retention 1 --volume-backup-check-cron '@every 5s'
-must on 3 timeout 200 skiff restore --drill --step volumes --replace-all-nodes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
+must on 3 timeout $((200 * SLOWDOWN)) skiff restore --drill --step volumes --replace-all-nodes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
 is "the volumes" 'n3 first n3 second' "$(node_of one) $(cat $(directory_of one)/note) $(node_of two) $(cat $(directory_of two)/note)"
 is "a restore without --drill" fails "$(outcome on 3 skiff restore --step snapshot --token $TOKEN --data-dir $D/3 "${DESTINATION[@]}")"
 

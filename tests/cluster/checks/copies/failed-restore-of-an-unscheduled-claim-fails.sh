@@ -9,7 +9,7 @@ mv $repository/data $D/away; mkdir $repository/data
 must on 2 skiff restore --step snapshot --token $TOKEN --data-dir $D/2 --node-name n2 "${DESTINATION[@]}"
 lab start $L 2 server --write-kubeconfig $D/kc2 --token $TOKEN --volume-backup-schedule-cron never "${DESTINATION[@]}"
 export LAB_KUBECONFIG=$D/kc2; host=2
-again() { on 2 timeout 70 skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2; }
+again() { on 2 timeout $((70 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/2 --node-name n2 --kubeconfig $D/kc2; }
 again; is "the exit code" 1 $?
 rmdir $repository/data; mv $D/away $repository/data
 again; is "the node after a second run" n2 "$(node_of db)"

@@ -8,7 +8,7 @@ must volume move db --to n1; must on 1 skiff snapshot save --kubeconfig $D/kc
 lab stop $L 2; reinstall 1
 must on 1 skiff restore --step snapshot --token $TOKEN --data-dir $D/1 --node-name n1 "${DESTINATION[@]}"
 lab start $L 1; await "the server" 'k get --raw /readyz'
-must on 1 timeout 100 skiff restore --step volumes --data-dir $D/1 --node-name n1 --kubeconfig $D/kc
+must on 1 timeout $((100 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/1 --node-name n1 --kubeconfig $D/kc
 is "the restored data" monday "$(cat $(directory_of db)/note)"
 
 lab start $L 2

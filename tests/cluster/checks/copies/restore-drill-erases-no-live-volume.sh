@@ -13,7 +13,7 @@ must on 3 nft -f - <<<'table inet watch { chain out { type filter hook postrouti
 sent() { on 3 nft list table inet watch | grep -o 'packets [0-9]*'; }
 must on 3 skiff restore --step snapshot --token $TOKEN --data-dir $D/3 --node-name n3 "${DESTINATION[@]}"
 lab start $L 3 server --write-kubeconfig $D/kc3 --token $TOKEN "${DESTINATION[@]}" --volume-backup-schedule-cron never
-copy must on 3 timeout 100 skiff restore --step volumes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
+copy must on 3 timeout $((100 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/3 --node-name n3 --kubeconfig $D/kc3
 
 is "logs of a live pod" '.*has not connected.*' "$(copy k logs web 2>&1)"
 is "exec in it" fails "$(outcome copy k exec web -- true)"

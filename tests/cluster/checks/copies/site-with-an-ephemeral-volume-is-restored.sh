@@ -27,7 +27,7 @@ must on 1 skiff snapshot save --kubeconfig $D/kc
 reinstall 1
 must on 1 skiff restore --step snapshot --token $TOKEN --data-dir $D/1 --node-name n1 "${DESTINATION[@]}"
 lab start $L 1
-said=$(on 1 timeout 150 skiff restore --step volumes --data-dir $D/1 --node-name n1 --kubeconfig $D/kc 2>&1) || give_up "$said"
+said=$(on 1 timeout $((150 * SLOWDOWN)) skiff restore --step volumes --data-dir $D/1 --node-name n1 --kubeconfig $D/kc 2>&1) || give_up "$said"
 is "what the restore says" "$named" "$said"
 is "the ordinary volume" precious "$(cat $(directory_of db)/note)"
 is "the application runs" yes "$(works k exec deploy/web -- touch /scratch/new)"
