@@ -254,6 +254,8 @@ mod tests {
         let tolerating = |effect: &str| pod(json!({"tolerations": [{"operator": "Exists", "effect": effect}]}));
         assert_eq!(unbearable(&tolerating(""), memory), None);
         assert_eq!(unbearable(&tolerating("NoExecute"), memory).unwrap(), "MemoryPressure");
+        let exact = json!({"key": "node.kubernetes.io/memory-pressure", "operator": "Exists", "effect": "NoSchedule"});
+        assert_eq!(unbearable(&pod(json!({"tolerations": [exact]})), memory), None);
         assert_eq!(
             unbearable(&tolerating(""), Pressure { disk: true, ..memory }).unwrap(),
             "MemoryPressure DiskPressure"
