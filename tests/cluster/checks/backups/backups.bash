@@ -63,7 +63,7 @@ first_sight() { user $1 $1 "cat /data/$2; echo end; exec sleep 1d" >&2; within 1
 # stateful NAME IMAGE CODE [FIELDS OF THE POD]: a StatefulSet with the claim NAME at /data, and the ledger.
 stateful() {
   apply <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: $1}, spec: {selector: {matchLabels: {app: $1}},
-    template: {metadata: {labels: {app: $1}}, spec: {terminationGracePeriodSeconds: 2,
+    template: {metadata: {labels: {app: $1}}, spec: {terminationGracePeriodSeconds: ${GRACE_SECS:-2},
       volumes: [{name: d, persistentVolumeClaim: {claimName: $1}}, {name: l, hostPath: {path: $LEDGER, type: DirectoryOrCreate}}],
       containers: [{name: c, image: '$2', command: [sh, -c, $(jq -n --arg code "$3" '$code')],
         volumeMounts: [{name: d, mountPath: /data}, {name: l, mountPath: /ledger}]}], ${4:-}}}}}"

@@ -5,16 +5,15 @@
 . "$CHECKS/backups/backups.bash"
 site 2
 files_on() { find $D/$1/storage -name log 2>/dev/null | wc -l; }
-# The finalizer keeps the move in this phase.
+# The writer ignores the signal to stop, so its grace period keeps the move in this phase.
 begin_move() {
-  k patch pod db-0 --type merge -p '{"metadata":{"finalizers":["example.com/keep"]}}' >/dev/null
   request VolumeMove $1 'claimName: db, nodeName: n2'
   await "the stop of the pod" "[ \"\$(phase volumemove/$1)\" = Stopping ] && [ \"\$(field pod/db-0 .metadata.deletionTimestamp)\" ]"
   [ $(files_on 2) = 1 ] || broken "the move has no copy yet"
 }
-release_pod() { k patch pod db-0 --type merge -p '{"metadata":{"finalizers":null}}' >/dev/null; }
+release_pod() { k delete pod db-0 --grace-period 1 >/dev/null; }
 
-writer db n1
+GRACE_SECS=600 writer db n1
 begin_move cancelled
 k delete volumemove cancelled --wait=false >/dev/null
 await "the end of the hold" '[ $(holds) = 0 ]'

@@ -5,9 +5,11 @@
 site 1
 filled db n1 first
 # As process 1, the shell ignores the signal to stop.
-user writer db 'while true; do echo line >>/data/log; sleep 0.1; done'; running pod/writer
-must k delete pod writer --grace-period 20 --wait=false
-backup db during
+user writer db 'until [ -e /data/end ]; do echo line >>/data/log; sleep 0.1; done'; running pod/writer
+must k delete pod writer --grace-period 600 --wait=false
+request VolumeBackup during 'claimName: db'
+await "an attempt that meets the pod" "grep -aq 'cannot freeze the pods for a backup; retrying' $D/1.log"
+touch $(directory_of db)/end
+completes volumebackup/during
 is "the guarantee" Frozen "$(field volumebackup/during .status.consistency)"
-is "an attempt that has met the pod" yes "$(grep -aq 'cannot freeze the pods for a backup; retrying' $D/1.log && echo yes)"
 tally
