@@ -3,7 +3,7 @@
 //! `kubepods` has the limits of Node Allocatable. It contains guaranteed pods (`pod<uid>`), and `burstable` and
 //! `besteffort` with the pods of these classes. The container runtime creates the cgroups of containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -192,6 +192,14 @@ impl Cgroups {
         processes_in(self.pod_dirs(uid))
     }
 
+    /// The cgroups of the pod's containers and sandboxes that have processes, by the runtime's ID.
+    pub(crate) fn running_containers(&self, uid: &str) -> BTreeMap<String, PathBuf> {
+        let dirs = self.pod_dirs(uid).into_iter().flat_map(|dir| children(&dir));
+        dirs.filter(|dir| !processes_in([dir.clone()]).is_empty())
+            .filter_map(|dir| Some((container_id(dir.file_name()?.to_str()?)?.to_owned(), dir)))
+            .collect()
+    }
+
     /// Kills what is left in the cgroup of a pod that has stopped according to the runtime.
     pub(crate) fn kill_pod(&self, uid: &str) {
         for pid in kill_processes(self.processes_of(uid)) {
@@ -265,6 +273,11 @@ fn pod_uid(name: &str) -> Option<String> {
     }
 }
 
+/// The ID in the name of a container's cgroup or scope. Each runtime has its own prefix.
+fn container_id(name: &str) -> Option<&str> {
+    name.split(|letter: char| !letter.is_ascii_hexdigit()).find(|digits| digits.len() == 64)
+}
+
 /// The QoS cgroup; guaranteed pods have none.
 fn class_name(class: QosClass) -> Option<&'static str> {
     match class {
@@ -311,6 +324,23 @@ mod tests {
 
             assert_eq!(cgroups.pods(), ["1-2".to_owned()].into());
             assert_eq!(cgroups.processes_of("1-2"), [7].into());
+        }
+    }
+
+    #[test]
+    fn a_container_runs_if_its_cgroup_has_an_id_and_a_process() {
+        for driver in CgroupDriver::ALL {
+            let mount = tempfile::tempdir().unwrap();
+            let cgroups = cgroups(driver, mount.path());
+            let pod = cgroups.pod_path("1-2", QosClass::Burstable);
+            let (running, ended) = ("a".repeat(64), "b".repeat(64));
+            for (id, processes) in [(running.as_str(), "7\n"), (ended.as_str(), ""), ("helper", "8\n")] {
+                let dir = cgroups.hierarchy.dir("", &cgroups.container_path("containerd", &pod, id)).unwrap();
+                fs::create_dir_all(&dir).unwrap();
+                fs::write(dir.join("cgroup.procs"), processes).unwrap();
+            }
+
+            assert_eq!(Vec::from_iter(cgroups.running_containers("1-2").into_keys()), [running]);
         }
     }
 

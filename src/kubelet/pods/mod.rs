@@ -6,6 +6,7 @@ pub mod backoff;
 pub mod env;
 pub mod env_file;
 pub mod expand;
+mod hidden;
 pub mod hooks;
 pub mod kill;
 pub mod make;

@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 
 use super::env;
 use super::env_file;
+use super::hidden;
 use super::hooks;
 use super::kill;
 use super::make::mounts::{MountError, MountInputs};
@@ -209,6 +210,9 @@ pub async fn container(
         Failure { waiting: Waiting::new(reason, message), retry_at: ctx.now() + RETRY }
     };
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
+
+    let alone = hidden::end_containers(ctx, pod, seen).await;
+    alone.map_err(|error| failed("CreateContainerError", error.to_string()))?;
 
     let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
     let sandbox_config = sandbox_config(ctx, pod, sandbox.attempt, users);
