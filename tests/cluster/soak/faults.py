@@ -26,7 +26,7 @@ SOLITARY = ["dead_server", "lost_quorum", "lost_uplink", "mistake"]
 ALL = OVERLAPPING + PROCEDURES + SOLITARY
 
 PARTS = ["containerd", "containerd", "containerd-shim", "containerd-shim", "skiff-ingress", "skiff-dns"]
-EFFECT_OF_KILL = {"containerd-shim": Kind.PODS, "skiff-ingress": Kind.INGRESS}
+EFFECT_OF_KILL = {"containerd": Kind.NEW_RUNTIME, "containerd-shim": Kind.PODS, "skiff-ingress": Kind.INGRESS}
 EFFECT_OF_FREEZE = {"skiff": Kind.DOWN, "containerd": Kind.RUNTIME, "containerd-shim": Kind.RUNTIME, "skiff-ingress": Kind.INGRESS}
 AUTONOMOUS = "node-restriction.kubernetes.io/autonomous"
 CLOCK_JUMP_SECONDS = [9 * 3600, -9 * 3600, 600, -600]

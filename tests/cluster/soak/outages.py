@@ -23,6 +23,7 @@ class Kind(enum.Enum):
     CUT = "links drop packets, in one direction or both"
     # The rest last until the cluster has settled.
     PODS = "the node's pods may have ended"
+    NEW_RUNTIME = "containerd was killed"
     INGRESS = "the ingress was killed or frozen"
     SITE = "the node belongs to an autonomous site that has lost its uplink"
 
@@ -58,7 +59,7 @@ class Outages:
     def is_pod_healthy(self, client: str, node: str, start: float, end: float) -> bool:
         """Whether a pod on `client` must reach the Service of a pod on `node` from `start` to `end`."""
         pair = frozenset([client, node])
-        if pair & self.hosts(Kind.PODS, start, end) or pair in self.cuts(start, end):
+        if pair & self.with_ended_pods(start, end) or pair in self.cuts(start, end):
             return False
         return pair <= self.hosts(Kind.SITE, start, end) or self.silence(node, end) <= SILENCE_SECONDS_MAX
 
@@ -69,7 +70,7 @@ class Outages:
         involved = self.voters | {client}
         down = self.hosts(Kind.DOWN, since, end)
 
-        if client in down | self.hosts(Kind.PODS, since, end) or not self.is_majority(self.voters - down):
+        if client in down | self.with_ended_pods(since, end) or not self.is_majority(self.voters - down):
             return False
         if involved & self.hosts(Kind.FULL, since, end) or any(link <= involved for link in self.cuts(since, end)):
             return False
@@ -77,6 +78,11 @@ class Outages:
         # A server that was gone long enough has left the Service, and may return to it only when it works.
         deaths = [outage for outage in self.during(since, end) if outage.kind is Kind.DOWN and outage.host in self.voters]
         return all(min(death.end, start) - death.start >= failover for death in deaths)
+
+    def with_ended_pods(self, start: float, end: float) -> set[str]:
+        """A containerd that starts on a full disk loses its containers."""
+        kills = [outage for outage in self.during(start, end) if outage.kind is Kind.NEW_RUNTIME]
+        return self.hosts(Kind.PODS, start, end) | {kill.host for kill in kills if kill.host in self.hosts(Kind.FULL, kill.start, end)}
 
     def silence(self, node: str, now: float) -> float:
         """From the first to the last moment at which a leader may have missed the node's heartbeats."""

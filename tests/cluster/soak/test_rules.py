@@ -30,6 +30,11 @@ class Pods(unittest.TestCase):
         self.assertFalse(outages.is_pod_healthy("a", "x", 60, 61))
         self.assertTrue(outages.is_pod_healthy("x", "a", 45, 46))
 
+    def test_a_killed_containerd_is_an_excuse_only_on_a_full_disk(self) -> None:
+        kill = Outage(Kind.NEW_RUNTIME, 10, host="x")
+        self.assertFalse(history(kill, Outage(Kind.FULL, 11, 15, host="x")).is_pod_healthy("a", "x", 20, 21))
+        self.assertTrue(history(kill, Outage(Kind.FULL, 1, 5, host="x")).is_pod_healthy("a", "x", 20, 21))
+
     def test_a_lost_quorum_is_no_excuse(self) -> None:
         outages = history(cut("ab aw bw", 0, 50))
         self.assertTrue(outages.is_pod_healthy("x", "a", 45, 46))
