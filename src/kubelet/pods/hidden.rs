@@ -15,12 +15,14 @@ use skiff_object::StringMap;
 pub(super) enum HiddenError {
     #[error("the runtime has lost track of a running container of this pod, which is being killed")]
     StillRuns,
+    #[error("the runtime has found the running container again")]
+    Found,
     #[error("cannot list the pod's containers: {}", .0.message())]
     List(#[from] CriError),
 }
 
-/// Succeeds only if no such container runs. A killed process may take long to end, so the caller has to ask again.
-pub(super) async fn end_containers(ctx: &Context, pod: &Pod, seen: &Seen) -> Result<(), HiddenError> {
+/// Succeeds only if the container `name` may start. A killed process may take long to end, so the caller has to ask again.
+pub(super) async fn make_way(ctx: &Context, pod: &Pod, name: &str, seen: &Seen) -> Result<(), HiddenError> {
     let Some(cgroups) = &ctx.cgroups else { return Ok(()) };
     let mut hidden = cgroups.running_containers(pod.uid());
     hidden.retain(|id, _| seen.instance(id).is_none() && seen.sandboxes.iter().all(|sandbox| sandbox.id != *id));
@@ -31,7 +33,9 @@ pub(super) async fn end_containers(ctx: &Context, pod: &Pod, seen: &Seen) -> Res
     // `seen` lacks what has started since. The runtime lists a container before that has a cgroup.
     let labels = StringMap::from([(names::POD_UID.to_owned(), pod.uid().to_owned())]);
     for listed in ctx.cri.containers(&labels).await? {
-        hidden.remove(&listed.id);
+        if hidden.remove(&listed.id).is_some() && listed.metadata.is_some_and(|metadata| metadata.name == name) {
+            return Err(HiddenError::Found);
+        }
     }
 
     for (id, dir) in &hidden {

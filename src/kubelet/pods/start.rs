@@ -211,7 +211,7 @@ pub async fn container(
     };
     let config_failed = |message: String| failed("CreateContainerConfigError", message);
 
-    let alone = hidden::end_containers(ctx, pod, seen).await;
+    let alone = hidden::make_way(ctx, pod, &container.name, seen).await;
     alone.map_err(|error| failed("CreateContainerError", error.to_string()))?;
 
     let users = user_namespace(ctx, pod).await.map_err(|error| config_failed(error.to_string()))?;
