@@ -26,7 +26,7 @@ SOLITARY = ["dead_server", "lost_quorum", "lost_uplink", "mistake"]
 ALL = OVERLAPPING + PROCEDURES + SOLITARY
 
 PARTS = ["containerd", "containerd", "containerd-shim", "containerd-shim", "skiff-ingress", "skiff-dns"]
-EFFECT_OF_KILL = {"containerd": Kind.NEW_RUNTIME, "containerd-shim": Kind.PODS, "skiff-ingress": Kind.INGRESS}
+EFFECT_OF_KILL = {"containerd-shim": Kind.PODS, "skiff-ingress": Kind.INGRESS}
 EFFECT_OF_FREEZE = {"skiff": Kind.DOWN, "containerd": Kind.RUNTIME, "containerd-shim": Kind.RUNTIME, "skiff-ingress": Kind.INGRESS}
 AUTONOMOUS = "node-restriction.kubernetes.io/autonomous"
 CLOCK_JUMP_SECONDS = [9 * 3600, -9 * 3600, 600, -600]
@@ -66,6 +66,9 @@ class Faults:
         name, pids = self.choose_part(host, PARTS)
         if name in EFFECT_OF_KILL:
             host.begin_outage(EFFECT_OF_KILL[name])
+        elif name == "containerd":
+            # An entry for each kill, since its time counts.
+            self.cluster.outages.entries.append(Outage(Kind.NEW_RUNTIME, time.monotonic(), host=host.name))
         send(signal.SIGKILL, pids)
         yield f"kill {name} {pids} on {host.name}"
 

@@ -12,6 +12,7 @@ SILENCE_SECONDS_MAX = 12
 # A dead server leaves the Service `kubernetes` within 10 s. An agent may need 21 s to notice that it watches that server.
 SERVER_FAILOVER_SECONDS = 20
 AGENT_FAILOVER_SECONDS = 35
+RUNTIME_START_SECONDS = 5
 
 Link = frozenset[str]
 
@@ -82,7 +83,14 @@ class Outages:
     def with_ended_pods(self, start: float, end: float) -> set[str]:
         """A containerd that starts on a full disk loses its containers."""
         kills = [outage for outage in self.during(start, end) if outage.kind is Kind.NEW_RUNTIME]
-        return self.hosts(Kind.PODS, start, end) | {kill.host for kill in kills if kill.host in self.hosts(Kind.FULL, kill.start, end)}
+        lost = {kill.host for kill in kills if kill.host in self.hosts(Kind.FULL, kill.start, self.restart_after(kill))}
+        return self.hosts(Kind.PODS, start, end) | lost
+
+    def restart_after(self, kill: Outage) -> float:
+        """When containerd has started at the latest. Only a running skiff starts it."""
+        soon = self.during(kill.start, kill.start + RUNTIME_START_SECONDS)
+        returns = [outage.end for outage in soon if outage.kind is Kind.DOWN and outage.host == kill.host]
+        return max([kill.start, *returns]) + RUNTIME_START_SECONDS
 
     def silence(self, node: str, now: float) -> float:
         """From the first to the last moment at which a leader may have missed the node's heartbeats."""

@@ -34,6 +34,8 @@ class Pods(unittest.TestCase):
         kill = Outage(Kind.NEW_RUNTIME, 10, host="x")
         self.assertFalse(history(kill, Outage(Kind.FULL, 11, 15, host="x")).is_pod_healthy("a", "x", 20, 21))
         self.assertTrue(history(kill, Outage(Kind.FULL, 1, 5, host="x")).is_pod_healthy("a", "x", 20, 21))
+        self.assertTrue(history(kill, Outage(Kind.FULL, 18, 19, host="x")).is_pod_healthy("a", "x", 20, 21))
+        self.assertFalse(history(kill, down("x", 9, 17), Outage(Kind.FULL, 18, 19, host="x")).is_pod_healthy("a", "x", 20, 21))
 
     def test_a_lost_quorum_is_no_excuse(self) -> None:
         outages = history(cut("ab aw bw", 0, 50))
