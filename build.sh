@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds the static binary with skiff's shim in it, and prints its path. Requires cargo, a C compiler, make and protoc, which
-# `./install.sh build` sets up first. `./build.sh shim` builds only the shim in src/shim.
+# `./install.sh build` sets up first. `./build.sh shim` builds only the shim in src/node/shim.
 #
 # Variables:
 #   SKIFF_BUILD_UNTRAINED   "false": build as for a release, with link-time and profile-guided optimization. That takes
@@ -69,7 +69,7 @@ build() {
 
 # Builds the shim, and prints its path.
 build_shim() {
-    RUSTFLAGS=$flags cargo build --manifest-path src/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
+    RUSTFLAGS=$flags cargo build --manifest-path src/node/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
     printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
 }
 

@@ -362,7 +362,7 @@ build() {
     give_back_target
 }
 
-# Lets the binary install itself with the arguments. src/host/options.rs reads these variables.
+# Lets the binary install itself with the arguments. src/cli/host/options.rs reads these variables.
 hand_over() {
     [ -f "$staging/install.sh" ] || is_piped || [ ! -f "$0" ] || cp "$0" "$staging/install.sh"
     [ ! -f "$staging/install.sh" ] || export SKIFF_INSTALL_SCRIPT="$staging/install.sh"

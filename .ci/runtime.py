@@ -25,9 +25,9 @@ from provenance import Provenance, trace
 PROGRAMS = ["containerd", "ctr", "containerd-shim-runc-v2", "crun", "runc", "nft"]
 # Nothing but `skiff ctr` needs ctr, and runc stands in for crun.
 OPTIONAL_PROGRAMS = {"ctr", "crun"}
-# Where src/runtime/containerd/shim.rs looks for skiff's shim. It is not in `bin`, where containerd finds the stock one.
+# Where src/node/runtime/containerd/shim.rs looks for skiff's shim. It is not in `bin`, where containerd finds the stock one.
 OWN_SHIM = "shim/containerd-shim-runc-v2"
-# src/runtime/embedded/unpack.rs has the same length.
+# src/node/runtime/embedded/unpack.rs has the same length.
 PLACEHOLDER = "/@skiff-runtime@".ljust(512, "_")
 # The CNI library keeps its results in a fixed directory, and starts no pod if that is read-only. Go strings have a fixed length.
 CNI_CACHE = b"/var/lib/cni"

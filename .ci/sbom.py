@@ -79,7 +79,7 @@ def main():
     parser.add_argument("--shim", type=Path, help="skiff's shim, which is listed too, with its crates")
     options = parser.parse_args()
 
-    packages = [ROOT, ROOT / "src/shim"] if options.shim else [ROOT]
+    packages = [ROOT, ROOT / "src/node/shim"] if options.shim else [ROOT]
     linked = {key: crate for package in packages for key, crate in linked_crates(package, options.target).items()}
     crates = [linked[key] for key in sorted(linked)]
     locks = "".join((package / "Cargo.lock").read_text() for package in packages)

@@ -133,7 +133,7 @@ run_tests() {
 
 # The shim is outside the workspace.
 shim_target=$(realpath -m "${CARGO_TARGET_DIR:-target}/shim")
-shim_cargo() { CARGO_TARGET_DIR=$shim_target cargo "$1" --manifest-path src/shim/Cargo.toml "${@:2}"; }
+shim_cargo() { CARGO_TARGET_DIR=$shim_target cargo "$1" --manifest-path src/node/shim/Cargo.toml "${@:2}"; }
 build_shim() { count shim_cargo build --quiet --locked --all-targets; }
 shim() {
   count shim_cargo test --quiet --locked

@@ -34,5 +34,5 @@ jobs:
           command-arguments: --config .ci/deny.toml
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
-          manifest-path: src/shim/Cargo.toml
+          manifest-path: src/node/shim/Cargo.toml
           command-arguments: --config .ci/deny.toml

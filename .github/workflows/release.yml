@@ -23,7 +23,7 @@ jobs:
           rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
           rustup component add llvm-tools
           cargo fetch --locked
-          cargo fetch --locked --manifest-path src/shim/Cargo.toml
+          cargo fetch --locked --manifest-path src/node/shim/Cargo.toml
       - name: Build
         run: ./release.sh --out target/unsigned
       # A step of its own, so that build scripts do not run with the key in their environment.

@@ -17,7 +17,7 @@ use crate::node::{Login, Node, RETRY_PAUSE};
 
 const SERVICES: &str = "/api/v1/services?";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices?";
-/// As in `src/cmd/agent.rs` and `src/ingress/node.rs`.
+/// As in `src/cmd/agent.rs` and `src/addons/ingress/node.rs`.
 const OF_AGENT: &[&str] = &[
     SERVICES,
     SLICES,

@@ -1,4 +1,4 @@
-# Schemas of gateway.networking.k8s.io, in the format of src/controllers/addons/definitions.rs.
+# Schemas of gateway.networking.k8s.io, in the format of src/control_plane/controllers/addons/definitions.rs.
 # They have the fields and defaults of the standard channel. To stay small, they have no descriptions and no CEL rules.
 revision: 1
 annotations:

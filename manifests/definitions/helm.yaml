@@ -1,4 +1,4 @@
-# Schemas of helm.cattle.io, in the format of src/controllers/addons/definitions.rs.
+# Schemas of helm.cattle.io, in the format of src/control_plane/controllers/addons/definitions.rs.
 annotations: {}
 
 shared:

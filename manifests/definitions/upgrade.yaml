@@ -1,4 +1,4 @@
-# Schema of upgrade.cattle.io, in the format of src/controllers/addons/definitions.rs.
+# Schema of upgrade.cattle.io, in the format of src/control_plane/controllers/addons/definitions.rs.
 annotations: {}
 
 shared:

@@ -1,4 +1,4 @@
-# Schemas of volume.skiff.io, in the format of src/controllers/addons/definitions.rs.
+# Schemas of volume.skiff.io, in the format of src/control_plane/controllers/addons/definitions.rs.
 revision: 2
 annotations: {}
 

@@ -11,7 +11,7 @@ mod containment;
 mod crash;
 mod encryption;
 mod etcd;
-#[path = "../../src/store/tests/etcd_server.rs"]
+#[path = "../../src/control_plane/store/tests/etcd_server.rs"]
 mod etcd_server;
 mod extremes;
 mod fields;

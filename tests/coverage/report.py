@@ -80,12 +80,18 @@ def add_file(crate: Crate, name: str, text: str, counts: Counts) -> None:
                 crate.never_run.append(f"src/{name}:{line}: {function[1]}")
 
 
+def crate_of(name: str) -> str:
+    """The folder of a crate is in the folder of its group. The rest belongs to the root crate."""
+    folder = Path(*Path(name).parts[:2])
+    return folder.name if (SOURCES / folder / "Cargo.toml").is_file() else "cmd"
+
+
 def by_crate(files: dict[Path, Counts]) -> dict[str, Crate]:
     crates: dict[str, Crate] = defaultdict(Crate)
     for path, counts in sorted(files.items()):
         name = str(path.relative_to(SOURCES))
         if not TEST_FILE.search(name):
-            add_file(crates[name.split("/")[0] if "/" in name else "cmd"], name, path.read_text(), counts)
+            add_file(crates[crate_of(name)], name, path.read_text(), counts)
     return crates
 
 

@@ -28,8 +28,8 @@ while read -ra row; do
   output=target/mutants/${file//\//_}
   mkdir -p "$output"
 
-  crate=$(cut -d/ -f2 <<<"$file" | tr _ -)
-  cargo mutants --package "skiff-$crate" --file "$file" --in-place --no-shuffle --output "$output" --cargo-arg=--lib \
+  crate=$(sed -n '1,/^name = /s/^name = "\(.*\)"/\1/p' "$(cut -d/ -f1-3 <<<"$file")/Cargo.toml")
+  cargo mutants --package "$crate" --file "$file" --in-place --no-shuffle --output "$output" --cargo-arg=--lib \
     --minimum-test-timeout 30 -- -- "${row[@]:1}" </dev/null
   # 2 means survivors, and 3 timeouts.
   [[ $? = [023] && -s $output/mutants.out/caught.txt ]] || { echo "no mutant of $file was judged" >&2; status=1; continue; }

@@ -18,7 +18,13 @@ const SCRIPTS: &[&str] = &["install.sh", "release.sh"];
 const TOP: &str = "top";
 
 const EVERYWHERE: &[&str] = &["src/"];
-const BACKUPS: &[&str] = &["src/backup/", "src/cluster/", "src/cmd/", "src/restic/", "src/volume_backup/"];
+const BACKUPS: &[&str] = &[
+    "src/backup/snapshots/",
+    "src/control_plane/cluster/",
+    "src/cmd/",
+    "src/backup/restic/",
+    "src/backup/volume_backup/",
+];
 
 /// What erasing code says, and where the words have that meaning. `fs::remove_dir` is absent: it takes only an empty one.
 const CALLS: &[(&[&str], &[&str])] = &[
@@ -35,11 +41,11 @@ const CALLS: &[(&[&str], &[&str])] = &[
         &[".remove_image(", "= Step::Delete", "return Step::Delete", "push(Step::Collect", "own_call(Verb::Delete"],
         EVERYWHERE,
     ),
-    (&[".remove(", ".set_len("], &["src/base/beneath.rs", "src/volumes/", "src/kubelet/logs/"]),
-    (&[".set_len(", "file.truncate("], &["src/store/", "src/runtime/", "src/host/"]),
+    (&[".remove(", ".set_len("], &["src/common/base/beneath.rs", "src/node/volumes/", "src/node/kubelet/logs/"]),
+    (&[".set_len(", "file.truncate("], &["src/control_plane/store/", "src/node/runtime/", "src/cli/host/"]),
     (&[".forget(", ".prune(", "\"forget\"", "\"prune\"", "Method::DELETE", "delete_object(", "delete_where("], BACKUPS),
-    (&["Action::Delete"], &["src/controllers/", "src/volume_backup/", "src/cmd/"]),
-    (&["\"delete\".into()"], &["src/controllers/helm/"]),
+    (&["Action::Delete"], &["src/control_plane/controllers/", "src/backup/volume_backup/", "src/cmd/"]),
+    (&["\"delete\".into()"], &["src/control_plane/controllers/helm/"]),
 ];
 
 const COMMANDS: &[&str] =
@@ -142,7 +148,7 @@ fn places<'a>(words: impl Iterator<Item = &'a str>) -> Vec<Place> {
 
 /// The places of a file, each with a line that shows why.
 fn erasing_places(source: &Source) -> Vec<(Place, String)> {
-    if source.is_test() || source.is_at(&["src/sim/"]) || source.path.contains("/testdata/") {
+    if source.is_test() || source.is_at(&["src/control_plane/sim/"]) || source.path.contains("/testdata/") {
         return Vec::new();
     }
     let calls = if source.path.ends_with(".sh") { commands_in(source) } else { calls_in(source) };

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Updates the bootstrap RBAC policy in src/apiserver/authz/bootstrap/policy.txt from a Kubernetes source tree.
+"""Updates the bootstrap RBAC policy in src/control_plane/apiserver/authz/bootstrap/policy.txt from a Kubernetes source tree.
 
     tools/schemagen/roles.py KUBERNETES_TREE
 
@@ -10,7 +10,7 @@ import os, sys
 import yaml
 
 FOLDER = "plugin/pkg/auth/authorizer/rbac/bootstrappolicy/testdata"
-POLICY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../src/apiserver/authz/bootstrap/policy.txt")
+POLICY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../src/control_plane/apiserver/authz/bootstrap/policy.txt")
 LABEL = "rbac.authorization.k8s.io/aggregate-to-"
 SECTIONS = [
     ("Cluster roles.", "cluster-roles"),

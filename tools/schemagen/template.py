@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Reads the Go types below PodTemplateSpec, whose names are part of the pod-template-hash.
 
-    tools/schemagen/template.py KUBERNETES_TREE > src/controllers/shared/template_types.txt
+    tools/schemagen/template.py KUBERNETES_TREE > src/control_plane/controllers/shared/template_types.txt
 
-The format is in src/controllers/shared/hash.rs.
+The format is in src/control_plane/controllers/shared/hash.rs.
 """
 import os, re, sys
 

@@ -193,7 +193,7 @@ mod tests {
     fn the_units_in_the_systemd_folder_are_those_of_an_installation() {
         for role in Role::ALL {
             let name = role.default_name().to_owned();
-            let shipped = format!("{}/../../systemd/{name}.service", env!("CARGO_MANIFEST_DIR"));
+            let shipped = format!("{}/../../../systemd/{name}.service", env!("CARGO_MANIFEST_DIR"));
             let service = Service {
                 name,
                 role,

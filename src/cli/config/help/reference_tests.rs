@@ -118,5 +118,6 @@ fn the_reference_is_current() {
     for command in crate::local::with_config_flag(Cli::command()).get_subcommands() {
         reference.add(&format!("skiff {}", command.get_name()), command);
     }
-    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/flags.md")].assert_eq(&reference.text);
+    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/flags.md")]
+        .assert_eq(&reference.text);
 }

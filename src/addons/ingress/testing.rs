@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn the_seeds_of_the_fuzz_target_reach_a_route() {
-        for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/seeds/ingress")).unwrap() {
+        for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../fuzz/seeds/ingress")).unwrap() {
             let seed: Tree = serde_json::from_slice(&std::fs::read(seed.unwrap().path()).unwrap()).unwrap();
             assert!(translate_and_route(seed.items("objects"), seed.text("host"), seed.text("target")) > 0, "{seed}");
         }

@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn the_seeds_of_the_fuzz_target_have_two_requests() {
-        for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/seeds/http")).unwrap() {
+        for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../fuzz/seeds/http")).unwrap() {
             let path = seed.unwrap().path();
             assert_eq!(compare_escaped_requests(&std::fs::read(&path).unwrap()), 2, "{path:?}");
         }
