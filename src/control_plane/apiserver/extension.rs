@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::answer::{Answer, text, write};
 use super::body;
-use super::pipeline::Api;
 use super::respond::EncodedResponse;
-use super::router::guard_route;
 use skiff_object::Timestamp;
 
 pub use super::costly::{party, too_many};
 pub use super::layers::authentication::begin_audit;
+pub use super::router::for_users;
 
 /// Endpoints whose handlers do their own authentication, and report its result to [`begin_audit`].
 pub trait Extension: Send + Sync + 'static {
@@ -27,11 +25,6 @@ pub trait Extension: Send + Sync + 'static {
     fn metrics(&self) -> String {
         String::new()
     }
-}
-
-/// Opens `routes` to users like the API's own paths: authenticated, and authorized as non-resource URLs.
-pub fn for_users(api: Arc<Api>, routes: Router) -> Router {
-    routes.route_layer(from_fn_with_state(api, guard_route))
 }
 
 /// The response of an extension endpoint.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use http::StatusCode;
 use http::header::{self, HeaderMap};
-use http::{Method, StatusCode, Uri};
 
 use skiff_object::codec::json::to_json;
 use skiff_object::{
-    self as object, Body, Call, Encoding, Key, ObjectRef, Reason, Reply, Revision, Status, TreePath, User, Verb,
+    self as object, Body, Call, Encoding, Key, ObjectRef, Reason, Reply, Revision, Status, TreePath, Verb,
 };
 use skiff_resources::Resource;
 
@@ -20,6 +19,7 @@ use super::audit;
 use super::body;
 use super::context::RequestContext;
 use super::pipeline::{Api, refused};
+pub use crate::leader_link::{LeaderForwarder, NoAnswer, Request};
 
 /// The error message of a server that is not the leader.
 pub const NOT_LEADER: &str = "this server does not lead the cluster";
@@ -30,35 +30,6 @@ pub const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a read waits for a revision that a client has seen elsewhere.
 const BEHIND_MAX: Duration = Duration::from_secs(3);
-
-/// A write request as it was received.
-pub struct Request {
-    pub method: Method,
-    pub uri: Uri,
-    pub headers: HeaderMap,
-    pub body: Bytes,
-}
-
-/// Why forwarding failed.
-pub enum NoAnswer {
-    /// The peer did not receive the request or is not the leader. The write had no effect.
-    Untouched(Status),
-    /// The outcome is unknown.
-    Lost(Status),
-}
-
-/// Forwards requests to the leader.
-pub trait LeaderForwarder: Send + Sync + 'static {
-    /// Forwards the request of `user`. Returns the leader's response unchanged.
-    fn ask<'a>(
-        &'a self,
-        user: &'a User,
-        request: &'a Request,
-    ) -> BoxFuture<'a, Result<(StatusCode, HeaderMap, Bytes), NoAnswer>>;
-
-    /// The name and address of a member.
-    fn describe(&self, member: u64) -> String;
-}
 
 tokio::task_local! {
     static READS_STALE: ();

@@ -9,6 +9,7 @@ pub mod admission;
 pub mod aggregate;
 pub mod alloc;
 pub mod answer;
+mod api;
 pub mod audit;
 pub mod authn;
 pub mod authz;
@@ -18,6 +19,7 @@ pub mod context;
 mod costly;
 pub mod crd;
 pub mod departure;
+mod dialer;
 pub mod discovery;
 mod encode;
 mod endpoints;
@@ -29,6 +31,7 @@ pub mod hooks;
 mod index;
 mod layers;
 pub mod leader_forwarder;
+mod leader_link;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
 pub mod loopback;
@@ -57,6 +60,7 @@ mod streams;
 mod strict;
 pub mod subresources;
 mod uploads;
+mod usage_source;
 pub mod version;
 mod watch_socket;
 

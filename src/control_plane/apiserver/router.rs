@@ -68,6 +68,11 @@ async fn unrouted(State(api): State<Arc<Api>>, context: RequestContext, body: Bo
     resources::serve(&api, context, body).await
 }
 
+/// Opens `routes` to users like the API's own paths: authenticated, and authorized as non-resource URLs.
+pub fn for_users(api: Arc<Api>, routes: Router) -> Router {
+    routes.route_layer(from_fn_with_state(api, guard_route))
+}
+
 pub(crate) async fn guard_route(
     State(api): State<Arc<Api>>,
     Extension(progress): Extension<Arc<RequestState>>,

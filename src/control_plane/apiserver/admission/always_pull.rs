@@ -1,6 +1,7 @@
 //! AlwaysPullImages: pods pull their images at every start, so the registry checks their credentials.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath};

@@ -1,7 +1,8 @@
 //! CSR admission: approving and signing need permission for the signer, and no CSR may request a client certificate for
 //! `system:masters`.
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use crate::authz::{AuthorizationAttributes, MASTERS, ResourceRef};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

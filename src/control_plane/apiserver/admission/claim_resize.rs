@@ -1,6 +1,7 @@
 //! PersistentVolumeClaimResize: only a bound claim can be expanded, and only if its class allows it.
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Quantity, Status};
 

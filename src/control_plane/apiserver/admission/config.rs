@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use super::{ClusterDns, PLUGINS, image_policy, pod_security};
+use super::{ClusterDns, image_policy, pod_security};
 use crate::strict::Shape::{self, Any, Guard, List, Map, Text};
 use crate::strict::{self, Document};
 use skiff_base::text;
@@ -17,40 +17,12 @@ const FILE: Shape = Map(&[("apiVersion", Text), ("kind", Text), ("plugins", Guar
 const PLUGIN: Shape = Map(&[("name", Guard(&Text)), ("path", Guard(&Text)), ("configuration", Any)]);
 
 const OFF_BY_DEFAULT: &[&str] = &["AlwaysPullImages", "DenyServiceExternalIPs"];
-/// Plugins whose effect is part of the request pipeline.
-const ALWAYS_ON: &[&str] = &[
-    "AlwaysAdmit",
-    "MutatingAdmissionPolicy",
-    "MutatingAdmissionWebhook",
-    "NamespaceExists",
-    "NamespaceLifecycle",
-    "PodTopologyLabels",
-    "ResourceQuota",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionWebhook",
-];
-const NOT_IMPLEMENTED: &[&str] = &[
-    "AlwaysDeny",
-    "ClusterTrustBundleAttest",
-    "EventRateLimit",
-    "ExtendedResourceToleration",
-    "JobValidation",
-    "LimitPodHardAntiAffinityTopology",
-    "NamespaceAutoProvision",
-    "NodeDeclaredFeatureValidator",
-    "OwnerReferencesPermissionEnforcement",
-    "PodGroupProtection",
-    "PodGroupWorkloadExists",
-    "PodNodeSelector",
-    "PodTolerationRestriction",
-];
-
 /// Settings of admission control.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(super) disabled: Vec<&'static str>,
     pub(super) pod_security: pod_security::Config,
-    reviews_images: bool,
+    pub(super) reviews_images: bool,
     pub(super) image_policy: Option<image_policy::Settings>,
     pub(super) cluster_dns: ClusterDns,
 }
@@ -70,28 +42,6 @@ impl Default for Config {
 impl Config {
     pub fn with_cluster_dns(self, cluster_dns: ClusterDns) -> Self {
         Self { cluster_dns, ..self }
-    }
-
-    /// Enables or disables a plugin. Returns a warning if that has no effect, and fails for an unknown name.
-    pub fn switch(&mut self, name: &str, is_enabled: bool) -> Result<Option<String>, String> {
-        if ALWAYS_ON.contains(&name) {
-            return Ok((!is_enabled).then(|| format!("admission plugin {name} cannot be disabled")));
-        }
-        if name == image_policy::NAME {
-            self.reviews_images = is_enabled;
-            return Ok(None);
-        }
-        if NOT_IMPLEMENTED.contains(&name) {
-            let advice = "skiff does not have it, so its rules are not enforced; use an admission policy, a webhook or a FlowSchema";
-            return Ok(is_enabled.then(|| format!("ignoring admission plugin {name}: {advice}")));
-        }
-        let names = || PLUGINS.iter().map(|row| row.name).filter(|name| !name.is_empty());
-        let Some(name) = names().find(|known| *known == name) else {
-            return Err(format!("expected some of {}", names().collect::<Vec<_>>().join(", ")));
-        };
-        self.disabled.retain(|other| *other != name);
-        self.disabled.extend((!is_enabled).then_some(name));
-        Ok(None)
     }
 
     /// Fails if an enabled plugin lacks its configuration: it would admit everything.

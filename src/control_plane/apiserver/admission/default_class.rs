@@ -1,6 +1,7 @@
 //! DefaultStorageClass and DefaultIngressClass: set the default class on objects that specify none.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{ObjectRef, Status};
 

@@ -1,6 +1,7 @@
 //! DefaultTolerationSeconds: pods tolerate a not-ready or unreachable node for five minutes.
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath, json};
 

@@ -1,6 +1,7 @@
 //! Warns of Services and NetworkPolicies that select CoreDNS's pods. The built-in DNS server has none. It refuses nothing.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath};
 

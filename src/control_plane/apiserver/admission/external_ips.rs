@@ -1,6 +1,7 @@
 //! DenyServiceExternalIPs: rejects new `externalIPs`, with which a Service can intercept traffic to any address.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath};
 

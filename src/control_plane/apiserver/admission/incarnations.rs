@@ -2,7 +2,8 @@
 //!
 //! Without the record, a restored copy would take itself for the original. So this check cannot be disabled.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath};
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::quantity::Quantity;
 use skiff_object::sums::add;
 use skiff_object::tree::{Tree, TreePath, json};

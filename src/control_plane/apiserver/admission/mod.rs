@@ -4,6 +4,7 @@
 //! Plugins read one state of the store and write nothing.
 
 mod always_pull;
+mod attributes;
 pub(crate) mod backup_hooks;
 mod certificates;
 mod claim_resize;
@@ -21,6 +22,7 @@ pub mod mutation;
 mod namespace;
 pub mod node_restriction;
 mod phases;
+mod plugin;
 mod pod_resize;
 mod pod_security;
 pub mod policy;
@@ -31,6 +33,7 @@ mod runtime_class;
 mod service_account;
 mod signing_requests;
 mod storage_protection;
+mod switches;
 mod taint_nodes;
 mod timing;
 pub mod topology_labels;
@@ -39,209 +42,17 @@ pub mod webhook;
 use std::sync::Arc;
 
 use skiff_base::clock::ClockRef;
-use skiff_base::rand::Rand;
 use skiff_base::service::Scope;
+use skiff_object::Status;
 use skiff_object::tree::Tree;
-use skiff_object::{GroupResource, Gvk, Key, ObjectRef, Options, Status, Target, Timestamp, User};
-use skiff_resources::{Resource, Subresource};
-use skiff_store::{KeyRange, State};
 
-use super::authz::{AuthorizationAttributes, Authz};
 use super::metrics::Metrics;
-use super::pipeline::Api;
-use super::pipeline::delete::DeleteOptions;
-use super::pipeline::resolved_request::ResolvedRequest;
+pub use attributes::{Attributes, Operation};
 pub use config::Config;
 pub use dns_selectors::ClusterDns;
 use image_policy::ImagePolicy;
+use plugin::Plugin;
 use timing::{Step, Timing};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Create,
-    Update,
-    Delete,
-    Connect,
-}
-
-impl Operation {
-    /// The name used in webhook and policy rules.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Create => "CREATE",
-            Self::Update => "UPDATE",
-            Self::Delete => "DELETE",
-            Self::Connect => "CONNECT",
-        }
-    }
-}
-
-/// The attributes of an admission request.
-pub struct Attributes<'a> {
-    pub operation: Operation,
-    pub user: &'a User,
-    pub target: &'a Target,
-    pub resource: &'a Resource,
-    pub version: &'a str,
-    pub subresource: &'a str,
-    pub namespace: &'a str,
-    /// Empty until a name is generated.
-    pub name: &'a str,
-    /// The stored object of an update or deletion.
-    pub old: Option<&'a Tree>,
-    pub dry_run: bool,
-    pub now: Timestamp,
-    options: &'a Options,
-    delete_options: Option<&'a DeleteOptions>,
-    state: &'a State,
-    authz: &'a Authz,
-    config: &'a Config,
-    pub rand: &'a dyn Rand,
-}
-
-impl<'a> Attributes<'a> {
-    pub fn of(
-        api: &'a Api,
-        resolved: &'a ResolvedRequest,
-        state: &'a State,
-        operation: Operation,
-        old: Option<&'a Tree>,
-    ) -> Self {
-        let target = &resolved.call.target;
-        Self {
-            operation,
-            user: &resolved.call.user,
-            target,
-            resource: &resolved.resource,
-            version: &target.version,
-            subresource: &target.subresource,
-            namespace: resolved.namespace(),
-            name: &target.name,
-            old,
-            dry_run: resolved.is_dry_run(),
-            now: api.now(),
-            options: &resolved.call.options,
-            delete_options: None,
-            state,
-            authz: &api.authz,
-            config: &api.settings.admission,
-            rand: &*api.rand,
-        }
-    }
-
-    /// The same request with another old object.
-    pub(crate) fn with_old(&self, old: &'a Tree) -> Self {
-        Self { old: Some(old), ..*self }
-    }
-
-    /// The kind of the written object, in the request's version.
-    pub fn kind(&self) -> Gvk {
-        if let Some(special) = self.special_kind() {
-            return special;
-        }
-        self.resource.gvk(self.version)
-    }
-
-    /// Whether `object` is of the resource's own kind, not of a subresource's.
-    pub fn is_own_kind(&self, object: &Tree) -> bool {
-        use skiff_object::tree::TreePath;
-        object.text("kind") == self.resource.kind && self.special_kind().is_none()
-    }
-
-    fn special_kind(&self) -> Option<Gvk> {
-        let sub = self.resource.version(self.version)?.subresource(self.subresource)?;
-        let (group, version, kind) = match sub {
-            Subresource::Scale(_) => ("autoscaling", "v1", "Scale"),
-            Subresource::Special(special) if !special.kind.is_empty() => (special.group, special.version, special.kind),
-            _ => return None,
-        };
-        let version = if version.is_empty() { self.version.to_owned() } else { version.to_owned() };
-        Some(Gvk { group: group.into(), version: version.into(), kind: kind.into() })
-    }
-
-    /// The object's name, as far as it is known before it is stored.
-    pub fn name_of<'n>(&self, object: Option<&'n Tree>) -> &'n str
-    where
-        'a: 'n,
-    {
-        use skiff_object::tree::TreePath;
-        if self.name.is_empty() { object.map_or("", |object| object.text("metadata.name")) } else { self.name }
-    }
-
-    /// The namespace as webhooks and policies see it: a Namespace and its subresources are in that namespace.
-    fn namespace_of<'n>(&self, object: Option<&'n Tree>) -> &'n str
-    where
-        'a: 'n,
-    {
-        if self.resource.name.as_str() == "namespaces" { self.name_of(object) } else { self.namespace }
-    }
-
-    /// Whether the request is for `resource.group`, or for a subresource given after `/`.
-    pub fn is(&self, resource: &str) -> bool {
-        match resource.split_once('/') {
-            Some((resource, sub)) => self.resource.name.as_str() == resource && self.subresource == sub,
-            None => self.resource.name.as_str() == resource && self.subresource.is_empty(),
-        }
-    }
-
-    pub fn creates(&self, resource: &str) -> bool {
-        self.operation == Operation::Create && self.is(resource)
-    }
-
-    /// Reads another object from the store.
-    pub fn get(&self, resource: &str, namespace: &str, name: &str) -> Option<&'a ObjectRef> {
-        self.state.get(&Key::of(resource, namespace, name))
-    }
-
-    /// Lists the objects of a resource. An empty namespace means all namespaces.
-    pub fn list(&self, resource: &str, namespace: &str) -> Vec<ObjectRef> {
-        let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let resource = GroupResource::new(group, plural);
-        let range = match namespace {
-            "" => KeyRange::resource(&resource),
-            namespace => KeyRange::namespace(&resource, namespace),
-        };
-        self.state.range(&range).cloned().collect()
-    }
-
-    /// Authorizes `user` for a resource. Returns the reason for a denial, or `None` if allowed.
-    pub fn ask_resource(&self, user: &User, verb: &str, target: &Target) -> Option<String> {
-        self.authz
-            .check(&AuthorizationAttributes::resource(user, verb, target.into()))
-            .err()
-            .map(|status| status.message)
-    }
-
-    pub fn ask_path(&self, user: &User, verb: &str, path: &str) -> Option<String> {
-        self.authz.check(&AuthorizationAttributes::path(user, verb, path)).err().map(|status| status.message)
-    }
-
-    /// A 403 response for the written object.
-    pub fn forbidden(&self, object: &Tree, why: impl std::fmt::Display) -> Status {
-        use skiff_object::tree::TreePath;
-        let name = match (self.name, object.text("metadata.name")) {
-            ("", "") if object.text("metadata.generateName").is_empty() => "Unknown",
-            ("", "") => object.text("metadata.generateName"),
-            ("", name) => name,
-            (name, _) => name,
-        };
-        Status::forbidden(&self.resource.name, name, why)
-    }
-}
-
-/// An admission plugin.
-#[allow(unused_variables)]
-trait Plugin: Sync {
-    /// Mutates the object, or rejects it early.
-    fn admit(&self, on: &Attributes<'_>, object: &mut Tree, warnings: &mut Vec<String>) -> Result<(), Status> {
-        Ok(())
-    }
-
-    /// Validates the complete object. `object` is `None` for a deletion.
-    fn validate(&self, on: &Attributes<'_>, object: Option<&Tree>, warnings: &mut Vec<String>) -> Result<(), Status> {
-        Ok(())
-    }
-}
 
 /// The requests that a plugin handles. An empty resource list matches all resources.
 #[derive(Clone, Copy)]

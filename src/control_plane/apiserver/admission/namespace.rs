@@ -1,6 +1,7 @@
 //! NamespaceLifecycle: rejects creation in a missing or terminating namespace, and deletion of system namespaces.
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::pick::pick;
 use skiff_object::status::{Cause, Details};
 use skiff_object::tree::Tree;

@@ -3,7 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::pod_references::{CONFIG_MAPS, SECRETS, is_mirror};
 use skiff_object::tree::{Tree, TreePath, json};
 use skiff_object::{Status, Target};

@@ -10,6 +10,37 @@ use crate::pipeline::{Api, metadata};
 use skiff_object::{Status, Tree};
 use skiff_store::State;
 
+impl<'a> Attributes<'a> {
+    pub fn of(
+        api: &'a Api,
+        resolved: &'a ResolvedRequest,
+        state: &'a State,
+        operation: Operation,
+        old: Option<&'a Tree>,
+    ) -> Self {
+        let target = &resolved.call.target;
+        Self {
+            operation,
+            user: &resolved.call.user,
+            target,
+            resource: &resolved.resource,
+            version: &target.version,
+            subresource: &target.subresource,
+            namespace: resolved.namespace(),
+            name: &target.name,
+            old,
+            dry_run: resolved.is_dry_run(),
+            now: api.now(),
+            options: &resolved.call.options,
+            delete_options: None,
+            state,
+            authz: &api.authz,
+            config: &api.settings.admission,
+            rand: &*api.rand,
+        }
+    }
+}
+
 impl Api {
     /// Runs all validating admission: built-in plugins, policies, webhooks. `object` is `None` for a deletion.
     pub(crate) async fn validate(

@@ -1,6 +1,7 @@
 //! PodResizeValidator: rejects a resize beyond the size of the pod's node.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::status::Cause;
 use skiff_object::sums::{add, amounts, container_requests};
 use skiff_object::tree::{Tree, TreePath};

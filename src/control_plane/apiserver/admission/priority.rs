@@ -1,6 +1,7 @@
 //! Priority: a pod's priority comes from its PriorityClass, never from the client.
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::view::PriorityClass;
 use skiff_object::{ObjectRef, Status};

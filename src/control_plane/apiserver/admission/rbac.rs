@@ -1,6 +1,7 @@
 //! RBAC privilege escalation prevention: see [`crate::authz::check_write`].
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use crate::authz::check_write;
 use skiff_object::Status;
 use skiff_object::tree::Tree;

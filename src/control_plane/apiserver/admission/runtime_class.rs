@@ -1,6 +1,7 @@
 //! RuntimeClass: copies the class's overhead and scheduling constraints to the pod.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::sums::amounts;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Reason, Status};

@@ -1,6 +1,7 @@
 //! ServiceAccount: gives every pod a service account and mounts its token at the standard path.
 
-use super::{Attributes, Plugin, mountable_secrets};
+use super::plugin::Plugin;
+use super::{Attributes, mountable_secrets};
 use skiff_base::rand::name_suffix;
 use skiff_object::Status;
 use skiff_object::pick::pick;

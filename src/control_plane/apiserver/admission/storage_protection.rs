@@ -1,6 +1,7 @@
 //! StorageObjectInUseProtection: prevents the removal of volumes and claims that are in use.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath};
 

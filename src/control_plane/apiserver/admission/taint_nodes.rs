@@ -1,6 +1,7 @@
 //! TaintNodesByCondition: taints a new node until it reports that it is ready.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Tree, TreePath, json};
 

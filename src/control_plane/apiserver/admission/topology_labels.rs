@@ -1,6 +1,7 @@
 //! PodTopologyLabels: a pod carries the zone and region of its node, for its own downward API.
 
-use super::{Attributes, Plugin};
+use super::Attributes;
+use super::plugin::Plugin;
 use skiff_object::Status;
 use skiff_object::tree::{Map, Tree, TreePath};
 

@@ -17,7 +17,7 @@ use arc_swap::ArcSwap;
 
 use super::outgoing::pool::Pool;
 use super::pipeline::Api;
-use super::subresources::connect::Dialer;
+use crate::dialer::Dialer;
 use skiff_base::service::Scope;
 use skiff_object::Target;
 use skiff_object::tree::{Tree, TreePath};

@@ -10,9 +10,9 @@ use http_body_util::{BodyExt, Limited};
 
 use super::Remote;
 use crate::admission::webhook::{Backend, authorities, by_dialer};
+use crate::dialer::Dialer;
 use crate::outgoing::pool::{Peer, Pool};
 use crate::pipeline::Api;
-use crate::subresources::connect::Dialer;
 use skiff_base::error::ErrorChain;
 use skiff_base::escape::encode_header_name;
 use skiff_base::service::Scope;

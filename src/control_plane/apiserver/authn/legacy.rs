@@ -2,18 +2,16 @@
 //! labelled invalid.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::Notify;
 
+pub use super::legacy_labels::start;
 use super::{Objects, Refused};
 use crate::audit;
-use crate::pipeline::Api;
-use skiff_base::service::Scope;
-use skiff_object::tree::{TreePath, json};
-use skiff_object::{Body, Call, Key, Options, PatchKind, Target, Timestamp, Tree, User, Verb};
+use skiff_object::tree::TreePath;
+use skiff_object::{Key, Timestamp};
 use skiff_security::tokens::Bound;
 
 pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
@@ -27,7 +25,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Default)]
 pub struct LegacyUse {
     waiting: Mutex<BTreeSet<Key>>,
-    added: Notify,
+    pub(super) added: Notify,
 }
 
 impl LegacyUse {
@@ -77,41 +75,6 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Labels Secrets with the date of their last use, until `scope` stops.
-pub fn start(api: &Arc<Api>, scope: &Scope) {
-    scope.supervise_with("legacy tokens", api.clone(), |api| Box::pin(mark_used(api)));
-}
-
-async fn mark_used(api: &Api) {
-    loop {
-        api.authn.used.added.notified().await;
-        for secret in api.authn.used.take() {
-            // A failed update is retried at the token's next use.
-            if let Err(status) = api.handle(mark(&secret, api.now())).await {
-                tracing::debug!(secret = secret.name(), why = status.message, "cannot mark a legacy token as used");
-            }
-        }
-    }
-}
-
-fn mark(secret: &Key, now: Timestamp) -> Call {
-    let patch: Tree = json!({"metadata": {"labels": {LAST_USED: day(now)}}});
-    Call {
-        user: User::named("system:apiserver", &["system:masters"]),
-        verb: Verb::Patch,
-        target: Target {
-            version: "v1".into(),
-            resource: "secrets".into(),
-            namespace: secret.namespace().into(),
-            name: secret.name().into(),
-            ..Target::default()
-        },
-        options: Options { field_manager: "kube-apiserver".into(), ..Options::default() },
-        body: Body::Patch(PatchKind::Merge, Bytes::from(patch.to_string())),
-        user_agent: "kube-apiserver".into(),
-    }
-}
-
-fn day(at: Timestamp) -> String {
+pub(super) fn day(at: Timestamp) -> String {
     at.to_string().split('T').next().unwrap_or_default().to_owned()
 }

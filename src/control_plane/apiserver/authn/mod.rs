@@ -8,6 +8,7 @@ mod certificate;
 mod credentials;
 mod impersonate;
 pub mod legacy;
+mod legacy_labels;
 pub mod oidc;
 mod service_account;
 pub mod session;

@@ -12,7 +12,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use tokio_rustls::client::TlsStream;
 
-use crate::subresources::connect::BoxWire;
+use crate::dialer::BoxWire;
 
 pub struct PooledConnection(TokioIo<TlsStream<BoxWire>>, HasResponded);
 

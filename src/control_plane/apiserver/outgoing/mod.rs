@@ -10,7 +10,7 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use rustls::ClientConfig;
 
-use crate::subresources::connect::BoxWire;
+use crate::dialer::BoxWire;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_security::tls;

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use super::TransportError;
 use super::connection::{self, PooledConnection};
 use crate::body::{self, Body};
-use crate::subresources::connect::BoxWire;
+use crate::dialer::BoxWire;
 use skiff_base::address;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;

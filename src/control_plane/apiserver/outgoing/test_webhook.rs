@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
+use crate::dialer::{BoxWire, Dialer};
 use crate::loopback::{Loopback, listen};
-use crate::subresources::connect::{BoxWire, Dialer};
 use crate::testing::{World, world_of};
 use skiff_base::service::Scope;
 use skiff_object::tree::{Tree, TreePath, json};

@@ -17,6 +17,7 @@ use skiff_object::{Answer, Body, GroupResource, Key, List, ObjectRef, Reason, Re
 use skiff_security::node_password;
 use skiff_store::{Command, Outcome, State};
 
+pub use super::delete_options::DeleteOptions;
 use super::resolved_request::{AdmittedAs, ResolvedRequest};
 use super::{Api, deposed, stored};
 
@@ -57,17 +58,6 @@ const GRACEFUL: &str = "pods";
 const NAMESPACES: &str = "namespaces";
 
 const JOBS_WARNING: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
-
-/// `metav1.DeleteOptions`.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct DeleteOptions {
-    pub grace_period_seconds: Option<i64>,
-    pub uid: Option<String>,
-    pub resource_version: Option<String>,
-    pub orphan_dependents: Option<bool>,
-    pub propagation_policy: Option<String>,
-    pub dry_run: bool,
-}
 
 /// What a deletion does to the object.
 enum Step {

@@ -9,6 +9,7 @@ mod cursor;
 pub(crate) mod decode;
 mod default_account;
 pub mod delete;
+pub(crate) mod delete_options;
 #[cfg(test)]
 mod delete_tests;
 mod fields;
@@ -28,155 +29,28 @@ pub mod watch;
 #[cfg(test)]
 mod write_tests;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use skiff_base::clock::ClockRef;
-use skiff_base::rand::{self, RandRef};
-use skiff_base::service::Scope;
-use skiff_base::turns::Turns;
+use skiff_base::rand::{self};
 use skiff_object::schema::decode_untyped;
-use skiff_object::{Answer, Call, ObjectRef, Reason, Status, Timestamp, Tree, TreePath, Verb};
-use skiff_resources::{Registry, Resource};
-use skiff_security::dynamic_certificate::DynamicCertificate;
-use skiff_security::tokens::TokenKey;
+use skiff_object::{Answer, Call, ObjectRef, Reason, Status, Tree, TreePath, Verb};
+use skiff_resources::Resource;
 use skiff_store::command::OBJECT_BYTES_MAX;
-use skiff_store::{Command, CommandError, Outcome, Payload, ProposeError, State, Store};
+use skiff_store::{Command, CommandError, Outcome, Payload, ProposeError};
 
-use super::admission::Admission;
-use super::admission::policy::ProgramCache;
-use super::admission::webhook::WebhookClient;
-use super::aggregate::Aggregator;
-use super::alloc::Allocator;
-use super::audit::{self, Audit};
-use super::authn::Authn;
-use super::authz::{AuthorizationAttributes, Authz, Decision, ResourceRef, StoredPolicies};
-use super::costly::CostlyRequests;
+use super::audit::{self};
+use super::authz::{AuthorizationAttributes, Decision, ResourceRef};
 use super::crd::CustomView;
-use super::extension::Extension;
-use super::flow::Flow;
-use super::health::{Health, Page};
-use super::leader_forwarder::{LeaderForwarder, NOT_LEADER};
-use super::metrics::Metrics;
-use super::openapi::DescriptionCache;
-use super::post_start_hooks::PostStartHooks;
-use super::refusals::Refusals;
-use super::settings::Settings;
-use super::subresources::connect::Dialer;
-use super::subresources::metrics::UsageSource;
-use super::uploads::Uploads;
+use super::leader_forwarder::NOT_LEADER;
 use super::{encode, subresources};
 
+pub use crate::api::{Api, Setup};
 use resolved_request::{ResolvedRequest, no_such_method};
 pub use watch::Events;
 
-/// The API server, without its sockets.
-pub struct Api {
-    pub settings: Settings,
-    pub registry: Arc<Registry>,
-    /// Routes aggregated API groups.
-    pub aggregator: Aggregator,
-    pub store: Store,
-    pub authn: Authn,
-    pub authz: Arc<Authz>,
-    pub token_key: Arc<TokenKey>,
-    pub dialer: Arc<dyn Dialer>,
-    /// Owns the tasks that outlive a request.
-    pub scope: Scope,
-    pub admission: Admission,
-    /// The webhook client.
-    pub caller: WebhookClient,
-    /// Expressions of admission policies and match conditions.
-    pub programs: ProgramCache,
-    pub allocator: Allocator,
-    pub health: Health,
-    pub started: PostStartHooks,
-    pub metrics: Arc<Metrics>,
-    pub flow: Flow,
-    /// The audit log, if enabled. Set once at startup.
-    pub audit: OnceLock<Arc<Audit>>,
-    /// Field descriptions for OpenAPI.
-    pub descriptions: DescriptionCache,
-    pub(super) costly: CostlyRequests,
-    pub(super) uploads: Uploads,
-    pub(super) refusals: Refusals,
-    /// Serializes writes that are charged to the quotas of a namespace.
-    pub(super) quota_turns: Turns,
-    /// Serializes the evictions under one PodDisruptionBudget.
-    pub(super) budget_turns: Turns,
-    /// skiff-specific endpoints. Set once at startup.
-    pub extension: OnceLock<Arc<dyn Extension>>,
-    /// Resource usage of nodes and pods, if the built-in metrics API is enabled.
-    pub usage: OnceLock<Arc<dyn UsageSource>>,
-    /// Forwards writes while this server is a follower.
-    pub leader_forwarder: OnceLock<Arc<dyn LeaderForwarder>>,
-    /// Set while there is no state to serve yet.
-    pub is_closed: AtomicBool,
-    pub(super) clock: ClockRef,
-    pub(super) rand: RandRef,
-}
-
-/// The dependencies of an API server.
-pub struct Setup {
-    pub settings: Settings,
-    pub registry: Arc<Registry>,
-    pub store: Store,
-    pub authn: Authn,
-    pub token_key: Arc<TokenKey>,
-    pub dialer: Arc<dyn Dialer>,
-    /// The front-proxy client certificate for aggregated API servers.
-    pub proxy_identity: Option<Arc<DynamicCertificate>>,
-    pub scope: Scope,
-    pub clock: ClockRef,
-    pub rand: RandRef,
-}
-
 impl Api {
-    pub fn new(setup: Setup) -> Arc<Self> {
-        let Setup { settings, registry, store, authn, token_key, dialer, proxy_identity, scope, clock, rand } = setup;
-        let health = Health::default();
-        let stores = store.health();
-        health.add("etcd", Page::EVERY, Box::new(move || check_store(&stores.borrow())));
-        let metrics = Arc::new(Metrics::new(Timestamp::from_nanos(clock.wall_nanos()).as_secs()));
-        let seats = settings.limits.reads_max.saturating_add(settings.limits.writes_max);
-        let admission = Admission::new(&settings.admission, metrics.clone(), clock.clone());
-        let admission = admission.with_image_policy(&settings.admission, &scope, clock.clone());
-        Arc::new(Self {
-            authn,
-            token_key,
-            programs: ProgramCache::default(),
-            caller: WebhookClient::new(store.clone(), dialer.clone(), scope.clone(), rand.clone()),
-            aggregator: Aggregator::new(proxy_identity, dialer.clone(), scope.clone()),
-            admission,
-            dialer,
-            scope,
-            authz: Arc::new(Authz::new(Arc::new(StoredPolicies::new(store.clone())), &metrics)),
-            allocator: Allocator::new(&settings, store.clone()),
-            health,
-            started: PostStartHooks::default(),
-            flow: Flow::new(seats, &metrics, store.clone(), clock.clone()),
-            audit: OnceLock::new(),
-            descriptions: DescriptionCache::default(),
-            costly: CostlyRequests::new(clock.clone()),
-            uploads: Uploads::default(),
-            refusals: Refusals::default(),
-            quota_turns: Turns::for_each(1),
-            budget_turns: Turns::for_each(1),
-            extension: OnceLock::new(),
-            usage: OnceLock::new(),
-            leader_forwarder: OnceLock::new(),
-            is_closed: AtomicBool::new(false),
-            metrics,
-            settings,
-            registry,
-            store,
-            clock,
-            rand,
-        })
-    }
-
     /// Authorizes and executes a call. Boxed, so that the crates of its callers do not compile the pipeline again.
     pub fn handle(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
         Box::pin(self.authorize_and_run(call))
@@ -267,14 +141,6 @@ impl Api {
         }
     }
 
-    pub fn state(&self) -> Arc<State> {
-        self.store.state()
-    }
-
-    pub fn now(&self) -> Timestamp {
-        Timestamp::from_nanos(self.clock.wall_nanos())
-    }
-
     async fn encode(&self, resource: &Resource, tree: &Tree) -> Result<Payload, Status> {
         if resource.is_custom && tree.text("apiVersion") != resource.storage {
             let stored = self.convert(resource, vec![tree.clone()], &resource.storage).await?;
@@ -341,17 +207,6 @@ pub(super) fn permit(ask: &AuthorizationAttributes<'_>, decision: Decision) -> R
 /// The object that a single-object write stored.
 fn stored(objects: Vec<ObjectRef>) -> Result<ObjectRef, Status> {
     objects.into_iter().next().ok_or_else(|| Status::internal("the write has no object"))
-}
-
-/// The health check that upstream names `etcd`.
-fn check_store(health: &skiff_store::Health) -> Result<(), String> {
-    match health {
-        skiff_store::Health::Good => Ok(()),
-        skiff_store::Health::DiskFull => Err("the disk is full".into()),
-        skiff_store::Health::LogFailed { reason } | skiff_store::Health::Unreachable { reason } => {
-            Err(reason.to_string())
-        }
-    }
 }
 
 fn deposed() -> Status {

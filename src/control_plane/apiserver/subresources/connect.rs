@@ -13,36 +13,20 @@ pub(crate) mod relay;
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http::header::{self, HeaderValue};
 use http::{HeaderMap, Method, Request, Uri};
 use std::io;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::answer::{Answer, moved, read_body_up_to};
 use crate::context::RequestContext;
+pub use crate::dialer::{BoxWire, Dialer, Wire};
 use crate::pipeline::Api;
 use skiff_object::{Reason, Status};
 use skiff_resources::Resource;
 use skiff_transport::{http1, websocket};
 
 pub use location::Location;
-
-/// A bidirectional byte stream.
-pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
-pub type BoxWire = Box<dyn Wire>;
-
-/// Opens connections to nodes and their pods.
-pub trait Dialer: Send + Sync + 'static {
-    /// Connects to a node's kubelet, including the TLS handshake.
-    fn kubelet<'a>(&'a self, node: &'a str, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxWire>>;
-
-    /// Connects to a pod or node address, which is on `node` unless that is empty. With `tls`, the certificate is not
-    /// verified.
-    fn address<'a>(&'a self, node: &'a str, host: &'a str, port: u16, tls: bool) -> BoxFuture<'a, io::Result<BoxWire>>;
-}
 
 /// The proxied subresources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,12 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-
 use crate::negotiate::Format;
 use crate::pipeline::Api;
 use crate::pipeline::resolved_request::{ResolvedRequest, no_such_resource};
 use crate::pipeline::select::Selection;
+pub use crate::usage_source::UsageSource;
 use crate::{encode, extension};
 use skiff_object::pick::pick;
 use skiff_object::selector::LabelQuery;
@@ -23,25 +22,6 @@ use skiff_store::KeyRange;
 
 /// Maximum objects in a response with histories.
 const HISTORIES_MAX: usize = 200;
-
-/// The source of node and pod resource usage.
-pub trait UsageSource: Send + Sync + 'static {
-    /// Somebody is about to read the usage on these nodes. Returns when there is one, or after a few seconds.
-    fn prepare(&self, _nodes: Vec<String>) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
-
-    /// A NodeMetrics without kind and metadata.
-    fn node(&self, name: &str) -> Option<Tree>;
-
-    /// A PodMetrics without kind and metadata, of a pod on `node`.
-    fn pod(&self, node: &str, namespace: &str, name: &str) -> Option<Tree>;
-
-    /// The last hour of a node, or of its pod `(namespace, name)`: Unix time, millicores and KiB, oldest first.
-    fn history(&self, _node: &str, _pod: Option<(&str, &str)>) -> Vec<[u32; 3]> {
-        Vec::new()
-    }
-}
 
 /// Starts serving the group.
 pub fn serve(api: &Api, source: Arc<dyn UsageSource>) {

@@ -9,7 +9,8 @@ mod subject;
 
 use std::collections::BTreeMap;
 
-use super::{Attributes, Operation, Plugin};
+use super::plugin::Plugin;
+use super::{Attributes, Operation};
 use crate::audit;
 use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath};

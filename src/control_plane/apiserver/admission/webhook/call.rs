@@ -10,9 +10,9 @@ use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
+use crate::dialer::Dialer;
 use crate::outgoing;
 use crate::outgoing::pool::{Dial, Peer, Pool};
-use crate::subresources::connect::Dialer;
 use skiff_base::error::ErrorChain;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;

@@ -1,0 +1,55 @@
+//! Enables and disables admission plugins by their upstream names.
+
+use super::{Config, PLUGINS, image_policy};
+
+/// Plugins whose effect is part of the request pipeline.
+const ALWAYS_ON: &[&str] = &[
+    "AlwaysAdmit",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionWebhook",
+    "NamespaceExists",
+    "NamespaceLifecycle",
+    "PodTopologyLabels",
+    "ResourceQuota",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionWebhook",
+];
+const NOT_IMPLEMENTED: &[&str] = &[
+    "AlwaysDeny",
+    "ClusterTrustBundleAttest",
+    "EventRateLimit",
+    "ExtendedResourceToleration",
+    "JobValidation",
+    "LimitPodHardAntiAffinityTopology",
+    "NamespaceAutoProvision",
+    "NodeDeclaredFeatureValidator",
+    "OwnerReferencesPermissionEnforcement",
+    "PodGroupProtection",
+    "PodGroupWorkloadExists",
+    "PodNodeSelector",
+    "PodTolerationRestriction",
+];
+
+impl Config {
+    /// Enables or disables a plugin. Returns a warning if that has no effect, and fails for an unknown name.
+    pub fn switch(&mut self, name: &str, is_enabled: bool) -> Result<Option<String>, String> {
+        if ALWAYS_ON.contains(&name) {
+            return Ok((!is_enabled).then(|| format!("admission plugin {name} cannot be disabled")));
+        }
+        if name == image_policy::NAME {
+            self.reviews_images = is_enabled;
+            return Ok(None);
+        }
+        if NOT_IMPLEMENTED.contains(&name) {
+            let advice = "skiff does not have it, so its rules are not enforced; use an admission policy, a webhook or a FlowSchema";
+            return Ok(is_enabled.then(|| format!("ignoring admission plugin {name}: {advice}")));
+        }
+        let names = || PLUGINS.iter().map(|row| row.name).filter(|name| !name.is_empty());
+        let Some(name) = names().find(|known| *known == name) else {
+            return Err(format!("expected some of {}", names().collect::<Vec<_>>().join(", ")));
+        };
+        self.disabled.retain(|other| *other != name);
+        self.disabled.extend((!is_enabled).then_some(name));
+        Ok(None)
+    }
+}
