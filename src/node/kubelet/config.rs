@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-pub use crate::images::context::ImageSources;
 pub use skiff_cri::paths::{DEFAULT_DATA_DIR, Paths};
+pub use skiff_runtime::images::context::ImageSources;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ impl Config {
     }
 }
 
-impl From<&Config> for super::containerd::Config {
+impl From<&Config> for skiff_runtime::containerd::Config {
     fn from(config: &Config) -> Self {
         Self {
             data_dir: config.data_dir.clone(),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::cgroups::amounts::CgroupFeatures;
 use super::cgroups::tree::Cgroups;
 use super::config::{Config, Paths};
-use super::cri::Cri;
 use super::evict::pressure::Pressures;
 use super::metrics::Counts;
 use super::pods::downward::OnNode;
 use skiff_base::clock::ClockRef;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
+use skiff_cri::client::Cri;
 use skiff_object::{StringMap, Timestamp};
 
 pub struct Context {
@@ -28,15 +28,15 @@ pub struct Context {
     pub cgroup_features: CgroupFeatures,
     /// On the disk of the runtime's images.
     pub image_dir: std::path::PathBuf,
-    pub images: super::images::context::Context,
+    pub images: skiff_runtime::images::context::Context,
     pub log_history: super::logs::history::History,
     pub pressures: Arc<Pressures>,
     pub pace: super::pods::pace::Pace,
-    pub volumes: super::volumes::context::Context,
+    pub volumes: skiff_volumes::context::Context,
     pub dra_drivers: super::dra::drivers::Drivers,
     pub devices: super::devices::Inventory,
     /// By resource, by the UID of a ResourceClaim, and for the IDs of user namespaces.
-    pub device_locks: super::locks::Locks,
+    pub device_locks: skiff_base::locks::Locks,
     /// Whether the runtime injects CDI devices.
     pub has_cdi: bool,
     /// Whether any handler of the runtime supports them.
@@ -71,7 +71,7 @@ impl Context {
     /// Records an event about a pod or one of its containers.
     pub fn record_event(
         &self,
-        pod: &super::spec::Pod,
+        pod: &skiff_pod::spec::Pod,
         container: Option<&str>,
         is_warning: bool,
         reason: &str,

@@ -14,6 +14,7 @@ pub mod evict;
 pub mod images;
 pub mod logs;
 pub mod metrics;
+mod mutex;
 pub mod node;
 mod permissions;
 pub mod plugins;
@@ -37,7 +38,7 @@ pub use skiff_pod::spec;
 pub use skiff_runtime::{containerd, defaults, embedded, registries};
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cgroups::amounts::CgroupFeatures;
@@ -236,10 +237,6 @@ fn start_loops(
         let server = server.clone();
         async move { server.run().await.map_err(|error| ErrorChain(&error).to_string()) }
     });
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The nearest existing parent directory.

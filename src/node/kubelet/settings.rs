@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::cgroups::amounts::LimitPolicy;
 use crate::devices::cpus::Reservation;
 use crate::devices::host::HostDevice;
-use crate::images::providers::Provider;
 use crate::pods::sysctls::SysctlPattern;
 use crate::shutdown::periods::Periods;
-use crate::{containerd, evict, images, logs};
+use skiff_runtime::containerd;
+use skiff_runtime::images::providers::Provider;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -22,11 +22,11 @@ pub struct Settings {
     pub restart_delay_max: Duration,
     pub heartbeat_interval: Duration,
     pub limits: LimitPolicy,
-    pub eviction: evict::thresholds::Policy,
-    pub image_collection: images::collect::Policy,
+    pub eviction: crate::evict::thresholds::Policy,
+    pub image_collection: crate::images::collect::Policy,
     pub parallel_pulls_max: usize,
     pub credential_providers: Vec<Provider>,
-    pub log_rotation: logs::rotate::Policy,
+    pub log_rotation: crate::logs::rotate::Policy,
     /// Check the kernel's parameters instead of setting them.
     pub protects_kernel_defaults: bool,
     pub containerd: containerd::Options,

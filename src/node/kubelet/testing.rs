@@ -1,6 +1,7 @@
 //! A kubelet's context in a temporary directory, with a scripted container runtime. It has no cgroups, and runs no loops.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -8,6 +9,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::config::{ImageSources, ServingTls};
+use crate::mutex::lock;
 use crate::plugins::server;
 use skiff_base::clock::ManualClock;
 use skiff_client::{Backend, WatchSelector, WatchStream};

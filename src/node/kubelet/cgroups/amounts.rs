@@ -9,9 +9,9 @@ use super::qos::QosClass;
 use super::totals::{self, amount};
 pub use super::totals::{SHARES_MIN, millis, whole};
 use crate::evict::rank::is_critical;
-use crate::spec::{Container, Pod, PodSpec};
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
+use skiff_pod::spec::{Container, Pod, PodSpec};
 
 /// The period of the CPU quota.
 pub const PERIOD_US: i64 = 100_000;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::guardian::Guardian;
 use super::hierarchy::Hierarchy;
-use crate::lock;
+use crate::mutex::lock;
 use skiff_base::service::Scope;
 
 /// In the kubelet's directory.

@@ -12,7 +12,7 @@ use super::{Source, cpus, host};
 use crate::context::Context;
 use crate::dra;
 use crate::pods::make::resolv::append_new;
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// Everything for one container.
 #[derive(Default)]

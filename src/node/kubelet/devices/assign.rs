@@ -9,14 +9,14 @@ use super::proto::Choice;
 use super::records::{self, Assignment, Holders};
 use super::{Device, Resource, Source, cpus};
 use crate::context::Context;
-use crate::cri::CriError;
 use crate::dra::{self, claims::ClaimError};
 use crate::node::facts::boot_id;
 use crate::plugins::connection::CallError;
-use crate::spec::Pod;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
 use skiff_base::service::Scope;
+use skiff_cri::client::CriError;
+use skiff_pod::spec::Pod;
 
 /// Of a container that waits because of a [`DeviceError`].
 pub const REASON: &str = "DeviceUnavailable";

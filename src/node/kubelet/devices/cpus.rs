@@ -9,8 +9,8 @@ use k8s_cri::v1::LinuxContainerResources;
 
 use super::records::Holders;
 use crate::context::Context;
-use crate::cri::CriResult;
-use crate::spec::Pod;
+use skiff_cri::client::CriResult;
+use skiff_pod::spec::Pod;
 
 /// CPUs are assigned like the devices of this resource.
 pub const RESOURCE: &str = "cpu";

@@ -12,6 +12,7 @@ pub mod plugins;
 pub mod pod_resources;
 pub mod proto;
 pub mod records;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +22,8 @@ use tokio::sync::watch;
 use self::host::DeviceNode;
 use self::plugins::Plugin;
 use self::records::Granted;
-use crate::context::{Context, ContextRef};
-use crate::pods::manager::Pods;
-use skiff_base::service::Scope;
+pub use self::tasks::start;
+use crate::context::Context;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::{Tree, TreePath};
@@ -62,17 +62,6 @@ impl Resource {
     pub fn healthy(&self) -> impl Iterator<Item = (&String, &Device)> {
         self.devices.iter().filter(|(_, device)| device.is_healthy)
     }
-}
-
-pub fn start(scope: &Scope, ctx: &ContextRef, pods: &Arc<Pods>) {
-    scope.supervise_with("host devices", ctx.clone(), |ctx| Box::pin(host::run(ctx)));
-    scope.supervise_with("device plugins", ctx.clone(), |ctx| Box::pin(plugins::follow(ctx)));
-    scope.supervise_with("shared CPUs", ctx.clone(), |ctx| Box::pin(cpus::run(ctx)));
-
-    let moved = ctx.clone();
-    scope.supervise("device plugin registration", move || plugins::serve(moved.clone()));
-    let (ctx, pods) = (ctx.clone(), pods.clone());
-    scope.supervise("pod resources", move || pod_resources::serve(ctx.clone(), pods.clone()));
 }
 
 /// Whether a container that asks for the resource must not start without devices.

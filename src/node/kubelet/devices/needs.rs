@@ -3,7 +3,7 @@
 use super::cpus;
 use crate::cgroups::amounts::{millis, whole};
 use crate::cgroups::qos::QosClass;
-use crate::spec::{Container, Pod};
+use skiff_pod::spec::{Container, Pod};
 
 pub struct Need<'a> {
     pub container: &'a str,

@@ -17,8 +17,8 @@ use crate::context::{Context, ContextRef};
 use crate::dra::{self, usage::ClaimedDevice};
 use crate::plugins::server;
 use crate::pods::manager::Pods;
-use crate::spec::{Container, Pod, Role};
 use skiff_base::service::Scope;
+use skiff_pod::spec::{Container, Pod, Role};
 
 struct Lister {
     ctx: ContextRef,

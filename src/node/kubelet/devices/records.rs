@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::host::Identity;
 use crate::context::Context;
-use crate::cri::CriResult;
 use crate::dra::usage::ClaimedDevice;
 use crate::pods::make::names;
 use skiff_base::fs::{self, FileError};
 use skiff_base::service::Scope;
+use skiff_cri::client::CriResult;
 use skiff_object::StringMap;
 
 pub const FILE: &str = "devices.json";

@@ -10,13 +10,13 @@ use super::records::{self, Record, Unreadable};
 use super::usage::claim_names;
 use crate::context::Context;
 use crate::node::facts::boot_id;
-use crate::spec::Pod;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
 use skiff_base::service::Scope;
 use skiff_object::Status;
 use skiff_object::kind::RESOURCE_CLAIM;
 use skiff_object::view::{ClaimName, ResourceClaim};
+use skiff_pod::spec::Pod;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::drivers::Drivers;
 use super::proto::Device;
 use super::records::Record;
-use crate::spec::Pod;
 use skiff_object::tree::json;
 use skiff_object::view::ClaimName;
 use skiff_object::{Tree, TreePath};
+use skiff_pod::spec::Pod;
 
 /// A device of a claim, as one container has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

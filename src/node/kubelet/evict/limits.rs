@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::rank::is_critical;
 use crate::cgroups::amounts::whole;
 use crate::cgroups::totals;
-use crate::spec::{Pod, Volume};
+use skiff_pod::spec::{Pod, Volume};
 
 const NAME: &str = "ephemeral-storage";
 
@@ -133,7 +133,7 @@ mod tests {
         };
         assert_eq!([is_over("disk", 10), is_over("disk", 11), is_over("ram", 11)], [false, true, false]);
 
-        pod.spec.priority = Some(crate::spec::CRITICAL_PRIORITY);
+        pod.spec.priority = Some(skiff_pod::spec::CRITICAL_PRIORITY);
         assert!(!has_any(&pod));
     }
 }

@@ -28,12 +28,12 @@ use super::node::facts;
 use super::pods::manager::Pods;
 use super::pods::plan::Eviction;
 use super::pods::seen::Seen;
-use super::spec::Pod;
 use super::usage::disk::{Disk, size_of};
 use super::usage::{self, Layers, Used};
 use super::volumes::old_directories;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
+use skiff_pod::spec::Pod;
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Pause after an eviction, until the usage has changed.

@@ -9,10 +9,10 @@ use super::limits::LocalUse;
 use super::signals::{IMAGE_DISK, IMAGE_INODES, Shared, Signal, bytes};
 use crate::cgroups::amounts::whole;
 use crate::cgroups::totals;
-pub use crate::spec::CRITICAL_PRIORITY;
-use crate::spec::{Container, Pod};
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
+pub use skiff_pod::spec::CRITICAL_PRIORITY;
+use skiff_pod::spec::{Container, Pod};
 
 /// A running pod and its usage.
 pub struct Candidate<'a> {

@@ -7,33 +7,22 @@ use std::time::Duration;
 
 use k8s_cri::v1::{Image, ImageFsInfoResponse, ImageSpec};
 
+pub use super::collection_policy::Policy;
 use super::reference::Reference;
-use crate::containerd::image::PAUSE_IMAGE;
 use crate::context::{Context, ContextRef};
-use crate::cri::CriResult;
-use crate::lock;
 use crate::metrics;
+use crate::mutex::lock;
 use crate::pods::manager::Pods;
 use crate::usage::disk::Disk;
 use skiff_base::error::ErrorChain;
 use skiff_client::ObjectEvent;
+use skiff_cri::client::CriResult;
 use skiff_object::StringMap;
+use skiff_runtime::containerd::image::PAUSE_IMAGE;
 
 const PERIOD: Duration = Duration::from_secs(300);
 /// The default of [`Policy::high_percent`].
 pub const HIGH_PERCENT: u64 = 85;
-
-#[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    /// Disk usage that starts the collection. 100 disables it.
-    pub high_percent: u64,
-    /// Disk usage that ends it.
-    pub low_percent: u64,
-    /// Of removed images.
-    pub age_min: Duration,
-    /// An image that is unused for so long is removed, however much space there is.
-    pub unused_max: Option<Duration>,
-}
 
 /// Tracks when images were last used.
 #[derive(Default)]

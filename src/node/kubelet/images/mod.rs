@@ -4,6 +4,7 @@
 //! with their own.
 
 pub mod collect;
+mod collection_policy;
 
 pub use skiff_runtime::images::*;
 
@@ -19,12 +20,12 @@ use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
 use super::pods::backoff::{BackOff, go_duration};
 use super::pods::plan::Waiting;
 use super::pods::sources;
-use super::registries::ALIAS_DOMAIN;
-use super::spec::{Container, Pod};
-use crate::lock;
+use crate::mutex::lock;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
 use skiff_object::{Status, Timestamp};
+use skiff_pod::spec::{Container, Pod};
+use skiff_runtime::registries::ALIAS_DOMAIN;
 
 /// Shared by all workers of the node.
 pub struct Images {
@@ -253,7 +254,7 @@ impl Images {
     /// The pod's credentials for the image, the most specific first.
     async fn credentials(&self, ctx: &Context, pod: &Pod, name: &str) -> Vec<Credential> {
         let mut lookups = Vec::new();
-        for secret in crate::spec::container::names(&pod.spec.image_pull_secrets) {
+        for secret in skiff_pod::spec::container::names(&pod.spec.image_pull_secrets) {
             let found = sources::pull_secrets(&ctx.client, pod.namespace(), &[secret]).await;
             lookups.push((secret, found.map(|(found, _)| found)));
         }

@@ -2,24 +2,23 @@
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::files::{HISTORY, LogFile, LogFiles, PodId, PodRecord};
-use super::forward::Destination;
+pub use super::store::{Config, History, Limits};
 use crate::config::Paths;
 use crate::context::{Context, ContextRef};
 use crate::pods::manager::Pods;
-use crate::spec::Pod;
 use crate::static_pods::mirror;
 use crate::usage::disk::Disk;
 use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
 use skiff_object::kind::{NAMESPACE, POD};
+use skiff_pod::spec::Pod;
 
 const BYTES_DEFAULT: u64 = 256 << 20;
 /// The default size is smaller on a small file system, such as a tmpfs for `/var/log`.
@@ -36,31 +35,6 @@ const API_TIMEOUT: Duration = Duration::from_secs(2);
 
 metrics! { Kubelet:
     BYTES: Gauge = "skiff_log_history_bytes" [] "Size of the logs of deleted containers.";
-}
-
-#[derive(Clone, Debug)]
-pub struct Config {
-    pub limits: Limits,
-    pub destination: Option<Destination>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    pub age: Duration,
-    /// `None` depends on the file system.
-    pub bytes: Option<u64>,
-}
-
-pub struct History {
-    pub files: LogFiles,
-    /// Signals that files were retired.
-    pub changed: watch::Sender<()>,
-}
-
-impl History {
-    pub fn new(root: PathBuf) -> Self {
-        Self { files: LogFiles(root), changed: watch::Sender::new(()) }
-    }
 }
 
 pub fn id_of(pod: &Pod) -> Arc<PodId> {

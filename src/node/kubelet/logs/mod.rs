@@ -4,7 +4,9 @@ pub mod files;
 pub mod forward;
 pub mod history;
 pub mod rotate;
+mod rotation_policy;
 pub mod search;
+mod store;
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;

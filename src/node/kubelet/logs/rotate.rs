@@ -5,18 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::history;
+pub use super::rotation_policy::Policy;
 use crate::context::ContextRef;
 use crate::pods::manager::Pods;
 use skiff_base::beneath::Dir;
 
 const PERIOD: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    pub bytes_max: u64,
-    /// Including the current log.
-    pub files_max: usize,
-}
 
 /// Runs log rotation.
 pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {

@@ -9,10 +9,10 @@ use crate::cgroups::totals;
 use crate::dra;
 use crate::evict::rank::is_critical;
 use crate::node::status::Pressure;
-use crate::spec::{Pod, PodSpec};
 use skiff_object::sums::{Sum, add};
 use skiff_object::view::{Taint, node_matches, untolerated};
 use skiff_object::{StringMap, Tree};
+use skiff_pod::spec::{Pod, PodSpec};
 
 /// State of the node for pod admission.
 #[derive(Clone, Copy)]
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn each_pressure_alone_keeps_out_all_but_critical_pods() {
         let none = Pressure::default();
-        let critical = pod(json!({"priority": crate::spec::CRITICAL_PRIORITY}));
+        let critical = pod(json!({"priority": skiff_pod::spec::CRITICAL_PRIORITY}));
         for pressure in
             [Pressure { disk: true, ..none }, Pressure { pids: true, ..none }, Pressure { memory: true, ..none }]
         {

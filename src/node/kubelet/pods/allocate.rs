@@ -2,10 +2,10 @@
 
 use super::admit::{count, short_of};
 use crate::cgroups::totals;
-use crate::spec::{Container, Pod, Resources};
 use skiff_object::sums::{Sum, add, raise};
 use skiff_object::tree::{Tree, from_tree};
 use skiff_object::{StringMap, TreePath};
+use skiff_pod::spec::{Container, Pod, Resources};
 
 /// The condition `PodResizePending`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use super::downward::{self, OnNode};
 use super::env_file::Files;
 use super::expand::{Budget, TooLarge};
 use super::sources::{Entries, Sources};
-use crate::spec::container::{EnvSource, KeyRef};
-use crate::spec::{Container, Pod};
 use skiff_object::view::Service;
+use skiff_pod::spec::container::{EnvSource, KeyRef};
+use skiff_pod::spec::{Container, Pod};
 
 pub type Env = BTreeMap<String, String>;
 
@@ -194,8 +194,8 @@ fn variable_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::container::FileKeyRef;
     use serde_json::json;
+    use skiff_pod::spec::container::FileKeyRef;
 
     fn pod(env: serde_json::Value) -> Pod {
         serde_json::from_value(json!({

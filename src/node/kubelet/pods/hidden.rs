@@ -7,9 +7,9 @@ use super::make::names;
 use super::seen::Seen;
 use crate::cgroups::tree::kill_all_in;
 use crate::context::Context;
-use crate::cri::CriError;
-use crate::spec::Pod;
+use skiff_cri::client::CriError;
 use skiff_object::StringMap;
+use skiff_pod::spec::Pod;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HiddenError {

@@ -6,8 +6,8 @@ use crate::context::Context;
 use crate::metrics::HOOKS_WITHOUT_TLS;
 use crate::probes::http::Request;
 use crate::probes::run::http_request;
-use crate::spec::container::Handler;
-use crate::spec::{Container, Pod};
+use skiff_pod::spec::container::Handler;
+use skiff_pod::spec::{Container, Pod};
 
 const USER_AGENT: &str = concat!("kube-lifecycle/1.", skiff_base::kubernetes_minor!());
 

@@ -14,8 +14,8 @@ use super::hooks;
 use super::plan::KillReason;
 use super::seen::{Instance, Seen};
 use crate::context::Context;
-use crate::cri::CriError;
-use crate::spec::{Container, Handler, Pod, Role};
+use skiff_cri::client::CriError;
+use skiff_pod::spec::{Container, Handler, Pod, Role};
 
 /// Minimum grace period after the preStop hook.
 const GRACE_SECONDS_MIN: i64 = 2;

@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 
 use crate::context::Context;
-use crate::spec::Pod;
 use crate::volumes::claims::claim_name;
 use skiff_client::outage::is_outage;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::AUTONOMOUS_LABEL;
 use skiff_object::{Status, Tree, TreePath, view};
+use skiff_pod::spec::Pod;
 
 /// In the pod's directory.
 const ENDED_FILE: &str = "ended";
@@ -44,7 +44,7 @@ pub async fn confirm(ctx: &Context, pod: &Pod) -> Result<(), String> {
     let node = snap.object(&NODE.key("", &ctx.config.node_name));
     let facts = Facts {
         has_ended: ended_file(ctx, pod).exists(),
-        runs_once: pod.restart_policy() == crate::spec::RestartPolicy::Never,
+        runs_once: pod.restart_policy() == skiff_pod::spec::RestartPolicy::Never,
         is_of_stateful_set: known.meta().controller().is_some_and(|owner| owner.kind == "StatefulSet"),
         is_node_autonomous: node.is_some_and(|node| node.meta().label(AUTONOMOUS_LABEL) == Some("true")),
         volumes: volumes(ctx, pod).await,

@@ -18,13 +18,13 @@ use crate::cgroups::amounts::whole;
 use crate::cgroups::tree::Cgroups;
 use crate::config::Config;
 use crate::evict::signals::MEMORY;
-use crate::lock;
+use crate::mutex::lock;
 use crate::node::facts::meminfo;
 use crate::node::sizing::Sizing;
-use crate::spec::{CRITICAL_PRIORITY, Container, Pod};
 use crate::usage::memory::room_in;
 use skiff_base::clock::ClockRef;
 use skiff_object::Timestamp;
+use skiff_pod::spec::{CRITICAL_PRIORITY, Container, Pod};
 
 /// Of the container's status, the Event and the node's problem.
 pub const REASON: &str = "WaitingForMemory";

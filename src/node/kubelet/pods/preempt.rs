@@ -6,7 +6,7 @@ use super::admit::{Node, count, has_room};
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
 use crate::evict::rank::is_critical;
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// None if the pod fits already, or would not fit even without them.
 pub fn victims<'a>(pod: &Pod, node: &Node<'a>) -> Vec<&'a Pod> {

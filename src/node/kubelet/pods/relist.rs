@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_cri::v1::{Container, ContainerState, PodSandbox, PodSandboxState};
 
-use crate::cri::Cri;
+use skiff_cri::client::Cri;
 use skiff_object::StringMap;
 
 /// As in upstream's kubelet.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use super::status::{BY_KUBELET, OWNED};
 use crate::context::Context;
-use crate::spec::Pod;
 use skiff_base::backoff::Backoff;
 use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::POD;
 use skiff_object::patch::merge;
 use skiff_object::{ObjectRef, PatchKind, Reason, Status, Tree, TreePath};
+use skiff_pod::spec::Pod;
 
 /// Maximum attempts of one write that meets conflicts.
 const ATTEMPTS_MAX: usize = 5;

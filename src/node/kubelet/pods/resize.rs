@@ -7,12 +7,12 @@ use super::{allocate, status};
 use crate::cgroups::amounts::{self, millis, whole};
 use crate::cgroups::{qos::QosClass, totals, tree::CgroupError};
 use crate::context::Context;
-use crate::cri::CriError;
-use crate::spec::{Container, Pod, Resources};
 use crate::usage;
 use skiff_base::error::ErrorChain;
+use skiff_cri::client::CriError;
 use skiff_object::tree::{from_tree, json};
 use skiff_object::{StringMap, Tree, TreePath};
+use skiff_pod::spec::{Container, Pod, Resources};
 
 /// Resources that were last applied to a running pod.
 #[derive(Clone, Debug, Default)]

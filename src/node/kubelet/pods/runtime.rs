@@ -7,9 +7,9 @@ use k8s_cri::v1::{ContainerState, ContainerStatus, NamespaceMode, PodSandboxStat
 use super::make::mounts::MESSAGE_BYTES_MAX;
 use super::make::names;
 use super::seen::{Exit, Instance, Sandbox, Seen, State, User};
-use crate::cri::{Cri, CriResult};
 use crate::devices::records::Granted;
 use skiff_base::beneath;
+use skiff_cri::client::{Cri, CriResult};
 use skiff_object::{StringMap, Timestamp};
 
 /// Limits of `FallbackToLogsOnError`.

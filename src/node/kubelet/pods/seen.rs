@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use crate::devices::records::Granted;
-use crate::spec::Pod;
 use skiff_object::{Timestamp, TreePath};
+use skiff_pod::spec::Pod;
 
 /// Both lists are sorted, newest first.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -22,20 +22,20 @@ use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
 use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
 use crate::context::Context;
-use crate::cri::CriError;
 use crate::devices::access::Grant;
 use crate::devices::assign::{self, DeviceError};
 use crate::devices::cpus;
 use crate::dra;
 use crate::images::{Images, NoImage, PullRequest};
-use crate::spec::{Container, Pod, Role, VolumeMount};
 use crate::volumes::{self, Mounted};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
+use skiff_cri::client::CriError;
 use skiff_object::kind::RUNTIME_CLASS;
 use skiff_object::view::Service;
 use skiff_object::{Status, TreePath};
+use skiff_pod::spec::{Container, Pod, Role, VolumeMount};
 
 /// Delay before a failed start is retried.
 const RETRY: Duration = Duration::from_secs(10);

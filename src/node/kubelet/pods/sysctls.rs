@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::spec::PodSpec;
+use skiff_pod::spec::PodSpec;
 
 /// Those that every pod may set.
 pub const SAFE_SYSCTLS: [&str; 12] = [

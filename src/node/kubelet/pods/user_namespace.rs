@@ -13,8 +13,8 @@ use k8s_cri::v1::{ContainerConfig, IdMapping, NamespaceMode, NamespaceOption, Po
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
-use crate::spec::Pod;
 use skiff_base::service::Scope;
+use skiff_pod::spec::Pod;
 
 pub const FILE: &str = "userns";
 const IDS_PER_POD: u32 = 1 << 16;

@@ -1,6 +1,6 @@
 //! Success and failure thresholds of probes. Pure.
 
-use crate::spec::Probe;
+use skiff_pod::spec::Probe;
 
 /// The kind of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

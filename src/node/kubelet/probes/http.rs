@@ -12,7 +12,7 @@ use rustls_pki_types::ServerName;
 use tokio::time::{Instant, timeout_at};
 
 use super::url;
-use crate::spec::container::HttpHeader;
+use skiff_pod::spec::container::HttpHeader;
 use skiff_transport::{resolver, secure};
 
 /// Maximum size of a response body.

@@ -24,10 +24,10 @@ use super::context::{Context, ContextRef};
 use super::metrics::{PROBE_TIMES, PROBES};
 use super::pods::plan::{Health, KillReason};
 use super::pods::seen::{Instance, Seen, State};
-use super::spec::{Container, Pod, Probe};
-use crate::lock;
+use crate::mutex::lock;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_object::Timestamp;
+use skiff_pod::spec::{Container, Pod, Probe};
 
 /// Attempts to run a probe before its result is discarded.
 const TRIES_MAX: usize = 3;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::http::{self, Answer, HttpError};
 use crate::context::Context;
-use crate::cri::CriError;
 use crate::pods::expand::{Budget, TooLarge};
-use crate::spec::container::{ContainerPort, EnvVar, HttpGet, port_number};
-use crate::spec::{Container, Probe};
 use skiff_base::address;
+use skiff_cri::client::CriError;
 use skiff_object::Tree;
+use skiff_pod::spec::container::{ContainerPort, EnvVar, HttpGet, port_number};
+use skiff_pod::spec::{Container, Probe};
 use skiff_transport::resolver;
 
 const USER_AGENT: &str = concat!("kube-probe/1.", skiff_base::kubernetes_minor!());

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::count::Purpose;
-use crate::spec::Probe;
+use skiff_pod::spec::Probe;
 
 const READINESS_RETRY: Duration = Duration::from_secs(1);
 

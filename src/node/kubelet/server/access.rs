@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
-use crate::lock;
+use crate::mutex::lock;
 use skiff_base::expiring::Expiring;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;

@@ -3,10 +3,8 @@
 use std::fs;
 
 use crate::cgroups::amounts::{self, PERIOD_US, ResourceConfig};
-use crate::containerd::image::PAUSE_IMAGE;
 use crate::context::Context;
 use crate::node::facts::meminfo;
-use crate::spec::Pod;
 use crate::usage::Used;
 use crate::usage::detail::{self, Detail};
 use crate::usage::group::{self, GroupUse};
@@ -14,6 +12,8 @@ use crate::usage::network;
 use crate::usage::stats::{PodStats, StatsSnapshot};
 use skiff_base::metrics::{Samples, encode};
 use skiff_object::Timestamp;
+use skiff_pod::spec::Pod;
+use skiff_runtime::containerd::image::PAUSE_IMAGE;
 
 const NANOS: f64 = 1e9;
 

@@ -10,11 +10,11 @@ use tokio::sync::Semaphore;
 
 use super::answer::{Answer, Failure, json};
 use super::route::Query;
-use crate::containerd::dial;
-use crate::containerd::store::{ImageError, Store};
 use crate::context::Context;
 use crate::images::reference::Reference;
 use skiff_object::tree::to_tree;
+use skiff_runtime::containerd::dial;
+use skiff_runtime::containerd::store::{ImageError, Store};
 
 /// Maximum number of blobs that are sent at once.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);

@@ -47,7 +47,6 @@ use super::logs::line::Stream;
 use super::logs::read::{self, Options};
 use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
-use super::spec::Pod;
 use super::static_pods::mirror;
 use super::usage::network;
 use super::usage::stats::{self, Storage};
@@ -55,6 +54,7 @@ use super::volume_jobs::Jobs;
 use skiff_base::service::{Scope, status};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_pod::spec::Pod;
 use skiff_transport::listener::{self, Budget, Class};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -157,7 +157,7 @@ impl Server {
     async fn answer(&self, route: Route, request: Request<Incoming>) -> Result<Answer, Failure> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let cri = &self.ctx.cri;
-        let internal = |error: super::cri::CriError| Failure::internal(error.to_string());
+        let internal = |error: skiff_cri::client::CriError| Failure::internal(error.to_string());
         match route {
             Route::Healthz => status::check().map(|()| text(StatusCode::OK, "ok")).map_err(Failure::internal),
             Route::Pods => Ok(answer::json(&self.pod_list())),

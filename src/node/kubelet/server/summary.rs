@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use crate::containerd;
 use crate::context::Context;
 use crate::usage::disk::Disk;
 use crate::usage::group::{self, GroupUse};
@@ -13,6 +12,7 @@ use crate::usage::system::{self, Memory, Owners};
 use crate::volumes::metrics::ClaimUse;
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
+use skiff_runtime::containerd;
 
 pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse], system: Vec<Tree>) -> Tree {
     let (node_disk, image_disk) = (Disk::of(&ctx.paths.kubelet), Disk::of(&ctx.image_dir));

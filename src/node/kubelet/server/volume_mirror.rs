@@ -12,12 +12,12 @@ use k8s_cri::v1::ContainerState;
 use super::answer::{self, Answer, Failure};
 use super::post;
 use crate::context::Context;
-use crate::cri::CriError;
 use crate::pods::make::names;
 use crate::volumes::mirror::{self, MirrorError, Node};
 use crate::volumes::operations;
 use skiff_base::service::Scope;
 use skiff_client::volumes::mirror::{self as wire, Action, Fence, Inspect};
+use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::tree::to_tree;
 

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use crate::config::Paths;
 use crate::pods::seen::{Instance, Seen, State};
-use crate::spec::{Pod, Role};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 use skiff_base::service::Scope;
+use skiff_pod::spec::{Pod, Role};
 
 /// That of a process which SIGTERM has ended.
 const EXIT_CODE: i32 = 143;

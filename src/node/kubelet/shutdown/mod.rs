@@ -20,10 +20,10 @@ use crate::pods::manager::{Paused, Pods};
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use crate::pods::{kill, runtime};
-use crate::spec::{Pod, RestartPolicy};
 use crate::volumes;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
+use skiff_pod::spec::{Pod, RestartPolicy};
 
 /// Upstream's message in the node's condition.
 const SHUTTING_DOWN: &str = "node is shutting down";

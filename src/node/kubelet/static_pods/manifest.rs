@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::pods::sources::Wanted;
-use crate::spec::Pod;
 use skiff_base::hex::hex;
 use skiff_object::codec::yaml;
 use skiff_object::field::FieldErrors;
@@ -14,6 +13,7 @@ use skiff_object::kind::POD;
 use skiff_object::schema::{builtin, decode, fill};
 use skiff_object::tree::{from_tree, json};
 use skiff_object::{Key, Tree, TreePath};
+use skiff_pod::spec::Pod;
 use skiff_resources::Resource;
 use skiff_resources::core::pod::DEF;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::Manifest;
 use crate::context::Context;
 use crate::pods::manager::Pods;
-use crate::spec::Pod;
 use skiff_base::backoff::Backoff;
 use skiff_client::{DeleteOptions, Snapshot};
 use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::{ObjectRef, Reason, Status, Tree, TreePath};
+use skiff_pod::spec::Pod;
 
 /// Has the UID of the static pod.
 const ANNOTATION: &str = "kubernetes.io/config.mirror";

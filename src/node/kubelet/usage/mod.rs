@@ -10,6 +10,7 @@ pub mod network;
 pub mod rates;
 pub mod stats;
 pub(crate) mod system;
+mod used;
 
 pub use skiff_volumes::disk;
 
@@ -19,11 +20,12 @@ use k8s_cri::v1::ContainerStats;
 
 use super::cgroups::qos::QosClass;
 use super::context::Context;
-use super::cri::CriResult;
 use super::pods::make::names;
 use super::pods::seen::{Instance, Seen};
-use super::spec::Pod;
-use skiff_object::{StringMap, Timestamp};
+use skiff_cri::client::CriResult;
+use skiff_object::StringMap;
+use skiff_pod::spec::Pod;
+pub use used::Used;
 
 /// For more pods, one call for all containers takes less time than a call for each pod.
 const SINGLE_CALLS_MAX: usize = 8;
@@ -33,29 +35,6 @@ const SINGLE_CALLS_MAX: usize = 8;
 pub(crate) enum Layers {
     Measured,
     Skipped,
-}
-
-/// Resource usage of a container.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Used {
-    pub namespace: String,
-    pub pod: String,
-    pub uid: String,
-    pub container: String,
-    pub id: String,
-    pub cpu_nanos: u64,
-    /// Working set.
-    pub memory_bytes: u64,
-    /// Writable layer; 0 unless it was asked for.
-    pub disk_bytes: u64,
-    pub disk_inodes: u64,
-    pub at_nanos: i64,
-}
-
-impl Used {
-    pub fn at(&self) -> Timestamp {
-        Timestamp::from_nanos(i128::from(self.at_nanos))
-    }
 }
 
 /// Usage of all containers, from the runtime.

@@ -6,7 +6,7 @@ use super::stats::PodStats;
 use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::pods::seen::Seen;
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// Name prefixes of interfaces whose traffic is local, or counted at another interface too.
 const INTERNAL: [&str; 6] = ["lo", "veth", "skiff", "tunl", "sit", "ip6tnl"];

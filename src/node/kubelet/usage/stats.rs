@@ -6,14 +6,14 @@ use super::group::{self, GroupUse};
 use super::{Layers, Used, of_pods};
 use crate::cgroups::qos::QosClass;
 use crate::context::Context;
-use crate::cri::CriResult;
 use crate::evict::limits::LocalUse;
 use crate::evict::measure;
 use crate::node::facts::meminfo;
 use crate::pods::manager::Pods;
 use crate::pods::seen::{Instance, Seen, State};
-use crate::spec::Pod;
+use skiff_cri::client::CriResult;
 use skiff_object::Timestamp;
+use skiff_pod::spec::Pod;
 
 pub struct StatsSnapshot {
     pub at: Timestamp,

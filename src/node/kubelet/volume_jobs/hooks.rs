@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::writers::Writers;
 use crate::context::Context;
-use crate::cri::CriError;
-use crate::lock;
+use crate::mutex::lock;
 use crate::pods::make::names::{CONTAINER_NAME, POD_UID};
-use crate::spec::Pod;
 use skiff_base::service::Scope;
+use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::backup_hooks::{Hook, UNTRUSTED};
+use skiff_pod::spec::Pod;
 
 /// In the kubelet's directory.
 const RECORD: &str = "post-backup-hooks";

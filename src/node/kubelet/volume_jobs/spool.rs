@@ -17,7 +17,7 @@ use hyper::body::Frame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use crate::lock;
+use crate::mutex::lock;
 use crate::volumes::backup::{Draft, Room};
 use skiff_base::service::Scope;
 use skiff_restic::{Backend, Body};

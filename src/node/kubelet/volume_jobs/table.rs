@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::lock;
+use crate::mutex::lock;
 use skiff_client::volumes::backups::Progress;
 use skiff_client::volumes::jobs::JobState;
 

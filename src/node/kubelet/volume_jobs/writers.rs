@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::pods::seen::Seen;
-use crate::spec::Pod;
 use crate::volumes::claims::claim_name;
+use skiff_pod::spec::Pod;
 
 /// A pod is one from before its first container starts until its last has ended.
 pub(super) struct Writers(pub Vec<(Arc<Pod>, Arc<Seen>)>);

@@ -8,14 +8,14 @@ use std::io;
 use k8s_cri::v1::PodSandboxConfig;
 
 use super::{Mounted, MountedVolume, mounts};
-use crate::containerd::view;
 use crate::context::Context;
 use crate::images::{Images, NoImage, PullRequest};
 use crate::pods::plan::Waiting;
-use crate::spec::volume::ImageSource;
-use crate::spec::{Container, Pod};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_pod::spec::volume::ImageSource;
+use skiff_pod::spec::{Container, Pod};
+use skiff_runtime::containerd::view;
 
 const PLUGIN: &str = "kubernetes.io~image";
 const RETRY: std::time::Duration = std::time::Duration::from_secs(10);

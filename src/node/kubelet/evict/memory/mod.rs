@@ -26,9 +26,9 @@ use crate::context::Context;
 use crate::node::facts::meminfo;
 use crate::pods::manager::Pods;
 use crate::pods::pace;
-use crate::spec::Pod;
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
+use skiff_pod::spec::Pod;
 
 pub(super) async fn run(ctx: &Context, pods: &Pods) {
     let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);

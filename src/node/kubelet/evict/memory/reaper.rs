@@ -7,9 +7,9 @@ use super::{dir_of, volumes_in_memory};
 use crate::cgroups::tree::{kill_all_in, processes_in};
 use crate::context::Context;
 use crate::pods::manager::Pods;
-use crate::spec::Pod;
 use crate::volumes::mounts;
 use skiff_base::service::Scope;
+use skiff_pod::spec::Pod;
 
 /// A worker gives the pod one second for its hooks, and two after the signal.
 const WORKER_TIME: Duration = Duration::from_secs(4);

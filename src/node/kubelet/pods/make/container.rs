@@ -12,9 +12,9 @@ use crate::cgroups::amounts::{self, CgroupFeatures};
 use crate::config::Paths;
 use crate::pods::expand::{Budget, TooLarge};
 use crate::pods::plan::spec_hash;
-use crate::spec::{Container, Lifecycle, Pod};
 use skiff_cri::paths::FILE_NAME_BYTES_MAX;
 use skiff_object::tree::to_tree;
+use skiff_pod::spec::{Container, Lifecycle, Pod};
 
 /// Inputs of a container's configuration besides its specification.
 pub struct Parts<'a> {
@@ -142,6 +142,6 @@ mod tests {
         .unwrap();
         let get = container.lifecycle.pre_stop.unwrap().http_get.unwrap();
         assert_eq!(get.path, "/drain");
-        assert_eq!(crate::spec::container::port_number(&get.port, &container.ports), Some(8080));
+        assert_eq!(skiff_pod::spec::container::port_number(&get.port, &container.ports), Some(8080));
     }
 }

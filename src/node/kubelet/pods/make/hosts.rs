@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::spec::HostAlias;
+use skiff_pod::spec::HostAlias;
 
 const MANAGED: &str = "# Kubernetes-managed hosts file.\n\
 127.0.0.1\tlocalhost\n\

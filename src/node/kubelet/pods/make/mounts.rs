@@ -10,10 +10,10 @@ use k8s_cri::v1::{Device, Mount, MountPropagation};
 
 use crate::config::Paths;
 use crate::pods::expand::{self, Budget, TooLarge};
-use crate::spec::container::VolumeDevice;
-use crate::spec::{Container, Pod, VolumeMount};
 use crate::volumes::mounts::{share, supports_labels};
 use crate::volumes::{Mounted, subpath};
+use skiff_pod::spec::container::VolumeDevice;
+use skiff_pod::spec::{Container, Pod, VolumeMount};
 
 /// Maximum length of termination messages. Of longer files, the end is used.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
@@ -281,7 +281,7 @@ mod tests {
             "metadata": {"uid": "u"}, "spec": {"volumes": volumes, "containers": [{"name": "main", "volumeMounts": mounts}]},
         }))
         .unwrap();
-        let mounted = |volume: &crate::spec::Volume| {
+        let mounted = |volume: &skiff_pod::spec::Volume| {
             let on_host = MountedVolume { read_only: volume.shows_api_data(), ..MountedVolume::at("/x".into()) };
             (volume.name.clone(), on_host)
         };

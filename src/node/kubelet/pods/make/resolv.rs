@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use k8s_cri::v1::DnsConfig;
 
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// Limits of glibc's resolver, which ignores everything beyond.
 const NAMESERVERS_MAX: usize = 3;

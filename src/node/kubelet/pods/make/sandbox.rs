@@ -10,9 +10,9 @@ use k8s_cri::v1::{
 use super::{names, security};
 use crate::config::Paths;
 use crate::pods::sysctls;
-use crate::spec::Pod;
 use skiff_object::TreePath;
 use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
+use skiff_pod::spec::Pod;
 
 /// Longer host names are cut.
 const HOSTNAME_MAX: usize = 63;
@@ -92,7 +92,7 @@ fn linux(pod: &Pod, cgroup_parent: &str) -> LinuxPodSandboxConfig {
 fn port_mappings(pod: &Pod) -> Vec<PortMapping> {
     let containers = pod.spec.containers.iter().chain(pod.spec.init_containers.iter().filter(|one| one.is_sidecar()));
     let ports = containers.flat_map(|container| &container.ports);
-    let mapping = |port: &crate::spec::container::ContainerPort| PortMapping {
+    let mapping = |port: &skiff_pod::spec::container::ContainerPort| PortMapping {
         protocol: match port.protocol.as_str() {
             "UDP" => Protocol::Udp.into(),
             "SCTP" => Protocol::Sctp.into(),

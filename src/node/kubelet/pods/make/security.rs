@@ -8,7 +8,7 @@ use k8s_cri::v1::{
     SecurityProfile, SupplementalGroupsPolicy, security_profile::ProfileType,
 };
 
-use crate::spec::{Container, Pod, Profile, SeLinuxOptions};
+use skiff_pod::spec::{Container, Pod, Profile, SeLinuxOptions};
 
 const MASKED_PATHS: &[&str] = &[
     "/proc/asound",

@@ -13,8 +13,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::Pods;
-use crate::cri::CriError;
 use skiff_base::service::Scope;
+use skiff_cri::client::CriError;
 use skiff_object::{StringMap, Tree, TreePath};
 
 const CONFLIST: &str = "10-skiff.conflist";

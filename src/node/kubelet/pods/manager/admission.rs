@@ -7,9 +7,9 @@ use crate::evict::rank::is_critical;
 use crate::pods::admit::{self, Node};
 use crate::pods::plan::{Eviction, Waiting};
 use crate::pods::preempt;
-use crate::spec::Pod;
 use skiff_object::kind::NODE;
 use skiff_object::{ObjectRef, Tree, TreePath, view};
+use skiff_pod::spec::Pod;
 
 impl Pods {
     /// Why the pod is rejected. Pods that were started before a restart of the kubelet are not checked again.

@@ -27,18 +27,18 @@ use super::worker::{Handle, PodUpdate, Signals, Worker};
 use super::{admit, allocate, resize};
 use crate::cgroups::amounts::cpu_shares;
 use crate::cgroups::qos::QosClass;
-use crate::containerd::events::{self, RuntimeEvent};
 use crate::context::ContextRef;
 use crate::devices::cpus;
 use crate::evict::rank::is_critical;
 use crate::images::Images;
-use crate::spec::Pod;
 use crate::static_pods::{self, Manifest, mirror};
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Change, ObjectEvent, ObjectWatches, quarantine};
 use skiff_object::kind::{CONFIG_MAP, POD, SECRET};
 use skiff_object::{Key, ObjectRef, Timestamp};
+use skiff_pod::spec::Pod;
+use skiff_runtime::containerd::events::{self, RuntimeEvent};
 
 const COMPONENT: &str = "kubelet";
 /// How often to reread ConfigMaps and Secrets while there are too many to watch.

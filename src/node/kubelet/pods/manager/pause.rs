@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Pods;
 use crate::pods::worker::Signals;
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// A pod that nothing will start.
 pub struct Paused {

@@ -7,11 +7,11 @@ use k8s_cri::v1::{ContainerState, PodSandboxState};
 
 use super::Pods;
 use super::sweep::pod_of;
-use crate::cri::CriError;
 use crate::pods::make::names;
-use crate::spec::{Pod, Volume};
 use crate::volumes::claims::claim_name;
+use skiff_cri::client::CriError;
 use skiff_object::StringMap;
+use skiff_pod::spec::{Pod, Volume};
 
 const STATEFUL_SET_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 

@@ -11,10 +11,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Pods;
-use crate::cri::CriResult;
 use skiff_base::process_stat::ProcessStat;
 use skiff_base::service::Scope;
 use skiff_cri::NAMESPACE;
+use skiff_cri::client::CriResult;
 use skiff_object::StringMap;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,17 +11,17 @@ use std::time::Duration;
 use super::Pods;
 use super::addresses::{AddressError, Suspects};
 use crate::context::Context;
-use crate::cri::{CriError, CriResult};
 use crate::pods::make::container::{log_link_name, with_hook};
 use crate::pods::make::names;
 use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
-use crate::spec::Pod;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_client::outage::is_outage;
+use skiff_cri::client::{CriError, CriResult};
 use skiff_object::kind::POD;
 use skiff_object::{Options, Status, StringMap};
+use skiff_pod::spec::Pod;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// After a sweep that has left something undone.

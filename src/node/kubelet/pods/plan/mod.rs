@@ -4,13 +4,15 @@
 //! state, such as back-offs and failed starts.
 
 pub mod restart;
+mod waiting;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::backoff::{self, BackOff};
 use super::seen::{Exit, Instance, Sandbox, Seen, State};
-use crate::spec::{Container, Pod, RestartPolicy, Role};
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_pod::spec::{Container, Pod, RestartPolicy, Role};
+pub use waiting::{Failure, Waiting};
 
 /// The reason in the status of a pod that had to go for lack of a resource.
 pub const EVICTED: &str = "Evicted";
@@ -114,18 +116,6 @@ pub struct Steps {
     pub has_finished: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
-    pub reason: String,
-    pub message: String,
-}
-
-impl Waiting {
-    pub fn new(reason: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { reason: reason.into(), message: message.into() }
-    }
-}
-
 /// State of the worker that is lost when the kubelet restarts, as upstream.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
@@ -151,13 +141,6 @@ pub struct Memory {
 
 /// The message of waiting containers after the CNI plugin has failed. Unlike an Event, a tenant cannot write it.
 pub const NO_NETWORK: &str = "the CNI plugin has failed to set up the pod's network";
-
-/// A failed start and its retry time.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Failure {
-    pub waiting: Waiting,
-    pub retry_at: Timestamp,
-}
 
 impl Failure {
     /// Whether the start waits for a device or for memory, and has not been tried.

@@ -4,8 +4,8 @@
 //! restart is continued.
 
 use crate::pods::seen::{Instance, Seen};
-use crate::spec::{Container, Pod, Role};
 use skiff_object::{Tree, TreePath};
+use skiff_pod::spec::{Container, Pod, Role};
 
 /// Condition of the pod while its containers are killed and removed.
 pub const CONDITION: &str = "AllContainersRestarting";

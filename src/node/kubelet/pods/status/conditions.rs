@@ -4,9 +4,9 @@ use super::containers::ReportedContainer;
 use super::phase::Phase;
 use super::{Facts, with_texts};
 use crate::pods::plan::{Ending, restart};
-use crate::spec::{Pod, Role};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
+use skiff_pod::spec::{Pod, Role};
 
 /// Conditions owned by the kubelet.
 pub const OWNED: [&str; 8] = [

@@ -3,9 +3,9 @@
 use super::{Facts, with_texts};
 use crate::pods::plan::{Step, Waiting, restart};
 use crate::pods::seen::{Exit, Instance, State, User};
-use crate::spec::{Container, Pod, Resources, Role};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_pod::spec::{Container, Pod, Resources, Role};
 
 /// `lastState` of containers that were removed by `RestartAllContainers`.
 fn reset() -> Exit {
@@ -369,7 +369,7 @@ pub fn resources(resources: &Resources) -> Tree {
     tree
 }
 
-fn volume_mount(mount: &crate::spec::VolumeMount, report: &ReportedContainer) -> Tree {
+fn volume_mount(mount: &skiff_pod::spec::VolumeMount, report: &ReportedContainer) -> Tree {
     let mut tree = json!({ "name": mount.name, "mountPath": mount.mount_path });
     if mount.read_only {
         tree["readOnly"] = true.into();

@@ -16,9 +16,9 @@ use super::report::copy_fields;
 use super::seen::{Instance, Seen, State};
 use crate::cgroups::qos::QosClass;
 use crate::cgroups::totals;
-use crate::spec::{Pod, Role};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
+use skiff_pod::spec::{Pod, Role};
 
 pub const DEADLINE_REASON: &str = "DeadlineExceeded";
 pub const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";

@@ -3,7 +3,7 @@
 use super::containers::{ReportedContainer, Shown};
 use crate::pods::plan::restart;
 use crate::pods::seen::Exit;
-use crate::spec::{Pod, Role};
+use skiff_pod::spec::{Pod, Role};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {

@@ -21,7 +21,7 @@ use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::start::{self, SandboxError};
 use crate::pods::{kill, offline, pace};
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 const CONFIRM_RETRY: Duration = Duration::from_secs(2);
 const SANDBOX_RETRY: Duration = Duration::from_secs(5);

@@ -5,11 +5,11 @@ use super::state::{Garbage, Outcome};
 use crate::logs::history;
 use crate::pods::seen::{Instance, Seen};
 use crate::pods::{kill, report, start, user_namespace};
-use crate::spec::Pod;
 use crate::volumes::{self, mounts, persistent};
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
 use skiff_object::kind::POD;
+use skiff_pod::spec::Pod;
 
 impl Executor {
     /// One failure does not keep the rest.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 
-use crate::lock;
+use crate::mutex::lock;
 use crate::pods::allocate::Pending;
 use crate::pods::plan::{EVICTED, Eviction, Waiting};
 use crate::pods::seen::Seen;
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// The desired state of a pod.
 #[derive(Clone)]

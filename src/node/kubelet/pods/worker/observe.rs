@@ -11,18 +11,19 @@ use super::handle::{PodUpdate, Signals};
 use super::publish::Publisher;
 use super::state::{Action, BUSY_PERIOD, Begun, Now, Observation, PodState};
 use crate::context::ContextRef;
-use crate::cri::CriResult;
 use crate::logs::files::PodRecord;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
+use crate::mutex::lock;
 use crate::pods::plan::{Health, KillReason};
 use crate::pods::runtime;
 use crate::pods::seen::{Instance, Seen};
 use crate::probes::Probes;
 use crate::shutdown::interrupted;
 use crate::static_pods::mirror;
-use crate::{devices, dra, lock};
+use crate::{devices, dra};
 use skiff_base::service::Scope;
+use skiff_cri::client::CriResult;
 use skiff_object::Tree;
 
 /// How long to wait until CRI reports the state of an event.

@@ -8,9 +8,9 @@ use super::act::Executor;
 use super::state::SetUp;
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
-use crate::spec::Pod;
 use crate::volumes::{self, Mounted, VolumeError, tokens::Tokens};
 use skiff_base::service::Scope;
+use skiff_pod::spec::Pod;
 
 /// How often CSI volumes are published again if their driver requires it, and their claims read for an expansion.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use super::{Garbage, Holding, Lifecycle, Now, PodState, PodUpdate, SetUp};
 use crate::pods::plan::{Ending, Failure, Step};
 use crate::pods::resize::{Applied, Resizes};
 use crate::pods::seen::{Instance, Seen};
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// Poll interval during an action, and the longest time that an update of volumes holds up a step.
 pub const BUSY_PERIOD: Duration = Duration::from_secs(3);

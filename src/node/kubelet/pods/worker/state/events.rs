@@ -6,7 +6,7 @@ use super::{Lifecycle, Now, PodState};
 use crate::pods::plan::Ending;
 use crate::pods::resize;
 use crate::pods::status::{DEADLINE_MESSAGE, DEADLINE_REASON};
-use crate::spec::Pod;
+use skiff_pod::spec::Pod;
 
 /// The shortest time after which an evicted pod should have stopped.
 const OVERDUE_MIN: Duration = Duration::from_secs(10);

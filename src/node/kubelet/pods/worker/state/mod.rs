@@ -32,8 +32,8 @@ use crate::pods::report::{self, Report};
 use crate::pods::resize::{self, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::status::{self, Facts};
-use crate::spec::Pod;
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_pod::spec::Pod;
 
 /// Poll interval of a pod, since events may be lost. It doubles while nothing changes.
 const POLL_PERIOD_MIN: Duration = Duration::from_secs(5);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::Now;
 use super::retry::Retry;
 use crate::pods::plan::Eviction;
-use crate::spec::{Container, Pod, Role};
 use crate::volumes;
 use skiff_base::backoff::Backoff;
 use skiff_object::Timestamp;
+use skiff_pod::spec::{Container, Pod, Role};
 
 #[derive(Default)]
 pub struct VolumeState {

@@ -14,10 +14,10 @@ use self::node::{Call, Node, TOKEN_LIFE};
 use super::*;
 use crate::pods::plan::{Eviction, KillReason};
 use crate::pods::seen::State;
-use crate::spec::RestartPolicy;
 use skiff_base::rand::{RandRef, SystemRand};
 use skiff_object::Status;
 use skiff_object::tree::json;
+use skiff_pod::spec::RestartPolicy;
 
 const FAULTS: usize = 25;
 /// The longest back-off of each container in turn, with polls in between.

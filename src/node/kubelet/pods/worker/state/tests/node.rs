@@ -7,8 +7,8 @@ use super::super::{Action, Begun, Garbage, Outcome, SetUp};
 use super::Dice;
 use crate::pods::plan::{Failure, Step, Waiting, spec_hash};
 use crate::pods::seen::{Exit, Instance, Sandbox, Seen, State};
-use crate::spec::{Pod, RestartPolicy};
 use skiff_object::Timestamp;
+use skiff_pod::spec::{Pod, RestartPolicy};
 
 pub const TOKEN_LIFE: Duration = Duration::from_secs(7_200);
 
