@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use skiff::cmd;
 use skiff::cmd::config::local::Installation;
-use skiff::{cli, cmd, ingress, kubelet, network};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -40,21 +40,23 @@ static ALLOCATOR_SETTINGS: &u8 = &concat!(
 
 fn main() -> ExitCode {
     match std::env::args_os().next() {
-        Some(name) if name == ingress::process::KIND.program => return ingress::process::main(),
-        Some(name) if name == network::dns::server::KIND.program => return network::dns::server::main(),
-        Some(name) if name == kubelet::cgroups::guardian::PROGRAM => return kubelet::cgroups::guardian::main(),
+        Some(name) if name == skiff_ingress::process::KIND.program => return skiff_ingress::process::main(),
+        Some(name) if name == skiff_network::dns::server::KIND.program => return skiff_network::dns::server::main(),
+        Some(name) if name == skiff_kubelet::cgroups::guardian::PROGRAM => {
+            return skiff_kubelet::cgroups::guardian::main();
+        }
         Some(name) if name == skiff_restic::jail::PROGRAM => return skiff_restic::jail::main(),
         _ => (),
     }
     if let Some(code) =
-        std::env::args_os().next().and_then(|name| kubelet::evict::memory::watchdog::run_if_named(&name))
+        std::env::args_os().next().and_then(|name| skiff_kubelet::evict::memory::watchdog::run_if_named(&name))
     {
         return code;
     }
-    if let Some(code) = std::env::args().next().and_then(|argv0| network::cni::run_if_named(&argv0)) {
+    if let Some(code) = std::env::args().next().and_then(|argv0| skiff_network::cni::run_if_named(&argv0)) {
         return code;
     }
-    if let Some(code) = cli::run_if_named(&std::env::args_os().collect::<Vec<_>>(), local_node) {
+    if let Some(code) = skiff_kubectl::run_if_named(&std::env::args_os().collect::<Vec<_>>(), local_node) {
         return code;
     }
     match cmd::run(std::env::args_os()) {
@@ -69,7 +71,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn local_node() -> cli::LocalNode {
+fn local_node() -> skiff_kubectl::LocalNode {
     let Installation { data_dir, kubeconfig, runtime_endpoint } = Installation::find();
-    cli::LocalNode { data_dir, kubeconfig, runtime_endpoint }
+    skiff_kubectl::LocalNode { data_dir, kubeconfig, runtime_endpoint }
 }

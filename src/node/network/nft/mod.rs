@@ -5,7 +5,8 @@ pub mod monitor;
 mod program;
 mod report;
 mod table;
-#[cfg(test)]
+// Not only for this crate's tests: a release has exported it as `base::nft::testing`.
+#[allow(clippy::unwrap_used)]
 pub mod testing;
 mod transaction;
 
