@@ -28,6 +28,7 @@ mod server;
 mod server_addresses;
 mod signals;
 mod signing;
+mod sizes;
 mod status;
 mod time_zone;
 mod volume;

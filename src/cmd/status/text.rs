@@ -1,6 +1,7 @@
 //! The report as one screen of text.
 
 use super::report::{MachineRole, NodeRow, Nodes, Report, Server, Severity, Snapshots};
+use crate::cmd::sizes;
 use skiff_cluster::member::table;
 use skiff_diagnosis::Diagnosis;
 use skiff_object::Timestamp;
@@ -44,7 +45,7 @@ fn summary(report: &Report) -> Vec<(&'static str, String)> {
         lines.push(("Certificates", format!("{name} {verb} first, {}", relative(expires, *time))));
     }
     if let Some(disk) = &report.disk {
-        let free = size(disk.available_bytes);
+        let free = sizes::bytes(disk.available_bytes);
         lines.push(("Disk", format!("{} is {}% full, {free} free", disk.path, disk.used_percent)));
     }
     lines
@@ -52,7 +53,7 @@ fn summary(report: &Report) -> Vec<(&'static str, String)> {
 
 fn snapshots(all: &Snapshots, now: Timestamp) -> String {
     let last = match &all.last {
-        Some(last) => format!("{}, the last {} ({})", all.count, relative(last.time, now), size(last.bytes)),
+        Some(last) => format!("{}, the last {} ({})", all.count, relative(last.time, now), sizes::bytes(last.bytes)),
         None => "none yet".to_owned(),
     };
     last + &all.next.map(|next| format!(", the next {}", relative(next, now))).unwrap_or_default()
@@ -163,10 +164,4 @@ fn relative(time: Timestamp, now: Timestamp) -> String {
         ahead @ 1.. => format!("in {}", human_duration(ahead)),
         behind => format!("{} ago", human_duration(-behind)),
     }
-}
-
-fn size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20)];
-    let (unit, shift) = units.into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
-    format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64)
 }

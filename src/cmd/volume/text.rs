@@ -1,18 +1,11 @@
 //! Sizes, ages and messages as `skiff volume` prints them.
 
 use super::inventory::{Excluded, Unanswered};
+pub use crate::cmd::sizes::bytes;
 use skiff_client::volumes::backups::Progress;
 use skiff_config::volume::Named;
 use skiff_object::Timestamp;
 use skiff_object::time::human_duration;
-
-pub fn bytes(count: u64) -> String {
-    let units = [(40_u32, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| (count >> *shift) > 0) {
-        Some((shift, unit)) => format!("{:.1} {unit}", count as f64 / (1_u64 << shift) as f64),
-        None => format!("{count} B"),
-    }
-}
 
 pub fn age(time: Option<Timestamp>, now: Timestamp) -> String {
     time.map_or("-".into(), |time| human_duration(now.secs_since(time).max(0)))

@@ -16,6 +16,7 @@ pub mod kubeconfig;
 pub mod member;
 pub mod repositories;
 pub mod snapshot;
+mod table;
 #[cfg(test)]
 mod testing;
 pub mod token;

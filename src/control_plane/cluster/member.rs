@@ -96,12 +96,7 @@ pub fn table<T>(items: &[T], columns: &[(&str, fn(&T) -> String)]) -> String {
     let head = columns.iter().map(|(head, _)| (*head).to_owned()).collect();
     let row = |item: &T| columns.iter().map(|(_, show)| show(item)).collect::<Vec<String>>();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(items.iter().map(row)).collect();
-    let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or_default() + 3;
-    let line = |row: &Vec<String>| {
-        let cells: Vec<String> = row.iter().enumerate().map(|(at, cell)| format!("{cell:<0$}", width(at))).collect();
-        format!("{}\n", cells.concat().trim_end())
-    };
-    rows.iter().map(line).collect()
+    crate::table::aligned(&rows)
 }
 
 async fn change(flags: MemberFlags, path: &str, done: &str) -> Result<()> {

@@ -93,14 +93,8 @@ pub fn table(tokens: &[Listed], now: Timestamp) -> String {
             or(token.groups.join(","), "<none>"),
         ]
     };
-    let rows: Vec<[String; 6]> = std::iter::once(HEAD.map(str::to_owned)).chain(tokens.iter().map(row)).collect();
-    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or_default() + 3;
-    let widths: [usize; 6] = std::array::from_fn(width);
-    let line = |row: &[String; 6]| {
-        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        format!("{}\n", cells.trim_end())
-    };
-    rows.iter().map(line).collect()
+    let rows = std::iter::once(HEAD.map(str::to_owned)).chain(tokens.iter().map(row));
+    crate::table::aligned(&rows.map(Vec::from).collect::<Vec<_>>())
 }
 
 /// How long a token is still valid.
