@@ -17,7 +17,7 @@ from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parents[2] / "src"
 # Tests and their helpers are not shipped. The simulator is a test too.
-TEST_FILE = re.compile(r"(^|/)(tests?|testing|test_\w+|\w+_tests)(/|\.rs$)|^(sim|bin)/")
+TEST_FILE = re.compile(r"(^|/)(tests?|testing|test_\w+|\w+_tests)(/|\.rs$)|^(control_plane/sim|bin)/")
 TEST_MODULE = re.compile(r"^#\[cfg\(test\)\]\n(?:#\[[^\n]*\n)*(?:pub(?:\(\w+\))? )?mod \w+ \{\n.*?^\}", re.MULTILINE | re.DOTALL)
 # LLVM also lists closures and async blocks. They count as lines of their function.
 FUNCTION = re.compile(r"^\s*(?:(?:pub(?:\([^)]*\))?|const|async|unsafe|extern \"C\") )*fn (\w+)")
