@@ -17,6 +17,7 @@ const FILE: Shape = Map(&[("apiVersion", Text), ("kind", Text), ("plugins", Guar
 const PLUGIN: Shape = Map(&[("name", Guard(&Text)), ("path", Guard(&Text)), ("configuration", Any)]);
 
 const OFF_BY_DEFAULT: &[&str] = &["AlwaysPullImages", "DenyServiceExternalIPs"];
+
 /// Settings of admission control.
 #[derive(Clone, Debug)]
 pub struct Config {

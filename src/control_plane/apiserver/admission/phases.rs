@@ -1,4 +1,4 @@
-//! The validating phase, and admission for requests that store no object of their own.
+//! Builds the attributes of a request, and runs the validating phase and admission for requests that store no object of their own.
 //!
 //! Handlers call these and [`Api::mutate`], never a part of a phase, so that no request misses a webhook or a policy.
 

@@ -1,4 +1,4 @@
-//! Legacy token tracking: records the last use on the token's Secret, and rejects the token while the Secret is
+//! Legacy token tracking: queues the Secret of a used token for `legacy_labels`, and rejects the token while the Secret is
 //! labelled invalid.
 
 use std::collections::BTreeSet;
