@@ -10,7 +10,6 @@ use anyhow::Result;
 
 use super::dns;
 use super::node;
-use super::notify;
 use super::signals::Signals;
 use admission::JoinBeforeRegistering;
 use reach::OwnNode;
@@ -20,10 +19,10 @@ use skiff_base::telemetry;
 use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, quarantine};
 use skiff_cluster::certificate_manager::{AgentCertificates, CertificateManager};
 use skiff_cluster::join::{self, PROXY_USER};
-use skiff_cluster::repositories::AgentGateway;
 use skiff_config::AgentConfig;
 use skiff_config::addresses;
 use skiff_config::components::COREDNS;
+use skiff_host::notify;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
@@ -31,6 +30,7 @@ use skiff_object::{Kind, User};
 use skiff_offline::{self as offline, Uplink};
 use skiff_security::pki::node_client;
 use skiff_tunnel::{self as tunnel, ServerPool};
+use skiff_volume_gateway::AgentGateway;
 
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 

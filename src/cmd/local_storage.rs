@@ -9,12 +9,12 @@ use http::Method;
 use skiff_apiserver::Api;
 use skiff_apiserver::subresources::connect::ask_kubelet;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::LIST_PATH;
-use skiff_client::volumes::mirror;
 use skiff_controllers::local_path::Nodes;
 use skiff_object::Status;
 use skiff_object::local_volume::{Done, LocalVolume, PATH};
+use skiff_volume_api::jobs::JobState;
+use skiff_volume_api::mirror;
 use skiff_volume_backup::{Context, source};
 
 pub struct Kubelets(pub Arc<Api>);

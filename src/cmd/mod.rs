@@ -1,4 +1,4 @@
-//! The composition root: wires up the components of each subcommand.
+//! The composition root: wires up the components of a server and an agent, and hands every other subcommand to its crate.
 
 mod agent;
 mod auditing;
@@ -6,21 +6,17 @@ mod authentication;
 mod authorization;
 mod backend;
 mod bootstrap;
-mod check;
 mod controller_manager;
 mod damage;
 mod data_dir;
 mod dns;
 mod endpoint_reconciler;
 mod full_disk;
-mod help;
 mod local_storage;
 mod manifests;
 mod metrics;
-mod migrate;
 mod no_proxy;
 mod node;
-mod notify;
 mod packaged;
 mod reload;
 mod runtime;
@@ -28,11 +24,7 @@ mod server;
 mod server_addresses;
 mod signals;
 mod signing;
-mod sizes;
-mod status;
 mod time_zone;
-mod volume;
-mod wait;
 mod watchdog;
 mod witness;
 
@@ -44,9 +36,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use config::Task;
 use skiff_base::service::{self, compute};
-use skiff_cluster::{certificate, dashboard, encryption, member, snapshot, token};
+use skiff_commands::{certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
 pub use skiff_config as config;
-use status::Process;
+use skiff_status::Process;
 
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
@@ -70,27 +62,25 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
             Process::of_server(&config).record(|| small_runtime()?.block_on(until_lost(witness::run(*config))))
         }
         Task::Server(config) => match &config.reset {
-            Some(reset) => run_node(snapshot::reset(&config, reset)),
+            Some(reset) => run_node(skiff_recovery::reset(&config, reset)),
             None => Process::of_server(&config).record(|| run_node(until_lost(server::run(*config)))),
         },
         Task::Agent(config) => Process::of_agent(&config).record(|| run_node(agent::run(*config))),
-        Task::Status(flags) => return small_runtime()?.block_on(status::run(flags)),
+        Task::Status(flags) => return small_runtime()?.block_on(skiff_status::run(flags)),
         Task::Host(command) => return Ok(skiff_host::run(command)),
         Task::Version(output) => help::print_version(output),
         Task::Completion(shell) => help::print_completion(shell),
         Task::PrintToken { data_dir } => token::print(&data_dir),
         Task::Check(flags) => small_runtime()?.block_on(check::run(flags)),
         Task::Token(command) => runtime()?.block_on(token::run(command)),
-        Task::Snapshot(command) => runtime()?.block_on(snapshot::run(command)),
-        Task::Volume(command) => small_runtime()?.block_on(volume::run(command)),
-        Task::Restore(flags) => runtime()?.block_on(volume::site::run(*flags)),
-        Task::SecretsEncrypt(command) => runtime()?.block_on(encryption::run(command)),
+        Task::Snapshot(command) => runtime()?.block_on(skiff_recovery::run(command)),
+        Task::Volume(command) => small_runtime()?.block_on(skiff_volume_commands::run(command)),
+        Task::Restore(flags) => runtime()?.block_on(skiff_volume_commands::site::run(*flags)),
+        Task::SecretsEncrypt(command) => runtime()?.block_on(secrets_encrypt::run(command)),
         Task::Certificate(command) => small_runtime()?.block_on(certificate::run(command)),
         Task::Migrate(flags) => small_runtime()?.block_on(migrate::run(*flags)),
         Task::Member(command) => runtime()?.block_on(member::run(command)),
-        Task::Ui { kubeconfig, prints_url } => {
-            small_runtime()?.block_on(dashboard::open(kubeconfig.as_deref(), prints_url))
-        }
+        Task::Ui { kubeconfig, prints_url } => small_runtime()?.block_on(ui::open(kubeconfig.as_deref(), prints_url)),
         Task::Wait { kubeconfig, limit } => runtime()?.block_on(wait::run(&kubeconfig, limit)),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_config::ServerConfig;
 use skiff_config::components::{
@@ -17,6 +16,7 @@ use skiff_ingress::controller::Certificates;
 use skiff_object::User;
 use skiff_object::view::gateway;
 use skiff_upgrade as upgrade;
+use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
 /// Definitions, with the components that all have to be enabled for them.
 static DEFINITIONS: [(&[&Component], Definitions); 4] = [

@@ -8,19 +8,11 @@ use skiff_base::service::Scope;
 use skiff_config::NodeConfig;
 use skiff_cri::paths::find_program;
 use skiff_kubelet::defaults::Defaults;
-use skiff_kubelet::embedded::{Programs, Request, Usage, prepare_shim};
-
-pub fn request(data_dir: &Path, node: &NodeConfig) -> Request {
-    Request {
-        data_dir: data_dir.to_owned(),
-        source: node.runtime_source,
-        runs_containerd: node.runtime_endpoint.is_none(),
-    }
-}
+use skiff_kubelet::embedded::{Programs, Usage, prepare_shim};
 
 /// Must be called before anything looks for containerd, runc or nft.
 pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {
-    let request = request(data_dir, node);
+    let request = skiff_host::machine::runtime_request(data_dir, node);
     let shim = node.kubelet.containerd.shim.clone();
     let prepared = Scope::blocking(move || {
         skiff_host::machine::prepare();

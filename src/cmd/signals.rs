@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::notify;
+use skiff_host::notify;
 use skiff_kubelet::shutdown::{self, Shutdown};
 
 pub struct Signals {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::notify;
 use skiff_base::service::Scope;
 use skiff_base::service::status::StallDetector;
+use skiff_host::notify;
 use skiff_store::Store;
 
 /// Unless the unit sets `WatchdogSec`. Long enough for an overloaded board with a slow disk.

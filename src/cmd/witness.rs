@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use super::server;
 use super::signals::Signals;
-use super::{notify, server};
 use skiff_base::clock::SystemClock;
 use skiff_base::service::Scope;
 use skiff_base::telemetry;
@@ -15,6 +15,7 @@ use skiff_cluster::certificate_manager::{CertificateManager, ServerCertificates}
 use skiff_cluster::cluster::{self, MemberDirectory, PeerClient, WitnessServer};
 use skiff_cluster::encryption::{self, Encryption};
 use skiff_config::ServerConfig;
+use skiff_host::notify;
 use skiff_security::tls;
 use skiff_store::{LogLimits, NetworkRef, Options, RingLimits, Store};
 

@@ -38,6 +38,11 @@ pub mod client {
         pub use skiff_client::outage::*;
         pub use skiff_offline::*;
     }
+
+    pub mod volumes {
+        pub use skiff_client::volumes::*;
+        pub use skiff_volume_api::{backups, jobs, mirror, relocation};
+    }
 }
 
 pub mod kubelet {

@@ -162,7 +162,7 @@ fn disk_of(dir: &Dir) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skiff_client::volumes::jobs::Limits;
+    use skiff_volume_api::jobs::Limits;
 
     #[test]
     fn restic_goes_beside_skiff_in_v2_and_below_it_in_v1() {

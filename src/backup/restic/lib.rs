@@ -32,9 +32,9 @@ pub use version::Version;
 use self::process::{Finished, Invocation, Operation};
 use self::relay::Presence;
 use skiff_base::beneath::Dir;
-use skiff_client::volumes::backups::{Progress, RepositoryId};
-use skiff_client::volumes::jobs::Limits;
 use skiff_object::Timestamp;
+use skiff_volume_api::backups::{Progress, RepositoryId};
+use skiff_volume_api::jobs::Limits;
 
 pub const MISSING_HINT: &str = "restic is not installed: install version 0.14 or later, such as with `apt install restic`, \
     `dnf install restic` or `apk add restic`, or set SKIFF_RESTIC to its path";

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::{DATA, Error, Snapshot};
 use skiff_base::text::abbreviate;
-use skiff_client::volumes::backups::Progress;
 use skiff_object::Timestamp;
+use skiff_volume_api::backups::Progress;
 
 const TAIL_LINES_MAX: usize = 6;
 const TAIL_LINE_BYTES_MAX: usize = 300;

@@ -28,8 +28,8 @@ use skiff_base::beneath::Dir;
 use skiff_base::clock::SystemClock;
 use skiff_base::hex::hex;
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::Progress;
 use skiff_security::random_bytes;
+use skiff_volume_api::backups::Progress;
 
 const TICK: Duration = Duration::from_millis(500);
 /// From SIGINT to SIGKILL.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 
-use skiff_client::volumes::backups::RepositoryId;
+use skiff_volume_api::backups::RepositoryId;
 
 const CACHE_UNUSED_SECONDS_MAX: i64 = 14 * 24 * 3600;
 

@@ -1,7 +1,7 @@
 //! Fits restic to its limits, so that it slows down instead of being killed.
 
 use crate::process::Operation;
-use skiff_client::volumes::jobs::Limits;
+use skiff_volume_api::jobs::Limits;
 
 const MIB: u64 = 1 << 20;
 /// Opening a repository takes up to 60 MiB for scrypt alone.

@@ -13,11 +13,11 @@ use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::BackupState;
 use skiff_client::volumes::local::{named_node, path_of};
 use skiff_object::ObjectRef;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_store::{KeyRange, WatchEnd, WatchError};
+use skiff_volume_api::backups::BackupState;
 
 pub(crate) const RULE: Rule<'static> = Rule { prefix: "volume-change", keep: 1, keep_bytes: u64::MAX };
 /// Volumes that change together share a snapshot.
@@ -110,9 +110,9 @@ fn place(object: &ObjectRef) -> Option<Place> {
 
 #[cfg(test)]
 mod tests {
-    use skiff_client::volumes::backups::BACKUP_STATE;
     use skiff_object::tree::json;
     use skiff_object::{Object, Revision};
+    use skiff_volume_api::backups::BACKUP_STATE;
 
     use super::*;
     use crate::{files, repositories};

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use skiff_backup::repositories::Rights;
-use skiff_client::volumes::backups::RepositoryId;
+use skiff_volume_api::backups::RepositoryId;
 
 /// Longer than a node continues a job without requests.
 pub const JOB_LEASE: Duration = Duration::from_secs(600);

@@ -6,11 +6,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use crate::record::Record;
 use skiff_client::identity::{Identity, Kinship};
-use skiff_client::volumes::backups::{BackupPhase, BackupStatus, Consistency, RepositoryId};
-use skiff_client::volumes::newest::{Provenance, Rank};
 use skiff_object::Timestamp;
 use skiff_object::names::is_dns1123_subdomain;
 use skiff_restic::DRAFT_TAG;
+use skiff_volume_api::backups::{BackupPhase, BackupStatus, Consistency, RepositoryId};
+use skiff_volume_api::newest::{Provenance, Rank};
 
 const BACKUP_TAG: &str = "skiff";
 const SCHEDULED_TAG: &str = "scheduled";

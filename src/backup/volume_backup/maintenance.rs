@@ -16,13 +16,13 @@ use skiff_base::backoff::Backoff;
 use skiff_base::text::abbreviate;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
-use skiff_client::volumes::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
-use skiff_client::volumes::newest::FOREIGN;
 use skiff_client::{Change, ObjectEvent};
 use skiff_object::kind::{NAMESPACE, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::view::Reference;
 use skiff_object::{Key, ObjectRef, Reason, Status, Timestamp};
 use skiff_restic::Error as ResticError;
+use skiff_volume_api::backups::{BackupPhase, BackupStatus, RepositoryId, VOLUME_BACKUP};
+use skiff_volume_api::newest::FOREIGN;
 
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(6 * 3600);
 const PRUNE_PERIOD: Duration = Duration::from_secs(24 * 3600);

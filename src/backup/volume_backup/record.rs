@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use crate::Context;
-use skiff_client::volumes::backups::{
-    BACKUP_STATE, BackupPhase, BackupSpec, BackupState, BackupStatus, RepositoryId, VOLUME_BACKUP, VolumeBackup,
-};
-use skiff_client::volumes::newest::{FOREIGN, Provenance, Rank};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{DeleteOptions, Snapshot};
 use skiff_object::kind::{NAMESPACE, PERSISTENT_VOLUME};
 use skiff_object::tree::json;
 use skiff_object::{Kind, ObjectRef, PatchKind, Reason, Revision, Status, Timestamp, Tree, TreePath};
+use skiff_volume_api::backups::{
+    BACKUP_STATE, BackupPhase, BackupSpec, BackupState, BackupStatus, RepositoryId, VOLUME_BACKUP, VolumeBackup,
+};
+use skiff_volume_api::newest::{FOREIGN, Provenance, Rank};
 
 /// Label of the backups to which retention applies.
 pub const SCHEDULED: &str = "volume.skiff.io/scheduled";

@@ -12,9 +12,9 @@ use crate::schedule::Policy;
 use skiff_backup::repositories::{Repositories, Rights, VolumeBackupConfig};
 use skiff_base::error::ErrorChain;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::backups::RepositoryId;
-use skiff_client::volumes::jobs::Access;
 use skiff_restic::Repository;
+use skiff_volume_api::backups::RepositoryId;
+use skiff_volume_api::jobs::Access;
 
 /// The destination of backups and their settings.
 pub struct Backups {

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use crate::catalog::Entry;
 use crate::schedule::is_future;
 use skiff_backup::repositories::Retention;
-use skiff_client::volumes::backups::Consistency;
 use skiff_object::Timestamp;
+use skiff_volume_api::backups::Consistency;
 
 /// After backups have come back from the repository, their maker may still be running. It has the time of this many
 /// backups to show that.
@@ -93,7 +93,7 @@ fn month(time: Timestamp) -> String {
 mod tests {
     use super::*;
     use crate::testing::hour;
-    use skiff_client::volumes::newest::Provenance;
+    use skiff_volume_api::newest::Provenance;
 
     /// Each word is the hour of a backup, and letters: `m`anual, `l`ive, `e`mpty, `r`ecovered, `n`ewest by its
     /// sequence number.

@@ -6,9 +6,9 @@ use skiff_backup::SnapshotSchedule;
 use skiff_backup::repositories::Retention;
 use skiff_base::backoff::Backoff;
 use skiff_base::duration::parse_setting;
-use skiff_client::volumes::backups::{FREEZE_TIMEOUT, RETENTION, SCHEDULE};
-use skiff_client::volumes::newest::CLOCK_SKEW_MAX;
 use skiff_object::{Meta, Timestamp};
+use skiff_volume_api::backups::{FREEZE_TIMEOUT, RETENTION, SCHEDULE};
+use skiff_volume_api::newest::CLOCK_SKEW_MAX;
 
 /// The data of a repository is read in this many parts.
 pub const CHECK_PARTS: u32 = 10;

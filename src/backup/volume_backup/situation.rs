@@ -8,13 +8,14 @@ use crate::record::Record;
 use crate::retention::{Candidate, Origin};
 use skiff_client::Snapshot;
 use skiff_client::identity::{Identity, Kinship};
-use skiff_client::volumes::backups::{
-    BackupState, GROUP, RelocationPhase, RepositoryId, VOLUME_MOVE, VOLUME_RESTORE, VolumeRestore,
-};
-use skiff_client::volumes::{Claim, Volume, relocation};
+use skiff_client::volumes::{Claim, Volume};
 use skiff_controllers::local_path::placement::is_cached;
 use skiff_object::Timestamp;
 use skiff_object::view::{PersistentVolume, PersistentVolumeClaim};
+use skiff_volume_api::backups::{
+    BackupState, GROUP, RelocationPhase, RepositoryId, VOLUME_MOVE, VOLUME_RESTORE, VolumeRestore,
+};
+use skiff_volume_api::relocation;
 
 /// Begins the `repositoryError` of a damaged repository, which only a check of all data clears.
 pub const DAMAGED: &str = "retention is stopped: ";
@@ -114,10 +115,10 @@ mod tests {
     use super::*;
     use crate::record::RECOVERED;
     use crate::testing::{REPOSITORY, hour, identity, kube_system, object, repository, snapshot_id};
-    use skiff_client::volumes::backups::VOLUME_BACKUP;
-    use skiff_client::volumes::newest::FOREIGN;
     use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
     use skiff_object::tree::json;
+    use skiff_volume_api::backups::VOLUME_BACKUP;
+    use skiff_volume_api::newest::FOREIGN;
 
     #[test]
     fn backups_that_a_claim_or_an_unfinished_restore_names_are_needed() {

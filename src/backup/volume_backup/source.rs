@@ -8,14 +8,14 @@ use crate::repository::RepositoryError;
 use skiff_backup::repositories::Rights;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::backups::{BackupPhase, Consistency, VOLUME_BACKUP};
-use skiff_client::volumes::jobs::{self, JobRequest, JobState, RestoreJob};
-use skiff_client::volumes::newest::{Candidate, default_source};
-use skiff_client::volumes::relocation::Backup;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::view::{Node, Reference};
 use skiff_object::{Reason, Status};
+use skiff_volume_api::backups::{BackupPhase, Consistency, VOLUME_BACKUP};
+use skiff_volume_api::jobs::{self, JobRequest, JobState, RestoreJob};
+use skiff_volume_api::newest::{Candidate, default_source};
+use skiff_volume_api::relocation::Backup;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -2,11 +2,11 @@
 
 use skiff_client::Snapshot;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::backups::HELD;
-use skiff_client::volumes::coverage::Exclusion;
-use skiff_client::volumes::relocation::{self, Place};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::Node;
+use skiff_volume_api::backups::HELD;
+use skiff_volume_api::coverage::Exclusion;
+use skiff_volume_api::relocation::{self, Place};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {

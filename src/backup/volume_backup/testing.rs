@@ -11,7 +11,6 @@ use crate::{Context, Kubelets};
 use skiff_base::clock::ManualClock;
 use skiff_base::service::Scope;
 use skiff_client::identity::{INCARNATIONS, Identity};
-use skiff_client::volumes::backups::{RepositoryId, VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::{Backend, Cache, Client, EventRecorder, WatchSelector, WatchStream};
 use skiff_controllers::testing::NOW;
 use skiff_object::kind::NAMESPACE;
@@ -19,6 +18,7 @@ use skiff_object::patch::merge;
 use skiff_object::tree::json;
 use skiff_object::{Answer, Body, Call, List, Reason, Reply, Status, User, Verb};
 use skiff_object::{Key, Object, ObjectRef, Revision, Timestamp, Tree, TreePath};
+use skiff_volume_api::backups::{RepositoryId, VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
 
 pub const REPOSITORY: &str = "c1/shop/data_u1";
 

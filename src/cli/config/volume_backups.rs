@@ -9,8 +9,8 @@ use clap::Args;
 use super::snapshots::{BackupFlags, Cron};
 use skiff_backup::SnapshotSchedule;
 use skiff_backup::repositories::{Destination, Retention, VolumeBackupConfig};
-use skiff_client::volumes::jobs::Limits;
 use skiff_object::Quantity;
+use skiff_volume_api::jobs::Limits;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Volume backups")]

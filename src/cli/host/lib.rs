@@ -20,6 +20,7 @@ pub mod machine;
 #[cfg(test)]
 mod mounted_tests;
 mod neighbours;
+pub mod notify;
 mod options;
 mod overrides;
 mod ownership;

@@ -12,7 +12,9 @@ use nix::mount::{MsFlags, mount};
 
 use skiff_base::host_files::HOSTS;
 use skiff_base::mounts;
+use skiff_config::NodeConfig;
 use skiff_cri::paths::is_read_only;
+use skiff_runtime::embedded::Request;
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost\n";
@@ -20,6 +22,15 @@ const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost\n";
 const ETC_ADDITIONS: &str = "/run/skiff-etc";
 /// As in the systemd unit, and below that of any container.
 const OOM_SCORE: &str = "-999";
+
+/// What the flags of a node ask of its container runtime.
+pub fn runtime_request(data_dir: &Path, node: &NodeConfig) -> Request {
+    Request {
+        data_dir: data_dir.to_owned(),
+        source: node.runtime_source,
+        runs_containerd: node.runtime_endpoint.is_none(),
+    }
+}
 
 pub fn prepare() {
     // Without CAP_SYS_RESOURCE the kernel refuses. Pods that are not Guaranteed have higher scores even then.

@@ -15,16 +15,17 @@ use crate::cmd::node;
 use crate::cmd::server_addresses;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder, WatchSelector, quarantine};
+use skiff_cluster::backup_key;
 use skiff_cluster::certificate_manager::CertificateManager;
 use skiff_cluster::join;
 use skiff_cluster::kubeconfig::Kubeconfig;
-use skiff_cluster::repositories::{self, LocalGateway};
 use skiff_config::addresses;
 use skiff_config::components::METRICS_SERVER;
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::Timestamp;
 use skiff_sandbox::Children;
+use skiff_volume_gateway::LocalGateway;
 
 /// Starts the tasks that keep this server's files, certificates and reports current.
 pub fn start_upkeep(server: &Server) -> Result<()> {
@@ -47,7 +48,7 @@ pub fn start_upkeep(server: &Server) -> Result<()> {
     }
 
     if let Some(backups) = &server.repositories {
-        repositories::follow_token(http, backups.clone(), server.tokens.clone());
+        backup_key::follow_token(http, backups.clone(), server.tokens.clone());
     }
 
     let kubeconfig = Kubeconfig::of(config);

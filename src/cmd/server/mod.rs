@@ -19,7 +19,6 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::backend::InProcessBackend;
 use super::full_disk;
-use super::notify;
 use super::server_addresses;
 use super::signals::Signals;
 use skiff_apiserver::Api;
@@ -35,9 +34,10 @@ use skiff_cluster::cluster::{Member, PeerClient};
 use skiff_cluster::datastore;
 use skiff_cluster::identities::sans;
 use skiff_cluster::join::tokens::JoinTokens;
-use skiff_cluster::snapshot::{self, drill};
 use skiff_config::ServerConfig;
+use skiff_host::notify;
 use skiff_kubelet::shutdown::Shutdown;
+use skiff_recovery::drill;
 use skiff_sandbox::Children;
 use skiff_security::pki::Pki;
 use skiff_store::Store;
@@ -152,7 +152,7 @@ pub struct Server {
 async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockRef) -> Result<(Stages, Arc<Api>)> {
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = bind(&config)?;
-    snapshot::refuse_incomplete(&config.data_dir.join("server"))?;
+    skiff_recovery::refuse_incomplete(&config.data_dir.join("server"))?;
     if config.run_node {
         super::runtime::prepare(&config.data_dir, &config.node).await?;
     }

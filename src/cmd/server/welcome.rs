@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 
-use crate::cmd::help::quoted;
+use skiff_admin::output::quoted;
 use skiff_config::components::DASHBOARD;
 use skiff_config::{DATA_DIR, KUBECONFIG_FILE, ServerConfig};
 

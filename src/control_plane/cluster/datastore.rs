@@ -129,7 +129,7 @@ fn instance_file(server_dir: &Path) -> PathBuf {
 }
 
 /// Whether an embedded store has ever been opened there. Its folder alone may be the mount point of a new disk.
-pub(crate) fn has_embedded(server_dir: &Path) -> bool {
+pub fn has_embedded(server_dir: &Path) -> bool {
     ["db/member", "db/log"].iter().any(|part| server_dir.join(part).exists())
 }
 

@@ -1,7 +1,7 @@
-//! What makes machines a cluster: membership, joining, certificates, encryption at rest and snapshots.
+//! What makes machines a cluster: membership, joining, certificates and encryption at rest.
 
-pub mod admin;
 mod authority;
+pub mod backup_key;
 pub mod certificate;
 pub mod certificate_manager;
 pub mod cluster;
@@ -13,11 +13,7 @@ pub mod founding;
 pub mod identities;
 pub mod join;
 pub mod kubeconfig;
-pub mod member;
-pub mod repositories;
 pub mod snapshot;
-mod table;
 #[cfg(test)]
 mod testing;
-pub mod token;
 pub mod tunnel;

@@ -26,7 +26,6 @@ use super::queue::Queue;
 use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::HELD;
 use skiff_client::{Cache, Change, Client, EventRecorder, ObjectView, quarantine};
 use skiff_object::kind::{
     CSI_DRIVER, CSI_NODE, CSI_STORAGE_CAPACITY, DEVICE_CLASS, DEVICE_TAINT_RULE, NAMESPACE, NODE, PERSISTENT_VOLUME,
@@ -34,6 +33,7 @@ use skiff_object::kind::{
 };
 use skiff_object::view::Pod;
 use skiff_object::{Key, Kind};
+use skiff_volume_api::backups::HELD;
 
 /// Maximum pods scheduled before new changes are processed.
 const BATCH_PODS_MAX: usize = 64;

@@ -20,7 +20,7 @@ use crate::quota::Projects;
 use crate::volume_dir::{VolumeDir, id_of, if_exists};
 use crate::{blocking, mounts, operations, provision, quota};
 use skiff_base::beneath::Dir;
-use skiff_client::volumes::mirror::{OldDirectory, Replacement};
+use skiff_volume_api::mirror::{OldDirectory, Replacement};
 
 /// In the kubelet's directory.
 const DIR: &str = "old-volume-directories";

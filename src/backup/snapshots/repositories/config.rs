@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::SnapshotSchedule;
 use crate::s3::S3Config;
-use skiff_client::volumes::jobs::Limits;
+use skiff_volume_api::jobs::Limits;
 
 #[derive(Clone, Debug)]
 pub struct VolumeBackupConfig {

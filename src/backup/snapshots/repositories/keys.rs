@@ -12,8 +12,8 @@ use super::{Error, Storage};
 use crate::KeyError;
 use crate::s3::Depth;
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::RepositoryId;
 use skiff_security::{hex, random_bytes, sealed};
+use skiff_volume_api::backups::RepositoryId;
 
 /// The Secret of `kube-system` with the sealed key.
 pub const KEY_SECRET: &str = "skiff-volume-backup-key";

@@ -26,10 +26,10 @@ use keys::{IfMissing, MasterKey};
 use rest::Session;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
-use skiff_client::volumes::backups::RepositoryId;
-use skiff_client::volumes::jobs::{Access, REPOSITORIES_PATH, TICKET_HEADER};
 use skiff_object::Timestamp;
 use skiff_restic::{Backend, Body};
+use skiff_volume_api::backups::RepositoryId;
+use skiff_volume_api::jobs::{Access, REPOSITORIES_PATH, TICKET_HEADER};
 
 pub use config::{Destination, InvalidRetention, Retention, VolumeBackupConfig};
 pub(crate) use directory::Directory;

@@ -20,8 +20,8 @@ use super::{Error, Rights, SMALL_BYTES_MAX, Storage};
 use crate::s3::Depth;
 use skiff_base::error::ErrorChain;
 use skiff_base::hex::hex;
-use skiff_client::volumes::backups::RepositoryId;
 use skiff_restic::Body;
+use skiff_volume_api::backups::RepositoryId;
 
 /// restic's packs have about 16 MiB.
 const FILE_BYTES_MAX: u64 = 64 << 20;

@@ -21,8 +21,8 @@ use super::locks::MemoryLocks;
 use super::{Destination, Error, SMALL_BYTES_MAX, keys};
 use crate::s3::{Depth, Listing, S3, S3Error};
 use skiff_base::clock::ClockRef;
-use skiff_client::volumes::backups::RepositoryId;
 use skiff_security::join::JoinToken;
+use skiff_volume_api::backups::RepositoryId;
 
 pub(super) const VOLUMES: &str = "volumes";
 const CHUNK_BYTES: u64 = 256 << 10;

@@ -4,8 +4,8 @@
 
 use super::keys::MasterKey;
 use super::{Error, Rights};
-use skiff_client::volumes::backups::RepositoryId;
 use skiff_security::same_secret;
+use skiff_volume_api::backups::RepositoryId;
 
 /// Outlasts an election, and clocks that differ by minutes.
 const LIFETIME_SECS: i64 = 3600;

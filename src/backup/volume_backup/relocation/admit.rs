@@ -8,10 +8,10 @@ use super::step::{Term, active_record};
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{PROVISIONER, is_provisioned};
 use skiff_client::volumes::matching::is_reachable;
-use skiff_client::volumes::relocation::{Backup, Place, Record, Stage, records};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_controllers::local_path::placement::{self, Placement};
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
+use skiff_volume_api::relocation::{Backup, Place, Record, Stage, records};
 
 /// Companions of those that run are let in too, or they would wait for each other.
 const ACTIVE_MAX: usize = 4;

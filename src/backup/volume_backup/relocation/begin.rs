@@ -11,11 +11,11 @@ use super::{Next, Relocator, StepError};
 use crate::pump::{self, DirectoryState, MirrorError};
 use crate::source::find_backup;
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::mirror::{self as wire, Inspect};
-use skiff_client::volumes::relocation::{Backup, Place, Record, records};
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::{Node, Reference};
+use skiff_volume_api::mirror::{self as wire, Inspect};
+use skiff_volume_api::relocation::{Backup, Place, Record, records};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
 const PARALLEL_NODES_MAX: usize = 16;

@@ -11,11 +11,7 @@ use crate::pump::{self, Fence, Mirror, MirrorError, PassSummary};
 use crate::record::observe;
 use crate::source::{advance_restore, cancel_job};
 use skiff_client::identity::Identity;
-use skiff_client::volumes::backups::Progress;
-use skiff_client::volumes::jobs::JobState;
 use skiff_client::volumes::local::path_of;
-use skiff_client::volumes::mirror::Replacement;
-use skiff_client::volumes::relocation::{Backup, Place, RECORDS, Record, Stage};
 use skiff_client::volumes::{SELECTED_NODE, Volume};
 use skiff_client::{DeleteOptions, ObjectEvent, ObjectView, Snapshot};
 use skiff_controllers::local_path::placement::{self, Placement};
@@ -24,6 +20,10 @@ use skiff_object::local_volume::{self, Action, Done, LocalVolume};
 use skiff_object::tree::json;
 use skiff_object::view::{PersistentVolume, Pod, Reference};
 use skiff_object::{PatchKind, Reason, Status};
+use skiff_volume_api::backups::Progress;
+use skiff_volume_api::jobs::JobState;
+use skiff_volume_api::mirror::Replacement;
+use skiff_volume_api::relocation::{Backup, Place, RECORDS, Record, Stage};
 
 const PASSES_MAX: usize = 8;
 /// After a live pass that was as short as this, another one gains nothing.

@@ -3,13 +3,13 @@
 use super::request::{Request, claim_of};
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::{FAILOVER, VOLUME_MOVE};
 use skiff_client::volumes::local::{is_provisioned, path_of};
-use skiff_client::volumes::relocation::Record;
 use skiff_controllers::local_path::placement;
 use skiff_object::tree::json;
 use skiff_object::view::{Node, StorageClass};
 use skiff_object::{Tree, TreePath};
+use skiff_volume_api::backups::{FAILOVER, VOLUME_MOVE};
+use skiff_volume_api::relocation::Record;
 
 /// The VolumeMove to create. There is one for each outage, so a failed one is repeated only if it is deleted.
 pub fn missing_move(snap: &Snapshot, volume: &Volume, records: &[Record]) -> Option<Tree> {

@@ -30,8 +30,6 @@ use crate::record::observe;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
 use skiff_base::work_queue::WorkQueue;
-use skiff_client::volumes::backups::{FAILOVER, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE};
-use skiff_client::volumes::relocation::{RECORDS, Record, records};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{Change, EventType, ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::is_cached;
@@ -39,6 +37,8 @@ use skiff_object::kind::{NODE, PERSISTENT_VOLUME, STORAGE_CLASS};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::view::{Node, PersistentVolume, Reference};
 use skiff_object::{Key, ObjectRef, PatchKind, Reason, Status};
+use skiff_volume_api::backups::{FAILOVER, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::relocation::{RECORDS, Record, records};
 
 /// How often a request that waits is looked at.
 const WAIT_PAUSE: Duration = Duration::from_secs(2);

@@ -1,11 +1,11 @@
 //! The pods and nodes that a relocation concerns. Pure.
 
 use super::request::claim_of;
-use skiff_client::volumes::relocation::Record;
 use skiff_client::volumes::{Claim, Volume};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_object::TreePath;
 use skiff_object::view::{Node, Pod, PodDisruptionBudget, node_matches, untolerated};
+use skiff_volume_api::relocation::Record;
 
 pub fn is_ready(snap: &Snapshot, node: &str) -> bool {
     snap.find::<Node>("", node).is_some_and(|node| node.is_ready())

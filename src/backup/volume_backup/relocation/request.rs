@@ -1,12 +1,12 @@
 //! VolumeMoves and VolumeRestores as one kind of request, and their status. Pure.
 
 use skiff_client::Snapshot;
-use skiff_client::volumes::backups::{
-    Consistency, Progress, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove, VolumeRestore,
-};
-use skiff_client::volumes::relocation::{Record, Stage};
 use skiff_client::volumes::{Claim, Volume};
 use skiff_object::{Kind, ObjectRef, Timestamp};
+use skiff_volume_api::backups::{
+    Consistency, Progress, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove, VolumeRestore,
+};
+use skiff_volume_api::relocation::{Record, Stage};
 
 /// Annotation of a request that has been acted on. Unlike the status, it is also on an exported copy.
 pub const HANDLED: &str = "volume.skiff.io/handled";

@@ -11,17 +11,17 @@ use super::admit::pending_move;
 use super::pods::{self, is_lost, is_ready};
 use super::request::{Request, claim_of};
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::HELD;
 use skiff_client::volumes::local::path_of;
 use skiff_client::volumes::matching::is_reachable;
-use skiff_client::volumes::relocation::{
-    EXPIRING, KEPT, RECORDS, Record, Stage, expiring_directories, kept_directories, records,
-};
 use skiff_client::{ObjectView, Snapshot};
 use skiff_controllers::local_path::placement;
 use skiff_object::tree::{json, to_tree};
 use skiff_object::view::{Node, PersistentVolume, Pod};
 use skiff_object::{Timestamp, Tree, TreePath};
+use skiff_volume_api::backups::HELD;
+use skiff_volume_api::relocation::{
+    EXPIRING, KEPT, RECORDS, Record, Stage, expiring_directories, kept_directories, records,
+};
 
 /// An older copy gets more passes before pods are stopped.
 const COPY_AGE_MAX: Duration = Duration::from_secs(60);

@@ -14,14 +14,14 @@ use super::step::{self, Step, Term, entering, next_step};
 use crate::pump::PassSummary;
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
-use skiff_client::volumes::backups::{FAILOVER, HELD, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_client::volumes::local::path_of;
-use skiff_client::volumes::relocation::{Backup, Place, Record, Stage, kept_directories, records};
 use skiff_controllers::local_path::placement::{Placement, node_of, switch};
 use skiff_controllers::testing::{NOW, situation};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::tree::json;
 use skiff_object::{Key, Kind, Object, ObjectRef, Revision, Timestamp, Tree, TreePath};
+use skiff_volume_api::backups::{FAILOVER, HELD, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::relocation::{Backup, Place, Record, Stage, kept_directories, records};
 
 const OLD: &str = "n1:/srv/db";
 const OUT_OF_SERVICE: &str = r#"spec.taints=[{"key":"node.kubernetes.io/out-of-service"}]"#;

@@ -4,15 +4,9 @@
 //! or pods: the snapshot has indexes for them.
 
 pub mod attachment;
-pub mod backups;
-pub mod coverage;
 pub(crate) mod index;
-pub mod jobs;
 pub mod local;
 pub mod matching;
-pub mod mirror;
-pub mod newest;
-pub mod relocation;
 
 use crate::{ObjectView, Snapshot};
 use index::Relation;

@@ -1,33 +1,23 @@
-//! `skiff certificate list`. It reads the data directory, so it works when skiff is stopped or certificates have expired.
+//! Reads the certificates in the data directory. That works when skiff is stopped or certificates have expired.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::join;
-use crate::member;
-use skiff_base::clock::SystemClock;
 use skiff_base::text;
 use skiff_object::Timestamp;
 use skiff_security::ca::RENEW_BEFORE;
-use skiff_security::{rotation, tls, x509};
-
-const COLUMNS: &[(&str, fn(&Row) -> String)] = &[
-    ("NAME", |row| row.name.clone()),
-    ("SUBJECT", |row| row.subject.clone()),
-    ("ISSUER", |row| row.issuer.clone()),
-    ("EXPIRES", |row| row.expires.clone()),
-    ("STATUS", |row| format!("{:?}", row.status)),
-];
+use skiff_security::{tls, x509};
 
 #[derive(Default, Serialize)]
 pub struct Row {
     pub name: String,
-    subject: String,
-    issuer: String,
+    pub subject: String,
+    pub issuer: String,
     sans: Vec<String>,
     /// In RFC 3339; empty if the certificate is unreadable.
     pub expires: String,
@@ -54,19 +44,6 @@ pub fn read(data_dir: &Path, now: Timestamp) -> Result<Vec<Row>> {
         files.extend(join::agent::certificates(data_dir)?.into_iter().map(|(name, pem)| (name.to_owned(), pem)));
     }
     Ok(files.into_iter().map(|(name, pem)| row(name, &pem, now.as_secs())).collect())
-}
-
-pub fn print(data_dir: &Path, as_json: bool) -> Result<()> {
-    let rows = read(data_dir, Timestamp::from_nanos(SystemClock::shared().wall_nanos()))?;
-    ensure!(!rows.is_empty(), "no certificates in {}: set --data-dir", data_dir.display());
-    match as_json {
-        true => println!("{}", serde_json::to_string_pretty(&rows)?),
-        false => print!("{}", member::table(&rows, COLUMNS)),
-    }
-    if rotation::staged(&data_dir.join("server/tls"))?.is_some() {
-        eprintln!("The CAs change at the next start of this server.");
-    }
-    Ok(())
 }
 
 fn read_folder(folder: &Path) -> std::io::Result<BTreeMap<String, String>> {

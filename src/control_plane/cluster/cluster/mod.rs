@@ -45,6 +45,9 @@ const ADDRESS: &str = "x-skiff-address";
 /// Header with the sender's version.
 const VERSION: &str = "x-skiff-version";
 
+/// A server that has not responded for this long is reported as down.
+pub const AWAY_MS: u64 = 3_000;
+
 /// A server as stored in its member object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -23,7 +23,7 @@ use crate::certificate::serve as certificate;
 use crate::certificate_manager::ServerCertificates;
 use crate::encryption::{self, Encryption};
 use crate::join::tokens::JoinTokens;
-use crate::{repositories, snapshot};
+use crate::{backup_key, snapshot};
 use skiff_apiserver::Api;
 use skiff_apiserver::answer::{read_body, read_body_up_to};
 use skiff_apiserver::context::{RequestContext, RequestState};
@@ -123,7 +123,7 @@ impl ClusterServer {
             .route(PROMOTE, post(promote))
             .route(ROTATE_TOKEN, post(rotate_token))
             .route_layer(only(AllowedClients::Both));
-        let nodes = self.repositories.clone().map(|it| repositories::routes(self.api.clone(), it));
+        let nodes = self.repositories.clone().map(|it| skiff_volume_gateway::routes(self.api.clone(), it));
         servers.merge(administrators).merge(both).with_state(self).merge(nodes.unwrap_or_default())
     }
 
@@ -383,7 +383,7 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
 
     let rotated = server.tokens.rotate(token.secret()).await?;
     if let Some(repositories) = &server.repositories {
-        repositories::reseal_soon(repositories).await;
+        backup_key::reseal_soon(repositories).await;
         // The destination and the new token restore a site only with a snapshot that this token opens.
         if let Some(backup) = &server.backup {
             backup.take_soon();

@@ -550,7 +550,7 @@ fn joined(config: &AgentConfig, files: &AgentFiles, answer: JoinResponse) -> Res
             ping_interval: (6 * heartbeat).min(IDLE_MAX),
         },
         Login {
-            user: crate::repositories::BULK_LOGIN.to_owned(),
+            user: skiff_volume_gateway::BULK_LOGIN.to_owned(),
             tls: tls::client_config_as(&authority, kubelet.clone())?,
             ping_interval: IDLE_MAX,
         },

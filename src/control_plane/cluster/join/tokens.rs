@@ -264,7 +264,7 @@ pub(crate) async fn is_retired(store: &Store, pki: &Pki, secret: &str) -> Result
 }
 
 /// Where the store keeps the rotations.
-pub(crate) fn key() -> Key {
+pub fn key() -> Key {
     Key::new(&GroupResource::new("skiff.io", "jointokens"), "", "server")
 }
 

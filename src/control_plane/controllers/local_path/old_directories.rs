@@ -18,12 +18,12 @@ use skiff_base::work_queue::WorkQueue;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::path_of;
-use skiff_client::volumes::mirror::{Action, OldDirectory, Replacement};
-use skiff_client::volumes::relocation::{expiring_directories, records};
 use skiff_client::{Change, Snapshot};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME};
 use skiff_object::view::{Node, PersistentVolume};
 use skiff_object::{Key, Status};
+use skiff_volume_api::mirror::{Action, OldDirectory, Replacement};
+use skiff_volume_api::relocation::{expiring_directories, records};
 
 /// While a node has old directories, and while it has none.
 const PERIOD: Duration = Duration::from_secs(5);

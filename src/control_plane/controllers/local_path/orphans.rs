@@ -14,11 +14,11 @@ use crate::shared::unlisted;
 use skiff_base::backoff::Backoff;
 use skiff_base::work_queue::WorkQueue;
 use skiff_client::volumes::local::{PROVISIONER, SNAPSHOT_CONTENT, path_of};
-use skiff_client::volumes::relocation;
 use skiff_client::{EventType, ObjectView, Snapshot};
 use skiff_object::kind::NODE;
 use skiff_object::view::{Node, PersistentVolume, StorageClass};
 use skiff_object::{Key, Reason, TreePath};
+use skiff_volume_api::relocation;
 
 const PERIOD: Duration = Duration::from_secs(3600);
 /// Lets the agents connect to a server that has just started.

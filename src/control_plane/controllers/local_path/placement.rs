@@ -7,10 +7,10 @@ use super::{CONFIG, reclaim, sources, volume};
 use skiff_client::Snapshot;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{BASE_END, path_of};
-use skiff_client::volumes::relocation::Place;
 use skiff_object::kind::{CONFIG_MAP, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::view::StorageClass;
 use skiff_object::{Tree, TreePath};
+use skiff_volume_api::relocation::Place;
 
 pub use super::reclaim::is_unwanted;
 pub use crate::shared::unlisted::is_cached;

@@ -9,11 +9,11 @@ use super::volume::{self, NewVolume};
 use super::{Failure, Provisioner};
 use crate::runtime::plan::reference;
 use skiff_client::volumes::Claim;
-use skiff_client::volumes::backups::{BackupPhase, GROUP, VOLUME_BACKUP, VolumeBackup};
-use skiff_client::volumes::jobs::JobState;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::Key;
 use skiff_object::local_volume::LocalVolume;
+use skiff_volume_api::backups::{BackupPhase, GROUP, VOLUME_BACKUP, VolumeBackup};
+use skiff_volume_api::jobs::JobState;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
 

@@ -7,7 +7,6 @@ use crate::framework::{CycleState, Refusal};
 use crate::info::{NodeInfo, PodRef};
 use crate::prebind::{Assumed, Binding};
 use skiff_client::volumes::attachment::AttachableId;
-use skiff_client::volumes::backups::HELD;
 use skiff_client::volumes::matching::{self, is_in_zone, is_reachable};
 use skiff_client::volumes::{Claim, Volume, local};
 use skiff_client::{ObjectView, Snapshot};
@@ -15,6 +14,7 @@ use skiff_object::Key;
 use skiff_object::view::{
     CsiDriver, CsiNode, CsiStorageCapacity, Node, PersistentVolume, PersistentVolumeClaim, StorageClass,
 };
+use skiff_volume_api::backups::HELD;
 
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 

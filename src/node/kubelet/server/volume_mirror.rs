@@ -16,10 +16,10 @@ use crate::pods::make::names;
 use crate::volumes::mirror::{self, MirrorError, Node};
 use crate::volumes::operations;
 use skiff_base::service::Scope;
-use skiff_client::volumes::mirror::{self as wire, Action, Fence, Inspect};
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::tree::to_tree;
+use skiff_volume_api::mirror::{self as wire, Action, Fence, Inspect};
 
 pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, Failure> {
     let is_inspection = request.uri().path().trim_end_matches('/') == wire::INSPECT_PATH;

@@ -14,10 +14,10 @@ use super::{Gate, HOLES_TAG, JobError, Run, blocking, hooks};
 use crate::cgroups::freezer::FreezeError;
 use crate::volumes::backup::{Abilities, Omissions, Source, Staging};
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::{Consistency, Progress};
-use skiff_client::volumes::jobs::{BackupJob, BackupResult, JobState};
 use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, Summary};
+use skiff_volume_api::backups::{Consistency, Progress};
+use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState};
 
 /// Shorter than the life of any pod.
 const PODS_CHECK_PERIOD: Duration = Duration::from_millis(100);

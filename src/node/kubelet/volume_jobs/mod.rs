@@ -26,9 +26,9 @@ use crate::context::ContextRef;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::Progress;
-use skiff_client::volumes::jobs::{Access, JobRequest, JobState, Limits};
 use skiff_restic::{Backend, Gateway, Repository};
+use skiff_volume_api::backups::Progress;
+use skiff_volume_api::jobs::{Access, JobRequest, JobState, Limits};
 
 /// A request waits this long, so that a short job needs only one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -16,9 +16,9 @@ use crate::cgroups::freezer::{self, FreezeError, Frozen};
 use crate::cgroups::qos::QosClass;
 use crate::volumes::backup::{Draft, Extent, Room, Source, Staging, Survey};
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::Consistency;
 use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, DRAFT_TAG, Shared};
+use skiff_volume_api::backups::Consistency;
 
 /// A volume without a change for this long probably has none during a pass.
 const QUIET_SECONDS: i64 = 60;

@@ -8,9 +8,9 @@ use http::{HeaderValue, Method, Request, Response, Uri};
 use tokio_util::sync::CancellationToken;
 
 use super::table::Job;
-use skiff_client::volumes::backups::RepositoryId;
-use skiff_client::volumes::jobs::{REPOSITORIES_PATH, TICKET_HEADER};
 use skiff_restic::{Backend, Body, Gateway};
+use skiff_volume_api::backups::RepositoryId;
+use skiff_volume_api::jobs::{REPOSITORIES_PATH, TICKET_HEADER};
 
 pub(super) struct Relay {
     pub gateway: Arc<dyn Gateway>,

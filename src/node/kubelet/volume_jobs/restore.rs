@@ -8,8 +8,8 @@ use super::{HOLES_TAG, JobError, Run, blocking};
 use crate::context::Context;
 use crate::volumes::backup::Draft;
 use crate::volumes::operations;
-use skiff_client::volumes::jobs::RestoreJob;
 use skiff_restic::{Repository, Snapshot};
+use skiff_volume_api::jobs::RestoreJob;
 
 const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::mutex::lock;
-use skiff_client::volumes::backups::Progress;
-use skiff_client::volumes::jobs::JobState;
+use skiff_volume_api::backups::Progress;
+use skiff_volume_api::jobs::JobState;
 
 /// Long enough for the election of a leader, or a short loss of the link.
 const ABANDONED_AFTER: Duration = Duration::from_secs(300);
@@ -117,9 +117,9 @@ impl Job {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skiff_client::volumes::backups::Consistency;
-    use skiff_client::volumes::jobs::BackupResult;
     use skiff_object::Timestamp;
+    use skiff_volume_api::backups::Consistency;
+    use skiff_volume_api::jobs::BackupResult;
 
     const LIMIT: Duration = Duration::from_secs(1);
 

@@ -13,12 +13,12 @@ use crate::volume_dir::{id_of, if_exists};
 use crate::wanted::{Source, Wanted};
 use crate::{VolumeError, blocking, local, old_directories, operations};
 use skiff_client::volumes::PROVISIONED_BY;
-use skiff_client::volumes::backups::HELD;
 use skiff_client::volumes::local::PROVISIONER;
-use skiff_client::volumes::mirror::Fence;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_object::{Tree, TreePath};
 use skiff_pod::spec::Pod;
+use skiff_volume_api::backups::HELD;
+use skiff_volume_api::mirror::Fence;
 
 /// In the kubelet's directory.
 const DIR: &str = "volume-fences";

@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::provision::checked;
 use crate::volume_dir::{VolumeDir, if_exists};
 use skiff_base::beneath::{Dir, Visit};
-use skiff_client::volumes::mirror::{DirectoryState, INSPECTED_MAX, Inspect};
+use skiff_volume_api::mirror::{DirectoryState, INSPECTED_MAX, Inspect};
 
 const MEASURE_WITHIN: Duration = Duration::from_secs(10);
 

@@ -23,7 +23,7 @@ use self::target::Target;
 use crate::provision::{self, ProvisionError};
 use crate::volume_dir::VolumeDir;
 use crate::{old_directories, omissions, operations};
-use skiff_client::volumes::mirror::{self as wire, Action, Draft, Pass, Position, Request, encode};
+use skiff_volume_api::mirror::{self as wire, Action, Draft, Pass, Position, Request, encode};
 
 pub use self::inspect::inspect;
 

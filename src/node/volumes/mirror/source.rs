@@ -18,8 +18,8 @@ use crate::compare::settle;
 use crate::volume_dir::VolumeDir;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::Scope;
-use skiff_client::volumes::backups::Progress;
-use skiff_client::volumes::mirror::{Batch, Pass, Position, encode};
+use skiff_volume_api::backups::Progress;
+use skiff_volume_api::mirror::{Batch, Pass, Position, encode};
 
 /// A batch is sent when it has this size. Its last change may add 1 MiB.
 const BATCH_BYTES: usize = 2 << 20;

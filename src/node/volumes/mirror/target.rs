@@ -22,7 +22,7 @@ use crate::old_directories::make_room;
 use crate::omissions::Omissions;
 use crate::volume_dir::if_exists;
 use skiff_base::beneath::Dir;
-use skiff_client::volumes::mirror::Position;
+use skiff_volume_api::mirror::Position;
 
 const CHANGE_BYTES_MAX: usize = 1 << 20;
 

@@ -9,9 +9,9 @@ use super::super::{Next, Relocator, StepError};
 use super::*;
 use crate::Kubelets;
 use crate::testing::Objects;
-use skiff_client::volumes::mirror::{self as wire, DirectoryState, Inspect};
 use skiff_object::local_volume::{self, Done, LocalVolume};
 use skiff_object::{Reason, Status};
+use skiff_volume_api::mirror::{self as wire, DirectoryState, Inspect};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {

@@ -1,0 +1,146 @@
+//! The keys in a snapshot: what a new machine needs besides the objects, encrypted with the server token.
+//!
+//! Keys that a KMS plugin encrypted stay encrypted: the key file has them in no other form.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::lineage::Lineage;
+use skiff_backup::{KeyError, KeySource};
+use skiff_base::service::Scope;
+use skiff_cluster::join::tokens::JoinTokens;
+use skiff_config::file::Settings;
+use skiff_config::{ServerConfig, restored};
+use skiff_security::encryption::Keyring;
+use skiff_security::join::{self, JoinToken};
+use skiff_security::pki::{Pki, SharedFiles};
+use skiff_security::{rotation, sealed};
+use skiff_store::State;
+
+/// The identity of a cluster.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterKeys {
+    /// The CAs and the service account key.
+    pub files: SharedFiles,
+    /// The CAs for the next start, during a rotation. Other machines may use them already.
+    pub staged: Option<SharedFiles>,
+    pub agent_token: Option<String>,
+    /// The key file of encryption at rest.
+    pub encryption_keys: String,
+    /// The EncryptionConfiguration.
+    pub encryption_config: Option<String>,
+    pub settings: Settings,
+}
+
+/// [`ClusterKeys`] as a snapshot contains them.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SealedKeys {
+    /// Hash of the server CA. It tells without the token whether a data directory has these keys.
+    pub authority_hash: String,
+    /// Earlier versions saved none.
+    #[serde(default)]
+    pub lineage: Option<Lineage>,
+    /// In base64.
+    sealed: String,
+}
+
+impl SealedKeys {
+    pub fn parse(bytes: &[u8]) -> Result<Self> {
+        serde_json::from_slice(bytes).context("the keys in the snapshot have an unknown format")
+    }
+
+    /// Decrypts the keys; `None` if `secret` is not that of the server token. Slow on purpose.
+    pub fn open(&self, secret: &str) -> Result<Option<ClusterKeys>> {
+        let Some(text) = sealed::open(secret, &BASE64.decode(&self.sealed)?)? else { return Ok(None) };
+        // The parser's message may contain secrets.
+        serde_json::from_slice(&text).ok().map(Some).context("the keys in the snapshot have an unknown format")
+    }
+}
+
+/// Collects the keys of a running server.
+pub struct ServerKeys {
+    files: SharedFiles,
+    tls_dir: PathBuf,
+    authority_hash: String,
+    settings: Settings,
+    tokens: Arc<JoinTokens>,
+    keyring: Arc<Keyring>,
+}
+
+impl ServerKeys {
+    pub fn new(config: &ServerConfig, pki: &Pki, tokens: Arc<JoinTokens>, keyring: Arc<Keyring>) -> Result<Self> {
+        Ok(Self {
+            // Read once: these are in use until the next start, whatever happens to the files.
+            files: pki.shared()?,
+            tls_dir: pki.folder().to_owned(),
+            authority_hash: join::hash(pki.server_ca.pem()),
+            settings: restored::settings_of(config),
+            tokens,
+            keyring,
+        })
+    }
+
+    async fn seal(&self, lineage: Option<Lineage>) -> Result<Vec<u8>> {
+        let keys = ClusterKeys {
+            files: self.files.clone(),
+            staged: rotation::staged(&self.tls_dir)?,
+            agent_token: self.tokens.agent.as_ref().map(JoinToken::reveal),
+            encryption_keys: self.keyring.text(),
+            encryption_config: self.keyring.config_text(),
+            settings: self.settings.clone(),
+        };
+        let text = serde_json::to_vec(&keys)?;
+
+        let secret = self.tokens.current_secret().await?;
+        let sealed = Scope::blocking(move || sealed::seal(&secret, &text)).await?;
+        let sealed = SealedKeys { authority_hash: self.authority_hash.clone(), lineage, sealed: BASE64.encode(sealed) };
+        Ok(serde_json::to_vec(&sealed)?)
+    }
+}
+
+impl KeySource for ServerKeys {
+    fn sealed(&self) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
+        Box::pin(async { self.seal(None).await.map_err(KeyError::from) })
+    }
+
+    fn sealed_for(&self, state: &State) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
+        let lineage = Lineage::of(state);
+        Box::pin(async move { self.seal(lineage).await.map_err(KeyError::from) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_that_are_sealed_without_a_state_open_with_the_token_and_have_no_lineage() {
+        let folder = tempfile::tempdir().unwrap();
+        let pki = Pki::open(&folder.path().join("tls"), Vec::new(), skiff_apiserver::testing::NOW).unwrap();
+        let token = JoinToken::ensure(&folder.path().join("token"), Some("sesame"), pki.server_ca.pem()).unwrap();
+        let store = skiff_store::Store::temporary().await;
+        let tokens = JoinTokens::open(token, None, folder.path(), &pki, (store, None)).unwrap();
+        let keyring = Keyring::open(folder.path().join("keys.json")).unwrap();
+        keyring.begin(1).unwrap();
+        let keys = ServerKeys {
+            files: pki.shared().unwrap(),
+            tls_dir: pki.folder().to_owned(),
+            authority_hash: String::new(),
+            settings: Settings::new(),
+            tokens,
+            keyring: keyring.clone(),
+        };
+
+        let sealed = SealedKeys::parse(&keys.sealed().await.unwrap()).unwrap();
+        assert!(sealed.lineage.is_none());
+        assert_eq!(sealed.open("sesame").unwrap().unwrap().encryption_keys, keyring.text());
+    }
+}

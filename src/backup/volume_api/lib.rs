@@ -1,0 +1,9 @@
+//! What all parts of volume backups, restores and moves agree on: their objects, the requests between the leader and
+//! the kubelets, and the rules for which volumes are covered and which backup is the newest.
+
+pub mod backups;
+pub mod coverage;
+pub mod jobs;
+pub mod mirror;
+pub mod newest;
+pub mod relocation;

@@ -1,0 +1,8 @@
+//! What skiff's own commands share: requests as the administrator, tables and sizes.
+
+pub mod output;
+mod requests;
+pub mod sizes;
+pub mod table;
+
+pub use requests::{USER, connect, exchange, login, read_kubeconfig, send};

@@ -1,0 +1,140 @@
+//! `skiff check`: examines the configuration and the machine before an installation or upgrade, and changes nothing.
+//!
+//! An error is something with which skiff cannot work; `skiff install` stops for it. Anything uncertain is a warning.
+
+mod deprecated;
+mod joining;
+mod kernel_options;
+mod machine;
+mod ports;
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use ipnet::IpNet;
+
+use skiff_base::clock::SystemClock;
+use skiff_base::problems::Problems;
+use skiff_base::telemetry::LogSettings;
+use skiff_cluster::join;
+use skiff_config::check::CheckFlags;
+use skiff_config::{self as config, NodeConfig, Task};
+use skiff_kubelet::config::Paths;
+use skiff_kubelet::containerd::selinux;
+use skiff_kubelet::embedded::Usage;
+use skiff_kubelet::node::{host, kernel};
+use skiff_kubelet::usage::disk::Disk;
+use skiff_network::firewall;
+use skiff_object::Timestamp;
+
+#[derive(Debug, PartialEq)]
+enum Finding {
+    Ok(String),
+    Warning(String),
+    Error(String),
+}
+
+pub async fn run(flags: CheckFlags) -> Result<()> {
+    let mut errors = 0;
+    for finding in examine(flags.command, flags.allow_unreachable).await {
+        let line = match finding {
+            Finding::Ok(_) if flags.quiet => continue,
+            Finding::Ok(text) => format!("ok:      {text}"),
+            Finding::Warning(text) => format!("warning: {text}"),
+            Finding::Error(text) => {
+                errors += 1;
+                format!("error:   {text}")
+            }
+        };
+        writeln!(std::io::stdout(), "{line}")?;
+    }
+    ensure!(errors == 0, "{errors} of the checks failed");
+    Ok(())
+}
+
+async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
+    match config::parse(["skiff".into()].into_iter().chain(command)) {
+        Ok(Task::Server(config)) => {
+            let mut findings = common(&config.data_dir, &config.log);
+            findings.push(ports::check(SocketAddr::new(config.bind_address, config.port), "--https-listen-port"));
+            if config.run_node && !config.witness {
+                findings.extend(node(&config.data_dir, &config.node));
+                findings.extend(host(&config.data_dir, &config.network.cluster_cidrs).await);
+            }
+            findings.extend(joining::of_server(&config, may_wait).await);
+            findings.extend(deprecated::check(&config.kubeconfig).await);
+            findings
+        }
+        Ok(Task::Agent(config)) => {
+            let mut findings = common(&config.data_dir, &config.log);
+            findings.extend(node(&config.data_dir, &config.node));
+            findings.extend(host(&config.data_dir, &join::agent::pod_networks(&config.data_dir)).await);
+            findings.push(joining::of_agent(&config, may_wait).await);
+            findings
+        }
+        Ok(_) => vec![Finding::Error("expected `server` or `agent`".into())],
+        Err(error) => {
+            let text = format!("{error:#}");
+            let cause = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
+            vec![Finding::Error(cause.map(str::trim).collect::<Vec<_>>().join(" "))]
+        }
+    }
+}
+
+fn common(data_dir: &Path, log: &LogSettings) -> Vec<Finding> {
+    let mut findings = vec![Finding::Ok("the configuration is valid".into())];
+    findings.extend(log.warnings.iter().cloned().map(Finding::Warning));
+    let existing = data_dir.ancestors().find(|dir| dir.exists()).unwrap_or(data_dir);
+    findings.extend(match nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK) {
+        Ok(()) => Disk::of(existing).map(|disk| machine::disk(existing, &disk)),
+        Err(error) => Some(Finding::Error(format!(
+            "cannot write to {}: {}; run as root, or set --data-dir",
+            existing.display(),
+            error.desc()
+        ))),
+    });
+    findings.push(machine::clock(Timestamp::from_nanos(SystemClock::shared().wall_nanos())));
+    findings
+}
+
+fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
+    let mut findings = vec![ports::check((Ipv4Addr::UNSPECIFIED, config.kubelet_port).into(), "--kubelet-port")];
+    findings.extend(machine::kernel(Path::new("/")));
+    if config.kubelet.protects_kernel_defaults {
+        let problem = kernel::protection_problem(Path::new(kernel::ROOT));
+        findings.extend(problem.map(|why| Finding::Warning(format!("the node will start no pods because of {why}"))));
+    }
+
+    let runtime = skiff_host::machine::runtime_request(data_dir, config);
+    let usage = runtime.usage();
+    findings.push(match usage {
+        Usage::Nothing => machine::program("nft", "nftables"),
+        Usage::All | Usage::OnlyNft => machine::embedded_runtime(&runtime, usage),
+    });
+    if runtime.runs_containerd && usage != Usage::All {
+        findings.extend(["containerd", "runc"].map(|name| machine::program(name, name)));
+        findings.extend(selinux::problem().map(Finding::Warning));
+    }
+    if runtime.runs_containerd {
+        findings.extend(machine::default_runtime(data_dir, config, usage));
+        findings.extend(machine::shim(data_dir, config, usage));
+    }
+    findings
+}
+
+/// What a running node has found, and what can be told without one.
+async fn host(data_dir: &Path, pod_networks: &[IpNet]) -> Vec<Finding> {
+    let mut problems = Problems::read(&Paths::of(data_dir).run);
+    // The findings about the node have these already.
+    problems.remove(host::CGROUPS_MISSING);
+    problems.remove(selinux::CONFINES_CONTAINERD);
+
+    let mut problems: Vec<String> = problems.into_values().collect();
+    if problems.is_empty() {
+        problems.extend(firewall::suspicion(pod_networks).await);
+    }
+    problems.into_iter().map(Finding::Warning).collect()
+}

@@ -1,0 +1,296 @@
+//! A server's answer to `GET /v1-skiff/status`. It is computed from local state, so it needs no quorum.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use super::process::Process;
+use super::report::{ApiState, Datastore, Problem, Report, Server, ServerRole, ServerState};
+use super::volumes::{self, Backups, Objects};
+use super::{DIAGNOSIS_PATH, PATH, machine, pods, problems, workloads};
+use skiff_apiserver::context::RequestContext;
+use skiff_apiserver::extension::{self, Extension, Reply};
+use skiff_backup::SnapshotSchedule;
+use skiff_base::address;
+use skiff_base::service::{Scope, status as tasks};
+use skiff_base::turns::Turns;
+use skiff_cluster::cluster::AWAY_MS;
+use skiff_cluster::cluster::{ClusterServer, MEMBERS, MemberView};
+use skiff_cluster::join::server::JoinServer;
+use skiff_config::ServerConfig;
+use skiff_config::components::TRAEFIK;
+use skiff_diagnosis::Diagnosis;
+use skiff_object::kind::{EVENT, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::{Kind, ObjectRef, Status, User};
+use skiff_recovery::drill;
+use skiff_store::{KeyRange, Role};
+use skiff_volume_api::backups::{VOLUME_BACKUP, VOLUME_MOVE, VOLUME_RESTORE};
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// For all that grows with the objects of tenants. The client waits for five seconds.
+const OBJECTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Diagnoses at once. Every user may ask for one.
+const DIAGNOSES_MAX: usize = 2;
+/// Those of one party that run or wait. Each holds a seat of priority and fairness.
+const DEMAND_MAX: usize = 8;
+
+/// The routes of a [`JoinServer`], and that of the status.
+pub struct StatusServer {
+    joining: Arc<JoinServer>,
+    process: Process,
+    schedule: Option<SnapshotSchedule>,
+    backups: Backups,
+    has_node: bool,
+    issues_certificates: bool,
+    is_safe_mode: bool,
+    /// The file that has made this server a restore drill.
+    drill_marker: Option<PathBuf>,
+    /// For a server that has no member object yet.
+    address: String,
+    virtual_ips: Vec<IpAddr>,
+    ingress: Option<workloads::Ingress>,
+    diagnoses: Turns,
+}
+
+impl Extension for StatusServer {
+    fn routes(self: Arc<Self>) -> Router {
+        let own = Router::new().route(PATH, get(answer)).route(DIAGNOSIS_PATH, get(diagnosis)).with_state(self.clone());
+        self.joining.clone().routes().merge(extension::for_users(self.cluster().api.clone(), own))
+    }
+
+    fn metrics(&self) -> String {
+        self.joining.metrics()
+    }
+}
+
+async fn answer(State(server): State<Arc<StatusServer>>, context: RequestContext) -> Result<Reply, Status> {
+    let user = context.user.clone();
+    Ok(Reply::json(&server.report(&user).await?))
+}
+
+async fn diagnosis(State(server): State<Arc<StatusServer>>, context: RequestContext) -> Result<Reply, Status> {
+    let user = context.user.clone();
+    let query = workloads::Query::of(&context.line)?;
+    // Before the turn: an authorizer's webhook may be slow.
+    let view = workloads::View::of(&server.cluster().api, &user, query).await?;
+
+    let party = extension::party(&user);
+    if server.diagnoses.demand(party) >= DEMAND_MAX {
+        return Err(extension::too_many("too many diagnoses are waiting: try again later".to_owned()));
+    }
+    let turn = server.diagnoses.take(party).await;
+    Ok(Reply::json(&view.diagnose(&server.cluster().api, server.ingress.clone(), Some(turn)).await?))
+}
+
+impl StatusServer {
+    pub fn new(config: &ServerConfig, joining: JoinServer) -> Self {
+        Self {
+            joining: Arc::new(joining),
+            process: Process::of_server(config),
+            schedule: config.backup.schedule.clone().filter(|_| !config.is_safe_mode),
+            backups: if config.volume_backups.is_some() { Backups::On } else { Backups::Off },
+            has_node: config.run_node,
+            virtual_ips: config.load_balancer.control_plane_vip.clone(),
+            issues_certificates: config.certificates.is_some(),
+            is_safe_mode: config.is_safe_mode,
+            drill_marker: Some(drill::marker(&config.data_dir)).filter(|marker| marker.exists()),
+            address: address::join_host_port(&config.advertise_address.to_string(), config.port),
+            ingress: config
+                .components
+                .has(&TRAEFIK)
+                .then(|| workloads::Ingress { cluster_domain: config.network.cluster_domain.clone() }),
+            diagnoses: Turns::new(DIAGNOSES_MAX, 1),
+        }
+    }
+
+    fn cluster(&self) -> &ClusterServer {
+        &self.joining.cluster
+    }
+
+    async fn report(&self, user: &User) -> Result<Report, Status> {
+        let ClusterServer { api, peer_client, .. } = self.cluster();
+        let now = api.now();
+        let deadline = Instant::now() + OBJECTS_TIMEOUT;
+        let process = self.process.clone();
+        let mut report = Scope::blocking(move || machine::report(&process, true, now)).await;
+        if let (Some(snapshots), Some(schedule)) = (&mut report.snapshots, &self.schedule) {
+            snapshots.next = schedule.cron.next(now, &schedule.zone);
+        }
+
+        // The member object follows a change of the address.
+        let member = peer_client.directory().stored(api.store.id());
+        let address = member.map_or_else(|| self.address.clone(), |member| member.address);
+        report.api = ApiState { url: format!("https://{address}"), reachable: true };
+        report.add(self.own_problems());
+        for ip in &self.virtual_ips {
+            report.add(skiff_network::lb::obstacle(*ip).await.map(|why| problems::of_virtual_ip(*ip, why)));
+        }
+        if self.issues_certificates {
+            report.add(super::acme::problems(api));
+        }
+
+        let datastore = self.datastore();
+        report.datastore = Some(datastore);
+        report.servers = self.servers().await?;
+        // The servers that reject this one only seem to be down.
+        match peer_client.rejection() {
+            Some(why) => report.add([problems::rejected(&why)]),
+            None => report.add(problems::of_servers(&report.servers, datastore)),
+        }
+
+        let nodes = self.all(&NODE);
+        report.add(problems::of_registration(&nodes, &self.process).filter(|_| self.has_node));
+        let (nodes, found) = problems::of_nodes(&nodes, &self.process);
+        report.nodes = Some(nodes);
+        report.add(found);
+
+        // The objects of a tenant must not cost the administrator the rest of the report.
+        let view = workloads::View::of(api, user, workloads::Query::default()).await?;
+        let (of_pods, of_volumes, of_workloads) = tokio::join!(
+            timeout_at(deadline, self.problems_of_pods()),
+            timeout_at(deadline, self.problems_of_volumes()),
+            timeout_at(deadline, view.diagnose(api, self.ingress.clone(), None)),
+        );
+        report.add(of_pods.unwrap_or_else(|_| vec![not_examined("pods")]));
+        report.add(of_volumes.unwrap_or_else(|_| vec![not_examined("volumes and their backups")]));
+
+        let mut found = of_workloads.unwrap_or_else(|_| Ok(Diagnosis { incomplete: true, ..Diagnosis::default() }))?;
+        // The problems of nodes are in the report already.
+        found.problems.retain(|problem| problem.chain[0].kind != "Node");
+        report.workloads = Some(found);
+        Ok(report)
+    }
+
+    fn all(&self, kind: &Kind) -> Vec<ObjectRef> {
+        self.cluster().api.store.state().range(&KeyRange::resource(&kind.resource())).cloned().collect()
+    }
+
+    async fn problems_of_pods(&self) -> Vec<Problem> {
+        let pods = self.all(&POD);
+        let events = self.all(&EVENT);
+        let now = self.cluster().api.now();
+        Scope::blocking(move || {
+            pods::problems(&pods).into_iter().chain(pods::of_networks(&pods, &events, now)).collect()
+        })
+        .await
+    }
+
+    async fn problems_of_volumes(&self) -> Vec<Problem> {
+        let objects = Objects {
+            volumes: self.all(&PERSISTENT_VOLUME),
+            claims: self.all(&PERSISTENT_VOLUME_CLAIM),
+            backups: self.all(&VOLUME_BACKUP),
+            requests: [self.all(&VOLUME_MOVE), self.all(&VOLUME_RESTORE)].concat(),
+            nodes: self.all(&NODE),
+            pods: self.all(&POD),
+            events: self.all(&EVENT),
+        };
+
+        let backups = self.backups;
+        let now = self.cluster().api.now();
+        Scope::blocking(move || {
+            let mut found = volumes::problems(&objects, backups, now);
+            if backups == Backups::On && skiff_restic::find().is_none() {
+                found.push(Problem::error("ResticMissing", skiff_restic::MISSING_HINT, ""));
+            }
+            found
+        })
+        .await
+    }
+
+    fn datastore(&self) -> Datastore {
+        if self.cluster().api.store.is_external() { Datastore::Etcd } else { Datastore::Embedded }
+    }
+
+    fn own_problems(&self) -> Vec<Problem> {
+        let ClusterServer { api, backup, encryption, .. } = self.cluster();
+        let mut found = Vec::from_iter(problems::of_store(&api.store.health().borrow(), self.datastore()));
+
+        if let Err(why) = tasks::check() {
+            let remedy = "Please report this bug, with the file that `skiff status --bundle` writes.";
+            found.push(Problem::error("TaskCrashed", format!("tasks are {why}"), remedy));
+        }
+        if let Some(why) = encryption.as_ref().and_then(|it| it.keyring.health().err()) {
+            let message = format!("a KMS plugin fails: {why}");
+            found.push(Problem::error("KmsUnavailable", message, "Check the plugin and its socket."));
+        }
+        if let Some(why) = backup.as_ref().and_then(|it| it.failure()) {
+            let message = format!("the last scheduled snapshot failed: {why}");
+            found.push(Problem::error("SnapshotFailed", message, "Correct that, then run `skiff snapshot save`."));
+        }
+        for damage in api.store.damages().borrow().iter() {
+            found.push(Problem::warning("StoreDamaged", damage.to_string(), "Check the disk; it may be failing."));
+        }
+        if let Some(marker) = &self.drill_marker {
+            let message = "this server is a restore drill: it saves no snapshots or backups to the destination";
+            let remedy = format!(
+                "To make it the real cluster, stop the original for good, delete {} and restart this server.",
+                marker.display()
+            );
+            found.push(Problem::warning("RestoreDrill", message, remedy));
+        }
+        if self.is_safe_mode {
+            let message = "this server is in safe mode: it runs no controllers, scheduler or node";
+            found.push(Problem::warning("SafeMode", message, "Restart it without `--safe-mode`."));
+        }
+        found
+    }
+
+    async fn servers(&self) -> Result<Vec<Server>, Status> {
+        let (members, sees_all) = match self.members_of_leader().await {
+            Some(members) => (members, true),
+            // Servers without a leader ask each other for votes, so they too know who is there.
+            None => (self.cluster().known_members().await?, self.leader().is_none()),
+        };
+        let mut servers: Vec<Server> = members.into_iter().map(|member| server(member, sees_all)).collect();
+        servers.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(servers)
+    }
+
+    /// The leader, if it is another server.
+    fn leader(&self) -> Option<u64> {
+        let store = &self.cluster().api.store;
+        let role = *store.role().borrow();
+        match role {
+            Role::Follower { leader, .. } => leader.filter(|leader| *leader != store.id()),
+            Role::Leader { .. } => None,
+        }
+    }
+
+    async fn members_of_leader(&self) -> Option<Vec<MemberView>> {
+        let asking = self.cluster().peer_client.post(self.leader()?, MEMBERS, Bytes::new());
+        serde_json::from_slice(&tokio::time::timeout(LEADER_TIMEOUT, asking).await.ok()?.ok()?).ok()
+    }
+}
+
+fn not_examined(what: &str) -> Problem {
+    let message = format!("{what} could not be examined within {} s", OBJECTS_TIMEOUT.as_secs());
+    Problem::warning("NotExamined", message, "Try again. If this stays, look for a namespace with many large objects.")
+}
+
+/// Unless the view `sees_all`, silence says nothing about a server.
+fn server(view: MemberView, sees_all: bool) -> Server {
+    let role = match view {
+        MemberView { is_voter: false, .. } => ServerRole::Learner,
+        _ if view.member.is_witness => ServerRole::Witness,
+        MemberView { is_leader: true, .. } => ServerRole::Leader,
+        _ => ServerRole::Voter,
+    };
+    let state = match view.heard_ago_ms {
+        _ if view.is_restoring => ServerState::Restoring,
+        Some(ms) if ms < AWAY_MS => ServerState::Up,
+        _ if sees_all => ServerState::Down,
+        _ => ServerState::Unknown,
+    };
+
+    let member = view.member;
+    let name = if member.name.is_empty() { member.id } else { member.name };
+    Server { name, address: member.address, version: member.version, role, state }
+}

@@ -1,0 +1,156 @@
+//! The Secret with the sealed master key of volume backups, and the tokens that may open it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use futures_util::future::BoxFuture;
+
+use crate::join::tokens::JoinTokens;
+use skiff_backup::KeyError;
+use skiff_backup::repositories::{KEY_SECRET, KeyState, KeyStore, Repositories, StoredKey, TOKEN_SECRET};
+use skiff_base::backoff::Backoff;
+use skiff_base::error::ErrorChain;
+use skiff_base::service::Scope;
+use skiff_client::{Client, DeleteOptions};
+use skiff_object::kind::{NAMESPACE, SECRET};
+use skiff_object::tree::json;
+use skiff_object::{ObjectRef, TreePath};
+use skiff_security::join::JoinToken;
+
+const SYSTEM: &str = "kube-system";
+const RESEAL_RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
+/// How long `skiff token rotate` waits for the destination.
+const RESEAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct KeySecret {
+    pub client: Client,
+    pub tokens: Arc<JoinTokens>,
+}
+
+impl KeyStore for KeySecret {
+    fn read(&self) -> BoxFuture<'_, Result<KeyState, KeyError>> {
+        Box::pin(async move {
+            let namespace = self.client.get(&NAMESPACE, "", SYSTEM).await?;
+            let stored = self.client.find(&SECRET, SYSTEM, KEY_SECRET).await?;
+            let offered = self.client.find(&SECRET, SYSTEM, TOKEN_SECRET).await?;
+            // After the Secret, so that they include the token that seals it.
+            let (token, retired_tokens) = self.tokens.secrets().await?;
+
+            Ok(KeyState {
+                cluster: namespace.meta().uid().to_string(),
+                token,
+                retired_tokens,
+                offered_token: offered.map(|it| JoinToken::parse(text(&it, "data.token").trim()).secret().to_owned()),
+                stored: stored.map(|secret| StoredKey {
+                    sealed: bytes(&secret, "data.key"),
+                    fingerprint: text(&secret, "data.fingerprint"),
+                    destination: text(&secret, "data.destination"),
+                    version: version(&secret),
+                }),
+            })
+        })
+    }
+
+    fn write<'a>(&'a self, key: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
+        Box::pin(async move {
+            let secret = json!({
+                "apiVersion": "v1",
+                "kind": "Secret",
+                "metadata": {"namespace": SYSTEM, "name": KEY_SECRET, "resourceVersion": key.version.as_str()},
+                "type": "Opaque",
+                "data": {
+                    "key": BASE64.encode(&key.sealed),
+                    "fingerprint": BASE64.encode(&key.fingerprint),
+                    "destination": BASE64.encode(&key.destination),
+                },
+            });
+            let written = if key.version.is_empty() {
+                self.client.create(&SECRET, secret).await?
+            } else {
+                self.client.update(&SECRET, secret).await?
+            };
+            Ok(version(&written))
+        })
+    }
+
+    fn delete_offered_token(&self) -> BoxFuture<'_, Result<(), KeyError>> {
+        Box::pin(async move {
+            if let Some(secret) = self.client.find(&SECRET, SYSTEM, TOKEN_SECRET).await? {
+                self.client.delete(&SECRET, secret.key(), &DeleteOptions::default()).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Keeps the master key sealed with the current token: after a start, which may follow a restore or an interrupted
+/// rotation, and after each rotation.
+pub fn follow_token(scope: &Scope, repositories: Arc<Repositories>, tokens: Arc<JoinTokens>) {
+    scope.supervise_with("volume backup key", (repositories, tokens), |(repositories, tokens)| {
+        Box::pin(reseal_after_rotations(repositories, tokens))
+    });
+}
+
+/// Lets the new token open the backups when the command returns. If this fails, [`follow_token`] does it later.
+pub(crate) async fn reseal_soon(repositories: &Repositories) {
+    let _ = tokio::time::timeout(RESEAL_TIMEOUT, repositories.reseal()).await;
+}
+
+async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens) {
+    let mut rotations = tokens.rotations();
+    let mut failures = 0;
+    loop {
+        if let Err(error) = repositories.reseal().await {
+            failures += 1;
+            tracing::warn!(error = %ErrorChain(&error), "cannot verify the key of volume backups; retrying");
+            let _ = tokio::time::timeout(RESEAL_RETRY.delay(failures), rotations.changed()).await;
+            continue;
+        }
+
+        failures = 0;
+        if rotations.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn version(secret: &ObjectRef) -> String {
+    secret.revision().0.to_string()
+}
+
+/// The API server admits only valid base64. An empty key is one that does not open.
+fn bytes(secret: &ObjectRef, path: &str) -> Vec<u8> {
+    BASE64.decode(secret.tree().text(path)).unwrap_or_default()
+}
+
+fn text(secret: &ObjectRef, path: &str) -> String {
+    String::from_utf8_lossy(&bytes(secret, path)).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{client, credentials};
+
+    #[tokio::test]
+    async fn the_offered_token_is_deleted_and_the_key_stays() {
+        let world = skiff_apiserver::testing::world().await;
+        let folder = tempfile::tempdir().unwrap();
+        let secret = KeySecret { client: client(&world), tokens: credentials(folder.path(), &world.api.store).1 };
+        world.ok("POST /api/v1/namespaces", json!({"metadata": {"name": SYSTEM}})).await;
+        secret.write(&StoredKey { sealed: b"key".to_vec(), ..StoredKey::default() }).await.unwrap();
+
+        let offer = json!({"metadata": {"name": TOKEN_SECRET}, "stringData": {"token": "K10ab::server:former\n"}});
+        world.ok("POST /api/v1/namespaces/kube-system/secrets", offer).await;
+        assert_eq!(secret.read().await.unwrap().offered_token.as_deref(), Some("former"));
+
+        // Another server may have deleted it already.
+        for _ in 0..2 {
+            secret.delete_offered_token().await.unwrap();
+            let state = secret.read().await.unwrap();
+            assert_eq!((state.offered_token, state.stored.unwrap().sealed), (None, b"key".to_vec()));
+        }
+    }
+}
