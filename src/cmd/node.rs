@@ -12,7 +12,6 @@ use std::time::Duration;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
-use crate::{ingress, kubelet, network, proxy, security, upgrade};
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
@@ -22,16 +21,18 @@ use skiff_base::telemetry::LogSettings;
 use skiff_client::{Backend, Cache, Client, EventRecorder};
 use skiff_config::components::{COREDNS, Components, KUBE_PROXY, LOGGING, TRAEFIK, UPGRADE_CONTROLLER};
 use skiff_config::{self as config, NetworkConfig, NodeConfig};
-use skiff_kubelet::config::{Config, Paths, ServingTls, Taint};
-use skiff_kubelet::defaults::Defaults;
+use skiff_cri::paths::Paths;
+use skiff_kubelet::config::{Config, ServingTls, Taint};
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::dns::{self, zone::Zone};
 use skiff_network::host::{self, ClusterDns};
 use skiff_network::nft;
+use skiff_network::proxy;
 use skiff_network::{KernelNames, PodNetwork, firewall, overlay, policy};
 use skiff_object::User;
 use skiff_object::kind::NODE;
 use skiff_object::view::Node;
+use skiff_runtime::defaults::Defaults;
 use skiff_sandbox::Children;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
@@ -86,7 +87,7 @@ pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> 
 
 /// For a process without a node.
 pub fn end_children(children: &Children) {
-    children.end(&ingress::process::KIND);
+    children.end(&skiff_ingress::process::KIND);
     children.end(&dns::server::KIND);
 }
 
@@ -96,7 +97,7 @@ impl Setup {
         let problems = Problems::in_dir(&Paths::of(&self.data_dir).run);
         let plan = NetworkPlan::of(&self, problems.clone(), nft::monitor::start(scope));
         let user = User::named(
-            &security::pki::node_client(&self.node.name).common_name,
+            &skiff_security::pki::node_client(&self.node.name).common_name,
             &["system:nodes", "system:authenticated"],
         );
         let client = Client::new(self.backend.clone(), user, "kubelet");
@@ -108,7 +109,7 @@ impl Setup {
                 Some(problems.clone()),
             );
         } else {
-            self.children.end(&ingress::process::KIND);
+            self.children.end(&skiff_ingress::process::KIND);
         }
         if !self.components.has(&COREDNS) {
             self.children.end(&dns::server::KIND);
@@ -119,7 +120,7 @@ impl Setup {
         let proxy_events = Some(recorder.reporting_as("kube-proxy"));
         let api = overlay::Api { cache: self.cache.clone(), client: client.clone(), recorder };
         let (failure, network_failure) = watch::channel(None);
-        let shutdown = kubelet::start_with_gateway(
+        let shutdown = skiff_kubelet::start(
             scope,
             self.kubelet(problems),
             client,
@@ -139,11 +140,11 @@ impl Setup {
             Some(plan.problems.clone()),
         );
         if self.holds_addresses {
-            network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
+            skiff_network::lb::services::start(scope, self.cache.clone(), self.node.name.clone());
         }
         if let Some(socket) = plan.policy_socket() {
             let ingress = self.components.has(&TRAEFIK).then(|| policy::ingress::Ingress {
-                user_id: ingress::process::KIND.id,
+                user_id: skiff_ingress::process::KIND.id,
                 cluster_cidrs: self.network.cluster_cidrs.clone(),
                 backend: self.network.backend,
             });
@@ -165,10 +166,10 @@ impl Setup {
         shutdown
     }
 
-    fn ingress(&self, client: Client, recorder: EventRecorder) -> ingress::node::Setup {
+    fn ingress(&self, client: Client, recorder: EventRecorder) -> skiff_ingress::node::Setup {
         let (node, cache, clock) = (self.node.name.clone(), self.cache.clone(), self.clock.clone());
         let cluster_domain = self.network.cluster_domain.clone();
-        ingress::node::Setup {
+        skiff_ingress::node::Setup {
             node,
             cluster_domain,
             cache,
@@ -181,9 +182,9 @@ impl Setup {
         }
     }
 
-    fn upgrader(&self, client: Client) -> upgrade::NodeUpgrader {
+    fn upgrader(&self, client: Client) -> skiff_upgrade::NodeUpgrader {
         let (node, command) = (self.node.name.clone(), self.node.upgrade_command.clone());
-        upgrade::NodeUpgrader {
+        skiff_upgrade::NodeUpgrader {
             node,
             command,
             dir: self.data_dir.join("agent/upgrade"),
@@ -192,7 +193,7 @@ impl Setup {
         }
     }
 
-    fn logging(&self) -> Option<kubelet::logs::history::Config> {
+    fn logging(&self) -> Option<skiff_kubelet::logs::history::Config> {
         let is_enabled = self.components.has(&LOGGING);
         if !is_enabled && self.node.logging.destination.is_some() {
             tracing::warn!("--log-forward-url has no effect: the servers have --disable logging");
@@ -381,7 +382,7 @@ impl NetworkPlan {
         let pod_cidrs = &self.pod_cidrs(cache, failure).await;
         let set_up = || async move {
             let ips = ips.borrow().clone();
-            let previous = network::cni::install::installed_mtu(&self.paths.cni_conf);
+            let previous = skiff_network::cni::install::installed_mtu(&self.paths.cni_conf);
             PodNetwork::set_up(self.config(pod_cidrs), overlay::pod_mtu_after(&self.overlay, &ips, previous).await)
                 .await
         };
@@ -460,8 +461,8 @@ impl NetworkPlan {
         setup.start(scope, &self.children);
     }
 
-    fn config(&self, pod_cidrs: &[IpNet]) -> network::Config {
-        network::Config {
+    fn config(&self, pod_cidrs: &[IpNet]) -> skiff_network::Config {
+        skiff_network::Config {
             pod_cidrs: pod_cidrs.to_vec(),
             service_cidrs: self.network.service_cidrs.clone(),
             cluster_dns: self.dns.clone(),

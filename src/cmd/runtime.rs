@@ -7,8 +7,8 @@ use anyhow::Result;
 use skiff_base::service::Scope;
 use skiff_config::NodeConfig;
 use skiff_cri::paths::find_program;
-use skiff_kubelet::defaults::Defaults;
-use skiff_kubelet::embedded::{Programs, Usage, prepare_shim};
+use skiff_runtime::defaults::Defaults;
+use skiff_runtime::embedded::{Programs, Usage, prepare_shim};
 
 /// Must be called before anything looks for containerd, runc or nft.
 pub async fn prepare(data_dir: &Path, node: &NodeConfig) -> Result<()> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::reading::Reading;
-use skiff_object::time::show_go_duration;
+use skiff_base::duration::show_nanos as show_go_duration;
 use skiff_object::tree::{Tree, json};
 use skiff_object::{Quantity, Timestamp};
 

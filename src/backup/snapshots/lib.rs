@@ -23,10 +23,11 @@ use s3::{S3, S3Config, S3Error};
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
+use skiff_base::hex::hex;
 use skiff_object::Timestamp;
 use skiff_object::cron::Schedule;
 use skiff_object::zone::Zone;
-use skiff_security::{hex, random_bytes};
+use skiff_security::random_bytes;
 use skiff_store::{SnapshotError, State, Store};
 
 pub use ledger::{Ledger, Place};

@@ -19,7 +19,7 @@ pub fn print_version(output: Output) -> Result<()> {
         "platform": platform::name(),
     });
     // `install.sh` installs the distribution's runtime for a binary without this field.
-    if let Some(payload) = skiff_kubelet::embedded::own_payload()? {
+    if let Some(payload) = skiff_runtime::embedded::own_payload()? {
         facts["runtime"] = payload.id().into();
     }
     match output {

@@ -8,9 +8,9 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::NodeConfig;
-use skiff_kubelet::config::ImageSources;
-use skiff_kubelet::images::auth;
-use skiff_kubelet::registries::{self, Registries};
+use skiff_runtime::images::auth;
+use skiff_runtime::images::context::ImageSources;
+use skiff_runtime::registries::{self, Registries};
 
 const REGISTRIES_FILE: &str = "/etc/skiff/registries.yaml";
 

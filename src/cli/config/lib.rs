@@ -247,11 +247,11 @@ pub struct NodeConfig {
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<String>,
     /// `None` keeps the runtime that the data directory has used.
-    pub runtime_source: Option<skiff_kubelet::embedded::Source>,
+    pub runtime_source: Option<skiff_runtime::embedded::Source>,
     /// A runc that was not given may give way to crun.
     pub default_runtime: &'static str,
     pub pause_image: Option<String>,
-    pub images: skiff_kubelet::config::ImageSources,
+    pub images: skiff_runtime::images::context::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
     pub containment: containment::ContainmentFlags,
 }

@@ -4,12 +4,12 @@ use std::str::FromStr;
 
 use clap::Args;
 
-use skiff_kubelet::cgroups::driver::CgroupDriver;
 use skiff_kubelet::evict::signals::{Threshold, ThresholdValue};
 use skiff_kubelet::evict::thresholds::is_off;
 use skiff_kubelet::node::reserved::Reserved;
 use skiff_kubelet::node::sizing::Given;
 use skiff_object::quantity::Quantity;
+use skiff_runtime::cgroup_driver::CgroupDriver;
 
 const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
 

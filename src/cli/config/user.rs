@@ -50,7 +50,7 @@ impl Defaults {
 /// Whether this process can run a node. A service may have the capability without being root.
 pub fn is_privileged() -> bool {
     const CAP_SYS_ADMIN: u32 = 21;
-    is_root() || skiff_kubelet::containerd::has_capability(CAP_SYS_ADMIN)
+    is_root() || skiff_runtime::containerd::has_capability(CAP_SYS_ADMIN)
 }
 
 /// This crate's tests expect the settings of root, whoever runs them. `tests/cluster/node` tries those of a user.

@@ -6,9 +6,9 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use skiff_kubelet::containerd::runtimes::RUNTIMES;
-use skiff_kubelet::embedded::Source;
 use skiff_object::names::is_label_value;
+use skiff_runtime::containerd::runtimes::RUNTIMES;
+use skiff_runtime::embedded::Source;
 use skiff_store::Endpoint;
 
 /// A DNS name such as `node-1` or `*.example.com`, or an IP address. Converted to lower case.

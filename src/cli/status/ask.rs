@@ -20,7 +20,7 @@ use skiff_cluster::cluster;
 use skiff_cluster::join::agent::probe::{self, Access};
 use skiff_config::status::StatusFlags;
 use skiff_config::values::ServerUrl;
-use skiff_kubelet::config::Paths;
+use skiff_cri::paths::Paths;
 use skiff_object::kind::NODE;
 use skiff_object::{ObjectRef, Options, Reason, Status, Timestamp, User};
 use skiff_security::{Identity, tls};

@@ -22,7 +22,7 @@ use super::redact::redact;
 use super::report::Report;
 use super::{quotations, text};
 use skiff_admin as admin;
-use skiff_kubelet::config::Paths;
+use skiff_cri::paths::Paths;
 use skiff_security::join::JoinToken;
 
 const LOG_BYTES_MAX: u64 = 2 << 20;

@@ -8,8 +8,8 @@ use super::process::Process;
 use super::report::{Certificate, DiskUsage, Machine, Problem, Report, SnapshotFile, Snapshots};
 use skiff_backup::name::Name;
 use skiff_cluster::certificate::list;
-use skiff_kubelet::usage::disk::Disk;
 use skiff_object::Timestamp;
+use skiff_volumes::disk::Disk;
 
 /// Certificates, snapshots and disk, with their problems.
 pub fn report(process: &Process, running: bool, now: Timestamp) -> Report {

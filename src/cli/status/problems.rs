@@ -14,11 +14,11 @@ use skiff_ingress::node::{CANNOT_LISTEN, UNUSABLE_PORT};
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::logs::forward::NOT_FORWARDED;
 use skiff_kubelet::node::host;
-use skiff_kubelet::usage::disk::Disk;
 use skiff_network::nft::UNFIT_HOST_NFT;
 use skiff_object::ObjectRef;
 use skiff_object::view::{Condition, Node};
 use skiff_store::Health;
+use skiff_volumes::disk::Disk;
 
 /// Limit of the listed nodes, and of their problems.
 const NODES_MAX: usize = 100;

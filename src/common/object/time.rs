@@ -1,7 +1,6 @@
 //! Times as Kubernetes writes them: RFC 3339 in UTC, whole seconds or microseconds.
 
 use super::quote::Quoted;
-pub use skiff_base::duration::show_nanos as show_go_duration;
 use skiff_base::duration::{self, ParseError};
 use std::fmt;
 use std::time::Duration;

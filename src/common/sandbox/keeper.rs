@@ -15,8 +15,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::channel::{Frame, Message};
 use super::endpoint::Sockets;
 use super::process::{Process, RESPONSE_TIMEOUT, build_id};
-use super::{Children, Desired, Endpoint, Entry, Kind, Launch, Owner, host_files};
+use super::{Children, Desired, Endpoint, Entry, Kind, Launch, Owner};
 use skiff_base::backoff::Backoff;
+use skiff_base::host_files;
 use skiff_base::service::Scope;
 use skiff_base::service::status::Registration;
 

@@ -27,7 +27,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use endpoint::{Endpoint, Protocol};
 pub use runtime::{Context, ResidentMemory, Service, Update, report, run};
-pub use skiff_base::host_files;
 
 use self::process::Process;
 use skiff_base::service::Scope;

@@ -19,7 +19,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 
 use super::channel::{self, Frame, Message, Receiver};
-use super::{Endpoint, Entry, Kind, Launch, Options, host_files, lock, sandbox};
+use super::{Endpoint, Entry, Kind, Launch, Options, lock, sandbox};
+use skiff_base::host_files;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_base::telemetry::{self, LogSettings};

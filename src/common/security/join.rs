@@ -9,8 +9,9 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 
 use super::pki::FORMER_HASHES;
-use super::{SecurityError, hex, random_bytes, same_secret};
+use super::{SecurityError, random_bytes, same_secret};
 use skiff_base::fs;
+use skiff_base::hex::hex;
 
 const PREFIX: &str = "K10";
 /// The user of the token that both servers and agents can join with.

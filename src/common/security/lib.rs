@@ -90,5 +90,3 @@ pub fn same_secret(one: &[u8], other: &[u8]) -> bool {
     let (one, other) = (Sha256::digest(one), Sha256::digest(other));
     one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }
-
-pub use skiff_base::hex::hex;

@@ -4,7 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use sha2::{Digest, Sha256};
 
-use super::{hex, same_secret};
+use super::same_secret;
+use skiff_base::hex::hex;
 
 pub const NAMESPACE: &str = "kube-system";
 /// The scrypt cost with which k3s hashes: log2 of N, r and p. It takes 32 MiB. A stored hash may not ask for more.

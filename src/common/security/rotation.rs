@@ -8,8 +8,9 @@ use std::path::Path;
 
 use super::ca::{self, Authority};
 use super::pki::{self, AUTHORITIES, FORMER_HASHES, Pki, SEALING_KEY, SharedFiles};
-use super::{SecurityError, bundle, der, hex, join, keys, random_bytes, tls};
+use super::{SecurityError, bundle, der, join, keys, random_bytes, tls};
 use skiff_base::fs;
+use skiff_base::hex::hex;
 
 /// The shared files for the next start. They are in one file, so that they change atomically.
 const STAGED: &str = "staged.json";

@@ -44,7 +44,7 @@ pub fn certificate_info(der: &[u8]) -> Option<CertificateInfo> {
         sans,
         not_before_secs: certificate.validity().not_before.timestamp(),
         not_after_secs: certificate.validity().not_after.timestamp(),
-        fingerprint: super::hex(&Sha256::digest(der)),
+        fingerprint: skiff_base::hex::hex(&Sha256::digest(der)),
     })
 }
 

@@ -105,7 +105,6 @@ impl Api {
         let metrics = Arc::new(Metrics::new(Timestamp::from_nanos(clock.wall_nanos()).as_secs()));
         let seats = settings.limits.reads_max.saturating_add(settings.limits.writes_max);
         let admission = Admission::new(&settings.admission, metrics.clone(), clock.clone());
-        let admission = admission.with_image_policy(&settings.admission, &scope, clock.clone());
         Arc::new(Self {
             authn,
             token_key,

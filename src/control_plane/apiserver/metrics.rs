@@ -1,7 +1,7 @@
 //! Request metrics in the Prometheus text format, with upstream's names.
 
 use skiff_base::metrics::Samples;
-pub use skiff_base::metrics::{Counter, Family, Gauge, GaugeGuard, Histogram};
+use skiff_base::metrics::{Counter, Family, Gauge, Histogram};
 
 /// Upper bounds of latency buckets, in seconds, as upstream has them.
 const LATENCY_SECONDS: &[f64] = &[

@@ -2,7 +2,7 @@
 //!
 //! As upstream, internal checks and requests for a single check are not counted.
 
-use super::metrics::{Counter, Family, Gauge};
+use skiff_base::metrics::{Counter, Family, Gauge};
 
 pub struct Slis {
     last: Family<Gauge>,

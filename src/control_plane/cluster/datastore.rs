@@ -19,12 +19,13 @@ use super::identities::open_identities;
 use super::join::{ClusterNetwork, retired, tokens};
 use skiff_base::clock::ClockRef;
 use skiff_base::fs;
+use skiff_base::hex::hex;
 use skiff_base::service::Scope;
 use skiff_base::text;
 use skiff_config::{DatastoreConfig, NetworkConfig, ServerConfig};
 use skiff_security::join::JoinToken;
 use skiff_security::pki::{self, Pki, SharedFiles};
-use skiff_security::{Identity, hex, random_bytes, sealed, tls};
+use skiff_security::{Identity, random_bytes, sealed, tls};
 use skiff_store::{Etcd, EtcdError, EtcdErrorKind, EtcdOptions, External, ExternalError, RingLimits, Store};
 
 /// Timeout of the connection at startup. The service manager restarts the server afterwards.

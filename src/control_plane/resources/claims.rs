@@ -6,7 +6,8 @@ use skiff_object::tree::TreePath;
 use super::check::Field;
 use super::labels::{check_annotations, check_labels, check_selector};
 use super::podspec::warnings::fractional_bytes;
-use super::{names, quantities};
+use super::quantities;
+use skiff_object::names;
 
 pub const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 pub const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];

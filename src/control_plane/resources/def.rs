@@ -234,55 +234,54 @@ impl ScalePaths {
 /// Trees are in the storage version. `old` is the stored object on updates. Order of a write:
 /// decode and static defaults (schema) → [`Rules::default`] → `prepare_*` → admission →
 /// structural validation (schema) → `validate*`.
-#[allow(unused_variables)]
 pub trait Rules: Send + Sync + 'static {
     /// Defaults that depend on other fields.
-    fn default(&self, new: &mut Tree) {}
+    fn default(&self, _new: &mut Tree) {}
 
     /// Prepares an object for its creation: clears and initializes fields that clients cannot set. The pipeline has
     /// already set metadata and, where a status subresource exists, removed `status`.
-    fn prepare_create(&self, new: &mut Tree) {}
+    fn prepare_create(&self, _new: &mut Tree) {}
 
     /// Resets fields that an update cannot change. The pipeline has already reset `status` (or, for a status
     /// update, everything else) and keeps `metadata.generation` by comparing `spec`.
-    fn prepare_update(&self, new: &mut Tree, old: &Tree) {}
+    fn prepare_update(&self, _new: &mut Tree, _old: &Tree) {}
 
     /// Sets fields whose default is the time of the write, after either of the above. A new object's `old` is null.
-    fn default_times(&self, new: &mut Tree, old: &Tree, now: Timestamp) {}
+    fn default_times(&self, _new: &mut Tree, _old: &Tree, _now: Timestamp) {}
 
-    fn prepare_status(&self, new: &mut Tree, old: &Tree) {}
+    fn prepare_status(&self, _new: &mut Tree, _old: &Tree) {}
 
     /// Resets fields that a special subresource with the kind of the resource (`resize`,
     /// `ephemeralcontainers`, `approval`, `finalize`) cannot change.
-    fn prepare_subresource(&self, subresource: &str, new: &mut Tree, old: &Tree) {}
+    fn prepare_subresource(&self, _subresource: &str, _new: &mut Tree, _old: &Tree) {}
 
     /// Completes a valid new object, before validating admission sees it.
-    fn canonicalize(&self, new: &mut Tree) {}
+    fn canonicalize(&self, _new: &mut Tree) {}
 
     /// Adjusts a created object after validation: upstream defaults it again when it reads it back from storage.
-    fn settle(&self, new: &mut Tree) {}
+    fn settle(&self, _new: &mut Tree) {}
 
     /// Validates a created (`old` is none) or updated object, with errors in upstream's order. Metadata is
     /// validated before, by [`super::meta`].
-    fn validate(&self, new: &Tree, old: Option<&Tree>, errors: &mut FieldErrors) {}
+    fn validate(&self, _new: &Tree, _old: Option<&Tree>, _errors: &mut FieldErrors) {}
 
-    fn validate_status(&self, new: &Tree, old: &Tree, errors: &mut FieldErrors) {}
+    fn validate_status(&self, _new: &Tree, _old: &Tree, _errors: &mut FieldErrors) {}
 
     /// Like `validate`, for a write to a special subresource.
-    fn validate_subresource(&self, subresource: &str, new: &Tree, old: &Tree, errors: &mut FieldErrors) {}
+    fn validate_subresource(&self, _subresource: &str, _new: &Tree, _old: &Tree, _errors: &mut FieldErrors) {}
 
     /// Warnings for the client about a valid object.
-    fn warnings(&self, new: &Tree, old: Option<&Tree>) -> Vec<String> {
+    fn warnings(&self, _new: &Tree, _old: Option<&Tree>) -> Vec<String> {
         Vec::new()
     }
 
     /// Validates `metadata.name`; by default it has to be a DNS-1123 subdomain.
     fn validate_name(&self, name: &str, is_prefix: bool) -> Vec<String> {
-        crate::names::dns1123_subdomain(name, is_prefix)
+        skiff_object::names::dns1123_subdomain(name, is_prefix)
     }
 
     /// Like [`Rules::validate_name`], for names that depend on the rest of the object.
-    fn validate_name_of(&self, object: &Tree, name: &str, is_prefix: bool) -> Vec<String> {
+    fn validate_name_of(&self, _object: &Tree, name: &str, is_prefix: bool) -> Vec<String> {
         self.validate_name(name, is_prefix)
     }
 
@@ -312,28 +311,28 @@ pub trait Rules: Send + Sync + 'static {
     }
 
     /// The grace period of a delete, given the one that the client requested, if any.
-    fn grace_period_seconds(&self, object: &Tree, asked: Option<i64>) -> i64 {
+    fn grace_period_seconds(&self, _object: &Tree, _asked: Option<i64>) -> i64 {
         0
     }
 
     /// The value of a selectable field if it is not the value at its path.
-    fn selectable_value(&self, at: &dyn Fn(&str) -> Option<Tree>, field: &str) -> Option<String> {
+    fn selectable_value(&self, _at: &dyn Fn(&str) -> Option<Tree>, _field: &str) -> Option<String> {
         None
     }
 
     /// Conditions of the object's row in a Table (a finished pod has one).
-    fn row_conditions(&self, object: &Tree) -> Vec<Tree> {
+    fn row_conditions(&self, _object: &Tree) -> Vec<Tree> {
         Vec::new()
     }
 
     /// The sort key of the object's row in a list Table; lower numbers come first.
-    fn row_order(&self, object: &Tree) -> i64 {
+    fn row_order(&self, _object: &Tree) -> i64 {
         0
     }
 
     /// Turns a stored tree into another served version, or one of that into the storage version.
     /// Both are apiVersions, such as `autoscaling/v2`. `apiVersion` is set by the caller.
-    fn convert(&self, tree: Tree, from: &str, to: &str) -> Tree {
+    fn convert(&self, tree: Tree, _from: &str, _to: &str) -> Tree {
         tree
     }
 

@@ -7,7 +7,7 @@ use skiff_object::selector::REQUIREMENTS_MAX;
 use skiff_object::tree::{Tree, TreePath};
 
 use super::check::Field;
-use super::names;
+use skiff_object::names;
 
 /// Maximum total size of an object's annotations, keys and values.
 pub const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;

@@ -51,7 +51,6 @@ pub use column::{Cell, Column, Columns, CustomColumn};
 pub use def::{ResourceDef, Rules, ScalePaths, Scope, Special, Subresource, Verbs, Version};
 pub use registry::{Group, Registry, Served};
 pub use resource::{Resource, ResourceVersion, SchemaRef};
-pub use skiff_object::names;
 
 /// Every built-in resource, in the order that discovery lists groups.
 pub static RESOURCES: &[&ResourceDef] = &[

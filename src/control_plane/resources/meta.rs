@@ -7,8 +7,8 @@ use skiff_object::tree::{Tree, TreePath};
 
 use super::check::Field;
 use super::labels::{check_annotations, check_labels};
-use super::names;
 use super::resource::Resource;
+use skiff_object::names;
 
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";

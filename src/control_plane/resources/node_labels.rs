@@ -1,7 +1,7 @@
 //! Deprecated node labels, and warnings about their use.
 
 use super::check::Field;
-use super::names;
+use skiff_object::names;
 
 /// The advice for a deprecated label; `None` for other labels.
 pub fn deprecation(key: &str) -> Option<&'static str> {

@@ -4,7 +4,7 @@ use skiff_object::field::FieldErrors;
 use skiff_object::tree::{Tree, TreePath};
 
 use super::check::Field;
-use super::names;
+use skiff_object::names;
 
 /// Validates a non-negative number or percentage.
 pub fn check_int_or_percent(value: &Field, errors: &mut FieldErrors) {

@@ -7,7 +7,7 @@ use skiff_object::quantity::Quantity;
 use skiff_object::tree::Tree;
 
 use super::check::Field;
-use super::names;
+use skiff_object::names;
 
 pub const HUGE_PAGES: &str = "hugepages-";
 

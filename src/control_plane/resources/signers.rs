@@ -4,7 +4,7 @@ use skiff_object::field::FieldErrors;
 use skiff_object::quote::Quoted;
 
 use super::check::Field;
-use super::names;
+use skiff_object::names;
 
 /// `domain/path`, such as `kubernetes.io/kube-apiserver-client`.
 pub fn check_name(signer: &Field, errors: &mut FieldErrors) {

@@ -1,8 +1,8 @@
 //! Client configuration of webhooks: a URL or a Service.
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::quote::Quoted;
 use skiff_object::tree::{Tree, TreePath};
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-pub use skiff_cri::paths::{DEFAULT_DATA_DIR, Paths};
-pub use skiff_runtime::images::context::ImageSources;
+use skiff_cri::paths::Paths;
+use skiff_runtime::images::context::ImageSources;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct Config {
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<PathBuf>,
     /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts.
-    /// A runc that is not [`Self::given`] may give way to crun.
+    /// Unless it is [`Self::given`], the node chooses between runc and crun.
     pub default_runtime: &'static str,
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,
@@ -53,7 +53,7 @@ pub struct Config {
     /// What the node must not adapt to its machine.
     pub given: super::node::sizing::Given,
     /// `None` detects the driver.
-    pub cgroup_driver: Option<super::cgroups::driver::CgroupDriver>,
+    pub cgroup_driver: Option<skiff_runtime::cgroup_driver::CgroupDriver>,
     /// `kubeletVersion` in the node's status.
     pub version: String,
     /// The ingress and the DNS server, whose metrics are part of `/metrics`.
@@ -111,8 +111,8 @@ impl Config {
     }
 
     /// The cgroup driver of a containerd that this process starts.
-    pub fn own_cgroup_driver(&self) -> super::cgroups::driver::CgroupDriver {
-        self.cgroup_driver.unwrap_or_else(super::cgroups::driver::CgroupDriver::preferred)
+    pub fn own_cgroup_driver(&self) -> skiff_runtime::cgroup_driver::CgroupDriver {
+        self.cgroup_driver.unwrap_or_else(skiff_runtime::cgroup_driver::CgroupDriver::preferred)
     }
 }
 

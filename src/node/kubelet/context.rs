@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use super::cgroups::amounts::CgroupFeatures;
 use super::cgroups::tree::Cgroups;
-use super::config::{Config, Paths};
+use super::config::Config;
 use super::evict::pressure::Pressures;
 use super::metrics::Counts;
-use super::pods::downward::OnNode;
 use skiff_base::clock::ClockRef;
 use skiff_client::{Cache, Client, EventRecorder, ObjectEvent};
 use skiff_cri::client::Cri;
+use skiff_cri::paths::Paths;
 use skiff_object::{StringMap, Timestamp};
+use skiff_pod::downward::OnNode;
 
 pub struct Context {
     pub config: Config,
@@ -71,7 +72,7 @@ impl Context {
     /// Records an event about a pod or one of its containers.
     pub fn record_event(
         &self,
-        pod: &skiff_pod::spec::Pod,
+        pod: &skiff_pod::spec::NodePod,
         container: Option<&str>,
         is_warning: bool,
         reason: &str,

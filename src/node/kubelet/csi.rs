@@ -1,12 +1,11 @@
 //! Registers a plugin as a CSI driver.
 
-pub use skiff_volumes::csi::*;
-
 use std::path::Path;
 
 use crate::context::Context;
-use crate::plugins::connection::{Connection, Empty};
 use crate::plugins::{PluginInfo, RegisterError};
+use skiff_cri::plugin::{Connection, Empty};
+use skiff_volumes::csi::{Registered, TIMEOUT, add};
 
 pub async fn register(ctx: &Context, socket: &Path, plugin: &PluginInfo) -> Result<(), RegisterError> {
     let is_supported = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");

@@ -31,29 +31,25 @@ mod volume_jobs;
 pub mod volumes;
 
 pub use config::Config;
-pub use skiff_base::locks;
-pub use skiff_cri::client as cri;
-pub use skiff_object::codec::yaml::located;
-pub use skiff_pod::spec;
-pub use skiff_runtime::{containerd, defaults, embedded, registries};
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cgroups::amounts::CgroupFeatures;
-use cgroups::driver::CgroupDriver;
 use cgroups::tree::Cgroups;
 use context::{Context, ContextRef};
-use cri::Cri;
-use images::records::PullRecords;
 use node::facts::Facts;
 use shutdown::Shutdown;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
+use skiff_cri::client::Cri;
 use skiff_object::Timestamp;
+use skiff_runtime::cgroup_driver::CgroupDriver;
+use skiff_runtime::containerd;
+use skiff_runtime::images::records::PullRecords;
 use tokio_util::sync::CancellationToken;
 
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
@@ -63,20 +59,8 @@ const RUNTIME_BYTES_MIN: u64 = 16 << 20;
 /// Starts the kubelet in `scope` and returns immediately.
 ///
 /// Without a container runtime, the node is registered as NotReady with the reason. Stopping the scope stops no
-/// containers.
+/// containers. Without a `gateway` to the servers' repositories, backups and restores of volumes fail.
 pub fn start(
-    scope: &Scope,
-    config: Config,
-    client: Client,
-    cache: Arc<Cache>,
-    clock: ClockRef,
-    network: node::NetworkFailure,
-) -> Arc<Shutdown> {
-    start_with_gateway(scope, config, client, cache, clock, network, None)
-}
-
-/// Like [`start`]. Without a `gateway` to the servers' repositories, backups and restores of volumes fail.
-pub fn start_with_gateway(
     scope: &Scope,
     mut config: Config,
     client: Client,
@@ -199,17 +183,18 @@ fn start_loops(
     shutdown: &Arc<Shutdown>,
     gateway: Option<Arc<dyn skiff_restic::Gateway>>,
 ) {
-    scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(images::folder::run(&ctx.images)));
+    scope.supervise_with("image import", ctx.clone(), |ctx| Box::pin(skiff_runtime::images::folder::run(&ctx.images)));
     scope.supervise_with("log forwarding", (ctx.clone(), scope.clone()), |(ctx, scope)| {
         Box::pin(logs::forward::run(ctx.clone(), scope.clone()))
     });
 
     scope.supervise_with("system OOM", ctx.clone(), |ctx| Box::pin(node::oom::run(ctx)));
     scope.supervise_with("plugin registration", ctx.clone(), |ctx| Box::pin(plugins::run(ctx)));
-    scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(csi::node_info::run(&ctx.volumes)));
+    scope.supervise_with("CSI node", ctx.clone(), |ctx| Box::pin(skiff_volumes::csi::node_info::run(&ctx.volumes)));
     scope.supervise_with("resource slices", ctx.clone(), |ctx| Box::pin(dra::slices::run(ctx)));
-    scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(volumes::in_use::run(&ctx.volumes)));
-    scope.supervise_with("volume operations", ctx.clone(), |ctx| Box::pin(volumes::operations::run(&ctx.volumes)));
+    scope.supervise_with("volumes in use", ctx.clone(), |ctx| Box::pin(skiff_volumes::in_use::run(&ctx.volumes)));
+    scope
+        .supervise_with("volume operations", ctx.clone(), |ctx| Box::pin(skiff_volumes::operations::run(&ctx.volumes)));
 
     let pods = pods::manager::Pods::start(scope, ctx.clone());
     shutdown.attach(scope, ctx.clone(), pods.clone());
@@ -304,7 +289,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
     let reported = if config.runtime_endpoint.is_some() { cri.image_filesystems().await.ok() } else { None };
     let image_dir = reported.and_then(images::collect::directory_of).unwrap_or_else(|| paths.containerd.clone());
 
-    let images = images::context::Context {
+    let images = skiff_runtime::images::context::Context {
         node_name: config.node_name.clone(),
         data_dir: config.data_dir.clone(),
         sources: config.images.clone(),
@@ -317,7 +302,7 @@ async fn context(startup: &Startup, cri: Cri) -> ContextRef {
         image_import: Default::default(),
         snapshotter: containerd::view::snapshotter(&cri).await,
     };
-    let volumes = volumes::context::Context {
+    let volumes = skiff_volumes::context::Context {
         node_name: config.node_name.clone(),
         paths: paths.clone(),
         allocatable: config.reserved.allocatable(facts),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-pub use crate::volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 use skiff_base::metrics::{self, Samples};
+pub use skiff_volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 
 /// Maximum number of series of a metric, since label values come from pods.
 const SERIES_MAX: usize = 2_000;

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use super::config::Paths;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::restricted_dir;
+use skiff_cri::paths::Paths;
 
 /// Closes all directories. Failures are logged: a node has to start on a full disk too.
 pub fn close_all(data_dir: &Path, paths: &Paths) {

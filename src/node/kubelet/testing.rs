@@ -8,7 +8,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::watch;
 
 use super::*;
-use crate::config::{ImageSources, ServingTls};
+use crate::config::ServingTls;
 use crate::mutex::lock;
 use crate::plugins::server;
 use skiff_base::clock::ManualClock;
@@ -17,6 +17,7 @@ use skiff_object::kind::POD;
 use skiff_object::{
     Answer, Call, Kind, List, Object, ObjectRef, Reason, Reply, Revision, Status, Tree, TreePath, User, Verb,
 };
+use skiff_runtime::images::context::ImageSources;
 use skiff_security::ca::{Authority, Subject};
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_transport::listener::{Limits, WhenFull};
@@ -146,8 +147,8 @@ pub fn object(kind: &Kind, name: &str, mut tree: Tree) -> ObjectRef {
     Object::new(key, Revision(1), tree.to_string().into())
 }
 
-pub fn pod_of(object: &ObjectRef) -> spec::Pod {
-    spec::Pod::parse(object.tree().to_string().as_bytes()).unwrap()
+pub fn pod_of(object: &ObjectRef) -> skiff_pod::spec::NodePod {
+    skiff_pod::spec::NodePod::parse(object.tree().to_string().as_bytes()).unwrap()
 }
 
 fn config_in(dir: &Path) -> Config {
@@ -176,7 +177,7 @@ fn config_in(dir: &Path) -> Config {
         taints: Vec::new(),
         control_plane: false,
         data_dir: dir.to_owned(),
-        defaults: defaults::Defaults::Fixed,
+        defaults: skiff_runtime::defaults::Defaults::Fixed,
         root_dir: None,
         cluster_dns: Vec::new(),
         cluster_domain: "cluster.local".into(),

@@ -2,9 +2,8 @@
 
 pub mod image;
 
-pub use skiff_volumes::*;
-
 use crate::context::Context;
+use skiff_volumes::{VolumeError, blocking, mounts, remove};
 
 /// Removes all volumes and the directory of a pod.
 pub async fn tear_down(ctx: &Context, uid: &str) -> Result<(), VolumeError> {

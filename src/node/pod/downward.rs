@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::spec::container::ResourceFieldRef;
-use crate::spec::{Container, Pod};
+use crate::spec::{Container, NodePod};
 use crate::totals::{millis, whole};
 use skiff_object::quantity::Quantity;
 use skiff_object::{StringMap, Tree};
@@ -18,7 +18,7 @@ pub struct OnNode {
 }
 
 /// Resolves a `fieldRef`.
-pub fn field(pod: &Pod, on_node: &OnNode, path: &str) -> Result<String, String> {
+pub fn field(pod: &NodePod, on_node: &OnNode, path: &str) -> Result<String, String> {
     if let Some((map, key)) = subscripted(path) {
         return match map {
             "metadata.labels" => Ok(pod.metadata.labels.get(key).unwrap_or_default().to_owned()),
@@ -79,7 +79,7 @@ fn is_printable(letter: char) -> bool {
 }
 
 /// Defaults for limits that a container does not set: pod-level limits, then Node Allocatable.
-pub fn default_limits(pod: &Pod, on_node: &OnNode) -> StringMap {
+pub fn default_limits(pod: &NodePod, on_node: &OnNode) -> StringMap {
     let mut limits = on_node.allocatable.clone();
     let of_pod = pod.spec.resources.iter().flat_map(|resources| resources.limits.iter());
     for (name, amount) in of_pod.filter(|(name, _)| matches!(*name, "cpu" | "memory")) {
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn fields_and_subscripts_are_read_and_others_refused() {
-        let pod: Pod = serde_json::from_value(serde_json::json!({
+        let pod: NodePod = serde_json::from_value(serde_json::json!({
             "metadata": {"name": "p", "labels": {"a": "1", "b": "x\"y"}}, "spec": {"nodeName": "n1"}
         }))
         .unwrap();
@@ -141,8 +141,8 @@ mod tests {
         container.resources.limits.insert("cpu", "1250m");
         let on_node = OnNode { allocatable: [("memory", "2Gi"), ("cpu", "8")].into(), ..OnNode::default() };
         let limited = serde_json::json!({"spec": {"resources": {"limits": {"memory": "1Gi", "cpu": "4"}}}});
-        let (pod, limited) = (Pod::default(), serde_json::from_value::<Pod>(limited).unwrap());
-        let read_in = |pod: &Pod, resource_name: &str, divisor: &str| {
+        let (pod, limited) = (NodePod::default(), serde_json::from_value::<NodePod>(limited).unwrap());
+        let read_in = |pod: &NodePod, resource_name: &str, divisor: &str| {
             let reference = ResourceFieldRef {
                 resource: resource_name.into(),
                 divisor: Some(divisor.into()),

@@ -1,6 +1,6 @@
 //! QoS classes.
 
-use crate::spec::{Pod, PodSpec, Resources};
+use crate::spec::{NodePod, PodSpec, Resources};
 use skiff_object::quantity::Quantity;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl QosClass {
     }
 
     /// The class in the pod's status, which is immutable. Static pods have no status.
-    pub fn of_pod(pod: &Pod) -> Self {
+    pub fn of_pod(pod: &NodePod) -> Self {
         let mut all = [Self::Guaranteed, Self::Burstable, Self::BestEffort].into_iter();
         all.find(|class| pod.status["qosClass"] == class.as_str()).unwrap_or_else(|| Self::of(&pod.spec))
     }

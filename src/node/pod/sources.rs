@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
-use crate::spec::{Container, Pod, Volume};
+use crate::spec::{Container, NodePod, Volume};
 use skiff_client::Client;
 use skiff_object::Status;
 use skiff_object::kind::{CONFIG_MAP, SECRET};
@@ -70,7 +70,7 @@ impl Wanted {
     }
 
     /// All references of a pod, to notice changes.
-    pub fn by_pod(pod: &Pod) -> Self {
+    pub fn by_pod(pod: &NodePod) -> Self {
         let volumes = pod.spec.volumes.iter().map(Self::by_volume);
         let envs = pod.all_containers().map(|(_, container)| Self::by_env(container));
         volumes.chain(envs).fold(Self::default(), |mut all, one| {

@@ -8,7 +8,7 @@ use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::tree::from_tree;
 use skiff_object::view::{Node, NodeSelector};
 use skiff_object::{StringMap, Tree, TreePath};
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
 
 /// Finalizer of claims in use, which may be used while they are being deleted.
 const PROTECTION: &str = "kubernetes.io/pvc-protection";
@@ -21,7 +21,7 @@ const BETA_MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
 const NOT_SOURCES: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
 
 /// The claim of a `persistentVolumeClaim` or `ephemeral` volume.
-pub fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
+pub fn claim_name(pod: &NodePod, volume: &Volume) -> Option<String> {
     if let Some(claim) = &volume.persistent_volume_claim {
         return Some(claim.claim_name.clone());
     }
@@ -29,7 +29,7 @@ pub fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
 }
 
 /// Finds the PersistentVolume of a claim, and records that the pod uses it.
-pub async fn find(ctx: &Context, pod: &Pod, volume: &Volume, claim: &str) -> Result<Wanted, VolumeError> {
+pub async fn find(ctx: &Context, pod: &NodePod, volume: &Volume, claim: &str) -> Result<Wanted, VolumeError> {
     let refuse = |why: String| VolumeError::Claim { claim: format!("{}/{claim}", pod.namespace()), why };
     let failed = |status: skiff_object::Status| refuse(status.message);
     let found = ctx.client.get(&PERSISTENT_VOLUME_CLAIM, pod.namespace(), claim).await.map_err(failed)?.tree();
@@ -45,7 +45,7 @@ pub async fn find(ctx: &Context, pod: &Pod, volume: &Volume, claim: &str) -> Res
 }
 
 /// The name of the bound PersistentVolume. `Err` if the pod may not use the claim.
-fn bound_to<'c>(claim: &'c Tree, pod: &Pod, volume: &Volume) -> Result<&'c str, String> {
+fn bound_to<'c>(claim: &'c Tree, pod: &NodePod, volume: &Volume) -> Result<&'c str, String> {
     let is_protected = claim.items("metadata.finalizers").iter().any(|one| one.as_str() == Some(PROTECTION));
     if claim.has("metadata.deletionTimestamp") && !is_protected {
         return Err("PVC is being deleted".into());
@@ -64,7 +64,7 @@ fn bound_to<'c>(claim: &'c Tree, pod: &Pod, volume: &Volume) -> Result<&'c str, 
 fn claimed(
     persistent: &Tree,
     claim: &Tree,
-    pod: &Pod,
+    pod: &NodePod,
     volume: &Volume,
     node_labels: Option<&StringMap>,
     node_name: &str,
@@ -149,17 +149,17 @@ mod tests {
     use super::*;
     use skiff_object::tree::json;
 
-    fn pod(volume: Tree, container: Tree) -> Pod {
+    fn pod(volume: Tree, container: Tree) -> NodePod {
         let pod = json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u1"},
                          "spec": {"volumes": [volume], "containers": [container]}});
-        Pod::parse(pod.to_string().as_bytes()).unwrap()
+        NodePod::parse(pod.to_string().as_bytes()).unwrap()
     }
 
     #[test]
     fn a_claim_must_be_bound_and_belong_to_the_pod_that_it_was_made_for() {
         let named = pod(json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}}), json!({}));
         let own = pod(json!({"name": "v", "ephemeral": {}}), json!({}));
-        let check = |pod: &Pod, claim: Tree| bound_to(&claim, pod, &pod.spec.volumes[0]).map(str::to_owned);
+        let check = |pod: &NodePod, claim: Tree| bound_to(&claim, pod, &pod.spec.volumes[0]).map(str::to_owned);
         let bound = json!({"spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});
         assert_eq!(check(&named, bound.clone()), Ok("pv".into()));
         assert_eq!(check(&named, json!({"spec": {"volumeName": "pv"}})), Err("PVC is not bound".into()));

@@ -9,7 +9,7 @@ use super::mounts;
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
 use skiff_pod::huge_pages;
-use skiff_pod::spec::{EmptyDir, Pod};
+use skiff_pod::spec::{EmptyDir, NodePod};
 use skiff_pod::totals::{self, whole};
 
 const HUGE_PAGES: &str = "HugePages";
@@ -29,7 +29,7 @@ pub enum Medium {
 
 impl Medium {
     /// Parses the medium of an `emptyDir`.
-    pub fn of(dir: &EmptyDir, pod: &Pod, allocatable: &StringMap) -> Result<Self, String> {
+    pub fn of(dir: &EmptyDir, pod: &NodePod, allocatable: &StringMap) -> Result<Self, String> {
         match dir.medium.as_str() {
             "" => Ok(Self::Disk),
             "Memory" => Ok(Self::memory(dir.size_limit.as_deref(), pod, allocatable)),
@@ -41,7 +41,7 @@ impl Medium {
     }
 
     /// tmpfs with the minimum of Node Allocatable, the pod's memory limit and `sizeLimit`.
-    pub fn memory(limit: Option<&str>, pod: &Pod, allocatable: &StringMap) -> Self {
+    pub fn memory(limit: Option<&str>, pod: &NodePod, allocatable: &StringMap) -> Self {
         let own = limit.and_then(|text| Quantity::parse(text).ok()).map(|limit| limit.value() as u64);
         let of_pod = totals::memory_limit(&pod.spec).map(|bytes| bytes as u64);
         let limits = [own, of_pod].into_iter().flatten().filter(|bytes| *bytes > 0);
@@ -50,7 +50,7 @@ impl Medium {
 }
 
 /// The page size of `medium`, or of the containers' huge page requests.
-fn page_size(medium: &str, pod: &Pod) -> Result<u64, String> {
+fn page_size(medium: &str, pod: &NodePod) -> Result<u64, String> {
     let bytes = |text: &str| Quantity::parse(text).ok().map(|size| size.value() as u64);
     let named = match medium.strip_prefix(HUGE_PAGES).unwrap_or_default() {
         "" => None,

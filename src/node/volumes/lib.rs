@@ -54,7 +54,7 @@ use skiff_base::fs::{FileError, restricted_dir};
 use skiff_base::service::Scope;
 use skiff_pod::downward::OnNode;
 use skiff_pod::sources;
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
 
 pub use self::remote::pin::unpin_devices;
 
@@ -155,7 +155,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 /// Mounts or updates all volumes that containers of the pod use, and adds them to `mounted`. Returns the failures.
 pub async fn set_up(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     on_node: &OnNode,
     tokens: &mut Tokens,
     mounted: &mut Mounted,
@@ -182,14 +182,14 @@ pub async fn set_up(
 }
 
 /// The volumes to set up before the pod starts. Image volumes are mounted with their containers.
-pub fn used(pod: &Pod) -> impl Iterator<Item = &Volume> {
+pub fn used(pod: &NodePod) -> impl Iterator<Item = &Volume> {
     let is_used = |volume: &&Volume| pod.all_containers().any(|(_, container)| container.uses_volume(&volume.name));
     pod.spec.volumes.iter().filter(|volume| volume.image.is_none()).filter(is_used)
 }
 
 async fn one(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     volume: &Volume,
     on_node: &OnNode,
     tokens: &mut Tokens,
@@ -247,13 +247,13 @@ fn close_pods(pods: &Path) -> Result<(), FileError> {
     restricted_dir(pods, 0o700)
 }
 
-pub fn fs_group(pod: &Pod) -> Option<u32> {
+pub fn fs_group(pod: &NodePod) -> Option<u32> {
     pod.spec.security_context.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 
 async fn payload(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     volume: &Volume,
     on_node: &OnNode,
     tokens: &mut Tokens,
@@ -290,7 +290,7 @@ async fn trust_bundles(ctx: &Context, volume: &Volume) -> Result<BTreeMap<String
 }
 
 /// The `runAsUser` of all containers, if they are equal.
-fn only_user(pod: &Pod) -> Option<u32> {
+fn only_user(pod: &NodePod) -> Option<u32> {
     let mut users = pod
         .all_containers()
         .map(|(_, container)| container.security_context.run_as_user.or(pod.spec.security_context.run_as_user));

@@ -15,7 +15,7 @@ use crate::csi::publish::Publication;
 use crate::disk::Disk;
 use skiff_base::metrics::Samples;
 use skiff_base::service::Scope;
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
 
 /// A volume that takes longer is left out: its server may be gone.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ pub struct ClaimUse {
 
 impl Mounts {
     /// Records an attempt to mount or update a volume.
-    pub fn record(&self, pod: &Pod, volume: &Volume, mounted: Option<&MountedVolume>, took: Duration) {
+    pub fn record(&self, pod: &NodePod, volume: &Volume, mounted: Option<&MountedVolume>, took: Duration) {
         let claim = claims::claim_name(pod, volume);
         let other = if claim.is_some() { "persistent-volume" } else { "kubernetes.io/host-path" };
         let plugin = super::plugin(volume).unwrap_or(other).replace('~', "/");

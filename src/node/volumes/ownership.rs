@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::wanted::Wanted;
 use skiff_base::beneath::{Dir, Visit};
 use skiff_client::ObjectEvent;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Mode bits for files and directories. Directories get the setgid bit.
 const FILE_MODE: u32 = 0o660;
@@ -66,7 +66,7 @@ pub fn give_at(dir: &Path, owner: Owner) -> io::Result<()> {
 }
 
 /// Awaits `work`, which applies the pod's `fsGroup` if it has one. Events tell why the pod waits.
-pub async fn with_events<T>(ctx: &Context, pod: &Pod, wanted: &Wanted, work: impl Future<Output = T>) -> T {
+pub async fn with_events<T>(ctx: &Context, pod: &NodePod, wanted: &Wanted, work: impl Future<Output = T>) -> T {
     let report = || {
         if wanted.owner(pod).is_some() {
             let message = format!(

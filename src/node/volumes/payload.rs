@@ -8,7 +8,7 @@ use super::atomic::{File, is_inside};
 use skiff_pod::downward::{self, OnNode};
 use skiff_pod::sources::{Entries, Sources};
 use skiff_pod::spec::volume::{DownwardSource, Projection};
-use skiff_pod::spec::{KeyToPath, Pod, Volume, VolumeMount};
+use skiff_pod::spec::{KeyToPath, NodePod, Volume, VolumeMount};
 
 const DEFAULT_MODE: u32 = 0o644;
 /// Maximum size of the files in all volumes of a pod. A pod can name one Secret thousands of times.
@@ -59,7 +59,7 @@ impl PodSize {
 
 /// Inputs of the files.
 pub struct Inputs<'a> {
-    pub pod: &'a Pod,
+    pub pod: &'a NodePod,
     pub sources: &'a Sources,
     pub on_node: &'a OnNode,
     /// Service account tokens by path.
@@ -84,7 +84,7 @@ pub fn files(volume: &Volume, inputs: &Inputs) -> Option<Result<Vec<File>, Paylo
 }
 
 /// The paths in `volume` at which containers mount other volumes.
-pub(super) fn mount_points(pod: &Pod, volume: &Volume) -> Vec<PathBuf> {
+pub(super) fn mount_points(pod: &NodePod, volume: &Volume) -> Vec<PathBuf> {
     let place = |mount: &VolumeMount| Path::new("/").join(&mount.mount_path);
     let is_whole = |mount: &&VolumeMount| mount.sub_path.is_empty() && mount.sub_path_expr.is_empty();
 
@@ -235,7 +235,7 @@ mod tests {
 
     fn run(volume: serde_json::Value, sources: &Sources) -> Result<Vec<File>, PayloadError> {
         let volume: Volume = serde_json::from_value(volume).unwrap();
-        let pod: Pod = serde_json::from_value(json!({"metadata": {"labels": {"a": "1"}}})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"metadata": {"labels": {"a": "1"}}})).unwrap();
         let tokens = BTreeMap::from([("token".to_owned(), "t0".to_owned())]);
         let (on_node, bundles) = (OnNode::default(), BTreeMap::new());
         let inputs = Inputs {
@@ -308,7 +308,7 @@ mod tests {
             container(json!({"name": "v", "mountPath": "/v", "subPath": "part"}), &["/v/f"]),
         ];
         let pod = json!({"spec": {"volumes": [{"name": "v"}], "containers": containers}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let pod: NodePod = serde_json::from_value(pod).unwrap();
 
         assert_eq!(mount_points(&pod, &pod.spec.volumes[0]), ["a/b", "c"].map(PathBuf::from));
     }

@@ -12,9 +12,9 @@ use crate::csi;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
 use skiff_cri::usual_paths;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
-pub async fn set_up(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
+pub async fn set_up(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
     if wanted.is_exclusive {
         let pods = ctx.paths.pods();
         let uid = pod.uid().to_owned();
@@ -30,13 +30,13 @@ pub async fn set_up(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<Mounted
     by_type(ctx, pod, wanted).await
 }
 
-fn is_also_written(pod: &Pod, wanted: &Wanted) -> bool {
+fn is_also_written(pod: &NodePod, wanted: &Wanted) -> bool {
     let is_writable = !wanted.source.is_read_only() && !super::mounts::is_read_only(&wanted.mount_options);
     let mut claims = super::used(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
     is_writable && claims.any(|claim| !claim.read_only && wanted.claim.as_ref() == Some(&claim.claim_name))
 }
 
-async fn by_type(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
+async fn by_type(ctx: &Context, pod: &NodePod, wanted: &Wanted) -> Result<MountedVolume, VolumeError> {
     match &wanted.source {
         Source::HostPath { .. } if !wanted.mount_options.is_empty() => {
             Err(VolumeError::MountOptions(wanted.name.clone()))
@@ -50,7 +50,7 @@ async fn by_type(ctx: &Context, pod: &Pod, wanted: &Wanted) -> Result<MountedVol
 }
 
 /// Tells an add-on that looks for the CNI directories or containerd's socket in the wrong place where they are.
-pub async fn warn_of_unused_path(ctx: &Context, pod: &Pod, path: &Path) {
+pub async fn warn_of_unused_path(ctx: &Context, pod: &NodePod, path: &Path) {
     let Some(own) = usual_paths::counterpart(path, &ctx.paths) else { return };
     let message = format!("this node does not use the hostPath {}: mount {} instead", path.display(), own.display());
 
@@ -70,7 +70,7 @@ pub async fn checked_host_path(path: &Path, kind: &str) -> Result<PathBuf, Volum
 
 async fn local_volume(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     path: &Path,
     fs_type: &str,
@@ -115,7 +115,7 @@ async fn local_volume(
     Ok(wanted.mounted_at(ready.path))
 }
 
-fn propagates_mounts(pod: &Pod) -> bool {
+fn propagates_mounts(pod: &NodePod) -> bool {
     let mut mounts = pod.all_containers().flat_map(|(_, container)| &container.volume_mounts);
     mounts.any(|mount| matches!(mount.mount_propagation.as_deref(), Some("HostToContainer" | "Bidirectional")))
 }

@@ -9,7 +9,7 @@ use skiff_object::kind::SERVICE_ACCOUNT;
 use skiff_object::tree::json;
 use skiff_object::{Status, Timestamp, Tree, TreePath};
 use skiff_pod::spec::volume::TokenProjection;
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
 
 /// Renew after this part of the lifetime.
 const RENEW_AFTER_PERCENT: u32 = 80;
@@ -35,7 +35,7 @@ impl Tokens {
     pub async fn of_volume(
         &mut self,
         ctx: &Context,
-        pod: &Pod,
+        pod: &NodePod,
         volume: &Volume,
     ) -> Result<BTreeMap<String, String>, Status> {
         let mut found = BTreeMap::new();
@@ -65,7 +65,12 @@ impl Tokens {
 }
 
 /// Requests a token that is bound to the pod. Returns the status of the TokenRequest.
-pub async fn issue(ctx: &Context, pod: &Pod, audience: &str, expiration_seconds: Option<i64>) -> Result<Tree, Status> {
+pub async fn issue(
+    ctx: &Context,
+    pod: &NodePod,
+    audience: &str,
+    expiration_seconds: Option<i64>,
+) -> Result<Tree, Status> {
     let account = match pod.spec.service_account_name.as_str() {
         "" => "default",
         name => name,
@@ -86,7 +91,7 @@ pub async fn issue(ctx: &Context, pod: &Pod, audience: &str, expiration_seconds:
     Ok(ctx.client.post(&SERVICE_ACCOUNT, &key, "token", body).await?["status"].take())
 }
 
-async fn request(ctx: &Context, pod: &Pod, wanted: &TokenProjection) -> Result<Token, Status> {
+async fn request(ctx: &Context, pod: &NodePod, wanted: &TokenProjection) -> Result<Token, Status> {
     let status = issue(ctx, pod, &wanted.audience, wanted.expiration_seconds).await?;
     let now = ctx.now();
     let expires_at = Timestamp::parse(status.text("expirationTimestamp")).unwrap_or(now);

@@ -16,7 +16,7 @@ use skiff_client::ObjectEvent;
 use skiff_object::kind::SECRET;
 use skiff_object::{Status, TreePath};
 use skiff_pod::spec::volume::{CsiSource, IscsiSource, NfsSource, SecretRef};
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
 
 /// In the pod's directory. Backup tools find raw block volumes here.
 pub const DEVICES_DIR: &str = "volumeDevices";
@@ -96,20 +96,26 @@ impl Wanted {
     }
 
     /// `None` if no `fsGroup` is to be applied.
-    pub fn owner(&self, pod: &Pod) -> Option<Owner> {
+    pub fn owner(&self, pod: &NodePod) -> Option<Owner> {
         let policy = pod.spec.security_context.fs_group_change_policy.as_deref();
         let group = fs_group(pod).filter(|_| !self.read_only)?;
         Some(Owner { group, only_on_root_mismatch: policy == Some("OnRootMismatch") })
     }
 
     /// Takes no lock, so it is not for a volume with a hold.
-    pub async fn give_to_group(&self, pod: &Pod, dir: &Path) -> Result<(), VolumeError> {
+    pub async fn give_to_group(&self, pod: &NodePod, dir: &Path) -> Result<(), VolumeError> {
         let Some(owner) = self.owner(pod) else { return Ok(()) };
         blocking(dir, move |dir| ownership::give_at(dir, owner)).await
     }
 
     /// Links the device of a raw block volume into the pod's directory, and pins it.
-    pub async fn link_device(&self, ctx: &Context, pod: &Pod, plugin: &str, device: &Path) -> Result<(), VolumeError> {
+    pub async fn link_device(
+        &self,
+        ctx: &Context,
+        pod: &NodePod,
+        plugin: &str,
+        device: &Path,
+    ) -> Result<(), VolumeError> {
         let dir = ctx.paths.pod(pod.uid()).join(DEVICES_DIR);
         let device = device.to_owned();
         let lock = ctx.volume_locks.lock(&dir.to_string_lossy()).await;
@@ -139,7 +145,7 @@ impl Wanted {
     pub async fn secret(
         &self,
         ctx: &Context,
-        pod: &Pod,
+        pod: &NodePod,
         reference: Option<&SecretRef>,
     ) -> Result<BTreeMap<String, String>, Status> {
         let Some(reference) = reference else { return Ok(BTreeMap::new()) };
@@ -188,7 +194,7 @@ mod tests {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
         // The process may always set its own group.
         let spec = format!(r#"{{"spec": {{"securityContext": {{"fsGroup": {}}}}}}}"#, file.metadata().unwrap().gid());
-        let pod = Pod::parse(spec.as_bytes()).unwrap();
+        let pod = NodePod::parse(spec.as_bytes()).unwrap();
 
         for (read_only, mode) in [(true, 0o600), (false, 0o660)] {
             let wanted = Wanted::inline("v", Source::Csi(CsiSource::default()), read_only);

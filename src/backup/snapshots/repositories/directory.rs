@@ -17,9 +17,10 @@ use super::storage::VOLUMES;
 use super::{Error, SMALL_BYTES_MAX};
 use crate::s3::{Depth, Listing};
 use crate::{SPARE_BYTES, free_bytes};
+use skiff_base::hex::hex;
 use skiff_base::mounts;
 use skiff_base::service::Scope;
-use skiff_security::{hex, random_bytes};
+use skiff_security::random_bytes;
 
 /// The blocking threads that a hung mount can take.
 const THREADS_MAX: usize = 4;

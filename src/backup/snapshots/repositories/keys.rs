@@ -11,8 +11,9 @@ use super::storage::VOLUMES;
 use super::{Error, Storage};
 use crate::KeyError;
 use crate::s3::Depth;
+use skiff_base::hex::hex;
 use skiff_base::service::Scope;
-use skiff_security::{hex, random_bytes, sealed};
+use skiff_security::{random_bytes, sealed};
 use skiff_volume_api::backups::RepositoryId;
 
 /// The Secret of `kube-system` with the sealed key.

@@ -288,7 +288,7 @@ impl S3 {
     }
 
     fn sign_payload(&self, request: &S3Request<'_>, payload: &Payload) -> Result<SignedRequest, S3Error> {
-        let path = format!("{}{}", self.root, sign::escape(request.key, "/"));
+        let path = format!("{}{}", self.root, skiff_base::escape::encode(request.key, "/"));
         let (method, host) = (request.method.as_str(), self.host.as_str());
         let signed = sign::Request { method, host, path: &path, query: request.query, payload };
         let now = Timestamp::from_nanos(self.clock.wall_nanos());

@@ -6,7 +6,7 @@ use md5::{Digest, Md5};
 use ring::digest::{SHA256, digest};
 use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
-pub use skiff_base::escape::encode as escape;
+use skiff_base::escape::encode as escape;
 use skiff_base::hex::hex;
 use skiff_object::Timestamp;
 

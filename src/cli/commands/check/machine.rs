@@ -5,16 +5,17 @@ use std::path::Path;
 use super::{Finding, kernel_options};
 use skiff_base::error::ErrorChain;
 use skiff_config::NodeConfig;
-use skiff_kubelet::cgroups::driver::CgroupDriver;
-use skiff_kubelet::containerd::default_runtime::DefaultRuntime;
-use skiff_kubelet::containerd::runtimes::{CRUN, RUNC};
-use skiff_kubelet::containerd::shim::{ShimChoice, shim_of_node};
-use skiff_kubelet::containerd::{find_program, runtimes};
-use skiff_kubelet::embedded::{Request, Usage, carries_shim};
+use skiff_cri::paths::find_program;
 use skiff_kubelet::images::collect::HIGH_PERCENT;
 use skiff_kubelet::node::host;
-use skiff_kubelet::usage::disk::Disk;
 use skiff_object::Timestamp;
+use skiff_runtime::cgroup_driver::CgroupDriver;
+use skiff_runtime::containerd::default_runtime::DefaultRuntime;
+use skiff_runtime::containerd::runtimes;
+use skiff_runtime::containerd::runtimes::{CRUN, RUNC};
+use skiff_runtime::containerd::shim::{ShimChoice, shim_of_node};
+use skiff_runtime::embedded::{Request, Usage, carries_shim};
+use skiff_volumes::disk::Disk;
 
 /// What Kubernetes requires for Services with nftables.
 const KERNEL_MIN: [u32; 2] = [5, 13];

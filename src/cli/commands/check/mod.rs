@@ -22,13 +22,13 @@ use skiff_base::telemetry::LogSettings;
 use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
 use skiff_config::{self as config, NodeConfig, Task};
-use skiff_kubelet::config::Paths;
-use skiff_kubelet::containerd::selinux;
-use skiff_kubelet::embedded::Usage;
+use skiff_cri::paths::Paths;
 use skiff_kubelet::node::{host, kernel};
-use skiff_kubelet::usage::disk::Disk;
 use skiff_network::firewall;
 use skiff_object::Timestamp;
+use skiff_runtime::containerd::selinux;
+use skiff_runtime::embedded::Usage;
+use skiff_volumes::disk::Disk;
 
 #[derive(Debug, PartialEq)]
 enum Finding {

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use skiff_base::fs::private_dir;
-use skiff_kubelet::images::reference::Reference;
-use skiff_kubelet::usage::disk::Disk;
 use skiff_migrate::images::{self, Archive, Content};
 use skiff_migrate::source::Source;
 use skiff_migrate::{Plan, unsupported};
+use skiff_runtime::images::reference::Reference;
+use skiff_volumes::disk::Disk;
 
 /// An image is on the disk as an archive, as blobs, and unpacked to about twice their size.
 const SPACE_FACTOR: u64 = 4;

@@ -11,14 +11,14 @@ use report::Report;
 use skiff_cluster::datastore;
 use skiff_config::migrate::{MigrateFlags, SourceFlags};
 use skiff_config::{self as config, DatastoreConfig};
-use skiff_kubelet::containerd::runtimes::RUNTIMES;
 use skiff_kubelet::pods::sysctls;
-use skiff_kubelet::volumes::mounts;
 use skiff_migrate::database::Contents;
 use skiff_migrate::settings::{self, Flags};
 use skiff_migrate::source::{self, Source};
 use skiff_migrate::unsupported::{self, NodeSupport};
 use skiff_migrate::{self as migrate, Distribution, Plan, database};
+use skiff_runtime::containerd::runtimes::RUNTIMES;
+use skiff_volumes::mounts;
 use target::Target;
 
 pub async fn run(flags: MigrateFlags) -> Result<()> {

@@ -15,9 +15,9 @@ use skiff_cluster::encryption;
 use skiff_config::flags::Cli;
 use skiff_config::merge::Merged;
 use skiff_config::{CONFIG_FILE, DATA_DIR, EncryptionConfig};
-use skiff_kubelet::registries::Registries;
 use skiff_migrate::source::Source;
 use skiff_migrate::{ENCRYPTION_CONFIG, Plan, REGISTRIES};
+use skiff_runtime::registries::Registries;
 use skiff_store::{self as store, files::SystemDisk};
 
 const CONFIG_HEADER: &str = "# Written by skiff migrate.\n";

@@ -19,12 +19,13 @@ use super::file::read_limited;
 use super::values::DurationValue;
 use skiff_kubelet::cgroups::amounts::LimitPolicy;
 use skiff_kubelet::images::collect::{self, HIGH_PERCENT};
-use skiff_kubelet::images::providers::Provider;
+use skiff_kubelet::logs;
 use skiff_kubelet::node::reserved::Reserved;
 use skiff_kubelet::pods::backoff;
 use skiff_kubelet::pods::sysctls::SysctlPattern;
 use skiff_kubelet::settings::Settings;
-use skiff_kubelet::{containerd, logs};
+use skiff_runtime::containerd;
+use skiff_runtime::images::providers::Provider;
 
 /// Where upstream has no limit.
 const PARALLEL_PULLS_DEFAULT: u16 = 16;

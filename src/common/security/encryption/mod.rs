@@ -341,7 +341,7 @@ impl Keyring {
     }
 
     fn keep_wrapped(&self, kms: &Kms, wrapped: Wrapped, secret: &[u8], now_secs: i64) -> Result<String, SecurityError> {
-        let name = format!("kms:{}:{now_secs}-{}", kms.plugin.name, super::hex(&random_bytes::<4>()));
+        let name = format!("kms:{}:{now_secs}-{}", kms.plugin.name, skiff_base::hex::hex(&random_bytes::<4>()));
         let mut inner = self.lock();
         let mut stored = inner.stored.clone();
         stored.keys.push(StoredKey { name: name.clone(), created: now_secs, secret: Secret::Kms(wrapped) });

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -42,8 +42,8 @@ pub struct Settings {
 
 pub struct ImagePolicy {
     settings: Settings,
-    /// A client that could not be made fails each review.
-    hook: Result<Hook, String>,
+    /// Made for the first review. A client that could not be made fails each review.
+    hook: OnceLock<Result<Hook, String>>,
     /// The `status` of recent reviews, by the hash of their `spec`.
     verdicts: Mutex<Expiring<[u8; 32], Arc<Tree>>>,
     clock: ClockRef,
@@ -70,19 +70,19 @@ impl Settings {
 }
 
 impl ImagePolicy {
-    pub fn new(settings: &Settings, scope: &Scope, clock: ClockRef) -> Self {
-        let hook = Hook::new(&settings.kubeconfig, scope, TIMEOUT, clock.clone());
+    pub fn new(settings: &Settings, clock: ClockRef) -> Self {
         Self {
             settings: settings.clone(),
-            hook: hook.map(|hook| hook.with_backoff(settings.backoff)),
+            hook: OnceLock::new(),
             verdicts: Mutex::new(Expiring::new(VERDICTS_MAX)),
             clock,
         }
     }
 
-    pub async fn validate(&self, on: &Attributes<'_>, pod: &Tree) -> Result<(), Status> {
+    /// The connection to the webhook lives in `scope`.
+    pub async fn validate(&self, on: &Attributes<'_>, pod: &Tree, scope: &Scope) -> Result<(), Status> {
         let Some(spec) = spec_of_review(on, pod) else { return Ok(()) };
-        let verdict = match self.verdict(spec).await {
+        let verdict = match self.verdict(spec, scope).await {
             Ok(verdict) => verdict,
             Err(why) if self.settings.fails_open => {
                 tracing::warn!(why, "the image policy webhook failed; failing open");
@@ -104,7 +104,7 @@ impl ImagePolicy {
         })
     }
 
-    async fn verdict(&self, spec: Tree) -> Result<Arc<Tree>, String> {
+    async fn verdict(&self, spec: Tree, scope: &Scope) -> Result<Arc<Tree>, String> {
         let key: [u8; 32] = Sha256::digest(spec.to_string()).into();
         let known = self.verdicts.lock().unwrap_or_else(PoisonError::into_inner).get(&key, self.clock.elapsed());
         if let Some(verdict) = known {
@@ -115,7 +115,7 @@ impl ImagePolicy {
             "kind": "ImageReview", "apiVersion": "imagepolicy.k8s.io/v1alpha1", "metadata": {}, "spec": spec,
             "status": {"allowed": false},
         });
-        let hook = self.hook.as_ref().map_err(String::clone)?;
+        let hook = self.hook.get_or_init(|| self.connect(scope)).as_ref().map_err(String::clone)?;
         let answer = hook.ask(&review, |_, _| ()).await.map_err(|failed| failed.why)?;
         let verdict = Arc::new(answer.at("status").cloned().unwrap_or_default());
 
@@ -123,6 +123,11 @@ impl ImagePolicy {
         let now = self.clock.elapsed();
         self.verdicts.lock().unwrap_or_else(PoisonError::into_inner).put(key, verdict.clone(), now + ttl, now);
         Ok(verdict)
+    }
+
+    fn connect(&self, scope: &Scope) -> Result<Hook, String> {
+        let hook = Hook::new(&self.settings.kubeconfig, scope, TIMEOUT, self.clock.clone())?;
+        Ok(hook.with_backoff(self.settings.backoff))
     }
 }
 

@@ -42,7 +42,6 @@ pub mod webhook;
 use std::sync::Arc;
 
 use skiff_base::clock::ClockRef;
-use skiff_base::service::Scope;
 use skiff_object::Status;
 use skiff_object::tree::Tree;
 
@@ -199,13 +198,8 @@ pub struct Admission {
 impl Admission {
     pub fn new(config: &Config, metrics: Arc<Metrics>, clock: ClockRef) -> Self {
         let plugins: Vec<_> = PLUGINS.iter().filter(|row| !config.disabled.contains(&row.name)).collect();
-        Self { timing: Timing::new(metrics, clock, plugins.len()), plugins, image_policy: None }
-    }
-
-    /// Adds the plugin that calls a webhook, if it is enabled.
-    pub(crate) fn with_image_policy(self, config: &Config, scope: &Scope, clock: ClockRef) -> Self {
-        let image_policy = config.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, scope, clock));
-        Self { image_policy, ..self }
+        let image_policy = config.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, clock.clone()));
+        Self { timing: Timing::new(metrics, clock, plugins.len()), plugins, image_policy }
     }
 
     pub fn admit(&self, on: &Attributes<'_>, object: &mut Tree, warnings: &mut Vec<String>) -> Result<(), Status> {

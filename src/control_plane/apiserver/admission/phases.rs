@@ -52,7 +52,7 @@ impl Api {
         self.admission.validate(on, object, warnings)?;
         if let (Some(policy), Some(object)) = (&self.admission.image_policy, object) {
             // Boxed, so that the future of every write does not grow by a call that few clusters make.
-            Box::pin(policy.validate(on, object)).await?;
+            Box::pin(policy.validate(on, object, &self.scope)).await?;
         }
         self.validate_by_policies(on, object, warnings).await?;
         self.validate_by_hooks(on, object, warnings).await

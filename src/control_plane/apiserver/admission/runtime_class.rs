@@ -2,10 +2,10 @@
 
 use super::Attributes;
 use super::plugin::Plugin;
+use skiff_object::names::path_segment;
 use skiff_object::sums::amounts;
 use skiff_object::tree::{Tree, TreePath};
 use skiff_object::{Reason, Status};
-use skiff_resources::names::path_segment;
 
 const CLASSES: &str = "runtimeclasses.node.k8s.io";
 

@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::Operation;
-use crate::metrics::{Histogram, Metrics};
+use crate::metrics::Metrics;
 use skiff_base::clock::ClockRef;
+use skiff_base::metrics::Histogram;
 
 #[derive(Clone, Copy)]
 pub enum Step {

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::authz::{AccessTarget, AuthorizationAttributes};
 use crate::strict::Document;
 use crate::strict::Shape::{self, Any, Flag, List, Map, Text};
+use skiff_object::names::is_dns1123_subdomain;
 use skiff_object::tree::{Tree, TreePath, from_tree};
 use skiff_object::{FieldErrors, User};
-use skiff_resources::names::is_dns1123_subdomain;
 
 /// How much is recorded of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

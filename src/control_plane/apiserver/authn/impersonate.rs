@@ -219,14 +219,14 @@ impl Mode {
 
 fn service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix("system:serviceaccount:")?.split_once(':')?;
-    let is_good = skiff_resources::names::is_dns1123_label(namespace).is_empty()
-        && skiff_resources::names::is_dns1123_subdomain(name).is_empty();
+    let is_good = skiff_object::names::is_dns1123_label(namespace).is_empty()
+        && skiff_object::names::is_dns1123_subdomain(name).is_empty();
     is_good.then_some((namespace, name))
 }
 
 fn node(user: &str) -> Option<&str> {
     let name = user.strip_prefix(NODE_USER)?;
-    skiff_resources::names::is_dns1123_subdomain(name).is_empty().then_some(name)
+    skiff_object::names::is_dns1123_subdomain(name).is_empty().then_some(name)
 }
 
 fn add_group(user: &mut User, group: &str) {
@@ -236,9 +236,9 @@ fn add_group(user: &mut User, group: &str) {
 }
 
 fn wrong_extra(key: &str, values: &[String]) -> Option<String> {
-    let is_path = key.split_once('/').is_some_and(|(domain, path)| {
-        skiff_resources::names::is_dns1123_subdomain(domain).is_empty() && !path.is_empty()
-    });
+    let is_path = key
+        .split_once('/')
+        .is_some_and(|(domain, path)| skiff_object::names::is_dns1123_subdomain(domain).is_empty() && !path.is_empty());
     if key.is_empty() {
         Some("impersonating the empty string key in extra is not allowed".into())
     } else if !is_path {

@@ -2,8 +2,9 @@
 //!
 //! Any matching policy allows the request; ABAC never denies. The file is read once, as upstream does.
 
-use super::{AccessTarget, AuthorizationAttributes, Rule};
+use super::{AccessTarget, AuthorizationAttributes};
 use skiff_object::User;
+use skiff_object::policy_rule::Rule;
 use skiff_object::tree::{Tree, TreePath};
 
 const AUTHENTICATED: &str = "system:authenticated";

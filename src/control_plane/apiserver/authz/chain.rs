@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 
 use super::abac::Abac;
 use super::{AuthorizationAttributes, Reason, aggregate};
-use crate::metrics::{Counter, Metrics};
+use crate::metrics::Metrics;
+use skiff_base::metrics::Counter;
 
 /// The decision of one authorizer.
 #[derive(Debug)]

@@ -10,9 +10,9 @@ use super::question::Version;
 use crate::strict;
 use crate::strict::Shape::{self, Flag, Guard, List, Map, Text};
 use skiff_object::FieldErrors;
+use skiff_object::names::is_dns1123_subdomain;
 use skiff_object::time::go_duration;
 use skiff_object::tree::{Tree, TreePath};
-use skiff_resources::names::is_dns1123_subdomain;
 
 pub const TYPES: &[&str] = &["ABAC", "AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"];
 const WEBHOOK: &str = "Webhook";

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{AuthorizationAttributes, Authz, CLUSTER_ROLES, MASTERS, ResourceRef, Rule};
+use super::{AuthorizationAttributes, Authz, CLUSTER_ROLES, MASTERS, ResourceRef};
+use skiff_object::policy_rule::Rule;
 use skiff_object::policy_rule::quoted;
 use skiff_object::{Status, Target, Tree, TreePath, User};
 

@@ -27,7 +27,7 @@ use skiff_object::{GroupResource, ObjectRef, Status, Target, User};
 
 pub use chain::{AuthorizationOutcome, Authorizer, AuthorizerDecision, Chain, Decision, Refusal, WebhookAuthorizer};
 pub use escalation::check_write;
-pub use skiff_object::policy_rule::Rule;
+use skiff_object::policy_rule::Rule;
 pub use stored::StoredPolicies;
 
 use index::{Granted, Index};

@@ -40,12 +40,13 @@ use tokio::sync::Notify;
 use skiff_base::clock::ClockRef;
 use skiff_store::Store;
 
-use super::metrics::{Gauge, GaugeGuard, Metrics};
+use super::metrics::Metrics;
 use config::{Config, Method};
 use estimate::WorkEstimator;
 use level::{Level, Running};
 use pace::Pace;
 use queues::Arrival;
+use skiff_base::metrics::{Gauge, GaugeGuard};
 
 pub use controller::start;
 pub use estimate::WatchGuard;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use skiff_base::service::Scope;
 
-pub use skiff_resources::descriptions::LEN;
 use skiff_resources::descriptions::PACKED;
 /// How long the texts are kept after they were last needed.
 const KEPT_FOR: Duration = Duration::from_secs(60);

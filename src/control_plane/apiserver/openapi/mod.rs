@@ -88,7 +88,11 @@ pub fn hash(group: &Group, version: &str) -> String {
         };
         format!("{}/{}/{}/{subresources:?}{schema}", resource.name, at.name, resource.kind)
     });
-    digest([env!("CARGO_PKG_VERSION").to_owned(), descriptions::LEN.to_owned()].into_iter().chain(described))
+    digest(
+        [env!("CARGO_PKG_VERSION").to_owned(), skiff_resources::descriptions::LEN.to_owned()]
+            .into_iter()
+            .chain(described),
+    )
 }
 
 fn digest(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::selectors;
 use crate::admission::webhook::review::user_info;
-use crate::authz::{AuthorizationAttributes, Decision, ResourceRef, Rule, is_node};
+use crate::authz::{AuthorizationAttributes, Decision, ResourceRef, is_node};
 use crate::encode;
 use crate::negotiate::Format;
 use crate::pipeline::Api;
 use crate::pipeline::metadata;
 use crate::pipeline::resolved_request::{ResolvedRequest, no_such_method};
+use skiff_object::policy_rule::Rule;
 use skiff_object::tree::{Tree, TreePath, json, to_tree};
 use skiff_object::{Answer, List, Object, Reply, Status, User, Verb};
 use skiff_resources::internal_types;

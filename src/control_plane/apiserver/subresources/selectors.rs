@@ -1,9 +1,9 @@
 //! Field and label selectors in access reviews.
 
 use skiff_object::FieldErrors;
+use skiff_object::names::{is_label_value, is_qualified_name};
 use skiff_object::selector::{LabelQuery, field_terms};
 use skiff_object::tree::{Tree, TreePath};
-use skiff_resources::names::{is_label_value, is_qualified_name};
 
 const PATH: &str = "spec.resourceAttributes";
 

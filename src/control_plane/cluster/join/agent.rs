@@ -19,6 +19,7 @@ use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_U
 use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
+use skiff_base::hex::hex;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
@@ -29,7 +30,7 @@ use skiff_offline::Storage;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
 use skiff_security::pki::{FORMER_HASHES, node_client};
-use skiff_security::{Identity, ca, hex, random_bytes, tls, x509};
+use skiff_security::{Identity, ca, random_bytes, tls, x509};
 use skiff_transport::{Connector, Route};
 use skiff_tunnel::ServerPool;
 

@@ -270,7 +270,7 @@ pub fn key() -> Key {
 
 /// A new secret for all servers.
 pub fn new_secret() -> String {
-    skiff_security::hex(&random_bytes::<16>())
+    skiff_base::hex::hex(&random_bytes::<16>())
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use super::rule_checks::{
     FAILURE_POLICIES, check_choice, check_match_conditions, check_match_resources, default_match_resources,
 };
 use crate::check::{Field, at};
-use crate::{labels, names};
+use crate::labels;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 const RESERVED: [&str; 20] = [

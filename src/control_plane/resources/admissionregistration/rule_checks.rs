@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::expressions::{BOOL, Expressions};
 use crate::check::Field;
 use crate::defaults::each;
-use crate::{labels, names};
+use crate::labels;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub const FAILURE_POLICIES: [&str; 2] = ["Fail", "Ignore"];

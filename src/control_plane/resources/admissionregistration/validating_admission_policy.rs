@@ -4,9 +4,9 @@ use super::expressions::{BOOL, Expressions, TEXT_OR_NOTHING};
 use super::param_kind;
 use super::policy_checks;
 use crate::check::Field;
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -9,8 +9,9 @@ use super::rule_checks::{
 };
 use crate::check::{Field, at};
 use crate::defaults::each;
-use crate::{labels, names, webhooks};
+use crate::{labels, webhooks};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 const NO_SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];

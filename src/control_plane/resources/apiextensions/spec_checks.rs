@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::schema_checks::check_validation;
 use super::{field_path, structural};
 use crate::check::Field;
-use crate::{internal_types, names, webhooks};
+use crate::{internal_types, webhooks};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::schema::custom::Props;
 use skiff_object::tree::TreePath;
 

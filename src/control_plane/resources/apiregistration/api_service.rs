@@ -1,9 +1,10 @@
 //! APIService: the server of an API group version.
 
 use crate::check::Field;
+use crate::webhooks;
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
-use crate::{names, webhooks};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -3,12 +3,13 @@
 use super::ready;
 use crate::cells::{CONTAINERS, IMAGES};
 use crate::check::{Field, at};
+use crate::claims;
 use crate::defaults::{each, set_if_empty};
 use crate::numbers::{self, amount_or_percent, check_at_most_100_percent, check_int_or_percent};
 use crate::podspec::{disabled, template, update, warnings};
 use crate::{Column, ResourceDef, Rules, ScalePaths, Subresource, Version};
-use crate::{claims, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 use std::collections::BTreeSet;
 

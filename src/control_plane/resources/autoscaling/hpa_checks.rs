@@ -1,9 +1,10 @@
 //! Validation of HorizontalPodAutoscalers.
 
 use crate::check::{Field, at};
+use crate::labels;
 use crate::quantities::{self, amount};
-use crate::{labels, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 /// Sets the default scaling rules of both directions.

@@ -4,10 +4,10 @@ use crate::cells::has_condition;
 use crate::check::{Field, at, check_prefixed_path};
 use crate::defaults::{each, set_if_empty};
 use crate::labels::{self, selects};
-use crate::names;
 use crate::podspec::update::put_back;
 use crate::podspec::{template, warnings};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Map, Name, Tree, TreePath, json};
 
 use super::job_policies;

@@ -3,11 +3,12 @@
 use crate::cells;
 use crate::check::{Field, at};
 use crate::def::GET_PATCH_UPDATE;
+use crate::signers;
 use crate::{Column, ResourceDef, Rules, Special, Subresource, Version};
-use crate::{names, signers};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::time::human_duration;
 use skiff_object::tree::{Tree, TreePath};
 use std::collections::BTreeSet;

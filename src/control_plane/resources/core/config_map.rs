@@ -1,9 +1,9 @@
 //! ConfigMap: configuration data for pods.
 
 use crate::check::{Field, at};
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

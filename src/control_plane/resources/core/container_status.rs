@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::check::{Field, at};
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 const DEVICES: &str = "allocatedResourcesStatus";

@@ -3,10 +3,11 @@
 use crate::cells::some_of;
 use crate::check::Field;
 use crate::defaults::{each, set_if_empty};
+use crate::ip;
 use crate::{Column, ResourceDef, Rules, Version};
-use crate::{ip, names};
 use skiff_base::address;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

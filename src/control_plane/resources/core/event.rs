@@ -1,8 +1,9 @@
 //! Event: a report about an object.
 
 use super::event_checks;
-use crate::{ResourceDef, Rules, Version, names};
+use crate::{ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -1,8 +1,8 @@
 //! Validation of Events: both kinds are stored as `v1`, and validated by the group of the request.
 
 use crate::check::{Field, at, immutable};
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 /// Validates an event; `core` is whether the request was for the core group.

@@ -2,10 +2,10 @@
 
 use crate::check::Field;
 use crate::defaults::each;
-use crate::names;
 use crate::quantities::{amount, check_container_name, check_name, may_overcommit};
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::quantity::Quantity;
 use skiff_object::tree::{Tree, TreePath, json};
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! Namespace: a scope for names.
 
 use crate::check::{Field, at};
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Special, Subresource, Verbs, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -3,8 +3,9 @@
 use crate::check::{Field, at};
 use crate::podspec::affinity;
 use crate::{ResourceDef, Rules, Special, Subresource, Version};
-use crate::{internal_types, ip, names, quantities};
+use crate::{internal_types, ip, quantities};
 use skiff_object::field::{ErrorType, FieldErrors};
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 use std::collections::BTreeSet;
 

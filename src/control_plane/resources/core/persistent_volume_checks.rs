@@ -4,8 +4,9 @@ use crate::check::{Field, at};
 use crate::claims::{VOLUME_MODES, check_access_modes, check_class};
 use crate::podspec::sources::{self, check_driver_name, need};
 use crate::podspec::{affinity, paths, volumes};
-use crate::{internal_types, names, node_labels, quantities};
+use crate::{internal_types, node_labels, quantities};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub fn check(volume: &Tree, errors: &mut FieldErrors) {

@@ -5,11 +5,12 @@ use crate::cells::text_or;
 use crate::check::{Field, at};
 use crate::claims;
 use crate::defaults::set_if_empty;
+use crate::internal_types;
 use crate::podspec::update::put_back;
 use crate::quantities::{amount, is_native};
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
-use crate::{internal_types, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

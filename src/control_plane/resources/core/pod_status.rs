@@ -2,8 +2,9 @@
 
 use super::container_status;
 use crate::check::{Field, at, immutable};
-use crate::{ip, names};
+use crate::ip;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 /// The condition of a pod with scheduling gates.

@@ -4,9 +4,9 @@ use super::service_checks;
 use crate::check::{Field, at};
 use crate::defaults::{each, set_if_empty};
 use crate::ip;
-use crate::names;
 use crate::{ResourceDef, Rules, Special, Subresource, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::check::{Field, at};
+use crate::ip;
 use crate::labels::check_labels;
 use crate::podspec::probes::check_port;
-use crate::{ip, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 const NONE: &str = "None";

@@ -3,8 +3,8 @@
 use crate::check::Field;
 use crate::defaults::set_if_empty;
 use crate::meta::check_create;
-use crate::names;
 use skiff_object::field::{FieldErrors, path_key};
+use skiff_object::names;
 use skiff_object::schema::custom::Props;
 use skiff_object::tree::{Tree, TreePath};
 

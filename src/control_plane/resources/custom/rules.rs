@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::def::Rules;
-use crate::names;
 use skiff_object::field::{ErrorType, FieldErrors};
 use skiff_object::gvk::join_api_version;
+use skiff_object::names;
 use skiff_object::schema::custom::{check_lists, validate};
 use skiff_object::tree::{Tree, TreePath};
 

@@ -3,10 +3,11 @@
 use crate::cells::some_of;
 use crate::check::{Field, at, immutable};
 use crate::defaults::each;
+use crate::ip;
 use crate::labels::check_labels;
 use crate::{Column, ResourceDef, Rules, Version};
-use crate::{ip, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 use std::collections::BTreeSet;
 

@@ -3,9 +3,9 @@
 use super::{check_conditions, check_fixed};
 use crate::cells;
 use crate::check::{Field, at};
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -4,9 +4,10 @@ use super::check_local_reference;
 use crate::check::{Field, at};
 use crate::core::check_host_name;
 use crate::core::service_columns::load_balancer_addresses;
+use crate::ip;
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
-use crate::{ip, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

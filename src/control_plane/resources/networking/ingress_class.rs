@@ -3,9 +3,9 @@
 use super::check_local_reference;
 use crate::cells::class_name;
 use crate::check::{Field, check_prefixed_path};
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 /// The annotation that marks the default class.

@@ -1,9 +1,10 @@
 //! IPAddress: an IP address allocated to a Service.
 
 use crate::check::{Field, immutable};
+use crate::ip;
 use crate::{Column, ResourceDef, Rules, Version};
-use crate::{ip, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

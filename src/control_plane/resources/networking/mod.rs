@@ -7,8 +7,8 @@ pub mod network_policy;
 pub mod service_cidr;
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 /// A reference to an object of any kind, by API group, kind and name.
 fn check_local_reference(reference: &Field, errors: &mut FieldErrors) {

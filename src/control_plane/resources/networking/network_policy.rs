@@ -4,8 +4,9 @@ use crate::cells::selector;
 use crate::check::Field;
 use crate::defaults::each;
 use crate::{Column, ResourceDef, Rules, Version};
-use crate::{ip, labels, names};
+use crate::{ip, labels};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath, json};
 
 pub static DEF: ResourceDef = ResourceDef {

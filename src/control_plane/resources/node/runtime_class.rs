@@ -4,8 +4,9 @@ use crate::check::{Field, immutable};
 use crate::internal_types;
 use crate::podspec::affinity::check_tolerations;
 use crate::{Column, ResourceDef, Rules, Version};
-use crate::{labels, names, quantities};
+use crate::{labels, quantities};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::check::Field;
-use crate::{labels, names};
+use crate::labels;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::Field;
-use crate::{names, quantities};
+use crate::quantities;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::TreePath;
 
 use super::paths::{check_descending, check_no_backsteps};

@@ -1,9 +1,9 @@
 //! Validation of environment variables and of the downward API.
 
 use crate::check::Field;
-use crate::names;
 use crate::quantities::amount;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 /// Fields that `valueFrom.fieldRef` supports.
 const ENV_FIELDS: &[&str] = &[

@@ -27,9 +27,10 @@ use skiff_object::sums;
 use skiff_object::tree::{Tree, TreePath, json};
 
 use super::check::Field;
-use super::{ip, labels, names, quantities};
+use super::{ip, labels, quantities};
 use containers::PodContext;
 use probes::Pod;
+use skiff_object::names;
 
 /// All containers in upstream's order: init, main, ephemeral.
 pub fn each_container<'t>(spec: &Field<'t>) -> impl Iterator<Item = Field<'t>> + use<'t> {

@@ -1,8 +1,8 @@
 //! Validation of probes and lifecycle hooks.
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 /// Fields of the pod that the validation of handlers depends on.
 #[derive(Clone, Copy)]

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::check::Field;
-use crate::{labels, names, signers};
+use crate::{labels, signers};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 use super::paths::{check_file, check_mode};
 use super::volumes::{check_downward_file, check_key_to_path};

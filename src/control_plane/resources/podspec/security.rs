@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 use super::paths::check_descending;

@@ -1,8 +1,8 @@
 //! Validation of the volume sources that pods and PersistentVolumes share.
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 /// Validates that these fields are set.
 pub fn need(source: &Field, fields: &[&str], errors: &mut FieldErrors) {

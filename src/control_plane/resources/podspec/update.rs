@@ -3,8 +3,8 @@
 
 use crate::check::{Field, at};
 use crate::internal_types;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Name, Tree, TreePath};
 
 use super::affinity::check_added_tolerations;

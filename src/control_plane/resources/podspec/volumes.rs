@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::Field;
+use crate::claims;
 use crate::quantities::amount;
-use crate::{claims, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 use super::paths::{check_descending, check_file, check_mode, check_no_backsteps};

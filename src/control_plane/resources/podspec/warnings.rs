@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::check::{Field, at};
 use crate::node_labels;
 use crate::quantities::amount;
-use crate::{claims, ip, names};
+use crate::{claims, ip};
+use skiff_object::names;
 use skiff_object::quote::Quoted;
 use skiff_object::tree::{Tree, TreePath};
 

@@ -1,8 +1,8 @@
 //! Validation of Windows options, and of the fields that depend on `spec.os`.
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 use super::each_container;
 

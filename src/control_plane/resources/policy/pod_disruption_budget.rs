@@ -2,10 +2,11 @@
 
 use crate::check::Field;
 use crate::internal_types;
+use crate::labels;
 use crate::numbers::{self, check_at_most_100_percent, check_int_or_percent};
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
-use crate::{labels, names};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -2,8 +2,9 @@
 
 use crate::check::Field;
 use crate::def::Rules;
-use crate::{labels, names};
+use crate::labels;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 const GROUP: &str = "rbac.authorization.k8s.io";

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::slice_checks::check_property_name;
 use crate::check::Field;
-use crate::names;
 use crate::podspec::sources::check_driver_name;
 use skiff_object::cel::{Program, Scope, Type};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 /// Maximum number of requests, constraints, configurations and selectors.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::capacity_checks;
 use crate::check::Field;
-use crate::names;
 use crate::podspec::{affinity, sources};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 const DEVICES_MAX: usize = 128;

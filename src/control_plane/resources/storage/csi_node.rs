@@ -1,10 +1,10 @@
 //! CSINode: storage drivers on a node.
 
 use crate::check::Field;
-use crate::names;
 use crate::podspec::sources::check_driver_name;
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 use std::collections::BTreeSet;
 

@@ -2,8 +2,9 @@
 
 use crate::check::{Field, at, immutable};
 use crate::{ResourceDef, Rules, Version};
-use crate::{labels, names, node_labels, quantities};
+use crate::{labels, node_labels, quantities};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::Tree;
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -8,8 +8,8 @@ pub mod volume_attachment;
 pub mod volume_attributes_class;
 
 use crate::check::Field;
-use crate::names;
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 
 /// Validates the name of a provisioner, ignoring case.
 fn check_provisioner(name: &Field, errors: &mut FieldErrors) {

@@ -3,9 +3,9 @@
 use super::{check_parameters, check_provisioner};
 use crate::cells::class_name;
 use crate::check::{Field, immutable};
-use crate::names;
 use crate::{Column, ResourceDef, Rules, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 use std::collections::{BTreeMap, BTreeSet};
 

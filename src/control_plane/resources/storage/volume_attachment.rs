@@ -1,10 +1,10 @@
 //! VolumeAttachment: a volume that is, or is to be, attached to a node.
 
 use crate::check::{Field, immutable};
-use crate::names;
 use crate::podspec::sources::check_driver_name;
 use crate::{Column, ResourceDef, Rules, Subresource, Version};
 use skiff_object::field::FieldErrors;
+use skiff_object::names;
 use skiff_object::tree::{Tree, TreePath};
 
 pub static DEF: ResourceDef = ResourceDef {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use k8s_cri::v1::{HugepageLimit, LinuxContainerResources};
 
-use super::huge_pages::{self, HugePages};
-use super::qos::QosClass;
-use super::totals::{self, amount};
-pub use super::totals::{SHARES_MIN, millis, whole};
 use crate::evict::rank::is_critical;
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
-use skiff_pod::spec::{Container, Pod, PodSpec};
+use skiff_pod::huge_pages::{self, HugePages};
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::{Container, NodePod, PodSpec};
+use skiff_pod::totals::{self, amount};
+pub use skiff_pod::totals::{SHARES_MIN, millis, whole};
 
 /// The period of the CPU quota.
 pub const PERIOD_US: i64 = 100_000;
@@ -73,7 +73,7 @@ fn cpu_quota_us(millis: i64) -> i64 {
 
 /// The CRI resources of a container. Pod-level limits apply where the container has none.
 pub fn of_container(
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     memory_capacity: i64,
     features: &CgroupFeatures,
@@ -108,7 +108,7 @@ pub fn of_container(
 }
 
 /// The same share of the machine's swap as the container requests of its memory, unless it has to stay in memory.
-fn swap_bytes(pod: &Pod, container: &Container, memory_capacity: i64, swap_capacity: u64) -> i128 {
+fn swap_bytes(pod: &NodePod, container: &Container, memory_capacity: i64, swap_capacity: u64) -> i128 {
     let request = whole(&container.resources.requests, "memory").min(memory_capacity);
     let is_guaranteed = request == whole(&container.resources.limits, "memory");
     if is_guaranteed || is_critical(pod) || QosClass::of(&pod.spec) != QosClass::Burstable {
@@ -159,7 +159,7 @@ fn linux(
 }
 
 /// `oom_score_adj`: the smaller the memory request, the higher the score.
-fn oom_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
+fn oom_score(pod: &NodePod, container: &Container, memory_capacity: i64) -> i64 {
     let spec = &pod.spec;
     if spec.priority_class_name == NODE_CRITICAL {
         return OOM_SCORE_GUARANTEED;
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(given("2Mi", 2_000_000_000).0.unified[SWAP_MAX], "0");
     }
 
-    fn pod(spec: serde_json::Value) -> Pod {
+    fn pod(spec: serde_json::Value) -> NodePod {
         serde_json::from_value(json!({ "spec": spec })).unwrap()
     }
 

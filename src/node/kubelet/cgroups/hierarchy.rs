@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::amounts::{PERIOD_US, ResourceConfig};
-use super::huge_pages;
 use skiff_base::mounts;
+use skiff_pod::huge_pages;
 
 /// Controllers of cgroup v1.
 const CONTROLLERS: &[&str] = &[

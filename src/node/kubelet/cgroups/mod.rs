@@ -6,6 +6,3 @@ pub mod guardian;
 pub mod hierarchy;
 pub(crate) mod systemd;
 pub mod tree;
-
-pub use skiff_pod::{huge_pages, qos, totals};
-pub use skiff_runtime::cgroup_driver as driver;

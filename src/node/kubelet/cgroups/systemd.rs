@@ -8,7 +8,7 @@ use std::time::Duration;
 use zbus::{Connection, Variant, connection};
 
 use super::amounts::{PERIOD_US, ResourceConfig};
-use super::driver::SYSTEM_BUS;
+use skiff_runtime::cgroup_driver::SYSTEM_BUS;
 
 /// The system bus. On systemd's private socket, replies have a sender name that zbus rejects.
 const SERVICE: &str = "org.freedesktop.systemd1";

@@ -12,12 +12,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::amounts::{CgroupFeatures, ResourceConfig, SHARES_MIN};
-use super::driver::{self, CgroupDriver};
 use super::freezer::Freezer;
 use super::hierarchy::Hierarchy;
-use super::qos::QosClass;
 use super::systemd::{self, SystemdError};
 use crate::metrics::CGROUP_SECONDS;
+use skiff_pod::qos::QosClass;
+use skiff_runtime::cgroup_driver as driver;
+use skiff_runtime::cgroup_driver::CgroupDriver;
 
 const CLASSES: [QosClass; 3] = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
 

@@ -12,7 +12,7 @@ use super::{Source, cpus, host};
 use crate::context::Context;
 use crate::dra;
 use crate::pods::make::resolv::append_new;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Everything for one container.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub struct Grant {
 
 impl Grant {
     /// Call this before each start.
-    pub async fn prepare(ctx: &Context, pod: &Pod, container: &str) -> Result<Self, DeviceError> {
+    pub async fn prepare(ctx: &Context, pod: &NodePod, container: &str) -> Result<Self, DeviceError> {
         let assignments = assign::ensure(ctx, pod, Some(container)).await?;
         let mut grant = Self::default();
         if let Some(cpus) = &ctx.cpus {

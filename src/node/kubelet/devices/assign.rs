@@ -10,13 +10,13 @@ use super::records::{self, Assignment, Holders};
 use super::{Device, Resource, Source, cpus};
 use crate::context::Context;
 use crate::dra::{self, claims::ClaimError};
-use crate::node::facts::boot_id;
-use crate::plugins::connection::CallError;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
+use skiff_base::platform::boot_id;
 use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
-use skiff_pod::spec::Pod;
+use skiff_cri::plugin::CallError;
+use skiff_pod::spec::NodePod;
 
 /// Of a container that waits because of a [`DeviceError`].
 pub const REASON: &str = "DeviceUnavailable";
@@ -42,7 +42,7 @@ pub enum DeviceError {
 }
 
 /// Keeps what the pod has if that still works. Returns the assignments of `container`, or with `None` those of all.
-pub async fn ensure(ctx: &Context, pod: &Pod, container: Option<&str>) -> Result<Vec<Assignment>, DeviceError> {
+pub async fn ensure(ctx: &Context, pod: &NodePod, container: Option<&str>) -> Result<Vec<Assignment>, DeviceError> {
     let is_meant = |name: &str| container.is_none_or(|meant| meant == name);
     let is_device = |name: &str| super::is_device(ctx, name) && !dra::usage::is_claimed(pod, name);
     let mut needs = needs::of_pod(pod, is_device, ctx.cpus.is_some());
@@ -79,7 +79,7 @@ pub async fn ensure(ctx: &Context, pod: &Pod, container: Option<&str>) -> Result
 
 struct Chooser<'a> {
     ctx: &'a Context,
-    pod: &'a Pod,
+    pod: &'a NodePod,
     need: &'a Need<'a>,
     holders: &'a Holders,
     /// The pod's other assignments.

@@ -10,7 +10,7 @@ use k8s_cri::v1::LinuxContainerResources;
 use super::records::Holders;
 use crate::context::Context;
 use skiff_cri::client::CriResult;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// CPUs are assigned like the devices of this resource.
 pub const RESOURCE: &str = "cpu";
@@ -106,7 +106,7 @@ impl Cpus {
 }
 
 /// Whether the static policy gives a container of the pod CPUs of its own.
-pub fn pins(pod: &Pod) -> bool {
+pub fn pins(pod: &NodePod) -> bool {
     pod.all_containers().any(|(_, container)| super::needs::exclusive_cpus(pod, container) > 0)
 }
 

@@ -2,8 +2,8 @@
 
 use super::cpus;
 use crate::cgroups::amounts::{millis, whole};
-use crate::cgroups::qos::QosClass;
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::{Container, NodePod};
 
 pub struct Need<'a> {
     pub container: &'a str,
@@ -12,7 +12,7 @@ pub struct Need<'a> {
 }
 
 /// In the order in which the containers start.
-pub fn of_pod<'a>(pod: &'a Pod, is_device: impl Fn(&str) -> bool, pins_cpus: bool) -> Vec<Need<'a>> {
+pub fn of_pod<'a>(pod: &'a NodePod, is_device: impl Fn(&str) -> bool, pins_cpus: bool) -> Vec<Need<'a>> {
     let mut needs = Vec::new();
     for container in pod.spec.init_containers.iter().chain(&pod.spec.containers) {
         let limits = &container.resources.limits;
@@ -26,14 +26,14 @@ pub fn of_pod<'a>(pod: &'a Pod, is_device: impl Fn(&str) -> bool, pins_cpus: boo
 }
 
 /// Whole CPUs of a Guaranteed pod, unless its resources are those of the pod as a whole.
-pub fn exclusive_cpus(pod: &Pod, container: &Container) -> i64 {
+pub fn exclusive_cpus(pod: &NodePod, container: &Container) -> i64 {
     let millis = millis(&container.resources.limits, "cpu");
     let is_pinned = millis % 1000 == 0 && pod.spec.resources.is_none() && QosClass::of_pod(pod) == QosClass::Guaranteed;
     if is_pinned { millis / 1000 } else { 0 }
 }
 
 /// False if one of them is an init container that has to finish before the other starts.
-pub fn may_overlap(pod: &Pod, one: &str, other: &str) -> bool {
+pub fn may_overlap(pod: &NodePod, one: &str, other: &str) -> bool {
     let inits = &pod.spec.init_containers;
     let earlier = inits.iter().find(|container| container.name == one || container.name == other);
     earlier.is_none_or(Container::is_sidecar)
@@ -50,7 +50,7 @@ mod tests {
         let sidecar = |name| json!({"name": name, "restartPolicy": "Always"});
         let inits = json!([sidecar("early"), {"name": "init"}, sidecar("late")]);
         let spec = json!({"initContainers": inits, "containers": [{"name": "a"}, {"name": "b"}]});
-        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"spec": spec})).unwrap();
 
         assert_eq!(["early", "late", "a"].map(|other| may_overlap(&pod, "init", other)), [true, false, false]);
         assert_eq!(

@@ -17,8 +17,8 @@ use super::proto::{
 };
 use super::{Device, Resource, Source};
 use crate::context::{Context, ContextRef};
-use crate::plugins::connection::{CallError, Connection, Empty};
 use crate::plugins::{RegisterError, server};
+use skiff_cri::plugin::{CallError, Connection, Empty};
 
 const VERSION: &str = "v1beta1";
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -18,7 +18,7 @@ use crate::dra::{self, usage::ClaimedDevice};
 use crate::plugins::server;
 use crate::pods::manager::Pods;
 use skiff_base::service::Scope;
-use skiff_pod::spec::{Container, Pod, Role};
+use skiff_pod::spec::{Container, NodePod, Role};
 
 struct Lister {
     ctx: ContextRef,
@@ -60,7 +60,7 @@ async fn list(ctx: &Context, pods: &Pods, wanted: Option<&PodName>) -> PodList {
 }
 
 /// Blocks.
-fn of_pod(pod: &Pod, dir: &Path, resources: &Resources) -> PodResources {
+fn of_pod(pod: &NodePod, dir: &Path, resources: &Resources) -> PodResources {
     let assignments = records::read(dir);
     let claims = dra::records::read_own(dir);
 

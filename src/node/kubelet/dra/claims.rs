@@ -9,14 +9,14 @@ use super::proto::ClaimId;
 use super::records::{self, Record, Unreadable};
 use super::usage::claim_names;
 use crate::context::Context;
-use crate::node::facts::boot_id;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
+use skiff_base::platform::boot_id;
 use skiff_base::service::Scope;
 use skiff_object::Status;
 use skiff_object::kind::RESOURCE_CLAIM;
 use skiff_object::view::{ClaimName, ResourceClaim};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
@@ -50,7 +50,7 @@ struct PodClaims<'a> {
 }
 
 /// Asks neither the API nor a driver about claims that were prepared since the last boot.
-pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<Vec<Record>, ClaimError> {
+pub async fn prepare(ctx: &Context, pod: &NodePod) -> Result<Vec<Record>, ClaimError> {
     let names = claim_names(pod);
     if names.is_empty() {
         return Ok(Vec::new());
@@ -109,7 +109,7 @@ fn check_no_conflict(new: &Record, old: &Record) -> Result<(), ClaimError> {
 }
 
 /// The record of a claim that is not prepared yet.
-async fn fetch(ctx: &Context, pod: &Pod, name: &str) -> Result<Record, ClaimError> {
+async fn fetch(ctx: &Context, pod: &NodePod, name: &str) -> Result<Record, ClaimError> {
     let fetched = ctx.client.get(&RESOURCE_CLAIM, pod.namespace(), name).await;
     let object = fetched.map_err(|status| ClaimError::Fetch(name.into(), status.into()))?;
     let claim = object.view::<ResourceClaim>();

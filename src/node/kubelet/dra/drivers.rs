@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use super::proto::{ClaimId, Device, DeviceId, HealthReport, PrepareResponse, Request, UnprepareResponse};
 use crate::context::Context;
-use crate::plugins::connection::{CallError, Connection};
 use crate::plugins::{PluginInfo, RegisterError};
+use skiff_cri::plugin::{CallError, Connection};
 
 /// As upstream.
 const CALL_TIMEOUT: Duration = Duration::from_secs(45);

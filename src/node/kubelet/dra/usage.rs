@@ -10,7 +10,7 @@ use super::records::Record;
 use skiff_object::tree::json;
 use skiff_object::view::ClaimName;
 use skiff_object::{Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// A device of a claim, as one container has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,13 +24,13 @@ pub struct ClaimedDevice {
 }
 
 /// The claims of the pod, including the one for its extended resources.
-pub fn claim_names(pod: &Pod) -> Vec<ClaimName<'_>> {
+pub fn claim_names(pod: &NodePod) -> Vec<ClaimName<'_>> {
     let extended =
         pod.status.at("extendedResourceClaimStatus").map(|it| ClaimName::Generated(it.text("resourceClaimName")));
     pod.spec.resource_claims.iter().map(|entry| claim_name(pod, &entry.name)).chain(extended).collect()
 }
 
-fn claim_name<'a>(pod: &'a Pod, entry: &str) -> ClaimName<'a> {
+fn claim_name<'a>(pod: &'a NodePod, entry: &str) -> ClaimName<'a> {
     let given =
         pod.spec.resource_claims.iter().find(|it| it.name == entry).and_then(|it| it.resource_claim_name.as_deref());
     let status = pod.status.items("resourceClaimStatuses").iter().find(|status| status.text("name") == entry);
@@ -42,16 +42,16 @@ fn claim_name<'a>(pod: &'a Pod, entry: &str) -> ClaimName<'a> {
     }
 }
 
-fn mappings(pod: &Pod) -> &[Tree] {
+fn mappings(pod: &NodePod) -> &[Tree] {
     pod.status.items("extendedResourceClaimStatus.requestMappings")
 }
 
 /// Whether the pod gets the extended resource through a claim, and not from a device plugin.
-pub fn is_claimed(pod: &Pod, resource: &str) -> bool {
+pub fn is_claimed(pod: &NodePod, resource: &str) -> bool {
     mappings(pod).iter().any(|mapping| mapping.text("resourceName") == resource)
 }
 
-pub fn of_container(pod: &Pod, container: &str, records: &[Record]) -> Vec<ClaimedDevice> {
+pub fn of_container(pod: &NodePod, container: &str, records: &[Record]) -> Vec<ClaimedDevice> {
     let mut claimed = Vec::new();
     let mut add = |resource: &str, claim: &str, request: &str| {
         // Drivers may name a subrequest, containers only its parent.
@@ -111,7 +111,7 @@ mod tests {
     fn a_container_gets_the_devices_of_the_requests_that_it_names() {
         let using =
             |name: &str, claims: serde_json::Value| serde_json::json!({"name": name, "resources": {"claims": claims}});
-        let pod: Pod = serde_json::from_value(serde_json::json!({
+        let pod: NodePod = serde_json::from_value(serde_json::json!({
             "spec": {
                 "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "t"}],
                 "containers": [

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::rank::is_critical;
 use crate::cgroups::amounts::whole;
-use crate::cgroups::totals;
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
+use skiff_pod::totals;
 
 const NAME: &str = "ephemeral-storage";
 
@@ -26,7 +26,7 @@ impl LocalUse {
     }
 
     /// Without the emptyDir volumes that are in memory.
-    pub fn on_disk_bytes(&self, pod: &Pod) -> u64 {
+    pub fn on_disk_bytes(&self, pod: &NodePod) -> u64 {
         let is_in_memory = |volume: &&Volume| volume.empty_dir.as_ref().is_some_and(|dir| !dir.medium.is_empty());
         let in_memory = pod.spec.volumes.iter().filter(is_in_memory).filter_map(|one| self.empty_dirs.get(&one.name));
         self.total_bytes().saturating_sub(in_memory.sum())
@@ -34,18 +34,18 @@ impl LocalUse {
 }
 
 /// Whether the pod can be evicted for such limits, so that its usage must be measured.
-pub fn has_any(pod: &Pod) -> bool {
+pub fn has_any(pod: &NodePod) -> bool {
     let of_volumes = pod.spec.volumes.iter().any(|volume| size_limit(volume).is_some());
     (counts_layers(pod) || of_volumes) && !is_critical(pod)
 }
 
 /// Whether a limit of the pod includes writable layers. That of an emptyDir volume does not.
-pub(super) fn counts_layers(pod: &Pod) -> bool {
+pub(super) fn counts_layers(pod: &NodePod) -> bool {
     pod.all_containers().any(|(_, container)| container.resources.limits.contains_key(NAME))
 }
 
 /// The first exceeded limit, as the label for metrics and the eviction message.
-pub fn breach(pod: &Pod, used: &LocalUse) -> Option<(&'static str, String)> {
+pub fn breach(pod: &NodePod, used: &LocalUse) -> Option<(&'static str, String)> {
     let volume = pod.spec.volumes.iter().find_map(|volume| {
         let (text, limit) = size_limit(volume)?;
         let is_over = used.empty_dirs.get(&volume.name).is_some_and(|bytes| *bytes > limit);
@@ -58,7 +58,7 @@ pub fn breach(pod: &Pod, used: &LocalUse) -> Option<(&'static str, String)> {
 }
 
 /// The sum limits the pod only if all containers that keep running have a limit.
-fn of_pod(pod: &Pod, used: &LocalUse) -> Option<String> {
+fn of_pod(pod: &NodePod, used: &LocalUse) -> Option<String> {
     let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());
     if pod.spec.containers.iter().chain(sidecars).any(|container| whole(&container.resources.limits, NAME) <= 0) {
         return None;
@@ -70,7 +70,7 @@ fn of_pod(pod: &Pod, used: &LocalUse) -> Option<String> {
         .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {text}. "))
 }
 
-fn of_container(pod: &Pod, used: &LocalUse) -> Option<String> {
+fn of_container(pod: &NodePod, used: &LocalUse) -> Option<String> {
     pod.all_containers().find_map(|(_, container)| {
         let text = container.resources.limits.get(NAME)?;
         let limit = whole(&container.resources.limits, NAME).max(0) as u64;
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_limit_that_is_exceeded_is_named() {
-        let pod: Pod = serde_json::from_value(json!({"spec": {
+        let pod: NodePod = serde_json::from_value(json!({"spec": {
             "volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1Mi"}}],
             "containers": [{"name": "a", "resources": {"limits": {"ephemeral-storage": "5Mi"}}}, {"name": "b"}],
         }}))
@@ -105,7 +105,7 @@ mod tests {
             };
             breach(&pod, &used).map(|(_, message)| message)
         };
-        assert!(has_any(&pod) && !has_any(&Pod::default()));
+        assert!(has_any(&pod) && !has_any(&NodePod::default()));
         assert_eq!(check(5, 1), None);
         assert_eq!(check(6, 1).unwrap(), "Container a exceeded its local ephemeral storage limit \"5Mi\". ");
         assert_eq!(check(6, 2).unwrap(), "Usage of EmptyDir volume \"v\" exceeds the limit \"1Mi\". ");
@@ -114,14 +114,14 @@ mod tests {
     #[test]
     fn the_limit_of_a_volume_needs_no_writable_layers() {
         let spec = json!({"volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1Mi"}}], "containers": [{"name": "a"}]});
-        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"spec": spec})).unwrap();
         assert!(has_any(&pod) && !counts_layers(&pod));
     }
 
     #[test]
     fn a_pod_has_the_limits_of_its_sidecars_too_and_only_for_what_is_on_disk() {
         let resources = json!({"limits": {"ephemeral-storage": "5Mi"}});
-        let mut pod: Pod = serde_json::from_value(json!({"spec": {
+        let mut pod: NodePod = serde_json::from_value(json!({"spec": {
             "volumes": [{"name": "disk", "emptyDir": {}}, {"name": "ram", "emptyDir": {"medium": "Memory"}}],
             "initContainers": [{"name": "s", "restartPolicy": "Always", "resources": resources}],
             "containers": [{"name": "c", "resources": resources}],

@@ -20,7 +20,6 @@ use self::limits::LocalUse;
 use self::rank::{Candidate, Storage};
 use self::signals::{IMAGE_DISK, IMAGE_INODES, NODE_DISK, NODE_INODES, PIDS, Shared};
 use self::thresholds::{Met, Reading, Tracker};
-use super::cgroups::qos::QosClass;
 use super::context::{Context, ContextRef};
 use super::images::collect::Collector;
 use super::metrics::EVICTIONS;
@@ -28,12 +27,13 @@ use super::node::facts;
 use super::pods::manager::Pods;
 use super::pods::plan::Eviction;
 use super::pods::seen::Seen;
-use super::usage::disk::{Disk, size_of};
 use super::usage::{self, Layers, Used};
-use super::volumes::old_directories;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::disk::{Disk, size_of};
+use skiff_volumes::old_directories;
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Pause after an eviction, until the usage has changed.
@@ -182,7 +182,7 @@ impl Space {
     }
 }
 
-async fn until_freed(pods: &Pods, pod: &Pod, lacks_disk: bool) {
+async fn until_freed(pods: &Pods, pod: &NodePod, lacks_disk: bool) {
     while !is_freed(pods.find(pod.namespace(), pod.name()).map(|(_, seen)| seen).as_deref(), lacks_disk) {
         tokio::time::sleep(STOP_POLL_PERIOD).await;
     }
@@ -210,7 +210,7 @@ fn readings(ctx: &Context) -> Vec<Reading> {
 }
 
 /// Returns the evicted pod and its grace period.
-async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Duration)> {
+async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(NodePod, Duration)> {
     let shared = met.observed.shared();
     let signal = met.observed.threshold.signal.name;
     tracing::warn!(signal, available = met.observed.available, "eviction threshold met");
@@ -219,7 +219,7 @@ async fn evict_one(ctx: &Context, pods: &Pods, met: &Met) -> Option<(Pod, Durati
     if !met.is_soft
         && let Some(pod) = pods.hurry_eviction()
     {
-        return Some((Pod::clone(&pod), Duration::ZERO));
+        return Some((NodePod::clone(&pod), Duration::ZERO));
     }
 
     // A runtime that is short of PIDs or disk may be unable to answer. Priorities still tell which pod goes first.
@@ -287,12 +287,12 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) -> bool {
     has_evicted
 }
 
-fn of_pod<'a>(pod: &'a Pod, used: &'a [Used]) -> impl Iterator<Item = &'a Used> {
+fn of_pod<'a>(pod: &'a NodePod, used: &'a [Used]) -> impl Iterator<Item = &'a Used> {
     used.iter().filter(|one| one.uid == pod.uid())
 }
 
 /// Measures the pod's local storage, including memory-backed emptyDir volumes.
-pub async fn measure(ctx: &Context, pod: &Pod, used: &[Used]) -> LocalUse {
+pub async fn measure(ctx: &Context, pod: &NodePod, used: &[Used]) -> LocalUse {
     let logs = ctx.paths.pod_log_dir(pod.namespace(), pod.name(), pod.uid());
     let mut containers = Vec::new();
     for (_, container) in pod.all_containers() {
@@ -325,7 +325,7 @@ pub async fn measure(ctx: &Context, pod: &Pod, used: &[Used]) -> LocalUse {
     .await
 }
 
-fn empty_dir_of(ctx: &Context, pod: &Pod, volume: &str) -> PathBuf {
+fn empty_dir_of(ctx: &Context, pod: &NodePod, volume: &str) -> PathBuf {
     ctx.paths.volume(pod.uid(), "kubernetes.io~empty-dir", volume)
 }
 
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn the_hosts_file_and_termination_messages_count_as_ephemeral_storage() {
         let limited = serde_json::json!({"name": "c", "resources": {"limits": {"ephemeral-storage": "64Ki"}}});
-        let pod: Pod = serde_json::from_value(serde_json::json!({"spec": {"containers": [limited]}})).unwrap();
+        let pod: NodePod = serde_json::from_value(serde_json::json!({"spec": {"containers": [limited]}})).unwrap();
         // A file system that compresses would store zeros in no space.
         let content: Vec<u8> = (0..32_768u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
 

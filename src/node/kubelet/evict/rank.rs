@@ -8,15 +8,15 @@ use std::fmt::Write;
 use super::limits::LocalUse;
 use super::signals::{IMAGE_DISK, IMAGE_INODES, Shared, Signal, bytes};
 use crate::cgroups::amounts::whole;
-use crate::cgroups::totals;
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
-pub use skiff_pod::spec::CRITICAL_PRIORITY;
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::spec::CRITICAL_PRIORITY;
+use skiff_pod::spec::{Container, NodePod};
+use skiff_pod::totals;
 
 /// A running pod and its usage.
 pub struct Candidate<'a> {
-    pub pod: &'a Pod,
+    pub pod: &'a NodePod,
     pub used: Vec<&'a Used>,
     pub local: LocalUse,
     pub storage: Storage,
@@ -65,7 +65,7 @@ impl Candidate<'_> {
     }
 }
 
-pub(super) fn requested(pod: &Pod, shared: Shared) -> u64 {
+pub(super) fn requested(pod: &NodePod, shared: Shared) -> u64 {
     let name = match shared {
         Shared::Memory => "memory",
         Shared::Disk => "ephemeral-storage",
@@ -86,7 +86,7 @@ pub fn order<'a, 'b>(candidates: &'b [Candidate<'a>], shared: Shared) -> Vec<&'b
     ranked
 }
 
-pub fn is_critical(pod: &Pod) -> bool {
+pub fn is_critical(pod: &NodePod) -> bool {
     pod.priority() >= CRITICAL_PRIORITY
 }
 
@@ -137,7 +137,7 @@ pub(super) fn annotations(candidate: &Candidate, shared: Shared) -> Vec<(&'stati
 
 /// Name, usage and request of the containers that exceed their requests.
 fn excess_of_containers<'a>(candidate: &Candidate<'a>, shared: Shared) -> Vec<(&'a str, u64, u64)> {
-    let pod: &'a Pod = candidate.pod;
+    let pod: &'a NodePod = candidate.pod;
     let mut found = Vec::new();
     for container in pod.spec.containers.iter().chain(&pod.spec.init_containers) {
         let Some(uses) = uses_of(candidate, container, shared) else { continue };
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn candidate<'a>(pod: &'a Pod, used: &'a Used) -> Candidate<'a> {
+    fn candidate<'a>(pod: &'a NodePod, used: &'a Used) -> Candidate<'a> {
         Candidate {
             pod,
             used: vec![used],
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn exceeding_requests_ranks_before_low_priority() {
-        let pod = |name: &str, request: &str, priority: i64| -> Pod {
+        let pod = |name: &str, request: &str, priority: i64| -> NodePod {
             serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"priority": priority, "containers": [
                 {"name": "c", "resources": {"requests": {"memory": request}}}]}}))
             .unwrap()
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn only_what_is_on_the_short_disk_counts() {
-        let pod = Pod::default();
+        let pod = NodePod::default();
         let used = Used { disk_bytes: 70, ..Used::default() };
         let local = LocalUse { containers: [("c".to_owned(), 100)].into(), ..LocalUse::default() };
         let uses = |signal: &Signal, has_image_disk: bool| {
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_requests_and_the_memory_of_the_whole_pod_count() {
-        let pod = |name: &str, request: &str| -> Pod {
+        let pod = |name: &str, request: &str| -> NodePod {
             let spec = json!({"resources": {"requests": {"memory": request}}, "containers": [{"name": "c"}]});
             serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
         };
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(blame(&candidates[0], Shared::Memory), "");
     }
 
-    fn pod_with(spec: serde_json::Value) -> Pod {
+    fn pod_with(spec: serde_json::Value) -> NodePod {
         serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).unwrap()
     }
 
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn inodes_are_counted_on_the_disk_that_lacks_them() {
-        let pod = Pod::default();
+        let pod = NodePod::default();
         let used = Used { disk_inodes: 7, ..Used::default() };
         let local = LocalUse { inodes: 10, ..LocalUse::default() };
         let on_images = Candidate { local, storage: Storage::of(&IMAGE_INODES, true), ..candidate(&pod, &used) };

@@ -8,17 +8,17 @@ use std::time::Duration;
 use k8s_cri::v1::{Image, ImageFsInfoResponse, ImageSpec};
 
 pub use super::collection_policy::Policy;
-use super::reference::Reference;
 use crate::context::{Context, ContextRef};
 use crate::metrics;
 use crate::mutex::lock;
 use crate::pods::manager::Pods;
-use crate::usage::disk::Disk;
 use skiff_base::error::ErrorChain;
 use skiff_client::ObjectEvent;
 use skiff_cri::client::CriResult;
 use skiff_object::StringMap;
 use skiff_runtime::containerd::image::PAUSE_IMAGE;
+use skiff_runtime::images::reference::Reference;
+use skiff_volumes::disk::Disk;
 
 const PERIOD: Duration = Duration::from_secs(300);
 /// The default of [`Policy::high_percent`].
@@ -121,7 +121,7 @@ impl Collector {
             let names = |image: &&Image| volume.image.as_ref().is_some_and(|source| is_named(image, &source.reference));
             used.extend(images.iter().find(names).map(|image| image.id.clone()));
         }
-        let pinned = super::folder::pinned(&ctx.images);
+        let pinned = skiff_runtime::images::folder::pinned(&ctx.images);
         let is_pinned =
             |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|name| pinned.contains(name));
         used.extend(images.iter().filter(is_pinned).map(|image| image.id.clone()));

@@ -6,25 +6,26 @@
 pub mod collect;
 mod collection_policy;
 
-pub use skiff_runtime::images::*;
-
 use std::collections::HashMap;
 use std::sync::Mutex;
 
 use k8s_cri::v1::{Image, PodSandboxConfig};
 
-use self::auth::{Credential, PullSecret};
-use self::records::{Access, Known, SecretRef};
 use super::context::Context;
 use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
-use super::pods::backoff::{BackOff, go_duration};
+use super::pods::backoff::BackOff;
 use super::pods::plan::Waiting;
-use super::pods::sources;
 use crate::mutex::lock;
+use skiff_base::duration::show_secs as go_duration;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
 use skiff_object::{Status, Timestamp};
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::sources;
+use skiff_pod::sources::PullSecret;
+use skiff_pod::spec::{Container, NodePod};
+use skiff_runtime::images::auth::Credential;
+use skiff_runtime::images::records::{Access, Known, SecretRef};
+use skiff_runtime::images::{auth, peers, providers, pull, reference};
 use skiff_runtime::registries::ALIAS_DOMAIN;
 
 /// Shared by all workers of the node.
@@ -74,7 +75,7 @@ impl Images {
     pub async fn ensure(
         &self,
         ctx: &Context,
-        pod: &Pod,
+        pod: &NodePod,
         request: PullRequest<'_>,
         sandbox: &PodSandboxConfig,
     ) -> Result<Image, NoImage> {
@@ -128,7 +129,7 @@ impl Images {
     }
 
     /// Whether the pod may use a present image without pulling it.
-    async fn is_accessible(&self, ctx: &Context, pod: &Pod, name: &str, id: &str) -> bool {
+    async fn is_accessible(&self, ctx: &Context, pod: &NodePod, name: &str, id: &str) -> bool {
         let (result, is_accessible) = match ctx.images.pull_records.known(name, id) {
             // An interrupted pull from a rewriting mirror leaves an alias without a record.
             Ok(Known::Preloaded) if auth::split(name).0.ends_with(ALIAS_DOMAIN) => ("mustAuthenticate", false),
@@ -167,7 +168,7 @@ impl Images {
     async fn pull(
         &self,
         ctx: &Context,
-        pod: &Pod,
+        pod: &NodePod,
         request: PullRequest<'_>,
         sandbox: &PodSandboxConfig,
         asks_peers: bool,
@@ -223,7 +224,7 @@ impl Images {
     async fn try_credentials(
         &self,
         ctx: &Context,
-        pod: &Pod,
+        pod: &NodePod,
         name: &str,
         sandbox: &PodSandboxConfig,
     ) -> Result<Image, String> {
@@ -252,7 +253,7 @@ impl Images {
     }
 
     /// The pod's credentials for the image, the most specific first.
-    async fn credentials(&self, ctx: &Context, pod: &Pod, name: &str) -> Vec<Credential> {
+    async fn credentials(&self, ctx: &Context, pod: &NodePod, name: &str) -> Vec<Credential> {
         let mut lookups = Vec::new();
         for secret in skiff_pod::spec::container::names(&pod.spec.image_pull_secrets) {
             let found = sources::pull_secrets(&ctx.client, pod.namespace(), &[secret]).await;

@@ -1,4 +1,4 @@
-//! The log files of a node. All functions block, and none follows symbolic links: see [`super::dir_of`].
+//! The log files of a node. All functions block, and none follows symbolic links: see [`skiff_cri::logs::dir_of`].
 //!
 //! ```text
 //! NAMESPACE_POD_UID/CONTAINER/RESTART.log[.ROTATED]                 written by the container runtime

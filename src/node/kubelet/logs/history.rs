@@ -10,15 +10,15 @@ use tokio::time::{sleep, timeout};
 
 use super::files::{HISTORY, LogFile, LogFiles, PodId, PodRecord};
 pub use super::store::{Config, History, Limits};
-use crate::config::Paths;
 use crate::context::{Context, ContextRef};
 use crate::pods::manager::Pods;
 use crate::static_pods::mirror;
-use crate::usage::disk::Disk;
 use skiff_base::metrics::metrics;
 use skiff_base::service::Scope;
+use skiff_cri::paths::Paths;
 use skiff_object::kind::{NAMESPACE, POD};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::disk::Disk;
 
 const BYTES_DEFAULT: u64 = 256 << 20;
 /// The default size is smaller on a small file system, such as a tmpfs for `/var/log`.
@@ -37,12 +37,12 @@ metrics! { Kubelet:
     BYTES: Gauge = "skiff_log_history_bytes" [] "Size of the logs of deleted containers.";
 }
 
-pub fn id_of(pod: &Pod) -> Arc<PodId> {
+pub fn id_of(pod: &NodePod) -> Arc<PodId> {
     Arc::new(PodId { namespace: pod.namespace().into(), name: pod.name().into(), uid: pod.uid().into() })
 }
 
 /// Updates the pod's record on disk. `written` is the result of the last call.
-pub async fn record(ctx: &Context, pod: &Pod, written: &mut PodRecord) {
+pub async fn record(ctx: &Context, pod: &NodePod, written: &mut PodRecord) {
     if ctx.config.logging.is_none() || (!written.namespace_uid.is_empty() && written.labels == pod.metadata.labels) {
         return;
     }
@@ -60,7 +60,7 @@ pub async fn record(ctx: &Context, pod: &Pod, written: &mut PodRecord) {
     }
 }
 
-async fn namespace_uid(ctx: &Context, pod: &Pod) -> Option<String> {
+async fn namespace_uid(ctx: &Context, pod: &NodePod) -> Option<String> {
     let uid = ctx.client.get(&NAMESPACE, "", pod.namespace()).await.ok()?.meta().uid().to_owned();
     // If the pod still exists afterwards, that was its namespace and not a later one of the same name.
     let stored = ctx.client.get(&POD, pod.namespace(), pod.name()).await.ok()?;

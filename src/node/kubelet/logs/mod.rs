@@ -11,7 +11,7 @@ mod store;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-pub use skiff_cri::logs::{dir_of, line, open, read};
+use skiff_cri::logs::{line, open};
 
 /// The end of a log: at most `lines_max` lines and `bytes_max` bytes.
 pub fn tail(path: &str, lines_max: usize, bytes_max: usize) -> String {

@@ -35,7 +35,7 @@ pub async fn run(ctx: ContextRef, pods: std::sync::Arc<Pods>) {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 let aside = set_aside_name(&name, ctx.now());
                 let moved = |from: &str, to: &str| {
-                    let dir = super::dir_of(path)?;
+                    let dir = skiff_cri::logs::dir_of(path)?;
                     fs::rename(dir.at(from)?, dir.at(to)?).map(|()| dir)
                 };
                 let dir = match moved(&name, &aside) {
@@ -69,7 +69,7 @@ enum Need {
 }
 
 fn need_of(path: &Path, bytes_max: u64) -> Need {
-    match super::open(path).and_then(|log| log.metadata()) {
+    match skiff_cri::logs::open(path).and_then(|log| log.metadata()) {
         Ok(meta) if meta.len() > bytes_max => Need::Rotation,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Need::Reopening,
         _ => Need::Nothing,

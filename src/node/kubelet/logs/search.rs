@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::files::{LogFile, LogFiles, PodId};
-use super::line::{self, Entry, JOINED_BYTES_MAX, Stream};
+use skiff_cri::logs::line::{self, Entry, JOINED_BYTES_MAX, Stream};
 use skiff_object::Timestamp;
 use skiff_object::log_search::{Line, Page, PageBuilder, Position, Query, nanos};
 

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use crate::cgroups::huge_pages::HugePages;
-pub use skiff_base::platform::boot_id;
+use skiff_base::platform::boot_id;
 use skiff_object::StringMap;
 use skiff_object::Tree;
 use skiff_object::tree::json;
+use skiff_pod::huge_pages::HugePages;
 
 const PID_MAX: &str = "/proc/sys/kernel/pid_max";
 const THREADS_MAX: &str = "/proc/sys/kernel/threads-max";

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Obstacle;
-use crate::config::{Config, DEFAULT_DATA_DIR};
+use crate::config::Config;
+use skiff_cri::paths::DEFAULT_DATA_DIR;
 
 pub const ROOT: &str = "/proc/sys";
 const CHECK_PERIOD: Duration = Duration::from_secs(10);

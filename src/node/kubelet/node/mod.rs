@@ -28,7 +28,7 @@ use self::status::{Pressure, Readiness};
 use super::config::Config;
 use super::devices;
 use super::evict::pressure::Pressures;
-use super::pods::make::names::POD_UID;
+use super::pods::make::names;
 use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
@@ -37,7 +37,7 @@ use skiff_cri::client::Cri;
 use skiff_object::kind::NODE;
 use skiff_object::tree::json;
 use skiff_object::view::Reference;
-use skiff_object::{Reason, Status, StringMap, Timestamp, Tree, TreePath};
+use skiff_object::{Reason, Status, Timestamp, Tree, TreePath};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// Poll interval while the node is not ready.
@@ -151,7 +151,9 @@ impl Node {
     async fn was_ready(&self) -> bool {
         let found = self.client.find(&NODE, "", &self.config.node_name).await.ok().flatten();
         found.is_some_and(|node| {
-            node.tree().at("status").is_some_and(|status| readiness::was_ready(status, &facts::boot_id()))
+            node.tree()
+                .at("status")
+                .is_some_and(|status| readiness::was_ready(status, &skiff_base::platform::boot_id()))
         })
     }
 
@@ -217,7 +219,7 @@ impl Node {
 
         if tracked.listing.is_check_due(self.clock.elapsed()) {
             // No container has this label, so the answer is small.
-            let labels = StringMap::from([(POD_UID.to_owned(), "none".to_owned())]);
+            let labels = names::of_pod("none");
             let listed = tokio::time::timeout(LOOK_PERIOD, cri.containers(&labels)).await;
             tracked.listing.record(matches!(listed, Ok(Ok(_))), self.clock.elapsed());
         }

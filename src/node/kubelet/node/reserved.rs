@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use super::facts::Facts;
 use crate::cgroups::amounts::{ResourceConfig, cpu_shares, millis, whole};
-use crate::cgroups::huge_pages::HugePages;
 use crate::evict::signals::{MEMORY, NODE_DISK, Signal, Threshold};
 use crate::evict::thresholds::is_off;
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
+use skiff_pod::huge_pages::HugePages;
 
 /// `kubeReserved`, `systemReserved` and `evictionHard`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,6 @@ use super::facts::meminfo;
 use super::reserved::Reserved;
 use crate::config::Config;
 use crate::evict::signals::{MEMORY, ThresholdValue};
-use skiff_runtime::containerd::runtimes::RUNC;
 use skiff_runtime::defaults::Defaults;
 
 /// Upstream's default.
@@ -49,7 +48,7 @@ pub struct Given {
 impl Given {
     /// `handler`, unless it is only the flag's default and the node is free to choose.
     pub fn runtime(self, handler: &'static str) -> Option<&'static str> {
-        (self.default_runtime || handler != RUNC).then_some(handler)
+        self.default_runtime.then_some(handler)
     }
 }
 

@@ -10,9 +10,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use crate::config::Config;
-use crate::volumes::mounts;
 use skiff_cri::paths::DEFAULT_DATA_DIR;
 use skiff_cri::usual_paths::{self, Link};
+use skiff_volumes::mounts;
 
 pub const USUAL_ROOT: &str = "/var/lib/kubelet";
 /// Relative, so that it also works where a container has mounted the host's root.

@@ -6,8 +6,6 @@ mod authority;
 pub mod layout;
 pub mod server;
 
-pub use skiff_cri::plugin as connection;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -19,12 +17,12 @@ use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 
-pub use self::connection::REGISTRY;
-use self::connection::{CallError, Connection, Empty};
 use crate::context::Context;
 use crate::{csi, devices, dra};
 use skiff_base::backoff::Backoff;
 use skiff_base::watch::{Watch, WatchFlags};
+pub use skiff_cri::plugin::REGISTRY;
+use skiff_cri::plugin::{CallError, Connection, Empty};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A socket exists a moment before it listens.
@@ -74,7 +72,7 @@ pub enum RegisterError {
     #[error("cannot offer the resource {0:?}: {1}")]
     Resource(String, &'static str),
     #[error(transparent)]
-    Node(#[from] csi::node_info::PublishError),
+    Node(#[from] skiff_volumes::csi::node_info::PublishError),
 }
 
 /// Tells a socket from a new one at the same path: inode, and time of creation.
@@ -141,7 +139,7 @@ fn scan(dir: &Path, depth: usize, watch: &mut Watch, sockets: &mut BTreeMap<Path
 async fn register_patiently(ctx: &Context, socket: PathBuf) {
     for failures in 1.. {
         let Err(error) = register(ctx, &socket).await else {
-            csi::allocatable::monitor(&ctx.volumes, &socket).await;
+            skiff_volumes::csi::allocatable::monitor(&ctx.volumes, &socket).await;
             return dra::drivers::monitor(ctx, &socket).await;
         };
         unregister(ctx, &socket);

@@ -4,15 +4,15 @@ use super::make::security::needs_apparmor;
 use super::plan::Waiting;
 use super::sysctls::{self, SysctlPattern};
 use super::user_namespace::UserNamespaceError;
-use crate::cgroups::qos::QosClass;
-use crate::cgroups::totals;
 use crate::dra;
 use crate::evict::rank::is_critical;
 use crate::node::status::Pressure;
 use skiff_object::sums::{Sum, add};
 use skiff_object::view::{Taint, node_matches, untolerated};
 use skiff_object::{StringMap, Tree};
-use skiff_pod::spec::{Pod, PodSpec};
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::{NodePod, PodSpec};
+use skiff_pod::totals;
 
 /// State of the node for pod admission.
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ pub struct Node<'a> {
     pub taints: &'a [Taint],
     pub allocatable: &'a StringMap,
     /// Pods of this node that are not terminated.
-    pub others: &'a [&'a Pod],
+    pub others: &'a [&'a NodePod],
     pub pods_max: u32,
     pub unsafe_sysctls: &'a [SysctlPattern],
     pub pressure: Pressure,
@@ -38,7 +38,7 @@ pub struct Node<'a> {
 pub const AFFINITY: &str = "NodeAffinity";
 
 /// Pods that are never admitted: predicate, reason and message.
-type Foreign = (fn(&Pod) -> bool, &'static str, &'static str);
+type Foreign = (fn(&NodePod) -> bool, &'static str, &'static str);
 const FOREIGN: &[Foreign] = &[
     (
         |pod| pod.metadata.labels.get("kubernetes.io/os").is_some_and(|os| os != "linux"),
@@ -53,7 +53,7 @@ const FOREIGN: &[Foreign] = &[
 ];
 
 /// Checks in upstream's order. `Err` is the status of the rejected pod.
-pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
+pub fn admit(pod: &NodePod, node: &Node) -> Result<(), Waiting> {
     if let Some(condition) = unbearable(pod, node.pressure) {
         return Err(Waiting::new("Evicted", format!("The node had condition: [{condition}]. ")));
     }
@@ -92,7 +92,7 @@ pub fn admit(pod: &Pod, node: &Node) -> Result<(), Waiting> {
 }
 
 /// Checks the pod's requests against Node Allocatable.
-pub fn has_room(pod: &Pod, node: &Node) -> Result<(), Waiting> {
+pub fn has_room(pod: &NodePod, node: &Node) -> Result<(), Waiting> {
     if node.others.len() as u32 >= node.pods_max {
         return Err(short_of("pods", 1, node.others.len() as i64, i64::from(node.pods_max)));
     }
@@ -115,7 +115,7 @@ pub fn has_room(pod: &Pod, node: &Node) -> Result<(), Waiting> {
 }
 
 /// The sum of the pods' requests.
-pub fn requests_of(pods: &[&Pod]) -> Sum {
+pub fn requests_of(pods: &[&NodePod]) -> Sum {
     let mut sum = Sum::new();
     pods.iter().for_each(|pod| add(&mut sum, &totals::requests(&pod.spec)));
     sum
@@ -128,7 +128,7 @@ pub fn count(sum: &Sum, name: &str) -> i64 {
 }
 
 /// The node's conditions, if they prevent admission. Critical pods are always admitted.
-fn unbearable(pod: &Pod, pressure: Pressure) -> Option<String> {
+fn unbearable(pod: &NodePod, pressure: Pressure) -> Option<String> {
     let taint =
         Taint { key: "node.kubernetes.io/memory-pressure".into(), effect: "NoSchedule".into(), ..Taint::default() };
     let is_tolerant = pod.spec.tolerations.iter().any(|toleration| toleration.tolerates(&taint));
@@ -191,7 +191,7 @@ mod tests {
     use serde_json::json;
     use skiff_object::view::Toleration;
 
-    fn pod(spec: serde_json::Value) -> Pod {
+    fn pod(spec: serde_json::Value) -> NodePod {
         serde_json::from_value(json!({"spec": spec})).unwrap()
     }
 
@@ -300,7 +300,7 @@ mod tests {
         let others = [&wanting("cpu", "600m")];
         let allocatable = StringMap::from([("cpu", "1"), ("example.com/gpu", "1")]);
         let node = Node { allocatable: &allocatable, others: &others, ..Node::empty() };
-        let refusal = |pod: &Pod, node: &Node| {
+        let refusal = |pod: &NodePod, node: &Node| {
             let message = has_room(pod, node).unwrap_err().message;
             message.strip_prefix("Node didn't have enough resource: ").unwrap().to_owned()
         };
@@ -308,7 +308,10 @@ mod tests {
         assert_eq!(refusal(&wanting("cpu", "401m"), &node), "cpu, requested: 401, used: 600, capacity: 1000");
         assert!(refusal(&wanting("example.com/gpu", "2"), &node).ends_with("gpu, requested: 2, used: 0, capacity: 1"));
         assert!(refusal(&wanting("kubernetes.io/unknown", "1"), &node).ends_with("capacity: 0"));
-        assert_eq!(refusal(&Pod::default(), &Node { pods_max: 1, ..node }), "pods, requested: 1, used: 1, capacity: 1");
+        assert_eq!(
+            refusal(&NodePod::default(), &Node { pods_max: 1, ..node }),
+            "pods, requested: 1, used: 1, capacity: 1"
+        );
     }
 
     #[test]
@@ -318,7 +321,7 @@ mod tests {
         for pressure in
             [Pressure { disk: true, ..none }, Pressure { pids: true, ..none }, Pressure { memory: true, ..none }]
         {
-            assert!(unbearable(&Pod::default(), pressure).is_some());
+            assert!(unbearable(&NodePod::default(), pressure).is_some());
             assert_eq!(unbearable(&critical, pressure), None);
         }
     }

@@ -1,11 +1,11 @@
 //! Allocation of resized pods: the new resources if they fit, else the previous ones. Pure.
 
 use super::admit::{count, short_of};
-use crate::cgroups::totals;
 use skiff_object::sums::{Sum, add, raise};
 use skiff_object::tree::{Tree, from_tree};
 use skiff_object::{StringMap, TreePath};
-use skiff_pod::spec::{Container, Pod, Resources};
+use skiff_pod::spec::{Container, NodePod, Resources};
+use skiff_pod::totals;
 
 /// The condition `PodResizePending`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,13 +18,13 @@ pub struct Pending {
 /// Returns `desired` with the resources to run it with. `allocated` is the pod with its current resources.
 /// `is_pinned`: it has or would get CPUs of its own.
 pub fn allocate(
-    asked: Pod,
-    held: &Pod,
-    others: &[&Pod],
+    asked: NodePod,
+    held: &NodePod,
+    others: &[&NodePod],
     allocatable: &StringMap,
     is_pinned: bool,
-) -> (Pod, Option<Pending>) {
-    let resources = |pod: &Pod| -> Vec<Resources> {
+) -> (NodePod, Option<Pending>) {
+    let resources = |pod: &NodePod| -> Vec<Resources> {
         containers(pod).map(|one| &one.resources).chain(&pod.spec.resources).cloned().collect()
     };
     if resources(&asked) == resources(held) {
@@ -43,7 +43,7 @@ pub fn allocate(
     }
 }
 
-fn obstacle(asked: &Pod, held: &Pod, others: &[&Pod], allocatable: &StringMap) -> Option<Pending> {
+fn obstacle(asked: &NodePod, held: &NodePod, others: &[&NodePod], allocatable: &StringMap) -> Option<Pending> {
     let requests = totals::requests(&asked.spec);
     let all_used = still_held(others);
     for name in ["cpu", "memory"] {
@@ -67,7 +67,7 @@ fn obstacle(asked: &Pod, held: &Pod, others: &[&Pod], allocatable: &StringMap) -
 }
 
 /// The requests of pods. What one gives up is free when its status says so.
-fn still_held(pods: &[&Pod]) -> Sum {
+fn still_held(pods: &[&NodePod]) -> Sum {
     let mut sum = Sum::new();
     for pod in pods {
         let mut requests = totals::requests(&pod.spec);
@@ -77,12 +77,12 @@ fn still_held(pods: &[&Pod]) -> Sum {
     sum
 }
 
-fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+fn containers(pod: &NodePod) -> impl Iterator<Item = &Container> {
     pod.spec.containers.iter().chain(&pod.spec.init_containers)
 }
 
 /// Copies the resources of `allocated` to `pod`.
-fn with_resources(mut pod: Pod, held: &Pod) -> Pod {
+fn with_resources(mut pod: NodePod, held: &NodePod) -> NodePod {
     let spec = &mut pod.spec;
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
         if let Some(old) = containers(held).find(|old| old.name == container.name) {
@@ -94,7 +94,7 @@ fn with_resources(mut pod: Pod, held: &Pod) -> Pod {
 }
 
 /// Restores the allocation of a running pod from its status, after a restart of the kubelet.
-pub fn held_by_status(pod: &Pod) -> Pod {
+pub fn held_by_status(pod: &NodePod) -> NodePod {
     let mut held = pod.clone();
     let lists = ["containerStatuses", "initContainerStatuses"];
     let statuses = lists.iter().filter_map(|list| pod.status.get(list)?.as_array()).flatten();
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn pod(cpu: &str) -> Pod {
+    fn pod(cpu: &str) -> NodePod {
         let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu}}});
         let status = json!({"containerStatuses": [
             {"name": "c", "containerID": "x://1", "resources": {"requests": {"cpu": "250m"}}}]});
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_newer_process_goes_by_the_status() {
         assert_eq!(&held_by_status(&pod("2")).spec.containers[0].resources.requests["cpu"], "250m");
-        let of_pod: Pod = serde_json::from_value(json!({
+        let of_pod: NodePod = serde_json::from_value(json!({
             "spec": {"resources": {"limits": {"cpu": "2"}}},
             "status": {"phase": "Running", "resources": {"limits": {"cpu": "1", "memory": "1Gi"}}},
         }))

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-pub use skiff_base::duration::show_secs as go_duration;
 use skiff_object::Timestamp;
 
 const FIRST: Duration = Duration::from_secs(10);

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::downward::{self, OnNode};
 use super::env_file::Files;
 use super::expand::{Budget, TooLarge};
-use super::sources::{Entries, Sources};
 use skiff_object::view::Service;
+use skiff_pod::downward::{self, OnNode};
+use skiff_pod::sources::{Entries, Sources};
 use skiff_pod::spec::container::{EnvSource, KeyRef};
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::spec::{Container, NodePod};
 
 pub type Env = BTreeMap<String, String>;
 
@@ -38,7 +38,7 @@ pub enum EnvError {
 
 /// Builds the environment of `container`. `services` are Service variables, `files` the values of `fileKeyRef`.
 pub fn environment(
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     services: &Env,
     sources: &Sources,
@@ -100,7 +100,7 @@ fn add_all(env: &mut Env, prefix: &str, entries: &Entries, budget: &mut Budget) 
 
 /// `None` if an optional reference does not exist: the variable is omitted.
 fn value_from(
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     source: &EnvSource,
     sources: &Sources,
@@ -197,7 +197,7 @@ mod tests {
     use serde_json::json;
     use skiff_pod::spec::container::FileKeyRef;
 
-    fn pod(env: serde_json::Value) -> Pod {
+    fn pod(env: serde_json::Value) -> NodePod {
         serde_json::from_value(json!({
             "metadata": {"name": "p", "namespace": "ns"},
             "spec": {"containers": [{"name": "c", "env": env}]}

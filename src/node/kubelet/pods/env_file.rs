@@ -8,9 +8,9 @@ use std::path::Path;
 
 use super::env::EnvError;
 use crate::pods::expand::Budget;
-use crate::volumes::{Mounted, subpath};
 use skiff_pod::spec::Container;
 use skiff_pod::spec::container::FileKeyRef;
+use skiff_volumes::{Mounted, subpath};
 
 /// Maximum file size, since containers write these files.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -8,8 +8,7 @@ use super::seen::Seen;
 use crate::cgroups::tree::kill_all_in;
 use crate::context::Context;
 use skiff_cri::client::CriError;
-use skiff_object::StringMap;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HiddenError {
@@ -22,7 +21,7 @@ pub(super) enum HiddenError {
 }
 
 /// Succeeds only if the container `name` may start. A killed process may take long to end, so the caller has to ask again.
-pub(super) async fn make_way(ctx: &Context, pod: &Pod, name: &str, seen: &Seen) -> Result<(), HiddenError> {
+pub(super) async fn make_way(ctx: &Context, pod: &NodePod, name: &str, seen: &Seen) -> Result<(), HiddenError> {
     let Some(cgroups) = &ctx.cgroups else { return Ok(()) };
     let mut hidden = cgroups.running_containers(pod.uid());
     hidden.retain(|id, _| seen.instance(id).is_none() && seen.sandboxes.iter().all(|sandbox| sandbox.id != *id));
@@ -31,7 +30,7 @@ pub(super) async fn make_way(ctx: &Context, pod: &Pod, name: &str, seen: &Seen) 
     }
 
     // `seen` lacks what has started since. The runtime lists a container before that has a cgroup.
-    let labels = StringMap::from([(names::POD_UID.to_owned(), pod.uid().to_owned())]);
+    let labels = names::of_pod(pod.uid());
     for listed in ctx.cri.containers(&labels).await? {
         if hidden.remove(&listed.id).is_some() && listed.metadata.is_some_and(|metadata| metadata.name == name) {
             return Err(HiddenError::Found);

@@ -7,14 +7,14 @@ use crate::metrics::HOOKS_WITHOUT_TLS;
 use crate::probes::http::Request;
 use crate::probes::run::http_request;
 use skiff_pod::spec::container::Handler;
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::spec::{Container, NodePod};
 
 const USER_AGENT: &str = concat!("kube-lifecycle/1.", skiff_base::kubernetes_minor!());
 
 /// Runs a hook with a timeout. `Err` is the message for events and statuses.
 pub async fn run(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     container_id: &str,
     pod_ip: &str,
@@ -60,7 +60,7 @@ pub async fn run(
 }
 
 /// As upstream: retry over HTTP if an HTTPS hook reaches a server without TLS.
-async fn without_tls(ctx: &Context, pod: &Pod, mut request: Request, limit: Duration) -> Result<(), String> {
+async fn without_tls(ctx: &Context, pod: &NodePod, mut request: Request, limit: Duration) -> Result<(), String> {
     request.is_https = false;
     request.headers.retain(|header| !header.name.eq_ignore_ascii_case("Authorization"));
     let host = request.authority();

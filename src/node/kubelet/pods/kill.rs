@@ -15,7 +15,7 @@ use super::plan::KillReason;
 use super::seen::{Instance, Seen};
 use crate::context::Context;
 use skiff_cri::client::CriError;
-use skiff_pod::spec::{Container, Handler, Pod, Role};
+use skiff_pod::spec::{Container, Handler, NodePod, Role};
 
 /// Minimum grace period after the preStop hook.
 const GRACE_SECONDS_MIN: i64 = 2;
@@ -24,7 +24,7 @@ const GRACE_SECONDS_MIN: i64 = 2;
 ///
 /// All preStop hooks run concurrently. A sidecar is stopped when the main containers and all later sidecars have
 /// exited, or the grace period is over.
-pub async fn pod(ctx: &Context, pod: &Pod, seen: &Seen, grace_seconds: i64) -> Result<(), CriError> {
+pub async fn pod(ctx: &Context, pod: &NodePod, seen: &Seen, grace_seconds: i64) -> Result<(), CriError> {
     let _thawed = ctx.cgroups.as_ref().map(|cgroups| cgroups.freezer().stopping(pod.uid()));
     let live = to_stop(seen);
     let running = watch::Sender::new(live.iter().map(|one| one.name.clone()).collect::<BTreeSet<_>>());
@@ -74,7 +74,7 @@ impl Turn {
 }
 
 /// The containers that must exit before `name`. Only sidecars wait.
-fn stopped_before(pod: &Pod, name: &str) -> Vec<String> {
+fn stopped_before(pod: &NodePod, name: &str) -> Vec<String> {
     let inits = &pod.spec.init_containers;
     let Some(at) = inits.iter().position(|one| one.name == name && one.is_sidecar()) else {
         return Vec::new();
@@ -86,7 +86,7 @@ fn stopped_before(pod: &Pod, name: &str) -> Vec<String> {
 /// Stops a container. Failures are recorded as events, and the worker retries.
 pub async fn container(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     instance: &Instance,
     seen: &Seen,
     grace_seconds: i64,
@@ -103,7 +103,7 @@ pub async fn container(
 }
 
 /// Stops the container `id`, which has just been started, because its postStart hook has failed.
-pub async fn after_failed_hook(ctx: &Context, pod: &Pod, spec: &Container, id: &str, seen: &Seen) {
+pub async fn after_failed_hook(ctx: &Context, pod: &NodePod, spec: &Container, id: &str, seen: &Seen) {
     ctx.record_event(pod, Some(&spec.name), false, "Killing", "FailedPostStartHook".into());
     stop(ctx, pod, Target { id, spec, is_running: true }, seen, pod.grace_seconds(), None).await;
 }
@@ -114,7 +114,7 @@ struct Target<'a> {
     is_running: bool,
 }
 
-async fn stop(ctx: &Context, pod: &Pod, target: Target<'_>, seen: &Seen, grace_seconds: i64, turn: Option<Turn>) {
+async fn stop(ctx: &Context, pod: &NodePod, target: Target<'_>, seen: &Seen, grace_seconds: i64, turn: Option<Turn>) {
     let _thawed = ctx.cgroups.as_ref().map(|cgroups| cgroups.freezer().stopping(pod.uid()));
     let Target { id, spec, is_running } = target;
     let began = ctx.clock.elapsed();
@@ -159,7 +159,7 @@ fn hook_limit(hook: &Handler, grace_seconds: i64) -> Duration {
     Duration::from_secs(grace_seconds.saturating_add(overrun).unsigned_abs())
 }
 
-fn message(pod: &Pod, role: Role, spec: &Container, why: Option<KillReason>) -> String {
+fn message(pod: &NodePod, role: Role, spec: &Container, why: Option<KillReason>) -> String {
     let kind = if role == Role::Init { "Init container" } else { "Container" };
     let name = &spec.name;
     let what = match why {
@@ -192,7 +192,7 @@ mod tests {
             "initContainers": [sidecar("s1"), {"name": "i"}, sidecar("s2")],
             "containers": [{"name": "c"}],
         });
-        let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({ "spec": spec })).unwrap();
         let before = |name: &str| stopped_before(&pod, name);
         assert_eq!(before("s1"), ["c", "s2"]);
         assert_eq!(before("s2"), ["c"]);

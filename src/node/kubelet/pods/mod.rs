@@ -25,5 +25,3 @@ pub mod status;
 pub mod sysctls;
 pub mod user_namespace;
 pub mod worker;
-
-pub use skiff_pod::{downward, sources};

@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 
 use crate::context::Context;
-use crate::volumes::claims::claim_name;
 use skiff_client::outage::is_outage;
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::view::AUTONOMOUS_LABEL;
 use skiff_object::{Status, Tree, TreePath, view};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::claims::claim_name;
 
 /// In the pod's directory.
 const ENDED_FILE: &str = "ended";
@@ -36,7 +36,7 @@ struct Facts {
 }
 
 /// Fails with the reason if the pod may not start now.
-pub async fn confirm(ctx: &Context, pod: &Pod) -> Result<(), String> {
+pub async fn confirm(ctx: &Context, pod: &NodePod) -> Result<(), String> {
     let snap = ctx.cache.snapshot();
     let Some(known) = snap.object(&POD.key(pod.namespace(), pod.name())).filter(|_| !pod.is_static) else {
         return Ok(());
@@ -66,7 +66,7 @@ pub async fn confirm(ctx: &Context, pod: &Pod) -> Result<(), String> {
 }
 
 /// Remembers an end that the API does not know.
-pub fn note_end(ctx: &Context, pod: &Pod) {
+pub fn note_end(ctx: &Context, pod: &NodePod) {
     let file = ended_file(ctx, pod);
     if !file.exists()
         && let Err(error) = skiff_base::fs::write_atomic(&file, b"", 0o600)
@@ -75,7 +75,7 @@ pub fn note_end(ctx: &Context, pod: &Pod) {
     }
 }
 
-fn ended_file(ctx: &Context, pod: &Pod) -> PathBuf {
+fn ended_file(ctx: &Context, pod: &NodePod) -> PathBuf {
     ctx.paths.pod(pod.uid()).join(ENDED_FILE)
 }
 
@@ -91,7 +91,7 @@ fn needs_server(facts: &Facts) -> Option<&'static str> {
     .find_map(|(holds, why)| holds.then_some(why))
 }
 
-async fn volumes(ctx: &Context, pod: &Pod) -> Vec<Data> {
+async fn volumes(ctx: &Context, pod: &NodePod) -> Vec<Data> {
     let mut all = Vec::new();
     for volume in &pod.spec.volumes {
         if volume.nfs.is_some() || volume.iscsi.is_some() || volume.csi.is_some() {
@@ -105,7 +105,7 @@ async fn volumes(ctx: &Context, pod: &Pod) -> Vec<Data> {
     all
 }
 
-async fn bound_volume(ctx: &Context, pod: &Pod, claim: &str) -> Result<Tree, Status> {
+async fn bound_volume(ctx: &Context, pod: &NodePod, claim: &str) -> Result<Tree, Status> {
     let claim = ctx.client.get(&PERSISTENT_VOLUME_CLAIM, pod.namespace(), claim).await?.tree();
     match claim.text("spec.volumeName") {
         "" => Err(Status::bad_request("the claim is not bound")),

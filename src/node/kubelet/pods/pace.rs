@@ -24,7 +24,7 @@ use crate::node::sizing::Sizing;
 use crate::usage::memory::room_in;
 use skiff_base::clock::ClockRef;
 use skiff_object::Timestamp;
-use skiff_pod::spec::{CRITICAL_PRIORITY, Container, Pod};
+use skiff_pod::spec::{CRITICAL_PRIORITY, Container, NodePod};
 
 /// Of the container's status, the Event and the node's problem.
 pub const REASON: &str = "WaitingForMemory";
@@ -131,19 +131,19 @@ impl Pace {
     }
 
     /// Waits for the turn of the pod's sandbox. `None` if there is no room. Cancel-safe.
-    pub async fn sandbox(&self, pod: &Pod) -> Option<Turn<'_>> {
+    pub async fn sandbox(&self, pod: &NodePod) -> Option<Turn<'_>> {
         self.turn(pod, Start::Sandbox, CLAIM_BYTES_MIN).await
     }
 
     /// As [`Self::sandbox`], for a container.
-    pub async fn container(&self, pod: &Pod, container: &Container, seen: &Seen) -> Option<Turn<'_>> {
+    pub async fn container(&self, pod: &NodePod, container: &Container, seen: &Seen) -> Option<Turn<'_>> {
         let start = Start::of(container, seen);
         let requested = whole(&container.resources.requests, "memory").unsigned_abs();
         self.turn(pod, start, requested.clamp(CLAIM_BYTES_MIN, CLAIM_BYTES_MAX)).await
     }
 
     /// Renews the refusal of the pod if there is still no room for a container, which saves pulling its image again.
-    pub fn renew_refusal(&self, pod: &Pod, container: &Container, seen: &Seen) -> bool {
+    pub fn renew_refusal(&self, pod: &NodePod, container: &Container, seen: &Seen) -> bool {
         if Start::of(container, seen) == Start::Restart {
             return false;
         }
@@ -165,7 +165,7 @@ impl Pace {
     }
 
     /// Whether the pod waits for its sandbox, so that evicting it would free nothing.
-    pub fn holds_back(&self, pod: &Pod) -> bool {
+    pub fn holds_back(&self, pod: &NodePod) -> bool {
         lock(&self.queue).refusals.get(pod.uid()).is_some_and(|refusal| refusal.place.start == Start::Sandbox)
     }
 
@@ -186,7 +186,7 @@ impl Pace {
         self.changed.notified()
     }
 
-    async fn turn(&self, pod: &Pod, start: Start, bytes: u64) -> Option<Turn<'_>> {
+    async fn turn(&self, pod: &NodePod, start: Start, bytes: u64) -> Option<Turn<'_>> {
         let place = lock(&self.queue).join(pod.priority(), start);
         let turn = Turn { pace: self, place };
         loop {

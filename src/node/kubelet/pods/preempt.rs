@@ -3,20 +3,21 @@
 use std::cmp::Reverse;
 
 use super::admit::{Node, count, has_room};
-use crate::cgroups::qos::QosClass;
-use crate::cgroups::totals;
 use crate::evict::rank::is_critical;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
+use skiff_pod::totals;
 
 /// None if the pod fits already, or would not fit even without them.
-pub fn victims<'a>(pod: &Pod, node: &Node<'a>) -> Vec<&'a Pod> {
-    let fits = |others: &[&Pod]| has_room(pod, &Node { others, ..*node }).is_ok();
+pub fn victims<'a>(pod: &NodePod, node: &Node<'a>) -> Vec<&'a NodePod> {
+    let fits = |others: &[&NodePod]| has_room(pod, &Node { others, ..*node }).is_ok();
     if fits(node.others) {
         return Vec::new();
     }
 
-    let is_lower = |other: &Pod| other.spec.priority.zip(pod.spec.priority).is_some_and(|(theirs, own)| theirs < own);
-    let (mut candidates, mut staying): (Vec<&Pod>, Vec<&Pod>) =
+    let is_lower =
+        |other: &NodePod| other.spec.priority.zip(pod.spec.priority).is_some_and(|(theirs, own)| theirs < own);
+    let (mut candidates, mut staying): (Vec<&NodePod>, Vec<&NodePod>) =
         node.others.iter().copied().partition(|other| !is_critical(other) || (is_lower(other) && !other.is_static));
     if !fits(&staying) {
         return Vec::new();
@@ -43,7 +44,7 @@ mod tests {
 
     use super::*;
 
-    fn pod(name: &str, cpu: &str, is_guaranteed: bool, priority: i64) -> Pod {
+    fn pod(name: &str, cpu: &str, is_guaranteed: bool, priority: i64) -> NodePod {
         let amounts = json!({"cpu": cpu, "memory": "1Mi"});
         let resources = json!({"requests": amounts, "limits": if is_guaranteed { amounts.clone() } else { json!({}) }});
         let spec = json!({"priority": priority, "containers": [{"resources": resources}]});
@@ -59,10 +60,11 @@ mod tests {
             pod("small", "1", false, 0),
             pod("critical", "1", false, CRITICAL),
         ];
-        let others: Vec<&Pod> = others.iter().collect();
+        let others: Vec<&NodePod> = others.iter().collect();
         let allocatable = StringMap::from([("cpu", "5500m"), ("memory", "1Gi")]);
         let node = Node { allocatable: &allocatable, others: &others, ..Node::empty() };
-        let names = |cpu| Vec::from_iter(victims(&pod("new", cpu, false, CRITICAL), &node).into_iter().map(Pod::name));
+        let names =
+            |cpu| Vec::from_iter(victims(&pod("new", cpu, false, CRITICAL), &node).into_iter().map(NodePod::name));
 
         assert_eq!(names("500m"), [""; 0]);
         assert_eq!(names("1"), ["small"]);

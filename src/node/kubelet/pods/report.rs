@@ -12,7 +12,7 @@ use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::POD;
 use skiff_object::patch::merge;
 use skiff_object::{ObjectRef, PatchKind, Reason, Status, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Maximum attempts of one write that meets conflicts.
 const ATTEMPTS_MAX: usize = 5;
@@ -70,7 +70,14 @@ impl Report {
     }
 
     /// Writes `status` to the pod or its mirror, which has `uid` and `api`, if it differs. Deleted pods are ignored.
-    pub async fn send(&mut self, ctx: &Context, pod: &Pod, uid: &str, api: &Tree, status: Tree) -> Result<(), Status> {
+    pub async fn send(
+        &mut self,
+        ctx: &Context,
+        pod: &NodePod,
+        uid: &str,
+        api: &Tree,
+        status: Tree,
+    ) -> Result<(), Status> {
         self.set(status);
         let Some((kind, status)) = self.begin(api, ctx.clock.elapsed()) else { return Ok(()) };
         let written = write(ctx, pod, uid, &status, kind).await;
@@ -147,7 +154,7 @@ impl Report {
 /// Returns the stored status after a [`Write::Repeated`].
 pub(super) async fn write(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     uid: &str,
     status: &Tree,
     kind: Write,
@@ -240,7 +247,7 @@ fn with_others(status: &Tree, api: &Tree) -> Tree {
 }
 
 /// Deletes the pod from the API after it has terminated.
-pub async fn delete(client: &Client, pod: &Pod) -> Result<(), Status> {
+pub async fn delete(client: &Client, pod: &NodePod) -> Result<(), Status> {
     let options = DeleteOptions { grace_period_seconds: Some(0), ..DeleteOptions::of_uid(pod.uid()) };
     match client.delete(&POD, &POD.key(pod.namespace(), pod.name()), &options).await {
         Err(status) if status.is(Reason::NotFound) || status.is(Reason::Conflict) => Ok(()),

@@ -5,14 +5,16 @@ use std::collections::HashMap;
 use super::seen::Seen;
 use super::{allocate, status};
 use crate::cgroups::amounts::{self, millis, whole};
-use crate::cgroups::{qos::QosClass, totals, tree::CgroupError};
+use crate::cgroups::tree::CgroupError;
 use crate::context::Context;
 use crate::usage;
 use skiff_base::error::ErrorChain;
 use skiff_cri::client::CriError;
 use skiff_object::tree::{from_tree, json};
 use skiff_object::{StringMap, Tree, TreePath};
-use skiff_pod::spec::{Container, Pod, Resources};
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::{Container, NodePod, Resources};
+use skiff_pod::totals;
 
 /// Resources that were last applied to a running pod.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +38,7 @@ struct Given {
 }
 
 impl Given {
-    fn new(pod: &Pod, resources: &Resources) -> Self {
+    fn new(pod: &NodePod, resources: &Resources) -> Self {
         Self { resources: resources.clone(), amounts: Amounts::of(pod, resources) }
     }
 }
@@ -49,7 +51,7 @@ struct Amounts {
 }
 
 impl Amounts {
-    fn of(pod: &Pod, resources: &Resources) -> Self {
+    fn of(pod: &NodePod, resources: &Resources) -> Self {
         let of_pod = pod.spec.resources.as_ref();
         let both = |name: &str, read: fn(&StringMap, &str) -> i64| {
             let limit = match read(&resources.limits, name) {
@@ -109,7 +111,7 @@ pub struct Resize {
 }
 
 /// Compares the specification with the applied resources. New containers were created with their current resources.
-pub fn wanted(pod: &Pod, seen: &Seen, applied: &mut Applied) -> Resizes {
+pub fn wanted(pod: &NodePod, seen: &Seen, applied: &mut Applied) -> Resizes {
     applied.containers.retain(|id, _| seen.instance(id).is_some_and(|instance| instance.is_running()));
     let mut containers = Vec::new();
     for instance in seen.running() {
@@ -134,8 +136,8 @@ pub fn wanted(pod: &Pod, seen: &Seen, applied: &mut Applied) -> Resizes {
 }
 
 /// Whether the two versions of a pod have other amounts of CPU or memory.
-pub fn differs(before: &Pod, now: &Pod) -> bool {
-    let amounts = |pod: &Pod| -> Vec<Amounts> {
+pub fn differs(before: &NodePod, now: &NodePod) -> bool {
+    let amounts = |pod: &NodePod| -> Vec<Amounts> {
         let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
         containers.map(|one| &one.resources).chain(&pod.spec.resources).map(|one| Amounts::of(pod, one)).collect()
     };
@@ -143,7 +145,7 @@ pub fn differs(before: &Pod, now: &Pod) -> bool {
 }
 
 /// The message of an Event about a resize, such as `Pod resize started: {"containers":[...],"generation":2}`.
-pub fn describe(what: &str, pod: &Pod, generation: i64, error: Option<&str>) -> String {
+pub fn describe(what: &str, pod: &NodePod, generation: i64, error: Option<&str>) -> String {
     let mut summary = json!({ "generation": generation });
     for (key, containers) in [("initContainers", &pod.spec.init_containers), ("containers", &pod.spec.containers)] {
         let sized = |one: &Container| json!({"name": one.name, "resources": status::resources_to_tree(&one.resources)});
@@ -158,14 +160,14 @@ pub fn describe(what: &str, pod: &Pod, generation: i64, error: Option<&str>) -> 
 }
 
 /// The applied pod-level resources from the pod's status.
-fn pod_before(pod: &Pod) -> Option<Resources> {
+fn pod_before(pod: &NodePod) -> Option<Resources> {
     let is_running = pod.status.get("phase")?.as_str() == Some("Running");
     from_tree(pod.status.get("resources").filter(|_| is_running)?).ok()
 }
 
 /// The applied resources of a container that this process did not see before: from the pod's status, or else from its
 /// specification.
-fn given_before(pod: &Pod, container: &Container, id: &str) -> Resources {
+fn given_before(pod: &NodePod, container: &Container, id: &str) -> Resources {
     let lists = ["containerStatuses", "initContainerStatuses"];
     let mut statuses = lists.iter().filter_map(|list| pod.status.get(list)?.as_array()).flatten();
     let is_reported = statuses.any(|status| status["containerID"].as_str().is_some_and(|known| known.ends_with(id)));
@@ -184,7 +186,7 @@ fn needs_restart(container: &Container, given: Amounts, now: Amounts) -> bool {
 }
 
 /// Applies changed resources. The pod's limits are raised before those of its containers and lowered after them.
-pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Applied) -> Result<(), ResizeError> {
+pub async fn apply(ctx: &Context, pod: &NodePod, resizes: &Resizes, applied: &mut Applied) -> Result<(), ResizeError> {
     // Cgroup v1 refuses this while a container has a higher limit.
     let _ = limit_pod(ctx, pod, applied).await;
 
@@ -202,7 +204,12 @@ pub async fn apply(ctx: &Context, pod: &Pod, resizes: &Resizes, applied: &mut Ap
     outcome
 }
 
-async fn limit_container(ctx: &Context, pod: &Pod, resize: &Resize, applied: &mut Applied) -> Result<(), ResizeError> {
+async fn limit_container(
+    ctx: &Context,
+    pod: &NodePod,
+    resize: &Resize,
+    applied: &mut Applied,
+) -> Result<(), ResizeError> {
     let Some((_, container)) = pod.container(&resize.name) else { return Ok(()) };
     let failed = |error| ResizeError::Runtime(resize.name.clone(), error);
     let mut linux = amounts::of_container(pod, container, ctx.memory_bytes as i64, &ctx.cgroup_features);
@@ -221,7 +228,7 @@ async fn limit_container(ctx: &Context, pod: &Pod, resize: &Resize, applied: &mu
     Ok(())
 }
 
-async fn limit_pod(ctx: &Context, pod: &Pod, applied: &Applied) -> Result<(), ResizeError> {
+async fn limit_pod(ctx: &Context, pod: &NodePod, applied: &Applied) -> Result<(), ResizeError> {
     let Some(cgroups) = &ctx.cgroups else { return Ok(()) };
     let class = QosClass::of_pod(pod);
     let config = amounts::of_pod(&pod.spec, ctx.config.settings.limits);
@@ -256,7 +263,7 @@ mod tests {
     use serde_json::json;
     use skiff_object::Timestamp;
 
-    fn pod(cpu: &str, policy: &str) -> Pod {
+    fn pod(cpu: &str, policy: &str) -> NodePod {
         serde_json::from_value(json!({"spec": {"containers": [{
             "name": "c", "resources": {"requests": {"cpu": cpu}},
             "resizePolicy": [{"resourceName": "cpu", "restartPolicy": policy}],
@@ -286,7 +293,7 @@ mod tests {
     #[test]
     fn a_changed_amount_is_applied_as_its_policy_says() {
         let (seen, mut applied) = (running(), Applied::default());
-        let mut wanted = |pod: &Pod| wanted(pod, &seen, &mut applied);
+        let mut wanted = |pod: &NodePod| wanted(pod, &seen, &mut applied);
         assert!(wanted(&pod("1", "NotRequired")).is_empty());
         assert!(!wanted(&pod("2", "NotRequired")).containers[0].needs_restart);
         assert!(wanted(&pod("2", "RestartContainer")).containers[0].needs_restart);
@@ -300,7 +307,7 @@ mod tests {
 
     #[test]
     fn limits_of_the_pod_are_those_of_its_containers_too() {
-        let pod = |limit: &str| -> Pod {
+        let pod = |limit: &str| -> NodePod {
             let resources = json!({"limits": {"memory": limit}, "requests": {"memory": "1Mi"}});
             serde_json::from_value(json!({"spec": {"containers": [{"name": "c"}], "resources": resources}})).unwrap()
         };

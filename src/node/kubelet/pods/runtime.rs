@@ -10,7 +10,7 @@ use super::seen::{Exit, Instance, Sandbox, Seen, State, User};
 use crate::devices::records::Granted;
 use skiff_base::beneath;
 use skiff_cri::client::{Cri, CriResult};
-use skiff_object::{StringMap, Timestamp};
+use skiff_object::Timestamp;
 
 /// Limits of `FallbackToLogsOnError`.
 const FALLBACK_LINES_MAX: usize = 80;
@@ -18,7 +18,7 @@ const FALLBACK_BYTES_MAX: usize = 2048;
 
 /// Reads all sandboxes and containers of a pod. Those that are listed in the state that they have in `before` are copied.
 pub async fn look(cri: &Cri, uid: &str, before: &Seen) -> CriResult<Seen> {
-    let labels = StringMap::from([(names::POD_UID.to_owned(), uid.to_owned())]);
+    let labels = names::of_pod(uid);
     let mut seen = Seen::default();
     for listed in cri.sandboxes(&labels).await? {
         let attempt = listed.metadata.as_ref().map_or(0, |meta| meta.attempt);

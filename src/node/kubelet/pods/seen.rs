@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::devices::records::Granted;
 use skiff_object::{Timestamp, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Both lists are sorted, newest first.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -97,7 +97,7 @@ impl Seen {
     }
 
     /// Where probes and hooks reach the pod; empty if it has no address.
-    pub fn pod_ip(&self, pod: &Pod, node_ips: &[IpAddr]) -> String {
+    pub fn pod_ip(&self, pod: &NodePod, node_ips: &[IpAddr]) -> String {
         // Of an orphan, only the sandbox tells that.
         let on_host_network = self.sandboxes.first().is_some_and(|sandbox| sandbox.on_host_network);
         let address = match pod.spec.host_network || on_host_network {
@@ -110,7 +110,7 @@ impl Seen {
     /// Leaves each sandbox one address of each family, first that of the node's primary family.
     ///
     /// A pod that has a `podIP` keeps its family: its programs may listen only there, and would fail their probes.
-    pub(crate) fn order_ips(&mut self, pod: &Pod, node_ips: &[IpAddr]) {
+    pub(crate) fn order_ips(&mut self, pod: &NodePod, node_ips: &[IpAddr]) {
         let is_ipv6_first = match pod.status.text("podIP") {
             "" => node_ips.first().is_some_and(IpAddr::is_ipv6),
             reported => reported.contains(':'),
@@ -189,10 +189,10 @@ mod tests {
         let ips = ["10.0.0.2", "10.0.0.3", "fd00::2"].map(str::to_owned).into();
         let mut seen = Seen { sandboxes: vec![Sandbox { ips, ..Sandbox::default() }], instances: Vec::new() };
         let node_ips = ["fd00::1".parse().unwrap()];
-        seen.order_ips(&Pod::default(), &node_ips);
+        seen.order_ips(&NodePod::default(), &node_ips);
         assert_eq!(seen.sandboxes[0].ips, ["fd00::2", "10.0.0.2"]);
 
-        let mut pod = Pod::default();
+        let mut pod = NodePod::default();
         assert_eq!(seen.pod_ip(&pod, &node_ips), "fd00::2");
         pod.spec.host_network = true;
         assert_eq!(seen.pod_ip(&pod, &node_ips), "fd00::1");
@@ -202,7 +202,7 @@ mod tests {
     fn a_pod_keeps_the_family_of_the_address_that_it_has() {
         let ips = ["fd00::2", "10.0.0.2"].map(str::to_owned).into();
         let mut seen = Seen { sandboxes: vec![Sandbox { ips, ..Sandbox::default() }], instances: Vec::new() };
-        let pod = Pod { status: skiff_object::tree::json!({"podIP": "10.0.0.2"}), ..Pod::default() };
+        let pod = NodePod { status: skiff_object::tree::json!({"podIP": "10.0.0.2"}), ..NodePod::default() };
         seen.order_ips(&pod, &["fd00::1".parse().unwrap()]);
         assert_eq!(seen.sandboxes[0].ips, ["10.0.0.2", "fd00::2"]);
     }

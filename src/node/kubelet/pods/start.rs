@@ -18,16 +18,16 @@ use super::make::{self, hosts};
 use super::pace;
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
-use super::sources::{self, Wanted};
 use super::user_namespace::{Mapping, UserNamespaceError};
-use crate::cgroups::{amounts, qos::QosClass, tree::CgroupError};
+use crate::cgroups::amounts;
+use crate::cgroups::tree::CgroupError;
 use crate::context::Context;
 use crate::devices::access::Grant;
 use crate::devices::assign::{self, DeviceError};
 use crate::devices::cpus;
 use crate::dra;
 use crate::images::{Images, NoImage, PullRequest};
-use crate::volumes::{self, Mounted};
+use crate::volumes;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
@@ -35,7 +35,10 @@ use skiff_cri::client::CriError;
 use skiff_object::kind::RUNTIME_CLASS;
 use skiff_object::view::Service;
 use skiff_object::{Status, TreePath};
-use skiff_pod::spec::{Container, Pod, Role, VolumeMount};
+use skiff_pod::qos::QosClass;
+use skiff_pod::sources::{self, Wanted};
+use skiff_pod::spec::{Container, NodePod, Role, VolumeMount};
+use skiff_volumes::Mounted;
 
 /// Delay before a failed start is retried.
 const RETRY: Duration = Duration::from_secs(10);
@@ -62,7 +65,7 @@ pub enum SandboxError {
 }
 
 /// The CRI configuration of the pod's sandbox.
-pub fn sandbox_config(ctx: &Context, pod: &Pod, attempt: u32, users: Option<Mapping>) -> PodSandboxConfig {
+pub fn sandbox_config(ctx: &Context, pod: &NodePod, attempt: u32, users: Option<Mapping>) -> PodSandboxConfig {
     // The runtime applies it only to a new sandbox, for which `check_names` has read the file.
     let host = hosts::read_host_file(&ctx.config.host_resolv_conf).unwrap_or_default();
     let dns = make::resolv::dns_config(pod, &cluster_dns(ctx), &host);
@@ -99,7 +102,7 @@ pub(crate) fn check_host_resolver(ctx: &Context) {
 }
 
 /// Fails if the pod cannot get its host name or resolver, and reports what its resolver will lack.
-fn check_names(ctx: &Context, pod: &Pod) -> Result<(), SandboxError> {
+fn check_names(ctx: &Context, pod: &NodePod) -> Result<(), SandboxError> {
     Hostname::check(pod, &ctx.config.cluster_domain)?;
 
     let host = hosts::read_host_file(&ctx.config.host_resolv_conf).map_err(SandboxError::Resolver)?;
@@ -110,7 +113,7 @@ fn check_names(ctx: &Context, pod: &Pod) -> Result<(), SandboxError> {
 }
 
 /// Creates the pod's cgroup and log directory, then its sandbox.
-pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) -> Result<String, SandboxError> {
+pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &NodePod, attempt: u32) -> Result<String, SandboxError> {
     check_names(ctx, pod)?;
     if !pod.spec.host_network {
         check_network(&ctx.cri.status(false).await?)?;
@@ -139,7 +142,7 @@ pub async fn sandbox(ctx: &Context, calls: &Mutex<()>, pod: &Pod, attempt: u32) 
     Ok(ctx.cri.run_sandbox(config, &handler).await?)
 }
 
-fn unlimited_event(pod: &Pod, error: &CgroupError) -> ObjectEvent {
+fn unlimited_event(pod: &NodePod, error: &CgroupError) -> ObjectEvent {
     let message = format!("The pod runs without limits of its own: {}", ErrorChain(error));
     ObjectEvent::warning(pod.reference(None), "FailedCreatePodContainer", message)
 }
@@ -153,7 +156,7 @@ fn check_network(answer: &StatusResponse) -> Result<(), SandboxError> {
 }
 
 /// Empty for the default. The name of the class is no substitute: it may be that of a handler which isolates less.
-async fn runtime_handler(ctx: &Context, pod: &Pod) -> Result<String, SandboxError> {
+async fn runtime_handler(ctx: &Context, pod: &NodePod) -> Result<String, SandboxError> {
     let Some(class) = pod.spec.runtime_class_name.as_deref().filter(|name| !name.is_empty()) else {
         return Ok(String::new());
     };
@@ -164,7 +167,7 @@ async fn runtime_handler(ctx: &Context, pod: &Pod) -> Result<String, SandboxErro
 }
 
 /// Whether the runtime supports `recursiveReadOnly`, if a mount of `container` uses it.
-async fn has_recursive_read_only(ctx: &Context, pod: &Pod, container: &Container) -> Result<bool, SandboxError> {
+async fn has_recursive_read_only(ctx: &Context, pod: &NodePod, container: &Container) -> Result<bool, SandboxError> {
     let asks = |mount: &VolumeMount| mount.recursive_read_only.as_deref().is_some_and(|mode| mode != "Disabled");
     if !container.volume_mounts.iter().any(asks) {
         return Ok(false);
@@ -173,7 +176,7 @@ async fn has_recursive_read_only(ctx: &Context, pod: &Pod, container: &Container
 }
 
 /// `None` if the pod has the host's users.
-async fn user_namespace(ctx: &Context, pod: &Pod) -> Result<Option<Mapping>, SandboxError> {
+async fn user_namespace(ctx: &Context, pod: &NodePod) -> Result<Option<Mapping>, SandboxError> {
     if pod.spec.host_users != Some(false) {
         return Ok(None);
     }
@@ -184,7 +187,7 @@ async fn user_namespace(ctx: &Context, pod: &Pod) -> Result<Option<Mapping>, San
     Ok(Some(Mapping::of(ctx, pod).await?))
 }
 
-async fn runtime_features(ctx: &Context, pod: &Pod) -> Result<RuntimeHandlerFeatures, SandboxError> {
+async fn runtime_features(ctx: &Context, pod: &NodePod) -> Result<RuntimeHandlerFeatures, SandboxError> {
     let handler = runtime_handler(ctx, pod).await?;
     let handlers = ctx.cri.status(false).await?.runtime_handlers;
     Ok(handlers.into_iter().find(|one| one.name == handler).and_then(|one| one.features).unwrap_or_default())
@@ -196,7 +199,7 @@ pub async fn container(
     ctx: &Context,
     images: &Images,
     calls: &Mutex<()>,
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     role: Role,
     attempt: u32,
@@ -314,7 +317,7 @@ fn without_id(error: &CriError, id: &str, name: &str) -> String {
 
 async fn environment(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     seen: &Seen,
     volumes: &Mounted,
@@ -338,7 +341,7 @@ async fn environment(
     env.map_err(|error| error.to_string())
 }
 
-fn hosts_file(ctx: &Context, pod: &Pod, ips: &[String]) -> std::io::Result<String> {
+fn hosts_file(ctx: &Context, pod: &NodePod, ips: &[String]) -> std::io::Result<String> {
     if pod.spec.host_network {
         let host = hosts::read_host_file("/etc/hosts".as_ref())?;
         return Ok(hosts::of_host(&host, &pod.spec.host_aliases));
@@ -348,7 +351,7 @@ fn hosts_file(ctx: &Context, pod: &Pod, ips: &[String]) -> std::io::Result<Strin
 }
 
 /// Creates the link `<pod>_<namespace>_<container>-<id>.log` for log collectors.
-fn link_log(ctx: &Context, pod: &Pod, container: &Container, attempt: u32, id: &str) {
+fn link_log(ctx: &Context, pod: &NodePod, container: &Container, attempt: u32, id: &str) {
     let log = ctx
         .paths
         .pod_log_dir(pod.namespace(), pod.name(), pod.uid())
@@ -358,7 +361,7 @@ fn link_log(ctx: &Context, pod: &Pod, container: &Container, attempt: u32, id: &
     let _ = std::os::unix::fs::symlink(log, link);
 }
 
-pub(super) fn log_link(ctx: &Context, pod: &Pod, container: &str, id: &str) -> std::path::PathBuf {
+pub(super) fn log_link(ctx: &Context, pod: &NodePod, container: &str, id: &str) -> std::path::PathBuf {
     ctx.paths.container_logs.join(make::container::log_link_name(pod, container, id))
 }
 
@@ -392,7 +395,7 @@ mod tests {
     #[test]
     fn a_pod_is_told_why_it_has_no_cgroup() {
         let error = CgroupError::Write { path: "/kubepods".into(), source: std::io::Error::other("read-only") };
-        let event = unlimited_event(&Pod::default(), &error);
+        let event = unlimited_event(&NodePod::default(), &error);
         assert_eq!(event.reason, "FailedCreatePodContainer");
         assert!(event.message.contains("/kubepods") && event.message.contains("read-only"), "{event:?}");
     }

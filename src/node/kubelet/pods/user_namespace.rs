@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use skiff_base::service::Scope;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 pub const FILE: &str = "userns";
 const IDS_PER_POD: u32 = 1 << 16;
@@ -55,7 +55,7 @@ pub enum UserNamespaceError {
 
 impl Mapping {
     /// The pod's range, which is chosen at the first call.
-    pub async fn of(ctx: &Context, pod: &Pod) -> Result<Self, UserNamespaceError> {
+    pub async fn of(ctx: &Context, pod: &NodePod) -> Result<Self, UserNamespaceError> {
         let lock = ctx.device_locks.lock(FILE).await;
         let (pods, own) = (ctx.paths.pods(), ctx.paths.pod(pod.uid()));
         Scope::blocking(move || {

@@ -27,7 +27,7 @@ use super::pods::seen::{Instance, Seen, State};
 use crate::mutex::lock;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_object::Timestamp;
-use skiff_pod::spec::{Container, Pod, Probe};
+use skiff_pod::spec::{Container, NodePod, Probe};
 
 /// Attempts to run a probe before its result is discarded.
 const TRIES_MAX: usize = 3;
@@ -60,7 +60,7 @@ impl Probes {
     }
 
     /// Starts probes of running containers and stops the others.
-    pub fn follow(&mut self, pod: &Arc<Pod>, seen: &Seen) {
+    pub fn follow(&mut self, pod: &Arc<NodePod>, seen: &Seen) {
         self.running.retain(|id, _| seen.instance(id).is_some_and(Instance::is_running));
         let pod_ip = seen.pod_ip(pod, &self.ctx.config.node_ips());
         for instance in seen.running() {
@@ -91,7 +91,7 @@ impl Probes {
         self.running.clear();
     }
 
-    fn watch(&self, pod: &Arc<Pod>, container: &Container, place: Place, started_at: Timestamp) -> Watched {
+    fn watch(&self, pod: &Arc<NodePod>, container: &Container, place: Place, started_at: Timestamp) -> Watched {
         let (no_startup, no_readiness) = (container.startup_probe.is_none(), container.readiness_probe.is_none());
         let reported = recall::reported(&pod.status, &place.container_id);
         let health = Health {
@@ -134,7 +134,7 @@ impl Probes {
 
 struct Task {
     ctx: ContextRef,
-    pod: Arc<Pod>,
+    pod: Arc<NodePod>,
     container: Container,
     place: Place,
     purpose: Purpose,

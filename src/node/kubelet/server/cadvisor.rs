@@ -12,7 +12,7 @@ use crate::usage::network;
 use crate::usage::stats::{PodStats, StatsSnapshot};
 use skiff_base::metrics::{Samples, encode};
 use skiff_object::Timestamp;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_runtime::containerd::image::PAUSE_IMAGE;
 
 const NANOS: f64 = 1e9;
@@ -162,14 +162,14 @@ fn sandbox_labels(ctx: &Context, pod: &PodStats) -> String {
     labels(Some(&pod.pod), "", &path.unwrap_or_default(), image, id)
 }
 
-fn labels(pod: Option<&Pod>, container: &str, cgroup: &str, image: &str, id: &str) -> String {
+fn labels(pod: Option<&NodePod>, container: &str, cgroup: &str, image: &str, id: &str) -> String {
     encode(&[
         ("container", container),
         ("id", cgroup),
         ("image", image),
         ("name", id),
-        ("namespace", pod.map_or("", Pod::namespace)),
-        ("pod", pod.map_or("", Pod::name)),
+        ("namespace", pod.map_or("", NodePod::namespace)),
+        ("pod", pod.map_or("", NodePod::name)),
     ])
 }
 

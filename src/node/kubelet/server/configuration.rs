@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::evict::signals::{Threshold, bytes};
 use crate::node::HEARTBEATS_PER_WRITE;
 use crate::node::lease::HEARTBEATS_PER_LEASE;
-use crate::pods::backoff::go_duration;
+use skiff_base::duration::show_secs as go_duration;
 use skiff_object::Tree;
 use skiff_object::tree::json;
 

@@ -11,10 +11,10 @@ use tokio::sync::Semaphore;
 use super::answer::{Answer, Failure, json};
 use super::route::Query;
 use crate::context::Context;
-use crate::images::reference::Reference;
+use skiff_cri::client::dial;
 use skiff_object::tree::to_tree;
-use skiff_runtime::containerd::dial;
 use skiff_runtime::containerd::store::{ImageError, Store};
+use skiff_runtime::images::reference::Reference;
 
 /// Maximum number of blobs that are sent at once.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);

@@ -10,12 +10,12 @@ use hyper::body::Incoming;
 use super::answer::{Answer, Failure, json};
 use super::post;
 use crate::context::Context;
-use crate::volumes::operations;
-use crate::volumes::provision::{self, ProvisionError};
 use skiff_base::service::Scope;
 use skiff_client::volumes::local::LIST_PATH;
 use skiff_object::local_volume::{Action, Done, LocalVolume};
 use skiff_object::tree::to_tree;
+use skiff_volumes::operations;
+use skiff_volumes::provision::{self, ProvisionError};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// An erasure that takes longer goes on without its request.

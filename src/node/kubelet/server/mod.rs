@@ -43,8 +43,6 @@ use self::route::{Place, Query, Route};
 use self::websocket::Wanted;
 use super::config::ServingTls;
 use super::context::ContextRef;
-use super::logs::line::Stream;
-use super::logs::read::{self, Options};
 use super::pods::manager::Pods;
 use super::pods::seen::{Instance, Seen};
 use super::static_pods::mirror;
@@ -52,9 +50,11 @@ use super::usage::network;
 use super::usage::stats::{self, Storage};
 use super::volume_jobs::Jobs;
 use skiff_base::service::{Scope, status};
+use skiff_cri::logs::line::Stream;
+use skiff_cri::logs::read::{self, Options};
 use skiff_object::tree::{json, to_tree};
 use skiff_object::{Timestamp, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_transport::listener::{self, Budget, Class};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -138,7 +138,7 @@ impl Server {
 
     async fn serve(&self, request: Request<Incoming>, peer: &Peer, place: &listener::Place) -> Answer {
         let path = request.uri().path();
-        if path == super::images::peers::PATH && peer.is_node_or_server() {
+        if path == skiff_runtime::images::peers::PATH && peer.is_node_or_server() {
             let query = Query::parse(request.uri().query().unwrap_or_default());
             return Box::pin(images::serve(&self.ctx, &query)).await.unwrap_or_else(Failure::into_answer);
         }
@@ -247,7 +247,7 @@ impl Server {
 
         let ctx = self.ctx.clone();
         let found = Scope::blocking(move || {
-            let pid_of = |(pod, seen): (Arc<Pod>, Arc<Seen>)| network::processes(&ctx, &pod, &seen).next();
+            let pid_of = |(pod, seen): (Arc<NodePod>, Arc<Seen>)| network::processes(&ctx, &pod, &seen).next();
             sockets::of_processes(pods.into_iter().map(|pod| pod.and_then(pid_of)))
         });
         Ok(answer::json(&to_tree(&found.await)))
@@ -262,7 +262,7 @@ impl Server {
 
     /// `/runningpods`: pods in the container runtime, including unknown ones.
     fn running_pods(&self) -> Tree {
-        let item = |(pod, seen): (Arc<Pod>, Arc<Seen>)| {
+        let item = |(pod, seen): (Arc<NodePod>, Arc<Seen>)| {
             let containers: Vec<Tree> =
                 seen.running().map(|one| json!({ "name": one.name, "image": one.image, "resources": {} })).collect();
             json!({
@@ -271,12 +271,12 @@ impl Server {
                 "status": {},
             })
         };
-        let runs = |(_, seen): &(Arc<Pod>, Arc<Seen>)| seen.sandboxes.iter().any(|sandbox| sandbox.is_ready);
+        let runs = |(_, seen): &(Arc<NodePod>, Arc<Seen>)| seen.sandboxes.iter().any(|sandbox| sandbox.is_ready);
         let items: Vec<Tree> = self.pods.all().into_iter().filter(runs).map(item).collect();
         json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items })
     }
 
-    fn find(&self, namespace: &str, pod: &str, uid: Option<&str>) -> Result<(Arc<Pod>, Arc<Seen>), Failure> {
+    fn find(&self, namespace: &str, pod: &str, uid: Option<&str>) -> Result<(Arc<NodePod>, Arc<Seen>), Failure> {
         let snap = self.ctx.cache.snapshot();
         let found = self.pods.find(namespace, pod).filter(|(found, _)| {
             route::means_pod(uid, found.uid(), mirror::of(&snap, found).map(|mirror| mirror.meta().uid()))
@@ -341,7 +341,12 @@ fn wanted(query: &Query) -> Wanted {
 }
 
 /// The container whose log is requested.
-fn instance_for_logs<'a>(pod: &Pod, seen: &'a Seen, place: &Place, previous: bool) -> Result<&'a Instance, Failure> {
+fn instance_for_logs<'a>(
+    pod: &NodePod,
+    seen: &'a Seen,
+    place: &Place,
+    previous: bool,
+) -> Result<&'a Instance, Failure> {
     let (name, container) = (&place.pod, &place.container);
     if pod.container(container).is_none() {
         return Err(Failure::new(

@@ -6,9 +6,9 @@ use crate::pods::manager::Pods;
 use crate::pods::seen::State;
 use crate::usage::Used;
 use crate::usage::stats::{PodStats, StatsSnapshot};
-use crate::volumes::metrics::ClaimUse;
 use skiff_base::metrics::{self, Endpoint, Samples};
 use skiff_object::Timestamp;
+use skiff_volumes::metrics::ClaimUse;
 
 const NANOS: f64 = 1e9;
 

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use crate::context::Context;
-use crate::usage::disk::Disk;
 use crate::usage::group::{self, GroupUse};
 use crate::usage::network::{self, Interface};
 use crate::usage::rates;
 use crate::usage::stats::{PodStats, StatsSnapshot};
 use crate::usage::system::{self, Memory, Owners};
-use crate::volumes::metrics::ClaimUse;
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
 use skiff_runtime::containerd;
+use skiff_volumes::disk::Disk;
+use skiff_volumes::metrics::ClaimUse;
 
 pub fn summary(ctx: &Context, shot: &StatsSnapshot, claims: &[ClaimUse], system: Vec<Tree>) -> Tree {
     let (node_disk, image_disk) = (Disk::of(&ctx.paths.kubelet), Disk::of(&ctx.image_dir));

@@ -13,13 +13,13 @@ use super::answer::{self, Answer, Failure};
 use super::post;
 use crate::context::Context;
 use crate::pods::make::names;
-use crate::volumes::mirror::{self, MirrorError, Node};
-use crate::volumes::operations;
 use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::tree::to_tree;
 use skiff_volume_api::mirror::{self as wire, Action, Fence, Inspect};
+use skiff_volumes::mirror::{self, MirrorError, Node};
+use skiff_volumes::operations;
 
 pub async fn serve(ctx: &Context, request: Request<Incoming>) -> Result<Answer, Failure> {
     let is_inspection = request.uri().path().trim_end_matches('/') == wire::INSPECT_PATH;

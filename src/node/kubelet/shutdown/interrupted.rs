@@ -4,12 +4,12 @@
 
 use std::path::PathBuf;
 
-use crate::config::Paths;
 use crate::pods::seen::{Instance, Seen, State};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 use skiff_base::service::Scope;
-use skiff_pod::spec::{Pod, Role};
+use skiff_cri::paths::Paths;
+use skiff_pod::spec::{NodePod, Role};
 
 /// That of a process which SIGTERM has ended.
 const EXIT_CODE: i32 = 143;
@@ -21,7 +21,7 @@ fn file(paths: &Paths, uid: &str) -> PathBuf {
 }
 
 /// Must be called before the containers are stopped. Blocks.
-pub fn record(paths: &Paths, pod: &Pod, seen: &Seen) -> Result<(), FileError> {
+pub fn record(paths: &Paths, pod: &NodePod, seen: &Seen) -> Result<(), FileError> {
     let restarts_anyway = |instance: &Instance| match pod.container(&instance.name) {
         Some((Role::Main, container)) => container.restarts(pod.restart_policy(), 0),
         Some((_, container)) => container.is_sidecar(),
@@ -39,7 +39,7 @@ pub fn record(paths: &Paths, pod: &Pod, seen: &Seen) -> Result<(), FileError> {
 }
 
 /// [`record`], for a pod that has to stop even if that fails.
-pub(crate) async fn try_to_record(paths: &Paths, pod: &Pod, seen: &Seen) {
+pub(crate) async fn try_to_record(paths: &Paths, pod: &NodePod, seen: &Seen) {
     let paths = paths.clone();
     let moved_pod = pod.clone();
     let seen = seen.clone();

@@ -20,10 +20,9 @@ use crate::pods::manager::{Paused, Pods};
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use crate::pods::{kill, runtime};
-use crate::volumes;
 use skiff_base::service::Scope;
 use skiff_client::ObjectEvent;
-use skiff_pod::spec::{Pod, RestartPolicy};
+use skiff_pod::spec::{NodePod, RestartPolicy};
 
 /// Upstream's message in the node's condition.
 const SHUTTING_DOWN: &str = "node is shutting down";
@@ -43,7 +42,10 @@ impl Shutdown {
     }
 
     pub(crate) fn attach(self: &Arc<Self>, scope: &Scope, ctx: ContextRef, pods: Arc<Pods>) {
-        if self.kubelet.set((ctx, pods)).is_err() || self.periods.is_off() || !crate::cgroups::driver::has_systemd() {
+        if self.kubelet.set((ctx, pods)).is_err()
+            || self.periods.is_off()
+            || !skiff_runtime::cgroup_driver::has_systemd()
+        {
             return;
         }
         let shutdown = self.clone();
@@ -136,12 +138,12 @@ async fn stop(ctx: &Context, pods: &Pods, member: &Paused, period: Duration) {
 
     // Its driver and the network are about to go. The machine would wait for a mount whose server it cannot reach.
     member.forget_volumes();
-    if let Err(error) = volumes::release(&ctx.volumes, pod.uid()).await {
+    if let Err(error) = skiff_volumes::release(&ctx.volumes, pod.uid()).await {
         tracing::warn!(pod = %pod.display(), %error, "cannot unmount the volumes of a pod");
     }
 }
 
-async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<Pod>, seen: &Seen, grace_seconds: i64) {
+async fn mark_interrupted(ctx: &Context, pods: &Pods, pod: &Arc<NodePod>, seen: &Seen, grace_seconds: i64) {
     interrupted::try_to_record(&ctx.paths, pod, seen).await;
 
     if pod.restart_policy() == RestartPolicy::Never {

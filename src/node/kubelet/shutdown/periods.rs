@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::evict::rank::CRITICAL_PRIORITY;
+use skiff_pod::spec::CRITICAL_PRIORITY;
 
 /// For what follows a pod's grace period: killing what is left, stopping the sandbox, unmounting.
 pub const SLACK: Duration = Duration::from_secs(5);

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::pods::sources::Wanted;
 use skiff_base::hex::hex;
 use skiff_object::codec::yaml;
 use skiff_object::field::FieldErrors;
@@ -13,7 +12,8 @@ use skiff_object::kind::POD;
 use skiff_object::schema::{builtin, decode, fill};
 use skiff_object::tree::{from_tree, json};
 use skiff_object::{Key, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::sources::Wanted;
+use skiff_pod::spec::NodePod;
 use skiff_resources::Resource;
 use skiff_resources::core::pod::DEF;
 
@@ -60,8 +60,8 @@ impl Manifest {
         POD.key(self.pod.text("metadata.namespace"), self.pod.text("metadata.name"))
     }
 
-    pub fn to_pod(&self) -> Result<Pod, String> {
-        from_tree(&self.pod).map(|pod| Pod { is_static: true, ..pod }).map_err(|error| error.to_string())
+    pub fn to_pod(&self) -> Result<NodePod, String> {
+        from_tree(&self.pod).map(|pod| NodePod { is_static: true, ..pod }).map_err(|error| error.to_string())
     }
 }
 
@@ -94,7 +94,7 @@ fn validate(pod: &Tree) -> Result<(), String> {
     if errors.is_empty() { Ok(()) } else { Err(errors.message()) }
 }
 
-fn api_reference(tree: &Tree, pod: &Pod) -> Option<&'static str> {
+fn api_reference(tree: &Tree, pod: &NodePod) -> Option<&'static str> {
     let Wanted { config_maps, secrets, .. } = Wanted::by_pod(pod);
     let volumes = tree.items("spec.volumes");
     let has_volume = |kind: &str| volumes.iter().any(|volume| volume.has(kind));

@@ -11,7 +11,7 @@ use skiff_client::{DeleteOptions, Snapshot};
 use skiff_object::kind::{NODE, POD};
 use skiff_object::tree::json;
 use skiff_object::{ObjectRef, Reason, Status, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Has the UID of the static pod.
 const ANNOTATION: &str = "kubernetes.io/config.mirror";
@@ -23,11 +23,11 @@ pub fn is_mirror(object: &ObjectRef) -> bool {
     object.meta().annotation(ANNOTATION).is_some()
 }
 
-pub(crate) fn is_of(object: &ObjectRef, pod: &Pod) -> bool {
+pub(crate) fn is_of(object: &ObjectRef, pod: &NodePod) -> bool {
     object.meta().annotation(ANNOTATION) == Some(pod.uid())
 }
 
-pub fn of<'a>(snap: &'a Snapshot, pod: &Pod) -> Option<&'a ObjectRef> {
+pub fn of<'a>(snap: &'a Snapshot, pod: &NodePod) -> Option<&'a ObjectRef> {
     let object = snap.object(&POD.key(pod.namespace(), pod.name()));
     object.filter(|object| is_of(object, pod))
 }

@@ -12,19 +12,16 @@ pub mod stats;
 pub(crate) mod system;
 mod used;
 
-pub use skiff_volumes::disk;
-
 use std::sync::Arc;
 
 use k8s_cri::v1::ContainerStats;
 
-use super::cgroups::qos::QosClass;
 use super::context::Context;
 use super::pods::make::names;
 use super::pods::seen::{Instance, Seen};
 use skiff_cri::client::CriResult;
-use skiff_object::StringMap;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
 pub use used::Used;
 
 /// For more pods, one call for all containers takes less time than a call for each pod.
@@ -43,7 +40,7 @@ pub async fn of_containers(ctx: &Context) -> CriResult<Vec<Used>> {
 }
 
 /// Usage of at least the running containers of `pods`.
-pub(crate) async fn of_pods(ctx: &Context, pods: &[(Arc<Pod>, Arc<Seen>)], layers: Layers) -> CriResult<Vec<Used>> {
+pub(crate) async fn of_pods(ctx: &Context, pods: &[(Arc<NodePod>, Arc<Seen>)], layers: Layers) -> CriResult<Vec<Used>> {
     if layers == Layers::Measured {
         return of_containers(ctx).await;
     }
@@ -70,7 +67,7 @@ pub(crate) async fn from_runtime(ctx: &Context, uids: &[&str]) -> CriResult<Vec<
 
     let mut used = Vec::new();
     for &uid in uids {
-        let labels = StringMap::from([(names::POD_UID.to_owned(), uid.to_owned())]);
+        let labels = names::of_pod(uid);
         let stats = ctx.cri.stats_with(&labels).await?;
         used.extend(stats.into_iter().filter_map(read).filter(|one| one.uid == uid));
     }
@@ -78,7 +75,7 @@ pub(crate) async fn from_runtime(ctx: &Context, uids: &[&str]) -> CriResult<Vec<
 }
 
 /// `None` unless each running container of the pod is accounted for in its cgroup.
-fn from_cgroups(ctx: &Context, pod: &Pod, seen: &Seen) -> Option<Vec<Used>> {
+fn from_cgroups(ctx: &Context, pod: &NodePod, seen: &Seen) -> Option<Vec<Used>> {
     let cgroups = ctx.cgroups.as_ref()?;
     let pod_path = cgroups.pod_path(pod.uid(), QosClass::of_pod(pod));
     let of_instance = |instance: &Instance| {

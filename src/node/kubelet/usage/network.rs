@@ -3,10 +3,10 @@
 use std::fs;
 
 use super::stats::PodStats;
-use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::pods::seen::Seen;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
 
 /// Name prefixes of interfaces whose traffic is local, or counted at another interface too.
 const INTERNAL: [&str; 6] = ["lo", "veth", "skiff", "tunl", "sit", "ip6tnl"];
@@ -36,7 +36,7 @@ pub fn of_pod(ctx: &Context, stats: &PodStats) -> Vec<Interface> {
 }
 
 /// The ID of one process of each container in the pod's network; none on the host's network.
-pub(crate) fn processes(ctx: &Context, pod: &Pod, seen: &Seen) -> impl Iterator<Item = String> {
+pub(crate) fn processes(ctx: &Context, pod: &NodePod, seen: &Seen) -> impl Iterator<Item = String> {
     seen.live_ids().filter_map(|id| {
         let cgroups = ctx.cgroups.as_ref().filter(|_| !pod.spec.host_network)?;
         let pod_path = cgroups.pod_path(pod.uid(), QosClass::of_pod(pod));

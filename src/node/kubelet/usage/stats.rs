@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::group::{self, GroupUse};
 use super::{Layers, Used, of_pods};
-use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::evict::limits::LocalUse;
 use crate::evict::measure;
@@ -13,7 +12,8 @@ use crate::pods::manager::Pods;
 use crate::pods::seen::{Instance, Seen, State};
 use skiff_cri::client::CriResult;
 use skiff_object::Timestamp;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
 
 pub struct StatsSnapshot {
     pub at: Timestamp,
@@ -23,7 +23,7 @@ pub struct StatsSnapshot {
 }
 
 pub struct PodStats {
-    pub pod: Arc<Pod>,
+    pub pod: Arc<NodePod>,
     pub seen: Arc<Seen>,
     /// The pod's cgroup, including the sandbox.
     pub group: GroupUse,

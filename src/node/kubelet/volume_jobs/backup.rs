@@ -12,12 +12,12 @@ use super::spool::Spool;
 use super::writers::Writers;
 use super::{Gate, HOLES_TAG, JobError, Run, blocking, hooks};
 use crate::cgroups::freezer::FreezeError;
-use crate::volumes::backup::{Abilities, Omissions, Source, Staging};
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, Summary};
 use skiff_volume_api::backups::{Consistency, Progress};
 use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState};
+use skiff_volumes::backup::{Abilities, Omissions, Source, Staging};
 
 /// Shorter than the life of any pod.
 const PODS_CHECK_PERIOD: Duration = Duration::from_millis(100);

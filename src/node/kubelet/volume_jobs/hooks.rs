@@ -23,7 +23,7 @@ use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
 use skiff_object::backup_hooks::{Hook, UNTRUSTED};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// In the kubelet's directory.
 const RECORD: &str = "post-backup-hooks";
@@ -63,7 +63,7 @@ struct Command {
 }
 
 impl Command {
-    fn new(phase: &str, pod: &Pod, hook: Hook) -> Self {
+    fn new(phase: &str, pod: &NodePod, hook: Hook) -> Self {
         let first = || pod.spec.containers.first().map(|container| container.name.clone());
         let container = hook.container.or_else(first).unwrap_or_default();
         Self {
@@ -263,7 +263,7 @@ mod tests {
             "metadata": {"name": "db", "uid": "u", "annotations": {
                 "post.hook.backup.velero.io/command": "unlock", "post.hook.backup.velero.io/timeout": "1ms"}},
             "spec": {"containers": [{"name": "first"}, {"name": "second"}]}}"#;
-        let pod = Pod::parse(text.as_bytes()).unwrap();
+        let pod = NodePod::parse(text.as_bytes()).unwrap();
         let command = Command::new("post", &pod, Hook::post(&pod.metadata.annotations).unwrap());
         assert!(command.container == "first" && command.timeout_seconds == 1);
 

@@ -13,12 +13,12 @@ use super::spool::Spool;
 use super::writers::Writers;
 use super::{Gate, JobError};
 use crate::cgroups::freezer::{self, FreezeError, Frozen};
-use crate::cgroups::qos::QosClass;
-use crate::volumes::backup::{Draft, Extent, Room, Source, Staging, Survey};
 use skiff_base::service::Scope;
 use skiff_object::Timestamp;
+use skiff_pod::qos::QosClass;
 use skiff_restic::{BackupOptions, DRAFT_TAG, Shared};
 use skiff_volume_api::backups::Consistency;
+use skiff_volumes::backup::{Draft, Extent, Room, Source, Staging, Survey};
 
 /// A volume without a change for this long probably has none during a pass.
 const QUIET_SECONDS: i64 = 60;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::{HOLES_TAG, JobError, Run, blocking};
 use crate::context::Context;
-use crate::volumes::backup::Draft;
-use crate::volumes::operations;
 use skiff_restic::{Repository, Snapshot};
 use skiff_volume_api::jobs::RestoreJob;
+use skiff_volumes::backup::Draft;
+use skiff_volumes::operations;
 
 const SPACE_CHECK_PERIOD: Duration = Duration::from_secs(1);
 

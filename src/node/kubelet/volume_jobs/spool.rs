@@ -18,9 +18,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::mutex::lock;
-use crate::volumes::backup::{Draft, Room};
 use skiff_base::service::Scope;
 use skiff_restic::{Backend, Body};
+use skiff_volumes::backup::{Draft, Room};
 
 /// An index file takes about 90 bytes of it.
 const LISTING_BYTES_MAX: usize = 16 << 20;

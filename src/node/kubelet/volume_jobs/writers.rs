@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::pods::seen::Seen;
-use crate::volumes::claims::claim_name;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::claims::claim_name;
 
 /// A pod is one from before its first container starts until its last has ended.
-pub(super) struct Writers(pub Vec<(Arc<Pod>, Arc<Seen>)>);
+pub(super) struct Writers(pub Vec<(Arc<NodePod>, Arc<Seen>)>);
 
 impl Writers {
-    pub fn among(mut pods: Vec<(Arc<Pod>, Arc<Seen>)>, namespace: &str, claim: &str) -> Self {
+    pub fn among(mut pods: Vec<(Arc<NodePod>, Arc<Seen>)>, namespace: &str, claim: &str) -> Self {
         pods.retain(|(pod, seen)| {
             pod.namespace() == namespace && can_write(pod, claim) && !(pod.is_terminal() && seen.is_quiet())
         });
@@ -33,7 +33,7 @@ impl Writers {
 }
 
 /// Read-only mounts of containers do not count, since an ephemeral container can add a writable one at any time.
-fn can_write(pod: &Pod, claim: &str) -> bool {
+fn can_write(pod: &NodePod, claim: &str) -> bool {
     pod.spec.volumes.iter().any(|volume| {
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only);
         !is_read_only && claim_name(pod, volume).as_deref() == Some(claim)
@@ -44,13 +44,13 @@ fn can_write(pod: &Pod, claim: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn pod(uid: &str, namespace: &str, source: &str, phase: &str) -> (Arc<Pod>, Arc<Seen>) {
+    fn pod(uid: &str, namespace: &str, source: &str, phase: &str) -> (Arc<NodePod>, Arc<Seen>) {
         let text = format!(
             r#"{{"metadata": {{"name": "p", "namespace": "{namespace}", "uid": "{uid}"}},
                 "spec": {{"volumes": [{{"name": "v", "persistentVolumeClaim": {{{source}}}}}]}},
                 "status": {{"phase": "{phase}"}}}}"#
         );
-        (Arc::new(Pod::parse(text.as_bytes()).unwrap()), Arc::default())
+        (Arc::new(NodePod::parse(text.as_bytes()).unwrap()), Arc::default())
     }
 
     #[test]

@@ -7,15 +7,15 @@ use std::io;
 
 use k8s_cri::v1::PodSandboxConfig;
 
-use super::{Mounted, MountedVolume, mounts};
 use crate::context::Context;
 use crate::images::{Images, NoImage, PullRequest};
 use crate::pods::plan::Waiting;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_pod::spec::volume::ImageSource;
-use skiff_pod::spec::{Container, Pod};
+use skiff_pod::spec::{Container, NodePod};
 use skiff_runtime::containerd::view;
+use skiff_volumes::{Mounted, MountedVolume, mounts};
 
 const PLUGIN: &str = "kubernetes.io~image";
 const RETRY: std::time::Duration = std::time::Duration::from_secs(10);
@@ -24,7 +24,7 @@ const RETRY: std::time::Duration = std::time::Duration::from_secs(10);
 pub async fn set_up(
     ctx: &Context,
     images: &Images,
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     sandbox: &PodSandboxConfig,
     mounted: &mut Mounted,
@@ -42,7 +42,7 @@ pub async fn set_up(
 async fn one(
     ctx: &Context,
     images: &Images,
-    pod: &Pod,
+    pod: &NodePod,
     name: &str,
     source: &ImageSource,
     sandbox: &PodSandboxConfig,

@@ -17,10 +17,10 @@ use skiff_object::{StringMap, Timestamp, Tree};
 /// Pods with at least this priority are never evicted.
 pub const CRITICAL_PRIORITY: i64 = 2_000_000_000;
 
-/// A pod of this node.
+/// A pod of this node, with its whole specification. The view in `skiff_object` has only what the control plane reads.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Pod {
+pub struct NodePod {
     pub metadata: Metadata,
     pub spec: PodSpec,
     /// The status in the API. Fields of other controllers are kept.
@@ -214,7 +214,7 @@ impl Role {
     }
 }
 
-impl Pod {
+impl NodePod {
     pub fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(bytes)
     }

@@ -56,7 +56,7 @@ pub async fn repair(mut containerd: Child, paths: &Paths) {
 
 async fn rename_all(socket: &Path) -> Result<(), Status> {
     let mut client = loop {
-        match super::dial(socket).await {
+        match skiff_cri::client::dial(socket).await {
             Ok(channel) => break ContainersClient::new(channel),
             Err(_) => tokio::time::sleep(DIAL_PERIOD).await,
         }

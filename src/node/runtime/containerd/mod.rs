@@ -47,8 +47,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::fs::{FileError, is_disk_full, write_atomic};
 use skiff_base::problems::Problems;
 use skiff_base::service::Scope;
-pub use skiff_cri::client::dial;
-pub use skiff_cri::paths::find_program;
+use skiff_cri::paths::find_program;
 use skiff_cri::paths::{Paths, embedded_runtimes};
 
 /// How often to check an adopted containerd, which is not a child process.

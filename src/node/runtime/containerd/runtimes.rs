@@ -69,5 +69,5 @@ pub fn require(handler: &'static str) -> Result<PathBuf, MissingRuntime> {
 
 fn find(program: &str) -> Option<PathBuf> {
     let of_operator = Path::new(NVIDIA_TOOLKIT_DIR).join(program);
-    if of_operator.is_file() { Some(of_operator) } else { super::find_program(program) }
+    if of_operator.is_file() { Some(of_operator) } else { skiff_cri::paths::find_program(program) }
 }

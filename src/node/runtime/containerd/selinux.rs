@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use super::find_program;
+use skiff_cri::paths::find_program;
 
 pub const CONFINES_CONTAINERD: &str = "SelinuxConfinesContainerd";
 /// Of the reference policy, which Debian uses. `container-selinux` has another type, whose domain is unconfined.

@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 
 use super::oci::{DOCUMENT_BYTES_MAX, Descriptor};
 use skiff_base::hex::hex;
-pub use skiff_cri::NAMESPACE;
+use skiff_cri::NAMESPACE;
 use skiff_object::Timestamp;
 
 /// After this time containerd removes what a killed process left.

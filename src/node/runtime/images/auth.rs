@@ -11,7 +11,7 @@ use super::records::SecretRef;
 use super::reference::Reference;
 use skiff_base::hex::hex;
 use skiff_pod::sources::Entries;
-pub use skiff_pod::sources::PullSecret;
+use skiff_pod::sources::PullSecret;
 
 /// A registry credential and the secret it comes from.
 #[derive(Clone, Debug)]

@@ -22,7 +22,7 @@ use skiff_client::volumes::attachment::AttachableId;
 use skiff_object::kind::{CSI_DRIVER, VOLUME_ATTACHMENT};
 use skiff_object::tree::json;
 use skiff_object::view::{CsiDriver, VolumeAttachment};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_pod::spec::volume::CsiSource;
 
 pub const PLUGIN: &str = "kubernetes.io~csi";
@@ -40,7 +40,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    fn new(root: &Path, pod: &Pod, wanted: &Wanted, source: &CsiSource) -> Self {
+    fn new(root: &Path, pod: &NodePod, wanted: &Wanted, source: &CsiSource) -> Self {
         let volume_id = match wanted.claim {
             Some(_) => source.volume_handle.clone(),
             None => inline_id(pod.uid(), &wanted.name),
@@ -83,7 +83,7 @@ pub(super) fn text(path: &Path) -> String {
 /// Idempotent. For a volume that is mounted, it only does what is due periodically, and reports failures as Events.
 pub async fn set_up(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     source: &CsiSource,
 ) -> Result<MountedVolume, VolumeError> {
@@ -112,7 +112,7 @@ pub async fn set_up(
 /// Returns whether it has to be repeated periodically.
 async fn prepare(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     source: &CsiSource,
     publication: &Publication,
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn a_record_tells_an_inline_volume_from_a_claim() {
-        let pod = Pod::parse(br#"{"metadata": {"uid": "u"}}"#).unwrap();
+        let pod = NodePod::parse(br#"{"metadata": {"uid": "u"}}"#).unwrap();
         let source = CsiSource { volume_handle: "csi-1".into(), ..CsiSource::default() };
         let inline = Wanted::inline("v", Source::Csi(source.clone()), false);
         let claimed = Wanted { claim: Some("c".into()), ..inline.clone() };

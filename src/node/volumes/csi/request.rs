@@ -9,14 +9,14 @@ use skiff_cri::plugin::Empty;
 use skiff_object::Status;
 use skiff_object::tree::json;
 use skiff_object::view::CsiDriverSpec;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_pod::spec::volume::CsiSource;
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 /// A volume of a pod, and what its driver is like.
 pub struct Request<'a> {
-    pub pod: &'a Pod,
+    pub pod: &'a NodePod,
     pub wanted: &'a Wanted,
     pub source: &'a CsiSource,
     /// `None` without a CSIDriver object.
@@ -140,7 +140,7 @@ mod tests {
         };
         let rpcs = capabilities.iter().map(|one| ServiceCapability { rpc: Some(Enumerated { value: *one as i32 }) });
         look(&Request {
-            pod: &Pod::default(),
+            pod: &NodePod::default(),
             wanted: &wanted,
             source: &source,
             spec: Some(CsiDriverSpec { fs_group_policy: policy.into(), ..CsiDriverSpec::default() }),

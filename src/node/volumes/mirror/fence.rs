@@ -16,7 +16,7 @@ use skiff_client::volumes::PROVISIONED_BY;
 use skiff_client::volumes::local::PROVISIONER;
 use skiff_object::kind::PERSISTENT_VOLUME;
 use skiff_object::{Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_volume_api::backups::HELD;
 use skiff_volume_api::mirror::Fence;
 
@@ -42,7 +42,7 @@ pub enum GuardError {
 }
 
 /// Lets the pod have the PersistentVolume, or says why not.
-pub(crate) async fn admit(ctx: &Context, pod: &Pod, volume: &Tree, wanted: &mut Wanted) -> Result<(), VolumeError> {
+pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &mut Wanted) -> Result<(), VolumeError> {
     check_hold(volume)?;
     if annotation(volume, PROVISIONED_BY) != Some(PROVISIONER) {
         // An administrator may have written this volume to get an old directory back.

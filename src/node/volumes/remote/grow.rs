@@ -15,7 +15,7 @@ use skiff_base::mounts;
 use skiff_client::ObjectEvent;
 use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::{Quantity, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 const CLAIM_CAPACITY: &str = "status.capacity.storage";
 
@@ -26,7 +26,7 @@ pub struct MountedDisk {
 }
 
 /// A failure is reported and does not keep the pod from starting: it has the volume at its old size.
-pub async fn if_needed(ctx: &Context, pod: &Pod, wanted: &Wanted, held: &Held, disk: MountedDisk) {
+pub async fn if_needed(ctx: &Context, pod: &NodePod, wanted: &Wanted, held: &Held, disk: MountedDisk) {
     let volume = &wanted.name;
     match follow_capacity(ctx, pod, wanted, held, disk).await {
         Ok(None) => (),
@@ -44,7 +44,7 @@ pub async fn if_needed(ctx: &Context, pod: &Pod, wanted: &Wanted, held: &Held, d
 /// Returns the claim's capacity if it has changed.
 async fn follow_capacity(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     held: &Held,
     disk: MountedDisk,

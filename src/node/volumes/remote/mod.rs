@@ -29,7 +29,7 @@ use super::{MountedVolume, VolumeError, blocking, in_use, local, mounts, ownersh
 use crate::context::Context;
 use skiff_base::hex::hex;
 use skiff_client::volumes::attachment::AttachableId;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 use skiff_pod::spec::volume::{IscsiSource, NfsSource};
 
 #[derive(Debug, thiserror::Error)]
@@ -67,13 +67,24 @@ fn is_plain_name(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]%".contains(&byte))
 }
 
-async fn open(ctx: &Context, pod: &Pod, wanted: &Wanted, plugin: &str, backing: Backing) -> Result<Held, VolumeError> {
+async fn open(
+    ctx: &Context,
+    pod: &NodePod,
+    wanted: &Wanted,
+    plugin: &str,
+    backing: Backing,
+) -> Result<Held, VolumeError> {
     let target = ctx.paths.volume(pod.uid(), plugin, &wanted.name);
     Held::open(ctx, pod.uid(), &format!("{plugin}/{}", wanted.name), &target, backing).await
 }
 
 /// `fsGroup` is not applied, as upstream.
-pub async fn nfs(ctx: &Context, pod: &Pod, wanted: &Wanted, source: &NfsSource) -> Result<MountedVolume, VolumeError> {
+pub async fn nfs(
+    ctx: &Context,
+    pod: &NodePod,
+    wanted: &Wanted,
+    source: &NfsSource,
+) -> Result<MountedVolume, VolumeError> {
     let mut held = open(ctx, pod, wanted, nfs::PLUGIN, Backing::Nfs).await?;
     let target = held.hold.target.clone();
     if !held.is_ready {
@@ -89,7 +100,7 @@ pub async fn nfs(ctx: &Context, pod: &Pod, wanted: &Wanted, source: &NfsSource) 
 
 pub async fn iscsi(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     source: &IscsiSource,
 ) -> Result<MountedVolume, VolumeError> {
@@ -124,7 +135,7 @@ pub async fn iscsi(
 /// A `local` volume whose path is a device, for a pod that wants a file system.
 pub async fn local_disk(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     device: &Path,
     fs_type: &str,
@@ -145,7 +156,7 @@ pub async fn local_disk(
 
 async fn mount_disk(
     ctx: &Context,
-    pod: &Pod,
+    pod: &NodePod,
     wanted: &Wanted,
     held: &mut Held,
     device: PathBuf,

@@ -6,11 +6,12 @@ use base64::prelude::BASE64_STANDARD;
 use super::super::super::schema::{
     DecodeError, Decoded, Empty, Field, ListKind, Schema, SchemaOr, Shape, decode_untyped, is_empty, zero,
 };
-use super::super::super::time::{Timestamp, show_go_duration};
+use super::super::super::time::Timestamp;
 use super::super::super::tree::{Map, Tree};
 use super::super::reader::DEPTH_MAX;
 use super::wire::{Value, Wire, bad};
 use crate::schema::elements::ElementCount;
+use skiff_base::duration::show_nanos as show_go_duration;
 
 /// Reads the fields of a struct; unknown numbers are skipped.
 pub fn message(bytes: &[u8], schema: Schema<'_>) -> Result<Tree, DecodeError> {

@@ -11,8 +11,8 @@ use crate::strict::Shape::{self, Flag, Guard, List, Map, Text};
 use crate::strict::{self, Document};
 use skiff_object::FieldErrors;
 use skiff_object::cel::{Program, Scope, Type};
+use skiff_object::names::is_dns1123_subdomain;
 use skiff_object::tree::{Tree, TreePath};
-use skiff_resources::names::is_dns1123_subdomain;
 use skiff_security::tls;
 
 const ISSUERS_MAX: usize = 64;

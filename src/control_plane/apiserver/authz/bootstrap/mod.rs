@@ -6,7 +6,8 @@
 use skiff_object::tree::{from_tree, json};
 use skiff_object::{Key, Tree, TreePath};
 
-use super::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, Rule};
+use super::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES};
+use skiff_object::policy_rule::Rule;
 
 const POLICY: &str = include_str!("policy.txt");
 const API_VERSION: &str = "rbac.authorization.k8s.io/v1";

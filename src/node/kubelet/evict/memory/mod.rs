@@ -21,14 +21,14 @@ use super::rank::{self, Candidate, Storage};
 use super::signals::{MEMORY, Observed, Shared, Threshold, ThresholdValue};
 use super::thresholds::{Met, Reading, Tracker};
 use super::{LOOK_PERIOD, announce, empty_dir_of, evict_candidate, worst};
-use crate::cgroups::qos::QosClass;
 use crate::context::Context;
 use crate::node::facts::meminfo;
 use crate::pods::manager::Pods;
 use crate::pods::pace;
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::NodePod;
 
 pub(super) async fn run(ctx: &Context, pods: &Pods) {
     let mut tracker = Tracker::new(&ctx.config.reserved.eviction_hard, &ctx.config.settings.eviction);
@@ -126,17 +126,17 @@ fn pods_dir(ctx: &Context) -> Option<PathBuf> {
 }
 
 /// The directory of the pod's memory cgroup.
-fn dir_of(ctx: &Context, pod: &Pod) -> Option<PathBuf> {
+fn dir_of(ctx: &Context, pod: &NodePod) -> Option<PathBuf> {
     let cgroups = ctx.cgroups.as_ref()?;
     cgroups.hierarchy().dir("memory", &cgroups.pod_path(pod.uid(), QosClass::of_pod(pod)))
 }
 
-fn volumes_in_memory(ctx: &Context, pod: &Pod) -> Vec<PathBuf> {
+fn volumes_in_memory(ctx: &Context, pod: &NodePod) -> Vec<PathBuf> {
     let in_memory = pod.spec.volumes.iter().filter(|it| it.empty_dir.as_ref().is_some_and(|it| it.medium == "Memory"));
     in_memory.map(|volume| empty_dir_of(ctx, pod, &volume.name)).collect()
 }
 
-fn residents(ctx: &Context, pods: &[(Arc<Pod>, bool)]) -> Vec<Resident> {
+fn residents(ctx: &Context, pods: &[(Arc<NodePod>, bool)]) -> Vec<Resident> {
     let mut residents = Vec::with_capacity(pods.len());
     for (pod, is_evicted) in pods {
         residents.push(Resident {

@@ -7,9 +7,9 @@ use super::{dir_of, volumes_in_memory};
 use crate::cgroups::tree::{kill_all_in, processes_in};
 use crate::context::Context;
 use crate::pods::manager::Pods;
-use crate::volumes::mounts;
 use skiff_base::service::Scope;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::mounts;
 
 /// A worker gives the pod one second for its hooks, and two after the signal.
 const WORKER_TIME: Duration = Duration::from_secs(4);
@@ -39,7 +39,7 @@ pub(crate) async fn run(ctx: &Context, pods: &Pods) {
 }
 
 /// Takes the next step, and returns whether it was the last.
-async fn free(ctx: &Context, pod: &Pod) -> bool {
+async fn free(ctx: &Context, pod: &NodePod) -> bool {
     // Without a cgroup, nothing proves that the pod has ended.
     let Some(dir) = dir_of(ctx, pod).filter(|dir| dir.exists()) else { return true };
     if !processes_in([dir.clone()]).is_empty() {

@@ -3,7 +3,7 @@
 use prost::encoding::{WireType, encode_key, encode_varint, fixed64};
 
 use super::reader::{Chunk, Record};
-use crate::logs::line::Stream;
+use skiff_cri::logs::line::Stream;
 
 /// What syslog servers accept by default. Beyond their limit, rsyslog garbles a message and syslog-ng disconnects.
 const SYSLOG_BYTES_MAX: usize = 8_000;

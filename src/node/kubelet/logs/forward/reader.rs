@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::logs::files::{LogFile, LogFiles};
-use crate::logs::line::{self, JOINED_BYTES_MAX, Stream};
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::write_atomic;
+use skiff_cri::logs::line::{self, JOINED_BYTES_MAX, Stream};
 use skiff_object::{StringMap, Timestamp};
 
 /// A batch is complete after this many bytes of log files.

@@ -9,12 +9,12 @@ use k8s_cri::v1::{
 use super::resolv::append_new;
 use super::{mounts, names, security};
 use crate::cgroups::amounts::{self, CgroupFeatures};
-use crate::config::Paths;
 use crate::pods::expand::{Budget, TooLarge};
 use crate::pods::plan::spec_hash;
 use skiff_cri::paths::FILE_NAME_BYTES_MAX;
+use skiff_cri::paths::Paths;
 use skiff_object::tree::to_tree;
-use skiff_pod::spec::{Container, Lifecycle, Pod};
+use skiff_pod::spec::{Container, Lifecycle, NodePod};
 
 /// Inputs of a container's configuration besides its specification.
 pub struct Parts<'a> {
@@ -33,7 +33,7 @@ pub struct Parts<'a> {
     pub has_default_seccomp: bool,
 }
 
-pub fn config(pod: &Pod, container: &Container, parts: Parts) -> Result<ContainerConfig, TooLarge> {
+pub fn config(pod: &NodePod, container: &Container, parts: Parts) -> Result<ContainerConfig, TooLarge> {
     let variable = |name: &str| parts.env.get(name).map(String::as_str);
     let mut budget = Budget::for_command();
     let command = budget.expand_all(&container.command, variable)?;
@@ -107,7 +107,7 @@ pub fn log_path(name: &str, attempt: u32) -> String {
 }
 
 /// `<pod>_<namespace>_<container>-<id>.log`, the link by which log collectors find a log. Cut to fit into a file name.
-pub fn log_link_name(pod: &Pod, container: &str, id: &str) -> String {
+pub fn log_link_name(pod: &NodePod, container: &str, id: &str) -> String {
     const SUFFIX: &str = ".log";
     let stem = format!("{}_{}_{container}-{id}", pod.name(), pod.namespace());
     stem.chars().take(FILE_NAME_BYTES_MAX - SUFFIX.len()).collect::<String>() + SUFFIX

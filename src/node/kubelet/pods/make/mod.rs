@@ -20,4 +20,9 @@ pub mod names {
     pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
     pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
     pub const PORTS: &str = "io.kubernetes.container.ports";
+
+    /// The labels by which the runtime finds the sandboxes and containers of a pod.
+    pub(crate) fn of_pod(uid: &str) -> skiff_object::StringMap {
+        [(POD_UID.to_owned(), uid.to_owned())].into()
+    }
 }

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use k8s_cri::v1::{Device, Mount, MountPropagation};
 
-use crate::config::Paths;
 use crate::pods::expand::{self, Budget, TooLarge};
-use crate::volumes::mounts::{share, supports_labels};
-use crate::volumes::{Mounted, subpath};
+use skiff_cri::paths::Paths;
 use skiff_pod::spec::container::VolumeDevice;
-use skiff_pod::spec::{Container, Pod, VolumeMount};
+use skiff_pod::spec::{Container, NodePod, VolumeMount};
+use skiff_volumes::mounts::{share, supports_labels};
+use skiff_volumes::{Mounted, subpath};
 
 /// Maximum length of termination messages. Of longer files, the end is used.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
@@ -52,7 +52,7 @@ pub struct MountInputs<'a> {
 }
 
 /// Prepares all mounts of a container. Blocks on file I/O.
-pub fn of_container(pod: &Pod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
+pub fn of_container(pod: &NodePod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
     let mut mounts = prepare(pod, container, around)?;
     for mount in mounts.iter_mut().filter(|mount| mount.selinux_relabel) {
         mount.selinux_relabel = supports_labels(mount.host_path.as_ref());
@@ -60,7 +60,7 @@ pub fn of_container(pod: &Pod, container: &Container, around: &MountInputs) -> R
     Ok(mounts)
 }
 
-fn prepare(pod: &Pod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
+fn prepare(pod: &NodePod, container: &Container, around: &MountInputs) -> Result<Vec<Mount>, MountError> {
     let MountInputs { attempt, volumes, env, paths, hosts, recursive_read_only } = *around;
     let no_volume = |name: &str| MountError::NoVolume { volume: name.to_owned(), container: container.name.clone() };
     let dir = paths.pod(pod.uid());
@@ -194,7 +194,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::volumes::MountedVolume;
+    use skiff_volumes::MountedVolume;
 
     #[test]
     fn a_sub_path_needs_a_value_for_each_of_its_variables() {
@@ -224,7 +224,7 @@ mod tests {
         let mounts = ["own", "host"].map(|name| json!({"name": name, "mountPath": name}));
         let container = json!({"name": "c", "volumeMounts": mounts, "terminationMessagePath": "/message"});
         let pod = json!({"metadata": {"uid": "u"}, "spec": {"containers": [container]}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let pod: NodePod = serde_json::from_value(pod).unwrap();
         let volume = |may_relabel| MountedVolume { may_relabel, ..MountedVolume::at("/x".into()) };
         let dir = tempfile::tempdir().unwrap();
         let around = MountInputs {
@@ -277,7 +277,7 @@ mod tests {
             {"name": "e", "emptyDir": {}},
         ]);
         let mounts: Vec<_> = ["a", "b", "c", "d", "e"].map(|name| json!({"name": name, "mountPath": name})).into();
-        let pod: Pod = serde_json::from_value(json!({
+        let pod: NodePod = serde_json::from_value(json!({
             "metadata": {"uid": "u"}, "spec": {"volumes": volumes, "containers": [{"name": "main", "volumeMounts": mounts}]},
         }))
         .unwrap();

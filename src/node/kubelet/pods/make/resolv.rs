@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use k8s_cri::v1::DnsConfig;
 
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Limits of glibc's resolver, which ignores everything beyond.
 const NAMESERVERS_MAX: usize = 3;
@@ -21,12 +21,12 @@ pub struct ClusterDns {
 }
 
 /// The DNS configuration of `pod`. `host` is the host's `resolv.conf`.
-pub fn dns_config(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
+pub fn dns_config(pod: &NodePod, cluster: &ClusterDns, host: &str) -> DnsConfig {
     within_limits(wanted(pod, cluster, host))
 }
 
 /// The reasons and messages of Events for a pod that does not get the DNS configuration that it asks for.
-pub fn warnings(pod: &Pod, cluster: &ClusterDns, host: &str) -> Vec<(&'static str, String)> {
+pub fn warnings(pod: &NodePod, cluster: &ClusterDns, host: &str) -> Vec<(&'static str, String)> {
     let wanted = wanted(pod, cluster, host);
     let applied = within_limits(wanted.clone());
     let mut warnings = Vec::new();
@@ -47,7 +47,7 @@ pub fn warnings(pod: &Pod, cluster: &ClusterDns, host: &str) -> Vec<(&'static st
 
 /// Why pods that use the cluster's DNS cannot have all search domains of `host`, the host's `resolv.conf`.
 pub(crate) fn excess_of_host(cluster: &ClusterDns, host: &str) -> Option<String> {
-    let wanted = wanted(&Pod::default(), cluster, host);
+    let wanted = wanted(&NodePod::default(), cluster, host);
     let lost = wanted.searches.len() - within_limits(wanted.clone()).searches.len();
     (lost > 0).then(|| {
         format!(
@@ -57,7 +57,7 @@ pub(crate) fn excess_of_host(cluster: &ClusterDns, host: &str) -> Option<String>
     })
 }
 
-fn policy(pod: &Pod) -> &str {
+fn policy(pod: &NodePod) -> &str {
     match pod.spec.dns_policy.as_str() {
         // `ClusterFirst` means `Default` for pods with `hostNetwork`.
         "ClusterFirst" | "" if pod.spec.host_network => "Default",
@@ -66,7 +66,7 @@ fn policy(pod: &Pod) -> &str {
     }
 }
 
-fn wanted(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
+fn wanted(pod: &NodePod, cluster: &ClusterDns, host: &str) -> DnsConfig {
     let host = parse(host);
     let mut config = match policy(pod) {
         "None" => DnsConfig::default(),
@@ -151,7 +151,7 @@ mod tests {
     use serde_json::json;
 
     fn run(spec: serde_json::Value) -> DnsConfig {
-        let pod: Pod = serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap();
         let cluster = ClusterDns { servers: vec!["10.43.0.10".parse().unwrap()], domain: "cluster.local".into() };
         dns_config(&pod, &cluster, "# x\nnameserver 9.9.9.9\nsearch lan home\noptions edns0\n")
     }
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_pod_is_told_what_does_not_fit() {
-        let pod: Pod = serde_json::from_value(json!({"spec": {"dnsPolicy": "ClusterFirst"}})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"spec": {"dnsPolicy": "ClusterFirst"}})).unwrap();
         let cluster = ClusterDns { servers: Vec::new(), domain: "cluster.local".into() };
         let reasons = |host: &str| -> Vec<&str> { warnings(&pod, &cluster, host).iter().map(|one| one.0).collect() };
 
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_pod_that_inherits_nothing_asks_localhost() {
-        let pod: Pod = serde_json::from_value(json!({"spec": {"dnsPolicy": "Default"}})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"spec": {"dnsPolicy": "Default"}})).unwrap();
         let config = dns_config(&pod, &ClusterDns { servers: Vec::new(), domain: "cluster.local".into() }, "");
         assert_eq!(config.servers, ["127.0.0.1"]);
         assert_eq!(config.searches, ["."]);

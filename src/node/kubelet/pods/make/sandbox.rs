@@ -8,11 +8,11 @@ use k8s_cri::v1::{
 };
 
 use super::{names, security};
-use crate::config::Paths;
 use crate::pods::sysctls;
+use skiff_cri::paths::Paths;
 use skiff_object::TreePath;
 use skiff_object::view::PREVIOUS_IPS_ANNOTATION;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Longer host names are cut.
 const HOSTNAME_MAX: usize = 63;
@@ -24,7 +24,7 @@ const KERNEL_NAME_MAX: usize = 64;
 pub struct FqdnTooLong(String);
 
 pub fn config(
-    pod: &Pod,
+    pod: &NodePod,
     attempt: u32,
     paths: &Paths,
     cgroup_parent: &str,
@@ -57,7 +57,7 @@ pub fn config(
 }
 
 /// Asks skiff's CNI plugin for the pod's previous addresses: without a server, nobody would learn new ones.
-fn annotations(pod: &Pod) -> HashMap<String, String> {
+fn annotations(pod: &NodePod) -> HashMap<String, String> {
     let mut annotations: HashMap<String, String> = pod.metadata.annotations.to_pairs().collect();
     let previous: Vec<&str> = pod.status.items("podIPs").iter().map(|one| one.text("ip")).collect();
     match previous.is_empty() {
@@ -67,7 +67,7 @@ fn annotations(pod: &Pod) -> HashMap<String, String> {
     annotations
 }
 
-fn linux(pod: &Pod, cgroup_parent: &str) -> LinuxPodSandboxConfig {
+fn linux(pod: &NodePod, cgroup_parent: &str) -> LinuxPodSandboxConfig {
     let of_pod = &pod.spec.security_context;
     let security = LinuxSandboxSecurityContext {
         namespace_options: Some(security::namespaces(pod, None)),
@@ -89,7 +89,7 @@ fn linux(pod: &Pod, cgroup_parent: &str) -> LinuxPodSandboxConfig {
     }
 }
 
-fn port_mappings(pod: &Pod) -> Vec<PortMapping> {
+fn port_mappings(pod: &NodePod) -> Vec<PortMapping> {
     let containers = pod.spec.containers.iter().chain(pod.spec.init_containers.iter().filter(|one| one.is_sidecar()));
     let ports = containers.flat_map(|container| &container.ports);
     let mapping = |port: &skiff_pod::spec::container::ContainerPort| PortMapping {
@@ -115,7 +115,7 @@ pub struct Hostname {
 }
 
 impl Hostname {
-    pub fn of(pod: &Pod, cluster_domain: &str) -> Self {
+    pub fn of(pod: &NodePod, cluster_domain: &str) -> Self {
         let spec = &pod.spec;
         if let Some(name) = spec.hostname_override.as_deref().filter(|name| !name.is_empty()) {
             return Self { name: truncated(name), domain: String::new(), as_fqdn: false };
@@ -129,7 +129,7 @@ impl Hostname {
     }
 
     /// The runtime would only report an invalid argument.
-    pub fn check(pod: &Pod, cluster_domain: &str) -> Result<(), FqdnTooLong> {
+    pub fn check(pod: &NodePod, cluster_domain: &str) -> Result<(), FqdnTooLong> {
         let name = Self::of(pod, cluster_domain).kernel_name();
         if pod.spec.host_network || name.len() <= KERNEL_NAME_MAX { Ok(()) } else { Err(FqdnTooLong(name)) }
     }
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_subdomain_gives_a_full_name() {
-        let pod: Pod = serde_json::from_value(json!({
+        let pod: NodePod = serde_json::from_value(json!({
             "metadata": {"name": "web-0", "namespace": "ns"},
             "spec": {"hostname": "h", "subdomain": "s", "setHostnameAsFQDN": true}
         }))
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn a_profile_of_the_pod_is_not_for_its_sandbox() {
         let profile = json!({"type": "Localhost", "localhostProfile": "strict.json"});
-        let pod: Pod =
+        let pod: NodePod =
             serde_json::from_value(json!({"spec": {"securityContext": {"seccompProfile": profile}}})).unwrap();
         let security = linux(&pod, "").security_context.unwrap();
         assert_eq!(security.seccomp.unwrap().profile_type(), ProfileType::RuntimeDefault);
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_long_pod_name_is_cut() {
-        let pod: Pod =
+        let pod: NodePod =
             serde_json::from_value(json!({"metadata": {"name": format!("{}-tail", "x".repeat(62))}})).unwrap();
         assert_eq!(Hostname::of(&pod, "c").name, "x".repeat(62));
     }
@@ -185,13 +185,13 @@ mod tests {
     fn a_full_name_has_to_fit_into_the_kernel() {
         let check = |length: usize| {
             let spec = json!({"hostname": "h".repeat(length), "subdomain": "s", "setHostnameAsFQDN": true});
-            let pod: Pod = serde_json::from_value(json!({"metadata": {"namespace": "n"}, "spec": spec})).unwrap();
+            let pod: NodePod = serde_json::from_value(json!({"metadata": {"namespace": "n"}, "spec": spec})).unwrap();
             Hostname::check(&pod, "c")
         };
         assert!(check(54).is_ok());
         assert!(check(55).unwrap_err().to_string().contains(".s.n.svc.c is too long"));
 
-        let pod: Pod = serde_json::from_value(json!({"spec": {"hostnameOverride": "x".repeat(64)}})).unwrap();
+        let pod: NodePod = serde_json::from_value(json!({"spec": {"hostnameOverride": "x".repeat(64)}})).unwrap();
         assert_eq!(Hostname::of(&pod, "c").name.len(), 63);
     }
 }

@@ -8,7 +8,7 @@ use k8s_cri::v1::{
     SecurityProfile, SupplementalGroupsPolicy, security_profile::ProfileType,
 };
 
-use skiff_pod::spec::{Container, Pod, Profile, SeLinuxOptions};
+use skiff_pod::spec::{Container, NodePod, Profile, SeLinuxOptions};
 
 const MASKED_PATHS: &[&str] = &[
     "/proc/asound",
@@ -40,7 +40,7 @@ fn masked_paths() -> Vec<String> {
 }
 
 /// The pod's namespaces. `target_id` is the container whose PID namespace an ephemeral container joins.
-pub fn namespaces(pod: &Pod, target_id: Option<&str>) -> NamespaceOption {
+pub fn namespaces(pod: &NodePod, target_id: Option<&str>) -> NamespaceOption {
     let pod_or_node = |on_node: bool| if on_node { NamespaceMode::Node } else { NamespaceMode::Pod };
     let pid = match (target_id, pod.spec.host_pid, pod.spec.share_process_namespace) {
         (Some(_), ..) => NamespaceMode::Target,
@@ -58,13 +58,13 @@ pub fn namespaces(pod: &Pod, target_id: Option<&str>) -> NamespaceOption {
 }
 
 /// The container whose PID namespace an ephemeral container joins. Where all share one, its target need not run.
-pub fn pid_target<'a>(pod: &Pod, container: &'a Container) -> Option<&'a str> {
+pub fn pid_target<'a>(pod: &NodePod, container: &'a Container) -> Option<&'a str> {
     let is_shared = pod.spec.host_pid || pod.spec.share_process_namespace;
     Some(container.target_container_name.as_str()).filter(|name| !name.is_empty() && !is_shared)
 }
 
 pub fn of_container(
-    pod: &Pod,
+    pod: &NodePod,
     container: &Container,
     image: &Image,
     seccomp_dir: &Path,
@@ -108,20 +108,20 @@ pub fn of_container(
 }
 
 /// `supplementalGroups` and `fsGroup`.
-pub fn groups(pod: &Pod) -> Vec<i64> {
+pub fn groups(pod: &NodePod) -> Vec<i64> {
     let security = &pod.spec.security_context;
     security.supplemental_groups.iter().copied().chain(security.fs_group).collect()
 }
 
 /// `Merge` adds the groups that `/etc/group` in the image has for the user.
-pub fn groups_policy(pod: &Pod) -> SupplementalGroupsPolicy {
+pub fn groups_policy(pod: &NodePod) -> SupplementalGroupsPolicy {
     match pod.spec.security_context.supplemental_groups_policy.as_deref() {
         Some("Strict") => SupplementalGroupsPolicy::Strict,
         _ => SupplementalGroupsPolicy::Merge,
     }
 }
 
-fn seccomp(pod: &Pod, container: &Container, dir: &Path) -> SecurityProfile {
+fn seccomp(pod: &NodePod, container: &Container, dir: &Path) -> SecurityProfile {
     let own = container.security_context.seccomp_profile.as_ref();
     let chosen = own.or(pod.spec.security_context.seccomp_profile.as_ref());
     match chosen {
@@ -132,19 +132,19 @@ fn seccomp(pod: &Pod, container: &Container, dir: &Path) -> SecurityProfile {
 }
 
 /// Whether the node's default decides.
-pub fn has_no_seccomp_choice(pod: &Pod, container: &Container) -> bool {
+pub fn has_no_seccomp_choice(pod: &NodePod, container: &Container) -> bool {
     let own = &container.security_context;
     !own.privileged && own.seccomp_profile.is_none() && pod.spec.security_context.seccomp_profile.is_none()
 }
 
-fn apparmor(pod: &Pod, container: &Container) -> Option<SecurityProfile> {
+fn apparmor(pod: &NodePod, container: &Container) -> Option<SecurityProfile> {
     let own = container.security_context.app_armor_profile.clone().or_else(|| annotated(pod, &container.name));
     let chosen = own.or_else(|| pod.spec.security_context.app_armor_profile.clone())?;
     Some(of_profile(&chosen, str::to_owned))
 }
 
 /// The AppArmor profile from the annotation that was used before Kubernetes 1.30.
-fn annotated(pod: &Pod, container: &str) -> Option<Profile> {
+fn annotated(pod: &NodePod, container: &str) -> Option<Profile> {
     let profile = |kind: &str, name: &str| Profile { r#type: kind.into(), localhost_profile: name.into() };
     match pod.metadata.annotations.get(&format!("{APP_ARMOR}{container}"))? {
         "runtime/default" => Some(profile("RuntimeDefault", "")),
@@ -154,7 +154,7 @@ fn annotated(pod: &Pod, container: &str) -> Option<Profile> {
 }
 
 /// Whether the pod requires AppArmor.
-pub fn needs_apparmor(pod: &Pod) -> bool {
+pub fn needs_apparmor(pod: &NodePod) -> bool {
     let is_enforced = |profile: &Profile| profile.r#type != "Unconfined";
     let of_pod = pod.spec.security_context.app_armor_profile.as_ref().is_some_and(is_enforced);
     let of_container = |container: &Container| {
@@ -189,7 +189,7 @@ fn of_profile(profile: &Profile, locate: impl Fn(&str) -> String) -> SecurityPro
 }
 
 /// The error for containers with `runAsNonRoot` that would run as root.
-pub fn non_root_violation(pod: &Pod, container: &Container, image: &Image) -> Option<String> {
+pub fn non_root_violation(pod: &NodePod, container: &Container, image: &Image) -> Option<String> {
     let own = &container.security_context;
     let of_pod = &pod.spec.security_context;
     if own.run_as_non_root.or(of_pod.run_as_non_root) != Some(true) {
@@ -219,7 +219,7 @@ mod tests {
     use serde_json::json;
 
     fn error_message(security: serde_json::Value, image: Image) -> Option<String> {
-        let pod: Pod = serde_json::from_value(json!({
+        let pod: NodePod = serde_json::from_value(json!({
             "metadata": {"name": "p", "namespace": "ns", "uid": "u"},
             "spec": {"containers": [{"name": "c", "securityContext": security}]}
         }))
@@ -228,7 +228,7 @@ mod tests {
     }
 
     fn context_of(security: serde_json::Value, image: &Image) -> LinuxContainerSecurityContext {
-        let pod: Pod =
+        let pod: NodePod =
             serde_json::from_value(json!({"spec": {"containers": [{"securityContext": security}]}})).unwrap();
         of_container(&pod, &pod.spec.containers[0], image, Path::new("/profiles"), None)
     }
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn labels_and_profiles_of_a_container_come_before_those_of_its_pod() {
-        let pod: Pod = serde_json::from_value(json!({
+        let pod: NodePod = serde_json::from_value(json!({
             "metadata": {"annotations": {format!("{APP_ARMOR}old"): "localhost/mine"}},
             "spec": {
                 "securityContext": {"seLinuxOptions": {"level": "s0:c1"}, "appArmorProfile": {"type": "Unconfined"}},
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(made(0).apparmor.unwrap().localhost_ref, "mine");
         assert_eq!(made(1).apparmor.unwrap().profile_type, i32::from(ProfileType::Unconfined));
         assert_eq!(made(0).supplemental_groups_policy, i32::from(SupplementalGroupsPolicy::Merge));
-        assert!(needs_apparmor(&pod) && !needs_apparmor(&Pod::default()));
+        assert!(needs_apparmor(&pod) && !needs_apparmor(&NodePod::default()));
     }
 
     #[test]

@@ -114,8 +114,8 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::config::Paths;
     use crate::testing::TestNode;
+    use skiff_cri::paths::Paths;
     use skiff_object::tree::json;
 
     #[test]

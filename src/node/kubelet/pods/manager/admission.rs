@@ -9,11 +9,11 @@ use crate::pods::plan::{Eviction, Waiting};
 use crate::pods::preempt;
 use skiff_object::kind::NODE;
 use skiff_object::{ObjectRef, Tree, TreePath, view};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 impl Pods {
     /// Why the pod is rejected. Pods that were started before a restart of the kubelet are not checked again.
-    pub(super) async fn check_admission(&self, pod: &Pod) -> Option<Waiting> {
+    pub(super) async fn check_admission(&self, pod: &NodePod) -> Option<Waiting> {
         if pod.start_time().is_some() || pod.is_terminal() || pod.metadata.is_deleting() {
             return None;
         }
@@ -31,7 +31,7 @@ impl Pods {
         }
     }
 
-    fn admit(&self, pod: &Pod, node: Option<&ObjectRef>) -> Result<(), Waiting> {
+    fn admit(&self, pod: &NodePod, node: Option<&ObjectRef>) -> Result<(), Waiting> {
         // Static pods start before the Node is known.
         let configured = || crate::node::status::labels(&self.ctx.config).into_iter().collect();
         let labels = node.map_or_else(configured, |node| node.meta().labels.clone());
@@ -44,7 +44,7 @@ impl Pods {
         allocatable.extend(added.map(|(name, amount)| (name.to_string(), amount.as_str().unwrap_or_default())));
 
         let active = self.active();
-        let others: Vec<&Pod> = active.iter().map(Arc::as_ref).collect();
+        let others: Vec<&NodePod> = active.iter().map(Arc::as_ref).collect();
         let has_strict_groups = tree.at("status.features.supplementalGroupsPolicy").and_then(Tree::as_bool);
         let mut pressure = self.ctx.pressures.at(self.ctx.clock.elapsed());
         // Until the node has its taint, a controller would replace each rejected pod at once, and they all take memory.

@@ -22,11 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::pause::Paused;
 use super::plan::{EVICTED, Eviction};
-use super::sources::Wanted;
 use super::worker::{Handle, PodUpdate, Signals, Worker};
 use super::{admit, allocate, resize};
 use crate::cgroups::amounts::cpu_shares;
-use crate::cgroups::qos::QosClass;
 use crate::context::ContextRef;
 use crate::devices::cpus;
 use crate::evict::rank::is_critical;
@@ -37,7 +35,9 @@ use skiff_base::service::Scope;
 use skiff_client::{Change, ObjectEvent, ObjectWatches, quarantine};
 use skiff_object::kind::{CONFIG_MAP, POD, SECRET};
 use skiff_object::{Key, ObjectRef, Timestamp};
-use skiff_pod::spec::Pod;
+use skiff_pod::qos::QosClass;
+use skiff_pod::sources::Wanted;
+use skiff_pod::spec::NodePod;
 use skiff_runtime::containerd::events::{self, RuntimeEvent};
 
 const COMPONENT: &str = "kubelet";
@@ -74,7 +74,7 @@ struct WorkerEntry {
     key: Key,
     wanted: Wanted,
     /// The pod as in the API. Its worker may run it with other resources: see [`allocate`].
-    desired: Arc<Pod>,
+    desired: Arc<NodePod>,
     /// Of a static pod.
     manifest: Option<Arc<Manifest>>,
 }
@@ -113,7 +113,7 @@ impl Pods {
     }
 
     /// Finds a pod and its state in the runtime.
-    pub fn find(&self, namespace: &str, name: &str) -> Option<(Arc<Pod>, Arc<super::seen::Seen>)> {
+    pub fn find(&self, namespace: &str, name: &str) -> Option<(Arc<NodePod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
         let named = workers.values().filter(|worker| {
             let pod = &worker.handle.updates.borrow().pod;
@@ -126,14 +126,14 @@ impl Pods {
     }
 
     /// All pods with a worker, but for orphans of which only a directory is left.
-    pub fn all(&self) -> Vec<(Arc<Pod>, Arc<super::seen::Seen>)> {
+    pub fn all(&self) -> Vec<(Arc<NodePod>, Arc<super::seen::Seen>)> {
         let workers = self.lock();
         let read = |worker: &WorkerEntry| (worker.handle.updates.borrow().pod.clone(), worker.handle.signals.seen());
         workers.values().map(read).filter(|(pod, _)| !pod.name().is_empty()).collect()
     }
 
     /// Pods that can be evicted.
-    pub fn evictable(&self) -> Vec<Arc<Pod>> {
+    pub fn evictable(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         let stays = |update: &PodUpdate| update.takes_room() && update.evicted.is_none();
@@ -142,7 +142,7 @@ impl Pods {
 
     /// The pods that a lack of memory may end, each with whether it is already evicted. A pod that was preempted or deleted
     /// is among them, since it keeps its memory through its grace period.
-    pub(crate) fn residents(&self) -> Vec<(Arc<Pod>, bool)> {
+    pub(crate) fn residents(&self) -> Vec<(Arc<NodePod>, bool)> {
         let mut residents = Vec::new();
         for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
             let update = updates.borrow();
@@ -156,7 +156,7 @@ impl Pods {
     }
 
     /// The pods that are evicted for a hard threshold or a limit, until the API has their end.
-    pub(crate) fn evicted_without_grace(&self) -> Vec<Arc<Pod>> {
+    pub(crate) fn evicted_without_grace(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         let is_urgent = |eviction: &Eviction| eviction.reason == EVICTED && eviction.grace_seconds <= 1;
@@ -164,12 +164,12 @@ impl Pods {
     }
 
     /// Evicts a pod. Its object is kept with phase Failed. A static pod stays, since nothing would replace it.
-    pub fn evict(&self, pod: &Pod, eviction: Eviction) {
+    pub fn evict(&self, pod: &NodePod, eviction: Eviction) {
         self.evict_annotated(pod, eviction, Vec::new());
     }
 
     /// As [`Self::evict`], with `annotations` on the Event.
-    pub(crate) fn evict_annotated(&self, pod: &Pod, eviction: Eviction, annotations: Vec<(&'static str, String)>) {
+    pub(crate) fn evict_annotated(&self, pod: &NodePod, eviction: Eviction, annotations: Vec<(&'static str, String)>) {
         if pod.is_static {
             return;
         }
@@ -183,7 +183,7 @@ impl Pods {
     }
 
     /// Stops a pod at once that still runs in the grace period of a soft eviction, and returns it.
-    pub(crate) fn hurry_eviction(&self) -> Option<Arc<Pod>> {
+    pub(crate) fn hurry_eviction(&self) -> Option<Arc<NodePod>> {
         for Handle { updates, signals } in self.lock().values().map(|worker| &worker.handle) {
             if !signals.seen().is_quiet() && updates.send_if_modified(PodUpdate::hurry_eviction) {
                 self.eviction_ordered.notify_one();
@@ -283,7 +283,7 @@ impl Pods {
     }
 
     /// The pods whose requests count.
-    pub fn active(&self) -> Vec<Arc<Pod>> {
+    pub fn active(&self) -> Vec<Arc<NodePod>> {
         let workers = self.lock();
         let updates = workers.values().map(|worker| worker.handle.updates.borrow().clone());
         updates.filter(PodUpdate::takes_room).map(|update| update.pod).collect()
@@ -292,7 +292,7 @@ impl Pods {
     fn burstable_cpu_millis(&self) -> i64 {
         let pods = self.active();
         let burstable = pods.iter().map(|pod| &**pod).filter(|pod| QosClass::of_pod(pod) == QosClass::Burstable);
-        admit::count(&admit::requests_of(&burstable.collect::<Vec<&Pod>>()), "cpu")
+        admit::count(&admit::requests_of(&burstable.collect::<Vec<&NodePod>>()), "cpu")
     }
 
     async fn pod_changed(self: &Arc<Self>, key: &Key, change: &Change) {
@@ -310,12 +310,12 @@ impl Pods {
     }
 
     /// Parses a pod that is bound to this node.
-    fn own_pod(&self, object: &ObjectRef) -> Option<Pod> {
+    fn own_pod(&self, object: &ObjectRef) -> Option<NodePod> {
         let view = object.view::<skiff_object::view::Pod>();
         if view.spec.node_name != self.ctx.config.node_name {
             return None;
         }
-        match Pod::parse(&object.bytes()) {
+        match NodePod::parse(&object.bytes()) {
             Ok(pod) => Some(pod),
             Err(error) => {
                 tracing::error!(pod = %object.key(), %error, "cannot parse a pod: please report this bug");
@@ -324,7 +324,7 @@ impl Pods {
         }
     }
 
-    async fn dispatch(self: &Arc<Self>, key: &Key, pod: Pod) {
+    async fn dispatch(self: &Arc<Self>, key: &Key, pod: NodePod) {
         let uid = pod.uid().to_owned();
         let wanted = Wanted::by_pod(&pod);
         let desired = Arc::new(pod);
@@ -346,7 +346,7 @@ impl Pods {
     }
 
     /// Updates the pod's worker; `false` if it has none.
-    fn update(&self, uid: &str, desired: &Arc<Pod>, wanted: &Wanted) -> bool {
+    fn update(&self, uid: &str, desired: &Arc<NodePod>, wanted: &Wanted) -> bool {
         let mut workers = self.lock();
         let Some(worker) = workers.get_mut(uid) else { return false };
         worker.wanted = wanted.clone();
@@ -364,17 +364,17 @@ impl Pods {
             return;
         }
 
-        let others: Vec<Arc<Pod>> = workers
+        let others: Vec<Arc<NodePod>> = workers
             .iter()
             .filter(|(other, _)| *other != uid)
             .map(|(_, other)| other.handle.updates.borrow().clone())
             .filter(|update| update.takes_room())
             .map(|update| update.pod)
             .collect();
-        let others: Vec<&Pod> = others.iter().map(AsRef::as_ref).collect();
+        let others: Vec<&NodePod> = others.iter().map(AsRef::as_ref).collect();
         let is_pinned = self.ctx.cpus.is_some() && (cpus::pins(&before.pod) || cpus::pins(&worker.desired));
         let (pod, pending) =
-            allocate::allocate(Pod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable, is_pinned);
+            allocate::allocate(NodePod::clone(&worker.desired), &before.pod, &others, &self.ctx.allocatable, is_pinned);
         if let Some(pending) = pending.as_ref().filter(|pending| before.pending.as_ref() != Some(pending)) {
             let reason = format!("Resize{}", pending.reason);
             let generation = worker.desired.metadata.generation;
@@ -408,7 +408,7 @@ impl Pods {
         uid: &str,
         key: &Key,
         wanted: Wanted,
-        desired: Arc<Pod>,
+        desired: Arc<NodePod>,
         update: PodUpdate,
     ) {
         let update = PodUpdate { is_paused: self.pauses_new.load(Ordering::Relaxed), ..update };

@@ -5,18 +5,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Pods;
 use crate::pods::worker::Signals;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// A pod that nothing will start.
 pub struct Paused {
-    pub pod: Arc<Pod>,
+    pub pod: Arc<NodePod>,
     /// `None` if only the runtime knows the pod, as on a node that has started without a server.
     worker: Option<Arc<Signals>>,
 }
 
 impl Pods {
     /// Pauses the chosen pods, and all that appear from now on.
-    pub async fn pause(&self, is_chosen: impl Fn(&Pod) -> bool) -> Vec<Paused> {
+    pub async fn pause(&self, is_chosen: impl Fn(&NodePod) -> bool) -> Vec<Paused> {
         self.pauses_new.store(true, Relaxed);
         let mut unknown = self.in_runtime().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot list pod sandboxes");

@@ -8,10 +8,10 @@ use k8s_cri::v1::{ContainerState, PodSandboxState};
 use super::Pods;
 use super::sweep::pod_of;
 use crate::pods::make::names;
-use crate::volumes::claims::claim_name;
 use skiff_cri::client::CriError;
 use skiff_object::StringMap;
-use skiff_pod::spec::{Pod, Volume};
+use skiff_pod::spec::{NodePod, Volume};
+use skiff_volumes::claims::claim_name;
 
 const STATEFUL_SET_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
@@ -30,7 +30,7 @@ enum Start {
 }
 
 impl Pods {
-    pub(crate) async fn check_predecessors(&self, pod: &Pod) -> Result<(), PredecessorError> {
+    pub(crate) async fn check_predecessors(&self, pod: &NodePod) -> Result<(), PredecessorError> {
         // A static pod gets its worker when that of its predecessor has ended.
         if pod.is_static || !has_state(pod) {
             return Ok(());
@@ -64,14 +64,14 @@ impl Pods {
 }
 
 /// Whether a second instance of the pod could do harm.
-fn has_state(pod: &Pod) -> bool {
+fn has_state(pod: &NodePod) -> bool {
     let ends_with_pod =
         |volume: &Volume| volume.shows_api_data() || volume.empty_dir.is_some() || volume.image.is_some();
     pod.metadata.labels.get(STATEFUL_SET_LABEL).is_some() || !pod.spec.volumes.iter().all(ends_with_pod)
 }
 
 /// `other` is a pod of the same namespace that the API does not have.
-fn replaces(pod: &Pod, other: &Pod, start: Start) -> bool {
+fn replaces(pod: &NodePod, other: &NodePod, start: Start) -> bool {
     // Of an orphan only the names are known, so it may have any claim. But it stays until a server answers, and a pod
     // that has already run here is not its successor.
     let may_have_any = other.spec.containers.is_empty() && start == Start::First;
@@ -79,7 +79,7 @@ fn replaces(pod: &Pod, other: &Pod, start: Start) -> bool {
     !other.is_static && (pod.name() == other.name() || shares_claim)
 }
 
-fn claims(pod: &Pod) -> impl Iterator<Item = String> {
+fn claims(pod: &NodePod) -> impl Iterator<Item = String> {
     pod.spec.volumes.iter().filter_map(move |volume| claim_name(pod, volume))
 }
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn pod(name: &str, claim: &str) -> Pod {
+    fn pod(name: &str, claim: &str) -> NodePod {
         let spec = json!({"containers": [{}], "volumes": [{"persistentVolumeClaim": {"claimName": claim}}]});
         serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
     }
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_pod_waits_for_those_that_may_have_its_name_or_its_claim() {
         let restored = pod("db-0", "data");
-        let orphan = Pod::default();
+        let orphan = NodePod::default();
         let others = [pod("db-0", "other"), pod("web", "data"), orphan, pod("web", "other")];
         assert!(has_state(&restored));
         let waits = |start| others.each_ref().map(|other| replaces(&restored, other, start));

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::Pods;
-use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
 use crate::static_pods::Manifest;
 use skiff_object::Key;
+use skiff_pod::sources::Wanted;
 
 impl Pods {
     /// Starts the `wanted` pods and ends all other static ones, among them those that were `recorded` before this process

@@ -13,7 +13,6 @@ use super::addresses::{AddressError, Suspects};
 use crate::context::Context;
 use crate::pods::make::container::{log_link_name, with_hook};
 use crate::pods::make::names;
-use crate::pods::sources::Wanted;
 use crate::pods::worker::PodUpdate;
 use skiff_base::backoff::Backoff;
 use skiff_base::service::Scope;
@@ -21,7 +20,8 @@ use skiff_client::outage::is_outage;
 use skiff_cri::client::{CriError, CriResult};
 use skiff_object::kind::POD;
 use skiff_object::{Options, Status, StringMap};
-use skiff_pod::spec::Pod;
+use skiff_pod::sources::Wanted;
+use skiff_pod::spec::NodePod;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// After a sweep that has left something undone.
@@ -71,11 +71,11 @@ impl Pods {
     }
 
     /// The pods that have a sandbox or a container, by UID. They have nothing but their names and preStop hooks.
-    pub(super) async fn in_runtime(&self) -> CriResult<BTreeMap<String, Pod>> {
+    pub(super) async fn in_runtime(&self) -> CriResult<BTreeMap<String, NodePod>> {
         let sandboxes = self.ctx.cri.sandboxes(&StringMap::new()).await?;
         let containers = self.ctx.cri.containers(&StringMap::new()).await?;
         let labels = sandboxes.iter().map(|one| &one.labels).chain(containers.iter().map(|one| &one.labels));
-        let mut pods: BTreeMap<String, Pod> =
+        let mut pods: BTreeMap<String, NodePod> =
             labels.filter_map(pod_of).map(|pod| (pod.uid().to_owned(), pod)).collect();
         add_hooks(&mut pods, &containers);
         Ok(pods)
@@ -148,14 +148,14 @@ impl Pods {
 }
 
 /// The pod of a sandbox or a container, with nothing but its names.
-pub(super) fn pod_of(labels: &HashMap<String, String>) -> Option<Pod> {
+pub(super) fn pod_of(labels: &HashMap<String, String>) -> Option<NodePod> {
     let label = |name: &str| labels.get(name).map_or("", String::as_str);
     let uid = label(names::POD_UID);
     is_file_name(uid).then(|| named(label(names::POD_NAMESPACE), label(names::POD_NAME), uid))
 }
 
 /// Gives the pods those of their containers that have a preStop hook.
-fn add_hooks(pods: &mut BTreeMap<String, Pod>, containers: &[k8s_cri::v1::Container]) {
+fn add_hooks(pods: &mut BTreeMap<String, NodePod>, containers: &[k8s_cri::v1::Container]) {
     for listed in containers {
         let Some(name) = listed.labels.get(names::CONTAINER_NAME) else { continue };
         let Some(pod) = listed.labels.get(names::POD_UID).and_then(|uid| pods.get_mut(uid)) else { continue };
@@ -165,8 +165,8 @@ fn add_hooks(pods: &mut BTreeMap<String, Pod>, containers: &[k8s_cri::v1::Contai
     }
 }
 
-fn named(namespace: &str, name: &str, uid: &str) -> Pod {
-    let mut pod = Pod::default();
+fn named(namespace: &str, name: &str, uid: &str) -> NodePod {
+    let mut pod = NodePod::default();
     pod.metadata.namespace = namespace.to_owned();
     pod.metadata.name = name.to_owned();
     pod.metadata.uid = uid.to_owned();
@@ -174,7 +174,7 @@ fn named(namespace: &str, name: &str, uid: &str) -> Pod {
 }
 
 /// The pods that have a directory, in which all their mounts are, or logs. Only the logs tell their names.
-fn on_disk(ctx: &Context) -> BTreeMap<String, Pod> {
+fn on_disk(ctx: &Context) -> BTreeMap<String, NodePod> {
     let entries = std::fs::read_dir(ctx.paths.pods()).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let uids = dirs.filter_map(|entry| entry.file_name().into_string().ok());

@@ -8,10 +8,10 @@ mod waiting;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::backoff::{self, BackOff};
+use super::backoff::BackOff;
 use super::seen::{Exit, Instance, Sandbox, Seen, State};
 use skiff_object::{Timestamp, Tree, TreePath};
-use skiff_pod::spec::{Container, Pod, RestartPolicy, Role};
+use skiff_pod::spec::{Container, NodePod, RestartPolicy, Role};
 pub use waiting::{Failure, Waiting};
 
 /// The reason in the status of a pod that had to go for lack of a resource.
@@ -76,7 +76,7 @@ pub enum Ending {
 
 impl Ending {
     /// At least a second, so that preStop hooks begin.
-    pub fn grace_seconds(&self, pod: &Pod) -> i64 {
+    pub fn grace_seconds(&self, pod: &NodePod) -> i64 {
         let seconds = match self {
             Self::Deleted | Self::DeadlineExceeded | Self::Terminal => pod.grace_seconds(),
             Self::Evicted(eviction) => eviction.grace_seconds.min(pod.grace_seconds()),
@@ -159,7 +159,7 @@ pub struct Health {
 
 impl Memory {
     /// A new image or size may be the remedy, so it is tried at once.
-    pub fn forget_failures_of_changed(&mut self, before: &Pod, now: &Pod) {
+    pub fn forget_failures_of_changed(&mut self, before: &NodePod, now: &NodePod) {
         let is_resized = before.spec.resources != now.spec.resources;
         for ((_, old), (_, new)) in before.all_containers().zip(now.all_containers()) {
             if is_resized || old.image != new.image || old.resources != new.resources {
@@ -181,7 +181,7 @@ impl Memory {
 
     /// Remembers the containers that run on in a sandbox that has died. They are stopped before their work is done, so an
     /// exit with 0 is no success.
-    pub fn note_interrupted(&mut self, pod: &Pod, seen: &Seen) {
+    pub fn note_interrupted(&mut self, pod: &NodePod, seen: &Seen) {
         for container in &pod.spec.containers {
             let Some(instance) = seen.newest(&container.name).filter(|one| one.is_running()) else { continue };
             let has_lost_sandbox = seen.sandboxes.iter().any(|one| one.id == instance.sandbox_id && !one.is_ready);
@@ -194,7 +194,7 @@ impl Memory {
 
     /// Whether the container is restarted whatever its exit code, because the kubelet has stopped it. One that was stopped
     /// for its health has failed, even if it answers SIGTERM with 0.
-    pub(crate) fn owes_restart(&self, pod: &Pod, container: &Container, seen: &Seen) -> bool {
+    pub(crate) fn owes_restart(&self, pod: &NodePod, container: &Container, seen: &Seen) -> bool {
         let Some(newest) = seen.newest(&container.name) else { return false };
         let has_failed = self.health.get(&newest.id).is_some_and(|health| health.failed.is_some());
         let policy = container.own_restart_policy().unwrap_or(pod.restart_policy());
@@ -215,7 +215,7 @@ impl Memory {
 }
 
 /// Computes the next actions for `pod`. `ending` is set if the pod must terminate.
-pub fn next_steps(pod: &Pod, ending: Option<&Ending>, seen: &Seen, memory: &Memory, now: Timestamp) -> Steps {
+pub fn next_steps(pod: &NodePod, ending: Option<&Ending>, seen: &Seen, memory: &Memory, now: Timestamp) -> Steps {
     let mut plan = Planner { pod, seen, memory, now, out: Steps::default() };
     match ending {
         Some(ending) => plan.end(ending),
@@ -225,7 +225,7 @@ pub fn next_steps(pod: &Pod, ending: Option<&Ending>, seen: &Seen, memory: &Memo
 }
 
 /// Why the pod fails, if it must not run twice and a new sandbox would repeat its init containers.
-pub fn cannot_resume(pod: &Pod, seen: &Seen, memory: &Memory, now: Timestamp) -> Option<Eviction> {
+pub fn cannot_resume(pod: &NodePod, seen: &Seen, memory: &Memory, now: Timestamp) -> Option<Eviction> {
     if pod.restart_policy() != RestartPolicy::Never || !seen.is_quiet() || restart::is_due(pod, seen) {
         return None;
     }
@@ -245,7 +245,7 @@ pub fn cannot_resume(pod: &Pod, seen: &Seen, memory: &Memory, now: Timestamp) ->
 }
 
 struct Planner<'a> {
-    pod: &'a Pod,
+    pod: &'a NodePod,
     seen: &'a Seen,
     memory: &'a Memory,
     now: Timestamp,
@@ -512,7 +512,7 @@ impl<'a> Planner<'a> {
         if let State::Exited(exit) = &last.state
             && let Some(wait) = self.memory.restarts.waiting(&container.name, exit.finished_at, self.now)
         {
-            let delay = backoff::go_duration(wait.delay);
+            let delay = skiff_base::duration::show_secs(wait.delay);
             let message =
                 format!("back-off {delay} restarting failed container={} pod={}", container.name, self.pod.display());
             self.out.waiting.insert(container.name.clone(), Waiting::new("CrashLoopBackOff", message));

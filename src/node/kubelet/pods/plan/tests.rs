@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::*;
 
-fn pod(policy: &str, containers: &str) -> Pod {
+fn pod(policy: &str, containers: &str) -> NodePod {
     let of = |first: char| -> Vec<serde_json::Value> {
         let named = containers.split_whitespace().filter(|name| name.starts_with(first));
         let rule =
@@ -35,7 +35,7 @@ fn at(secs: i64) -> Timestamp {
     Timestamp::from_secs(secs)
 }
 
-fn seen(pod: &Pod, sandbox: &str, instances: &str) -> Seen {
+fn seen(pod: &NodePod, sandbox: &str, instances: &str) -> Seen {
     let mut seen = Seen::default();
     if !sandbox.is_empty() {
         let is_ready = sandbox == "ready";

@@ -6,7 +6,7 @@ use super::{Facts, with_texts};
 use crate::pods::plan::{Ending, restart};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
-use skiff_pod::spec::{Pod, Role};
+use skiff_pod::spec::{NodePod, Role};
 
 /// Conditions owned by the kubelet.
 pub const OWNED: [&str; 8] = [
@@ -146,7 +146,7 @@ fn containers_ready(statuses: &[ReportedContainer], phase: Phase) -> Condition {
     Condition::no(KIND, "ContainersNotReady", format!("containers with unready status: [{}]", unready.join(" ")))
 }
 
-fn pod_ready(pod: &Pod, others: &[Tree], containers: &Condition) -> Condition {
+fn pod_ready(pod: &NodePod, others: &[Tree], containers: &Condition) -> Condition {
     if !containers.holds {
         return Condition::no("Ready", containers.reason, containers.message.clone());
     }

@@ -5,7 +5,7 @@ use crate::pods::plan::{Step, Waiting, restart};
 use crate::pods::seen::{Exit, Instance, State, User};
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree, TreePath};
-use skiff_pod::spec::{Container, Pod, Resources, Role};
+use skiff_pod::spec::{Container, NodePod, Resources, Role};
 
 /// `lastState` of containers that were removed by `RestartAllContainers`.
 fn reset() -> Exit {
@@ -91,7 +91,7 @@ pub fn shorten_messages(report: &mut [ReportedContainer]) {
 
 /// Shows an init container as terminated while it runs again after an end that is final by its policy, as it does in a
 /// new sandbox. The API refuses any other state for it, and with that the whole status.
-pub fn keep_final_ends(report: &mut [ReportedContainer], pod: &Pod) {
+pub fn keep_final_ends(report: &mut [ReportedContainer], pod: &NodePod) {
     if restart::is_possible(pod) {
         return;
     }
@@ -106,13 +106,13 @@ pub fn keep_final_ends(report: &mut [ReportedContainer], pod: &Pod) {
 }
 
 /// An ephemeral container that was added after the pod had ended never starts, so it must not be shown as waiting.
-pub fn omit_late_ephemeral(report: &mut Vec<ReportedContainer>, pod: &Pod) {
+pub fn omit_late_ephemeral(report: &mut Vec<ReportedContainer>, pod: &NodePod) {
     report.retain(|one| one.role != Role::Ephemeral || !one.container_id.is_empty() || reported(one, pod).is_some());
 }
 
 /// For terminated pods: containers without a known exit become `ContainerStatusUnknown`. Containers that were never due
 /// stay waiting: main containers of a pod that was not initialized, and init containers after the last started one.
-pub fn close(report: &mut [ReportedContainer], pod: &Pod) {
+pub fn close(report: &mut [ReportedContainer], pod: &NodePod) {
     let began = |one: &ReportedContainer| !matches!(one.now, Shown::Waiting(_)) || one.before.is_some();
     let inits = report.iter().filter(|one| one.role == Role::Init).count();
     let (init, others) = report.split_at_mut(inits);
@@ -221,7 +221,7 @@ fn ended(runtime: &str, instance: &Instance) -> Option<Ended> {
 }
 
 /// The container's status in the API.
-fn reported<'a>(report: &ReportedContainer, pod: &'a Pod) -> Option<&'a Tree> {
+fn reported<'a>(report: &ReportedContainer, pod: &'a NodePod) -> Option<&'a Tree> {
     let list = match report.role {
         Role::Init => "initContainerStatuses",
         Role::Main => "containerStatuses",
@@ -231,7 +231,7 @@ fn reported<'a>(report: &ReportedContainer, pod: &'a Pod) -> Option<&'a Tree> {
 }
 
 /// Restores restart count and last state from the API, if the previous container was removed.
-fn recall_removed(report: &mut ReportedContainer, pod: &Pod) {
+fn recall_removed(report: &mut ReportedContainer, pod: &NodePod) {
     let Some(old) = reported(report, pod) else { return };
     report.restarts = report.restarts.max(old["restartCount"].as_u64().unwrap_or_default() as u32);
     if report.before.is_none() {
@@ -241,7 +241,7 @@ fn recall_removed(report: &mut ReportedContainer, pod: &Pod) {
 }
 
 /// Restores the status of a container that the runtime does not have any more.
-fn recall(report: &mut ReportedContainer, pod: &Pod) {
+fn recall(report: &mut ReportedContainer, pod: &NodePod) {
     let Some(old) = reported(report, pod) else { return };
     report.restarts = old["restartCount"].as_u64().unwrap_or_default() as u32;
     let is_waiting = old["state"]["waiting"].is_object();

@@ -14,11 +14,11 @@ use super::allocate::Pending;
 use super::plan::{Ending, Memory, Steps, Waiting, restart};
 use super::report::copy_fields;
 use super::seen::{Instance, Seen, State};
-use crate::cgroups::qos::QosClass;
-use crate::cgroups::totals;
 use skiff_object::tree::json;
 use skiff_object::{Timestamp, Tree};
-use skiff_pod::spec::{Pod, Role};
+use skiff_pod::qos::QosClass;
+use skiff_pod::spec::{NodePod, Role};
+use skiff_pod::totals;
 
 pub const DEADLINE_REASON: &str = "DeadlineExceeded";
 pub const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
@@ -26,7 +26,7 @@ const REJECTED: &str = "Pod was rejected: ";
 
 /// Inputs of a pod's status.
 pub struct Facts<'a> {
-    pub pod: &'a Pod,
+    pub pod: &'a NodePod,
     pub seen: &'a Seen,
     pub memory: &'a Memory,
     pub steps: &'a Steps,
@@ -152,7 +152,7 @@ fn addresses(status: &mut Tree, facts: &Facts) {
     }
 }
 
-fn container_lists(status: &mut Tree, pod: &Pod, statuses: &[ReportedContainer]) {
+fn container_lists(status: &mut Tree, pod: &NodePod, statuses: &[ReportedContainer]) {
     let lists = [
         (Role::Init, "initContainerStatuses"),
         (Role::Main, "containerStatuses"),
@@ -180,7 +180,7 @@ fn with_texts(mut tree: Tree, fields: &[(&str, &str)]) -> Tree {
 }
 
 /// The status of a rejected pod.
-pub fn rejected(pod: &Pod, why: &Waiting, start_time: Timestamp) -> Tree {
+pub fn rejected(pod: &NodePod, why: &Waiting, start_time: Timestamp) -> Tree {
     let mut status = pod.status.clone();
     if !status.is_object() {
         status = json!({});
@@ -195,14 +195,14 @@ pub fn rejected(pod: &Pod, why: &Waiting, start_time: Timestamp) -> Tree {
 }
 
 /// Whether the kubelet has reported that the pod has ended and its sandbox has stopped.
-pub fn is_concluded(pod: &Pod) -> bool {
+pub fn is_concluded(pod: &NodePod) -> bool {
     let conditions = || pod.status["conditions"].as_array().into_iter().flatten();
     let has_stopped = conditions().any(|one| one["type"] == "PodReadyToStartContainers" && one["status"] == "False");
     has_stopped && conditions().any(|one| one["reason"] == "PodFailed" || one["reason"] == "PodCompleted")
 }
 
 /// Whether the pod's status is from [`rejected`].
-pub fn is_rejection(pod: &Pod) -> bool {
+pub fn is_rejection(pod: &NodePod) -> bool {
     pod.status.get("message").and_then(Tree::as_str).is_some_and(|message| message.starts_with(REJECTED))
 }
 

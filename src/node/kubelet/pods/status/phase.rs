@@ -3,7 +3,7 @@
 use super::containers::{ReportedContainer, Shown};
 use crate::pods::plan::restart;
 use crate::pods::seen::Exit;
-use skiff_pod::spec::{Pod, Role};
+use skiff_pod::spec::{NodePod, Role};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -37,7 +37,7 @@ impl Phase {
 }
 
 /// Computes the phase from container statuses. `is_over`: nothing is restarted. `is_reset`: everything is.
-pub fn phase_of(pod: &Pod, statuses: &[ReportedContainer], is_over: bool, is_reset: bool) -> Phase {
+pub fn phase_of(pod: &NodePod, statuses: &[ReportedContainer], is_over: bool, is_reset: bool) -> Phase {
     let restarts = |name: &str, exit: &Exit, code: i32| {
         let of_pod = pod.restart_policy();
         is_reset

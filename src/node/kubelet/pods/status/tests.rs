@@ -60,7 +60,7 @@ fn check_ending(
 }
 
 fn status(pod: serde_json::Value, ending: Option<Ending>, sandbox_ready: bool, instances: Vec<Instance>) -> Tree {
-    let pod: Pod = serde_json::from_value(pod).unwrap();
+    let pod: NodePod = serde_json::from_value(pod).unwrap();
     let sandbox =
         Sandbox { id: "box".into(), is_ready: sandbox_ready, ips: vec!["10.0.0.2".into()], ..Sandbox::default() };
     let mut seen = Seen { sandboxes: vec![sandbox], instances };
@@ -350,7 +350,7 @@ fn the_containers_of_a_pod_share_the_room_for_their_last_words() {
 fn a_status_is_concluded_when_the_pod_has_ended_and_stopped() {
     let concludes = |ending, sandbox_ready| {
         let status = status(pod("Always"), ending, sandbox_ready, Vec::new());
-        is_concluded(&Pod { status, ..Pod::default() })
+        is_concluded(&NodePod { status, ..NodePod::default() })
     };
     assert!(concludes(Some(Ending::DeadlineExceeded), false));
     assert!(!concludes(Some(Ending::DeadlineExceeded), true) && !concludes(None, false));

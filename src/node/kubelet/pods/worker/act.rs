@@ -21,7 +21,7 @@ use crate::pods::resize::{self, Applied, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::start::{self, SandboxError};
 use crate::pods::{kill, offline, pace};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 const CONFIRM_RETRY: Duration = Duration::from_secs(2);
 const SANDBOX_RETRY: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ impl Executor {
     }
 
     /// Logs a failure, unless an earlier attempt has.
-    pub fn failed(&mut self, pod: &Pod, what: &str, error: &dyn std::fmt::Display) -> Outcome {
+    pub fn failed(&mut self, pod: &NodePod, what: &str, error: &dyn std::fmt::Display) -> Outcome {
         if self.is_news(&format!("{what}: {error}")) {
             tracing::warn!(pod = %pod.display(), %error, "{what}; trying again");
         }
@@ -74,7 +74,7 @@ impl Executor {
         is_news
     }
 
-    async fn confirm(&mut self, pod: &Pod) -> Outcome {
+    async fn confirm(&mut self, pod: &NodePod) -> Outcome {
         let alone = match self.pods.upgrade() {
             Some(pods) => pods.check_predecessors(pod).await,
             None => Ok(()),
@@ -101,7 +101,7 @@ impl Executor {
         Outcome::NotStarted(Failure { waiting, retry_at: self.ctx.now() + CONFIRM_RETRY })
     }
 
-    async fn step(&mut self, pod: &Pod, step: &Step, seen: &Seen) -> Outcome {
+    async fn step(&mut self, pod: &NodePod, step: &Step, seen: &Seen) -> Outcome {
         let ctx = &self.ctx;
         match step {
             Step::KillPod { grace_seconds } => {
@@ -142,7 +142,7 @@ impl Executor {
     }
 
     /// Kills and removes containers, but keeps their logs.
-    async fn reset(&mut self, pod: &Pod, ids: &[String], seen: &Seen) -> Outcome {
+    async fn reset(&mut self, pod: &NodePod, ids: &[String], seen: &Seen) -> Outcome {
         let live = seen.instances.iter().filter(|one| one.exit().is_none() && ids.contains(&one.id));
         let why = Some(KillReason::RestartAllContainers);
         join_all(live.map(|one| kill::container(&self.ctx, pod, one, seen, 0, why, None))).await;
@@ -154,14 +154,14 @@ impl Executor {
         Outcome::Done
     }
 
-    fn wait_for_memory(&mut self, pod: &Pod) -> Outcome {
+    fn wait_for_memory(&mut self, pod: &NodePod) -> Outcome {
         if self.is_news(pace::MESSAGE) {
             self.ctx.record_event(pod, None, true, pace::REASON, pace::MESSAGE.to_owned());
         }
         Outcome::NotStarted(pace::refusal(self.ctx.now()))
     }
 
-    async fn make_sandbox(&mut self, pod: &Pod, attempt: u32) -> Outcome {
+    async fn make_sandbox(&mut self, pod: &NodePod, attempt: u32) -> Outcome {
         let ctx = self.ctx.clone();
         let Some(_turn) = ctx.pace.sandbox(pod).await else { return self.wait_for_memory(pod) };
 
@@ -198,7 +198,7 @@ impl Executor {
         Outcome::NotStarted(Failure { waiting, retry_at: self.ctx.now() + SANDBOX_RETRY })
     }
 
-    async fn resize(&mut self, pod: &Pod, resizes: &Resizes, mut applied: Applied) -> Outcome {
+    async fn resize(&mut self, pod: &NodePod, resizes: &Resizes, mut applied: Applied) -> Outcome {
         let error = resize::apply(&self.ctx, pod, resizes, &mut applied).await.err().map(|error| error.to_string());
         if let Some(error) = error.as_ref().filter(|error| self.is_news(error)) {
             tracing::warn!(pod = %pod.display(), error, "cannot resize a pod yet");
@@ -208,7 +208,7 @@ impl Executor {
         Outcome::Resized { applied, error }
     }
 
-    fn count_user_namespace(&self, pod: &Pod, what: &'static Counted) {
+    fn count_user_namespace(&self, pod: &NodePod, what: &'static Counted) {
         if pod.spec.host_users == Some(false) {
             self.ctx.counts.add(what, &[]);
         }

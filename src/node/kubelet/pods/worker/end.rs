@@ -5,15 +5,16 @@ use super::state::{Garbage, Outcome};
 use crate::logs::history;
 use crate::pods::seen::{Instance, Seen};
 use crate::pods::{kill, report, start, user_namespace};
-use crate::volumes::{self, mounts, persistent};
+use crate::volumes;
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
 use skiff_object::kind::POD;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::{mounts, persistent};
 
 impl Executor {
     /// One failure does not keep the rest.
-    pub(super) async fn collect(&mut self, pod: &Pod, garbage: &Garbage, seen: &Seen) -> Outcome {
+    pub(super) async fn collect(&mut self, pod: &NodePod, garbage: &Garbage, seen: &Seen) -> Outcome {
         let cri = &self.ctx.cri;
         let mut errors = Vec::new();
         for id in &garbage.sandboxes_to_stop {
@@ -36,7 +37,7 @@ impl Executor {
         }
     }
 
-    async fn retire_logs(&self, pod: &Pod, instance: &Instance, seen: &Seen) {
+    async fn retire_logs(&self, pod: &NodePod, instance: &Instance, seen: &Seen) {
         let name = instance.name.clone();
         let restart = instance.attempt;
         let _ = std::fs::remove_file(start::log_link(&self.ctx, pod, &name, &instance.id)); // or else by the sweep
@@ -50,13 +51,13 @@ impl Executor {
             .await;
     }
 
-    pub(super) async fn unprepare(&mut self, pod: &Pod) -> Outcome {
+    pub(super) async fn unprepare(&mut self, pod: &NodePod) -> Outcome {
         let Err(error) = crate::dra::claims::unprepare(&self.ctx, pod.uid()).await else { return Outcome::Done };
         self.warn(pod, "FailedUnprepareDynamicResources", format!("Failed to unprepare dynamic resources: {error}"));
         self.failed(pod, "cannot unprepare the ResourceClaims of a pod", &error)
     }
 
-    pub(super) async fn release(&mut self, pod: &Pod) -> Outcome {
+    pub(super) async fn release(&mut self, pod: &NodePod) -> Outcome {
         if let Some(cgroups) = &self.ctx.cgroups {
             cgroups.kill_pod(pod.uid());
         }
@@ -84,13 +85,13 @@ impl Executor {
         Outcome::Done
     }
 
-    pub(super) async fn delete(&self, pod: &Pod) -> Outcome {
+    pub(super) async fn delete(&self, pod: &NodePod) -> Outcome {
         let Err(error) = report::delete(&self.ctx.client, pod).await else { return Outcome::Done };
         log_failure(&error, format_args!("cannot delete pod {}, which has ended", pod.display()));
         Outcome::Failed
     }
 
-    pub(super) async fn forget(&mut self, pod: &Pod) -> Outcome {
+    pub(super) async fn forget(&mut self, pod: &NodePod) -> Outcome {
         self.images.forget_pod(pod.uid());
         if !pod.name().is_empty() {
             self.ctx.cache.assume_readiness(&POD.key(pod.namespace(), pod.name()), None);
@@ -112,14 +113,14 @@ impl Executor {
     }
 
     /// Records an event, unless the pod is an orphan of which only the UID is known.
-    fn warn(&self, pod: &Pod, reason: &str, message: String) {
+    fn warn(&self, pod: &NodePod, reason: &str, message: String) {
         if !pod.name().is_empty() {
             self.ctx.record_event(pod, None, true, reason, message);
         }
     }
 }
 
-fn remove_log_links(dir: &std::path::Path, pod: &Pod) {
+fn remove_log_links(dir: &std::path::Path, pod: &NodePod) {
     let prefix = format!("{}_{}_", pod.name(), pod.namespace());
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let is_dangling = !entry.path().exists();

@@ -11,12 +11,12 @@ use crate::mutex::lock;
 use crate::pods::allocate::Pending;
 use crate::pods::plan::{EVICTED, Eviction, Waiting};
 use crate::pods::seen::Seen;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// The desired state of a pod.
 #[derive(Clone)]
 pub struct PodUpdate {
-    pub pod: Arc<Pod>,
+    pub pod: Arc<NodePod>,
     /// The pod was deleted from the API.
     pub is_gone: bool,
     /// Set if pod admission failed.
@@ -34,7 +34,7 @@ pub struct PodUpdate {
 }
 
 impl PodUpdate {
-    pub fn of(pod: Arc<Pod>) -> Self {
+    pub fn of(pod: Arc<NodePod>) -> Self {
         Self {
             pod,
             is_gone: false,
@@ -76,7 +76,7 @@ impl PodUpdate {
 
     /// Whether a restore has brought the pod back as `desired`. A deletion cannot be taken back halfway, so the worker
     /// completes it as for a pod that is gone, and another one starts the pod again.
-    pub(crate) fn is_restored_as(&self, desired: &Pod) -> bool {
+    pub(crate) fn is_restored_as(&self, desired: &NodePod) -> bool {
         self.is_gone || (self.pod.metadata.is_deleting() && !desired.metadata.is_deleting())
     }
 

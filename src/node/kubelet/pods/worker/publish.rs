@@ -11,11 +11,11 @@ use super::state::PodState;
 use crate::context::ContextRef;
 use crate::pods::{offline, report};
 use crate::static_pods::mirror;
-use crate::volumes::persistent;
 use skiff_base::service::Scope;
 use skiff_client::outage::log_failure;
 use skiff_object::kind::POD;
 use skiff_object::{Status, Tree};
+use skiff_volumes::persistent;
 
 /// A pod that is to run waits so long for a new write. Other nodes' NetworkPolicies then usually know its address before
 /// its containers start.

@@ -8,9 +8,10 @@ use super::act::Executor;
 use super::state::SetUp;
 use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
-use crate::volumes::{self, Mounted, VolumeError, tokens::Tokens};
 use skiff_base::service::Scope;
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
+use skiff_volumes::tokens::Tokens;
+use skiff_volumes::{Mounted, VolumeError};
 
 /// How often CSI volumes are published again if their driver requires it, and their claims read for an expansion.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
@@ -28,12 +29,13 @@ pub(super) struct Volumes {
 }
 
 impl Executor {
-    pub(super) async fn set_up_volumes(&mut self, pod: &Pod, seen: &Seen) -> SetUp {
+    pub(super) async fn set_up_volumes(&mut self, pod: &NodePod, seen: &Seen) -> SetUp {
         let ips = seen.sandboxes.first().map(|sandbox| sandbox.ips.clone()).unwrap_or_default();
         let on_node = self.ctx.on_node(&ips);
         let volumes = &mut self.volumes;
         volumes.fingerprint = None;
-        let errors = volumes::set_up(&self.ctx.volumes, pod, &on_node, &mut volumes.tokens, &mut volumes.mounted).await;
+        let errors =
+            skiff_volumes::set_up(&self.ctx.volumes, pod, &on_node, &mut volumes.tokens, &mut volumes.mounted).await;
         for error in &errors {
             self.ctx.record_event(pod, None, true, "FailedMount", error.to_string());
         }
@@ -59,13 +61,13 @@ impl Executor {
     }
 
     /// Whether files were changed, removed or unmounted since they were written. Asks no server.
-    pub(super) async fn are_files_damaged(&mut self, pod: &Pod) -> bool {
+    pub(super) async fn are_files_damaged(&mut self, pod: &NodePod) -> bool {
         let is_due = self.ctx.clock.elapsed() >= self.volumes.checked_at + CHECK_PERIOD;
         let Some(written) = self.volumes.fingerprint.filter(|_| is_due) else { return false };
         self.read_fingerprint(pod).await != written
     }
 
-    async fn read_fingerprint(&mut self, pod: &Pod) -> u64 {
+    async fn read_fingerprint(&mut self, pod: &NodePod) -> u64 {
         self.volumes.checked_at = self.ctx.clock.elapsed();
         let of_api = pod.spec.volumes.iter().filter(|volume| volume.shows_api_data());
         let dirs = of_api.filter_map(|volume| Some(self.volumes.mounted.get(&volume.name)?.path.clone())).collect();

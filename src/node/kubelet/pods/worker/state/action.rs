@@ -9,7 +9,7 @@ use super::{Garbage, Holding, Lifecycle, Now, PodState, PodUpdate, SetUp};
 use crate::pods::plan::{Ending, Failure, Step};
 use crate::pods::resize::{Applied, Resizes};
 use crate::pods::seen::{Instance, Seen};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Poll interval during an action, and the longest time that an update of volumes holds up a step.
 pub const BUSY_PERIOD: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ pub enum Outcome {
 
 /// What an agenda was made from. The state goes on observing while the actions run.
 pub struct Begun {
-    pub pod: Arc<Pod>,
+    pub pod: Arc<NodePod>,
     pub seen: Arc<Seen>,
     pub was_syncing: bool,
     grace_seconds: i64,

@@ -6,7 +6,7 @@ use super::{Lifecycle, Now, PodState};
 use crate::pods::plan::Ending;
 use crate::pods::resize;
 use crate::pods::status::{DEADLINE_MESSAGE, DEADLINE_REASON};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// The shortest time after which an evicted pod should have stopped.
 const OVERDUE_MIN: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ impl PodState {
     }
 
     /// `before` is the pod of the last observation.
-    pub(super) fn note_resize(&mut self, before: &Pod, ending: Option<&Ending>) {
+    pub(super) fn note_resize(&mut self, before: &NodePod, ending: Option<&Ending>) {
         let pod = self.update.pod.clone();
         if ending.is_some() {
             self.memory.resized.generation = None;

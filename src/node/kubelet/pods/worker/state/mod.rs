@@ -33,7 +33,7 @@ use crate::pods::resize::{self, Resizes};
 use crate::pods::seen::Seen;
 use crate::pods::status::{self, Facts};
 use skiff_object::{Timestamp, Tree, TreePath};
-use skiff_pod::spec::Pod;
+use skiff_pod::spec::NodePod;
 
 /// Poll interval of a pod, since events may be lost. It doubles while nothing changes.
 const POLL_PERIOD_MIN: Duration = Duration::from_secs(5);
@@ -182,7 +182,7 @@ impl PodState {
         self.stopped_sandboxes.retain(|id| self.seen.sandboxes.iter().any(|sandbox| sandbox.id == *id));
 
         // The API may be behind or restored. Restart counts and ends come from the newest status.
-        let mut pod = Pod::clone(&self.update.pod);
+        let mut pod = NodePod::clone(&self.update.pod);
         pod.status = self.report.base(&pod.status);
         if let Some(conditions) = self.recalled_conditions.take() {
             pod.status.set("conditions", conditions);
@@ -223,7 +223,7 @@ impl PodState {
         self.advance(ending.as_ref(), now);
     }
 
-    pub fn pod(&self) -> &Arc<Pod> {
+    pub fn pod(&self) -> &Arc<NodePod> {
         &self.update.pod
     }
 
@@ -296,7 +296,7 @@ impl PodState {
         update.is_deleted().then_some(Ending::Deleted)
     }
 
-    fn deadline(&self, pod: &Pod) -> Option<Timestamp> {
+    fn deadline(&self, pod: &NodePod) -> Option<Timestamp> {
         let seconds = u64::try_from(pod.spec.active_deadline_seconds?).ok()?;
         Some(self.start_time + Duration::from_secs(seconds))
     }

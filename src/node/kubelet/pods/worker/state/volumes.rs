@@ -5,10 +5,9 @@ use std::time::Duration;
 use super::Now;
 use super::retry::Retry;
 use crate::pods::plan::Eviction;
-use crate::volumes;
 use skiff_base::backoff::Backoff;
 use skiff_object::Timestamp;
-use skiff_pod::spec::{Container, Pod, Role};
+use skiff_pod::spec::{Container, NodePod, Role};
 
 #[derive(Default)]
 pub struct VolumeState {
@@ -53,13 +52,13 @@ impl VolumeState {
         self.version
     }
 
-    pub(super) fn are_mounted(&self, pod: &Pod) -> bool {
-        volumes::used(pod).all(|volume| self.is_mounted(&volume.name))
+    pub(super) fn are_mounted(&self, pod: &NodePod) -> bool {
+        skiff_volumes::used(pod).all(|volume| self.is_mounted(&volume.name))
     }
 
     /// The time until the next set-up; `None` if only a change needs one.
-    pub(super) fn due_in(&self, pod: &Pod, backoff: Backoff, now: Now) -> Option<Duration> {
-        volumes::used(pod).next()?;
+    pub(super) fn due_in(&self, pod: &NodePod, backoff: Backoff, now: Now) -> Option<Duration> {
+        skiff_volumes::used(pod).next()?;
         if self.applied_version == Some(self.version) {
             return self.renew_at.map(|at| at.since(now.wall));
         }
@@ -86,7 +85,7 @@ impl VolumeState {
 }
 
 /// Whether the downward API has the same values, and no ephemeral container was added, which may use another volume.
-pub fn shows_the_same(old: &Pod, new: &Pod) -> bool {
+pub fn shows_the_same(old: &NodePod, new: &NodePod) -> bool {
     let resources = |(_, container): (Role, &Container)| container.resources.clone();
     old.metadata.labels == new.metadata.labels
         && old.metadata.annotations == new.metadata.annotations

@@ -72,7 +72,7 @@ struct World {
     history: Vec<String>,
 }
 
-fn random_pod(dice: &Dice) -> Pod {
+fn random_pod(dice: &Dice) -> NodePod {
     let container = |name: &str| json!({"name": name, "image": "app", "volumeMounts": [{"name": "config"}]});
     let mut sidecar = container("sidecar");
     sidecar.set("restartPolicy", "Always");
@@ -83,7 +83,7 @@ fn random_pod(dice: &Dice) -> Pod {
     let volume = json!({"name": "config", "configMap": {"name": "config"}});
     let spec = json!({"restartPolicy": policy, "initContainers": init, "containers": main, "volumes": [volume]});
     let pod = json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec, "status": {"phase": "Pending"}});
-    Pod::parse(pod.to_string().as_bytes()).unwrap()
+    NodePod::parse(pod.to_string().as_bytes()).unwrap()
 }
 
 impl World {

@@ -8,7 +8,7 @@ use super::Dice;
 use crate::pods::plan::{Failure, Step, Waiting, spec_hash};
 use crate::pods::seen::{Exit, Instance, Sandbox, Seen, State};
 use skiff_object::Timestamp;
-use skiff_pod::spec::{Pod, RestartPolicy};
+use skiff_pod::spec::{NodePod, RestartPolicy};
 
 pub const TOKEN_LIFE: Duration = Duration::from_secs(7_200);
 
@@ -128,7 +128,7 @@ impl Node {
         }
     }
 
-    fn check_start(&self, pod: &Pod, name: &str, attempt: u32) {
+    fn check_start(&self, pod: &NodePod, name: &str, attempt: u32) {
         assert!(self.files.is_some(), "{name} starts without its volume");
         for earlier in self.runtime.instances.iter().filter(|one| one.name == name) {
             assert!(!earlier.may_run(), "{name} runs twice");

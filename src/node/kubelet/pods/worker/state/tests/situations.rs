@@ -10,13 +10,13 @@ impl World {
         let pod = json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec, "status": {"phase": "Pending"}});
 
         let mut world = Self::new(0);
-        world.api = PodUpdate::of(Arc::new(Pod::parse(pod.to_string().as_bytes()).unwrap()));
+        world.api = PodUpdate::of(Arc::new(NodePod::parse(pod.to_string().as_bytes()).unwrap()));
         world.restart_kubelet();
         world.settle();
         world
     }
 
-    fn edit(&mut self) -> &mut Pod {
+    fn edit(&mut self) -> &mut NodePod {
         Arc::make_mut(&mut self.api.pod)
     }
 
