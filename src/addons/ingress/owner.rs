@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::process::Warning;
@@ -69,7 +69,7 @@ impl Owner for ProxyOwner {
         }
 
         let Some(problems) = &self.problems else { return };
-        let mut failed = self.failed_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.failed_ports.lock();
         failed.insert(port, Instant::now());
         failed.retain(|_, at| at.elapsed() < FAILURE_LIFETIME);
         let ports: Vec<String> = failed.keys().copied().take(PORTS_NAMED_MAX).map(cannot_listen_on).collect();
@@ -77,7 +77,7 @@ impl Owner for ProxyOwner {
     }
 
     fn listens_everywhere(&self) {
-        self.failed_ports.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.failed_ports.lock().clear();
         if let Some(problems) = &self.problems {
             problems.set(UNUSABLE_PORT, None);
         }

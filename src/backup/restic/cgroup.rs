@@ -4,7 +4,8 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::scratch;
 use crate::sizing::Sizing;
@@ -31,7 +32,7 @@ enum Hierarchy {
 
 impl Cgroup {
     pub fn create(name: &str, sizing: &Sizing, volume: Option<&Dir>) -> Self {
-        let _turn = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = CREATION.lock();
         // A kernel without cgroups has no such file.
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let disk = volume.and_then(disk_of);

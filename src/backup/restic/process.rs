@@ -8,9 +8,10 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::pin::pin;
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
@@ -294,7 +295,7 @@ impl Launch {
 }
 
 fn spawn_and_wait(mut command: Command, state: &Mutex<State>) -> io::Result<ExitStatus> {
-    let mut starting = lock(state);
+    let mut starting = state.lock();
     if !matches!(*starting, State::Starting) {
         return Err(io::ErrorKind::Interrupted.into());
     }
@@ -308,13 +309,13 @@ fn spawn_and_wait(mut command: Command, state: &Mutex<State>) -> io::Result<Exit
     // The ID stays taken until nobody signals it any more.
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     while matches!(waitid(WaitId::Pid(pid), options), Err(rustix::io::Errno::INTR)) {}
-    *lock(state) = State::Ended;
+    *state.lock() = State::Ended;
     child.wait()
 }
 
 impl Control {
     fn signal(&self, signal: Signal) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         match *state {
             State::Running(pid) => {
                 let _ = kill_process(pid, signal);
@@ -348,10 +349,6 @@ impl Stream {
         let bytes: &[u8] = if self.is_open { &self.buffer[..length] } else { b"\n" };
         self.lines.push(bytes, take);
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether what was at `path` at that time is gone. SQLite has made its next journal before skiff can look.

@@ -15,9 +15,10 @@ mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use name::Name;
+use parking_lot::Mutex;
 use repositories::Repositories;
 use s3::{S3, S3Config, S3Error};
 use skiff_base::clock::ClockRef;
@@ -154,11 +155,11 @@ impl Backup {
 
     /// Why the last scheduled snapshot of this process failed, unless a snapshot has succeeded since.
     pub fn failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     fn set_failure(&self, failure: Option<String>) {
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.failure.lock() = failure;
     }
 
     /// Saves a snapshot with this prefix.

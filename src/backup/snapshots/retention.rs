@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::PoisonError;
 
 use crate::ledger::{self, Ledger, Place};
 use crate::name::{self, Name, Retention};
@@ -23,7 +22,7 @@ pub(crate) struct Rule<'a> {
 impl Backup {
     /// Names the node name that this server had until this start, for the snapshots of earlier versions.
     pub fn adopt_snapshots_of(&self, node: &str) {
-        self.former_nodes.lock().unwrap_or_else(PoisonError::into_inner).push(node.to_owned());
+        self.former_nodes.lock().push(node.to_owned());
     }
 
     /// Locks the ledger, which also keeps out other snapshots.
@@ -48,7 +47,7 @@ impl Backup {
     /// the members, and every new cluster and every restore has other ones.
     async fn adopt(&self, ledger: &mut Ledger) {
         let listed = ledger::former_names(&self.config.ledger);
-        let mut nodes = self.former_nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut nodes = self.former_nodes.lock().clone();
         nodes.push(self.node.clone());
 
         let mut found = Vec::new();

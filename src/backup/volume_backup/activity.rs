@@ -4,8 +4,9 @@
 //! request. Times are from a monotonic clock.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use skiff_backup::repositories::Rights;
 use skiff_volume_api::backups::RepositoryId;
@@ -74,7 +75,7 @@ impl Activity {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

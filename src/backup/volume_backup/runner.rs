@@ -4,11 +4,11 @@
 //! cannot be cancelled stops by itself.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::record::{self, FAILURES, MESSAGE_BYTES_MAX, Record, SCHEDULED};
 use crate::repository::RepositoryError;
@@ -518,7 +518,7 @@ impl Runner<'_> {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 }
 

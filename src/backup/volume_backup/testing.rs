@@ -1,10 +1,11 @@
 //! Objects for this crate's tests, and a context in which to take one step.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use crate::record::Record;
 use crate::{Context, Kubelets};
@@ -86,13 +87,13 @@ impl Objects {
     }
 
     pub fn get(&self, key: &Key) -> ObjectRef {
-        self.0.lock().unwrap()[key].clone()
+        self.0.lock()[key].clone()
     }
 
     pub fn put(&self, key: &Key, tree: &Tree) -> ObjectRef {
         let revision = Revision(self.get(key).revision().0 + 1);
         let object = Object::new(key.clone(), revision, tree.to_string().into());
-        self.0.lock().unwrap().insert(key.clone(), object.clone());
+        self.0.lock().insert(key.clone(), object.clone());
         object
     }
 
@@ -100,7 +101,7 @@ impl Objects {
         let key = call.target.key();
         let object = match (call.verb, call.body) {
             (Verb::List, _) => {
-                let objects = self.0.lock().unwrap();
+                let objects = self.0.lock();
                 let items = objects.values().filter(|it| it.key().resource() == key.resource()).cloned().collect();
                 // Beyond that of any write, so that nobody waits for the cache to show one.
                 return Ok(Reply::List(List { items, revision: Revision(1_000_000), ..List::default() }));

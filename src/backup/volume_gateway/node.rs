@@ -1,12 +1,13 @@
 //! How the restic of a node reaches the repositories: in the process on a server, over the network on an agent.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 
 use super::ANSWERED;
 use skiff_backup::repositories::Repositories;
@@ -50,7 +51,7 @@ impl AgentGateway {
         let mut upload = (head.method == Method::POST).then_some(body);
 
         let mut servers = self.pool.servers();
-        let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let failed = self.failed.lock().clone();
         servers.sort_by_key(|server| failed.iter().position(|endpoint| *endpoint == server.endpoint));
 
         let mut outcome = Err(io::Error::other("no server is known"));
@@ -74,7 +75,7 @@ impl AgentGateway {
                 }
             }
 
-            self.failed.lock().unwrap_or_else(PoisonError::into_inner).push(server.endpoint.clone());
+            self.failed.lock().push(server.endpoint.clone());
             if head.method == Method::POST {
                 break;
             }
@@ -83,7 +84,7 @@ impl AgentGateway {
     }
 
     fn forget_failure(&self, server: &Endpoint) {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).retain(|endpoint| endpoint != server);
+        self.failed.lock().retain(|endpoint| endpoint != server);
     }
 }
 

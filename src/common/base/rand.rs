@@ -1,7 +1,8 @@
 //! Random numbers, as a dependency that the simulator replaces. Only this file reads the system's generator.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
@@ -34,7 +35,7 @@ impl SystemRand {
 
 impl Rand for SystemRand {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).fill_bytes(bytes);
+        self.0.lock().fill_bytes(bytes);
     }
 }
 

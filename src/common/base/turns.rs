@@ -3,8 +3,9 @@
 //! Each party first waits among its own requests. So only a few of them are ever ahead of another party's.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub struct Turns {
@@ -45,11 +46,11 @@ impl Turns {
 
     /// The number of turns that `party` has or waits for.
     pub fn demand(&self, party: &str) -> usize {
-        self.parties.lock().unwrap_or_else(PoisonError::into_inner).get(party).map_or(0, Weak::strong_count)
+        self.parties.lock().get(party).map_or(0, Weak::strong_count)
     }
 
     fn semaphore_of(&self, party: &str) -> Arc<Semaphore> {
-        let mut parties = self.parties.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parties = self.parties.lock();
         if let Some(known) = parties.get(party).and_then(Weak::upgrade) {
             return known;
         }
@@ -87,6 +88,6 @@ mod tests {
     fn parties_that_have_left_are_forgotten() {
         let turns = Turns::new(1, 1);
         (0..10_000).for_each(|party| drop(turns.try_take(&party.to_string()).unwrap()));
-        assert!(turns.parties.lock().unwrap().len() < 10);
+        assert!(turns.parties.lock().len() < 10);
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! Recording never blocks and never fails. Events are dropped when the queue is full.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use super::Client;
@@ -164,7 +165,7 @@ impl Writer {
     }
 
     fn correlator(&self) -> MutexGuard<'_, Correlator> {
-        self.correlator.lock().unwrap_or_else(PoisonError::into_inner)
+        self.correlator.lock()
     }
 }
 

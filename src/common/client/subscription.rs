@@ -3,9 +3,10 @@
 //! A slow subscriber receives fewer, larger changes. The queue has at most one entry for each object.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::snapshot::State;
@@ -89,7 +90,7 @@ impl Subscription {
         if !existing.is_empty() {
             return existing;
         }
-        let mut waiting = self.mailbox.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.mailbox.waiting.lock();
         std::mem::take(&mut *waiting).into_iter().collect()
     }
 }
@@ -120,7 +121,7 @@ impl Mailbox {
             return;
         }
 
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         for (key, change) in changes {
             match waiting.get_mut(key) {
                 Some(earlier) => earlier.after = change.after.clone(),

@@ -4,10 +4,11 @@
 //! with which the others are compressed. No reader can tell which form an object has.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many bases can be found. Pods of one owner are written close in time, so a lost one is seldom missed.
 const BASES_MAX: usize = 4096;
@@ -79,7 +80,7 @@ fn slot_of(family: &str, len: usize) -> usize {
 }
 
 fn bases() -> MutexGuard<'static, Vec<Weak<Bytes>>> {
-    let mut bases = BASES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut bases = BASES.lock();
     bases.resize_with(BASES_MAX, Weak::new);
     bases
 }

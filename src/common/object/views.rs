@@ -6,7 +6,9 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 /// The cache's capacity. A pod's view takes about 2 KB.
 const KEPT_MAX: usize = 16 << 10;
@@ -33,14 +35,14 @@ pub(super) struct CachedView {
 impl CachedView {
     /// Returns the cached view, or parses and caches it.
     pub fn get(self: &Arc<Self>, parse: impl FnOnce() -> AnyView) -> AnyView {
-        if let Some(view) = &*lock(&self.view) {
+        if let Some(view) = &*self.view.lock() {
             self.was_read.store(true, Ordering::Relaxed);
             return view.clone();
         }
         let view = parse();
-        let is_new = lock(&self.view).replace(view.clone()).is_none();
+        let is_new = self.view.lock().replace(view.clone()).is_none();
         if is_new {
-            keep(&mut lock(&KEPT), self, KEPT_MAX);
+            keep(&mut KEPT.lock(), self, KEPT_MAX);
         }
         view
     }
@@ -48,10 +50,10 @@ impl CachedView {
 
 impl Drop for CachedView {
     fn drop(&mut self) {
-        let was_kept = self.view.get_mut().is_ok_and(|view| view.is_some());
+        let was_kept = self.view.get_mut().is_some();
         if was_kept && GONE.fetch_add(1, Ordering::Relaxed) >= GONE_MIN {
             // If the lock is held by a drop or an insertion, the next drop sweeps instead.
-            if let Ok(mut kept) = KEPT.try_lock() {
+            if let Some(mut kept) = KEPT.try_lock() {
                 forget(&mut kept, &GONE);
             }
         }
@@ -77,13 +79,9 @@ fn keep(kept: &mut VecDeque<Weak<CachedView>>, held: &Arc<CachedView>, max: usiz
             chances -= 1;
             kept.push_back(Arc::downgrade(&oldest));
         } else {
-            *lock(&oldest.view) = None;
+            *oldest.view.lock() = None;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -95,7 +93,7 @@ mod tests {
     }
 
     fn is_kept(held: &CachedView) -> bool {
-        lock(&held.view).is_some()
+        held.view.lock().is_some()
     }
 
     #[test]

@@ -17,11 +17,12 @@ mod seccomp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -124,7 +125,7 @@ impl Children {
         owner: Arc<dyn Owner>,
     ) {
         let (sender, scrapes) = mpsc::channel(SCRAPES_MAX);
-        lock(&self.scrapes).push(sender);
+        self.scrapes.lock().push(sender);
         let launch = Launch { options: self.options.clone(), settings };
         keeper::start(keeper::Setup {
             children: self.clone(),
@@ -147,7 +148,7 @@ impl Children {
     /// The metrics of all children, in the text format. One that does not answer is left out.
     pub async fn metrics(&self) -> String {
         let mut page = String::new();
-        let keepers = lock(&self.scrapes).clone();
+        let keepers = self.scrapes.lock().clone();
         for keeper in keepers {
             let (reply, answer) = oneshot::channel();
             if keeper.try_send(reply).is_ok()
@@ -160,7 +161,7 @@ impl Children {
     }
 
     fn take_found(&self, kind: &Kind) -> Vec<Process> {
-        lock(&self.found).extract_if(.., |process| process.is_of(kind)).collect()
+        self.found.lock().extract_if(.., |process| process.is_of(kind)).collect()
     }
 }
 
@@ -168,8 +169,4 @@ impl std::fmt::Debug for Children {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.options.fmt(f)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,10 +8,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 
 use super::channel::{self, Frame, Message, Receiver};
-use super::{Endpoint, Entry, Kind, Launch, Options, lock, sandbox};
+use super::{Endpoint, Entry, Kind, Launch, Options, sandbox};
 use skiff_base::host_files;
 use skiff_base::rand::SystemRand;
 use skiff_base::service::{OwnedScope, Scope};
@@ -116,7 +117,7 @@ pub fn report(message: Vec<u8>) {
 }
 
 fn send_to_parent(frame: Frame) -> bool {
-    lock(&OUTBOX).as_ref().is_some_and(|outbox| outbox.try_send(frame).is_ok())
+    OUTBOX.lock().as_ref().is_some_and(|outbox| outbox.try_send(frame).is_ok())
 }
 
 fn ask_for_file(path: &Path) -> bool {
@@ -207,7 +208,7 @@ impl Child {
                 frame = receive(&mut self.parent) => match frame {
                     Ok(frame) => self.handle(frame).await?,
                     Err(_) => {
-                        (self.parent, *lock(&OUTBOX)) = (None, None);
+                        (self.parent, *OUTBOX.lock()) = (None, None);
                         (self.orphaned_at, self.foreign_checks) = (Instant::now(), 0);
                     }
                 },
@@ -231,7 +232,7 @@ impl Child {
         let (outbox, queued) = mpsc::channel(OUTBOX_LEN_MAX + self.sockets.len());
         let sockets = self.sockets.iter().map(|(endpoint, socket)| Frame::socket(*endpoint, socket));
         sockets.chain([Message::Hello.into()]).for_each(|frame| _ = outbox.try_send(frame));
-        *lock(&OUTBOX) = Some(outbox);
+        *OUTBOX.lock() = Some(outbox);
 
         // In a task of its own: both sides may be writing, and a parent that is starting reads nothing.
         let writer = self.scope.owned_child("parent");
@@ -302,7 +303,7 @@ impl Child {
 
 /// Unlike a report, an answer must not be dropped.
 async fn answer(frame: Frame) {
-    let outbox = lock(&OUTBOX).clone();
+    let outbox = OUTBOX.lock().clone();
     if let Some(outbox) = outbox {
         let _ = outbox.send(frame).await; // fails if the parent has gone
     }

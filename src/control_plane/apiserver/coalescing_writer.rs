@@ -6,9 +6,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The buffer size at which writes wait for the peer.
@@ -83,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CoalescingWriter<S> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared<S>> {
-        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.0.lock()
     }
 }
 
@@ -203,7 +204,7 @@ mod tests {
     impl AsyncWrite for Counted {
         fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
             let written = ready!(Pin::new(&mut self.0).poll_write(context, bytes))?;
-            self.1.lock().unwrap().push(written);
+            self.1.lock().push(written);
             Poll::Ready(Ok(written))
         }
 
@@ -243,7 +244,7 @@ mod tests {
         let check = async {
             let mut read = [0; 6];
             peer.read_exact(&mut read).await.unwrap();
-            assert_eq!((&read, writes.lock().unwrap().as_slice()), (b"abcdef", [6].as_slice()));
+            assert_eq!((&read, writes.lock().as_slice()), (b"abcdef", [6].as_slice()));
             go_on.send(()).unwrap();
             let mut read = [0; 5];
             peer.read_exact(&mut read).await.unwrap();

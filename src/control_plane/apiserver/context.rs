@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Request};
@@ -12,6 +12,7 @@ use http::header::{self, HeaderMap};
 use http::request::Parts;
 use http::{Method, Uri};
 use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
 use skiff_object::{Status, User};
@@ -74,7 +75,7 @@ impl RequestState {
     }
 
     pub fn set_seat(&self, seat: Seat) {
-        *self.seat.lock().unwrap_or_else(PoisonError::into_inner) = Some(seat);
+        *self.seat.lock() = Some(seat);
     }
 }
 
@@ -111,7 +112,7 @@ impl Deref for RequestContext {
 impl RequestContext {
     /// Takes what it needs out of `parts`, and the seat out of `progress`.
     pub(super) fn new(progress: Arc<RequestState>, parts: &mut Parts) -> Self {
-        let seat = progress.seat.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let seat = progress.seat.lock().take();
         Self {
             uri: std::mem::take(&mut parts.uri),
             method: parts.method.clone(),
@@ -125,7 +126,7 @@ impl RequestContext {
 
     /// The flow control seat, to keep it after the response has started, or to give it up early.
     pub fn take_seat(&self) -> Option<Seat> {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.seat.lock().take()
     }
 
     pub fn header(&self, name: impl header::AsHeaderName) -> &str {

@@ -5,10 +5,11 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::answer::Answer;
 use super::audit;
@@ -88,7 +89,7 @@ impl CostlyRequests {
     }
 
     fn slow(&self) -> MutexGuard<'_, Expiring<String, ()>> {
-        self.slow.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slow.lock()
     }
 }
 

@@ -6,8 +6,9 @@
 //! public.
 
 use std::fmt::Write as _;
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::RwLock;
 
 use skiff_object::Quoted;
 
@@ -75,7 +76,7 @@ impl Default for Health {
 
 impl Health {
     pub fn add(&self, name: &'static str, pages: &'static [Page], probe: Probe) {
-        let mut checks = self.checks.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut checks = self.checks.write();
         checks.push(Check { name, pages, probe });
     }
 
@@ -99,7 +100,7 @@ impl Health {
 
     /// Every path that [`Self::answer`] knows.
     pub fn paths(&self) -> Vec<String> {
-        let checks = self.checks.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let checks = self.checks.read();
         let mut paths = vec![format!("/{}/{STOPPING}", Page::Ready.name())];
         for (name, page) in Page::ALL {
             paths.push(format!("/{name}"));
@@ -122,7 +123,7 @@ impl Health {
         exclude: &[&str],
         observe: &dyn Fn(&str, bool),
     ) -> HealthResponse {
-        let checks = self.checks.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let checks = self.checks.read();
         let stopping = || match self.is_stopping.load(Ordering::Acquire) {
             true => Err("process is shutting down".to_owned()),
             false => Ok(()),

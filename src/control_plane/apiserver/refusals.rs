@@ -3,8 +3,10 @@
 //! A program that lacks a right usually stays ready and tries again, so no object shows that it does not work.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::authz::{AuthorizationAttributes, Decision, ResourceRef};
 use crate::pipeline::Api;
@@ -55,7 +57,7 @@ impl Refusals {
     }
 
     fn current(&self, now: Duration) -> MutexGuard<'_, HashMap<String, Refused>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, refused| now < refused.last + REMEMBERED_FOR);
         all
     }

@@ -6,14 +6,15 @@
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 
 use skiff_base::service::Scope;
 
@@ -94,12 +95,12 @@ impl LongRunningStreams {
     }
 
     fn put(&self, stream: Option<BoxFuture<'static, ()>>) {
-        self.new.lock().unwrap_or_else(PoisonError::into_inner).extend(stream);
+        self.new.lock().extend(stream);
         self.connection.wake();
     }
 
     fn take(&self) -> Vec<BoxFuture<'static, ()>> {
-        std::mem::take(&mut *self.new.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.new.lock())
     }
 }
 
@@ -189,13 +190,13 @@ mod tests {
             loop {
                 woken_again.notified().await;
                 written.fetch_add(1, Ordering::SeqCst);
-                connection_waker.lock().unwrap().wake_by_ref();
+                connection_waker.lock().wake_by_ref();
             }
         });
         let counted = turns.clone();
         let connection = std::future::poll_fn(move |context| {
             counted.fetch_add(1, Ordering::SeqCst);
-            waker.lock().unwrap().clone_from(context.waker());
+            waker.lock().clone_from(context.waker());
             Poll::<()>::Pending
         });
         let connection = tokio::spawn(async move { streams.run(connection).await });

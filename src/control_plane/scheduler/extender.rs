@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::config::ExtenderConfig;
@@ -265,7 +265,7 @@ impl Extender {
                 .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
                 .header(header::CONTENT_TYPE, "application/json")
                 .body(Full::new(body.clone()))?;
-            let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let idle = self.idle.lock().pop();
             let is_reused = idle.is_some();
             let mut sender = match idle {
                 Some(sender) => sender,
@@ -288,7 +288,7 @@ impl Extender {
         }
 
         let bytes = Limited::new(response.into_body(), body.len() + RESPONSE_EXTRA_BYTES_MAX).collect().await?;
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() < IDLE_CONNECTIONS_MAX {
             idle.push(sender);
         }

@@ -12,8 +12,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::rng::SimRng;
 use super::trace::Trace;
@@ -212,10 +214,6 @@ impl Data {
     }
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SimDisk {
     /// An empty disk for files below `root`.
     pub fn new(root: PathBuf, rng: SimRng, trace: Trace) -> Self {
@@ -234,7 +232,7 @@ impl SimDisk {
 
     /// Returns the disk for a new process; handles of earlier ones stop working.
     pub fn boot(&self) -> DiskRef {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         inner.boot += 1;
         inner.cut_after = None;
         Arc::new(Booted { disk: self.clone(), boot: inner.boot })
@@ -242,12 +240,12 @@ impl SimDisk {
 
     /// The process has ended: its file handles stop working.
     pub fn unplug(&self) {
-        lock(&self.0).boot += 1;
+        self.0.lock().boot += 1;
     }
 
     /// Cuts the power.
     pub fn cut(&self) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         inner.boot += 1;
         let rng = inner.rng.clone();
         let kept = rng.below(inner.pending.len() as u64 + 1) as usize;
@@ -255,18 +253,18 @@ impl SimDisk {
             done.apply(&mut inner.durable);
         }
         let library_rng = rng.fork();
-        for (path, file) in inner.names.iter().filter(|(_, file)| lock(file).is_real) {
-            let _ = lock(file).read_real(path); // a file that the library removed keeps its durable content
+        for (path, file) in inner.names.iter().filter(|(_, file)| file.lock().is_real) {
+            let _ = file.lock().read_real(path); // a file that the library removed keeps its durable content
         }
         for file in inner.durable.values() {
-            let mut data = lock(file);
+            let mut data = file.lock();
             let is_real = data.is_real;
             data.cut(if is_real { &library_rng } else { &rng });
         }
         let left = inner.durable.clone();
         let before = std::mem::replace(&mut inner.names, left);
         for (path, file) in before.iter().filter(|(path, _)| !inner.names.contains_key(*path)) {
-            let dir = path.parent().filter(|_| lock(file).is_real);
+            let dir = path.parent().filter(|_| file.lock().is_real);
             match dir.filter(|dir| !inner.names.keys().any(|left| left.starts_with(dir))) {
                 Some(gone) => drop(std::fs::remove_dir_all(gone)),
                 None => drop(std::fs::remove_file(path)),
@@ -274,30 +272,30 @@ impl SimDisk {
         }
         for (path, file) in &inner.names {
             if path.exists() || !before.contains_key(path) {
-                lock(file).write_real(path);
+                file.lock().write_real(path);
             }
         }
     }
 
     /// Cuts the power after this number of operations.
     pub fn cut_soon(&self, operations: u64) {
-        lock(&self.0).cut_after = Some(operations);
+        self.0.lock().cut_after = Some(operations);
     }
 
     pub fn set(&self, faults: Faults) {
-        lock(&self.0).faults = faults;
+        self.0.lock().faults = faults;
     }
 
     pub fn faults(&self) -> Faults {
-        lock(&self.0).faults
+        self.0.lock().faults
     }
 
     /// Flips a bit in a random file whose path contains `part`, or overwrites a database. Returns the file.
     pub fn corrupt(&self, part: &str) -> Option<PathBuf> {
-        let inner = lock(&self.0);
+        let inner = self.0.lock();
         let paths: Vec<&PathBuf> = inner.damageable(part).map(|(path, _)| path).collect();
         let path = (*inner.rng.pick(&paths)?).clone();
-        let mut data = lock(&inner.names[&path]);
+        let mut data = inner.names[&path].lock();
         if data.is_real {
             data.overwrite(&path);
             return Some(path.clone());
@@ -314,9 +312,9 @@ impl SimDisk {
     /// Flips a bit in the middle of every file whose path contains `part`, and overwrites databases. Returns their
     /// number.
     pub fn corrupt_all(&self, part: &str) -> usize {
-        let inner = lock(&self.0);
+        let inner = self.0.lock();
         let ruined = inner.damageable(part).map(|(path, file)| {
-            let mut data = lock(file);
+            let mut data = file.lock();
             if data.is_real {
                 data.overwrite(path);
                 return true;
@@ -399,7 +397,7 @@ impl Inner {
     /// between runs.
     fn damageable(&self, part: &str) -> impl Iterator<Item = (&PathBuf, &FileRef)> {
         let is_meant = move |path: &PathBuf, file: &FileRef| {
-            path.to_string_lossy().contains(part) && (!lock(file).is_real || path.ends_with("db"))
+            path.to_string_lossy().contains(part) && (!file.lock().is_real || path.ends_with("db"))
         };
         self.names.iter().filter(move |(path, file)| is_meant(path, file))
     }
@@ -455,7 +453,7 @@ struct Booted {
 
 impl Booted {
     fn lock(&self) -> io::Result<MutexGuard<'_, Inner>> {
-        let inner = lock(&self.disk.0);
+        let inner = self.disk.0.lock();
         if inner.boot == self.boot { Ok(inner) } else { Err(dead()) }
     }
 }
@@ -560,7 +558,7 @@ impl Disk for Booted {
         }
         for path in files {
             let file = inner.names.entry(path.clone()).or_default();
-            let mut data = lock(file);
+            let mut data = file.lock();
             data.is_real = true;
             data.read_real(&path)?;
             data.sync();
@@ -590,7 +588,7 @@ struct Opened {
 
 impl Opened {
     fn lock(&self) -> io::Result<MutexGuard<'_, Inner>> {
-        let inner = lock(&self.disk.0);
+        let inner = self.disk.0.lock();
         if inner.boot == self.boot { Ok(inner) } else { Err(dead()) }
     }
 }
@@ -600,7 +598,7 @@ impl DiskFile for Opened {
         if self.lock()?.faults.fails_to_read {
             return Err(io::Error::other("the flash cannot be read"));
         }
-        Ok(lock(&self.file).seen.read(offset, into))
+        Ok(self.file.lock().seen.read(offset, into))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
@@ -608,7 +606,7 @@ impl DiskFile for Opened {
         inner.operate(20)?;
         let full = inner.faults.full;
         let fits = if full { inner.rng.below(bytes.len() as u64 + 1) as usize } else { bytes.len() };
-        let mut data = lock(&self.file);
+        let mut data = self.file.lock();
         let is_old = offset + bytes.len() as u64 <= data.seen.len; // preallocated space
         let fits = if is_old { bytes.len() } else { fits };
         data.seen.write(offset, &bytes[..fits]);
@@ -622,17 +620,17 @@ impl DiskFile for Opened {
         let micros = inner.rng.within(200..3_000);
         inner.operate(micros)?;
         if inner.faults.fails_to_sync {
-            lock(&self.file).dirty.clear(); // the kernel reports the failure only once
+            self.file.lock().dirty.clear(); // the kernel reports the failure only once
             return Err(io::Error::other("the flash is worn out"));
         }
         inner.trace.numbers([2, micros]);
-        lock(&self.file).sync();
+        self.file.lock().sync();
         Ok(())
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
         self.lock()?.operate(20)?;
-        let mut data = lock(&self.file);
+        let mut data = self.file.lock();
         data.seen.resize(len);
         data.dirty.push(Change::Len(len));
         Ok(())
@@ -644,7 +642,7 @@ impl DiskFile for Opened {
         if inner.faults.full {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let mut data = lock(&self.file);
+        let mut data = self.file.lock();
         let len = data.seen.len.max(offset + len);
         data.seen.resize(len);
         data.dirty.push(Change::Len(len));
@@ -653,7 +651,7 @@ impl DiskFile for Opened {
 
     fn size(&self) -> io::Result<u64> {
         drop(self.lock()?);
-        Ok(lock(&self.file).seen.len)
+        Ok(self.file.lock().seen.len)
     }
 }
 

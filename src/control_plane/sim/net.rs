@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::rng::SimRng;
@@ -54,10 +55,6 @@ impl Default for LinkConditions {
     }
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SimNet {
     pub fn new(rng: SimRng, trace: Trace, duplicate_scope: Scope) -> Self {
         let (homes, blocked) = (BTreeMap::new(), BTreeSet::new());
@@ -77,43 +74,43 @@ impl SimNet {
     }
 
     pub fn settle(&self, id: u64, home: ServerHandle) {
-        lock(&self.0).homes.insert(id, home);
+        self.0.lock().homes.insert(id, home);
     }
 
     /// Disconnects the process at `place`.
     pub fn leave(&self, place: usize) {
-        lock(&self.0).homes.retain(|_, home| home.place != place);
+        self.0.lock().homes.retain(|_, home| home.place != place);
     }
 
     pub fn home(&self, id: u64) -> Option<ServerHandle> {
-        lock(&self.0).homes.get(&id).cloned()
+        self.0.lock().homes.get(&id).cloned()
     }
 
     pub fn set_conditions(&self, conditions: LinkConditions) {
-        lock(&self.0).conditions = conditions;
+        self.0.lock().conditions = conditions;
     }
 
     pub fn block(&self, from: usize, to: usize) {
-        lock(&self.0).blocked.insert((from, to));
+        self.0.lock().blocked.insert((from, to));
     }
 
     pub fn unblock_all(&self) {
-        lock(&self.0).blocked.clear();
+        self.0.lock().blocked.clear();
     }
 
     fn delay(&self) -> Duration {
-        let inner = lock(&self.0);
+        let inner = self.0.lock();
         Duration::from_micros(inner.rng.within(inner.conditions.delay_micros.clone()))
     }
 
     /// Whether the first server can currently reach the second.
     fn passes(&self, from: usize, to: usize) -> bool {
-        let inner = lock(&self.0);
+        let inner = self.0.lock();
         !inner.rng.percent(inner.conditions.lost_percent) && !inner.blocked.contains(&(from, to))
     }
 
     fn twice(&self) -> bool {
-        let inner = lock(&self.0);
+        let inner = self.0.lock();
         inner.rng.percent(inner.conditions.twice_percent)
     }
 
@@ -127,7 +124,7 @@ impl SimNet {
     ) -> Option<Result<Bytes, NetworkError>> {
         let home = self.home(to)?;
         let sum = body.iter().fold(0u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
-        lock(&self.0).trace.numbers([3, from as u64, home.place as u64, sum]);
+        self.0.lock().trace.numbers([3, from as u64, home.place as u64, sum]);
         let (answer, answered) = oneshot::channel();
         let (store, body) = (home.store, body.clone());
         home.scope.spawn("answer", async move {
@@ -139,7 +136,7 @@ impl SimNet {
     }
 
     fn place_of(&self, id: u64) -> Option<usize> {
-        lock(&self.0).homes.get(&id).map(|home| home.place)
+        self.0.lock().homes.get(&id).map(|home| home.place)
     }
 }
 
@@ -156,7 +153,7 @@ impl Port {
             Err(lost("no answer"))
         };
         if net.twice() {
-            let (again, body, duplicate_scope) = (net.clone(), body.clone(), lock(&net.0).duplicate_scope.clone());
+            let (again, body, duplicate_scope) = (net.clone(), body.clone(), net.0.lock().duplicate_scope.clone());
             duplicate_scope.spawn("copy", async move {
                 tokio::time::sleep(again.delay() * 3).await;
                 if again.place_of(to).is_some_and(|there| again.passes(place, there)) {

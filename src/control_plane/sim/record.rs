@@ -1,7 +1,9 @@
 //! Records everything that clients and watchers observe during a simulation.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::check::history::{Answer, Call, Fault, Item, Name, ObservedEvent, Op, Seen, Session};
 use super::check::replicas::Replicas;
@@ -40,7 +42,7 @@ impl Record {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The next number in the sequence of all events.

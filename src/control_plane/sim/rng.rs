@@ -45,19 +45,19 @@ impl SimRng {
 
 /// Returns `first` once, then random numbers: a new server takes its member ID from the first draw.
 pub struct Named {
-    first: std::sync::Mutex<Option<u64>>,
+    first: parking_lot::Mutex<Option<u64>>,
     rest: RandRef,
 }
 
 impl Named {
     pub fn shared(first: u64, rng: &SimRng) -> RandRef {
-        std::sync::Arc::new(Self { first: std::sync::Mutex::new(Some(first)), rest: rng.rand() })
+        std::sync::Arc::new(Self { first: parking_lot::Mutex::new(Some(first)), rest: rng.rand() })
     }
 }
 
 impl Rand for Named {
     fn fill(&self, bytes: &mut [u8]) {
-        let first = self.first.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let first = self.first.lock().take();
         match first {
             Some(first) => bytes.iter_mut().zip(first.to_le_bytes()).for_each(|(byte, of)| *byte = of),
             None => self.rest.fill(bytes),

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::check::history::{Answer, Call, Change, Want};
@@ -101,7 +102,7 @@ impl World {
 
     fn publish_ids(&self) {
         let known = self.servers.iter().filter(|server| !server.is_removed).map(|server| server.id).collect();
-        *self.ids.lock().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.ids.lock() = known;
     }
 
     /// Adds a new server and waits until it votes.
@@ -148,7 +149,7 @@ impl World {
     /// Starts clients and watchers.
     pub fn start_clients(&self) {
         let known = self.ids.clone();
-        let ids = move || known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let ids = move || known.lock().clone();
         for number in 0..CLIENTS {
             let client = Client {
                 number,

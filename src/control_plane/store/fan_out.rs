@@ -4,9 +4,9 @@
 //! This way writes go on, and a watcher whose turn comes finds several events, which it sends together.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// How many watchers are woken at once.
@@ -56,7 +56,7 @@ impl FanOut {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Waker>>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

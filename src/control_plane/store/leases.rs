@@ -10,8 +10,10 @@
 //! With several members renewals are durable. The next leader may run a version that holds no leases.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::KeyRange;
 use crate::command::{Action, Command, Expect, Outcome, Payload, Write};
@@ -102,7 +104,7 @@ impl LeaseGuard {
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<Key, Duration>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

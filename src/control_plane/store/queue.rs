@@ -9,9 +9,11 @@
 //! that join late.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::event::{Event, EventRef};
 use super::fan_out::{FanOut, TURN_LEN};
@@ -162,7 +164,7 @@ impl Queue {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Events> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.events.lock()
     }
 
     pub fn wake(&self, fan_out: &FanOut) {

@@ -14,7 +14,6 @@ pub mod evict;
 pub mod images;
 pub mod logs;
 pub mod metrics;
-mod mutex;
 pub mod node;
 mod permissions;
 pub mod plugins;

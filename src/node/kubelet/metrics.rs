@@ -1,8 +1,9 @@
 //! The kubelet's counters and histograms, with upstream's names.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use skiff_base::metrics::{self, Samples};
 pub use skiff_volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
@@ -117,7 +118,7 @@ impl Counts {
     /// Increments a counter. `values` are the label values in order.
     pub fn add(&self, what: &'static Counted, values: &[&str]) {
         debug_assert_eq!(what.labels.len(), values.len(), "{} has other labels", what.name);
-        let mut families = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut families = self.counters.lock();
         let series = families.entry(what).or_default();
         let key = owned(values);
         if series.len() < SERIES_MAX || series.contains_key(&key) {
@@ -128,7 +129,7 @@ impl Counts {
     /// Observes a duration.
     pub fn time(&self, what: &'static Timed, values: &[&str], took: Duration) {
         debug_assert_eq!(what.labels.len(), values.len(), "{} has other labels", what.name);
-        let mut families = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut families = self.times.lock();
         let (_, series) = families.entry(what.name).or_insert_with(|| (what, BTreeMap::new()));
         let key = owned(values);
         if series.len() >= SERIES_MAX && !series.contains_key(&key) {
@@ -146,23 +147,23 @@ impl Counts {
     /// Deletes the series with these label values.
     pub fn forget(&self, values: &[&str]) {
         let stays = |key: &Vec<String>| !values.iter().all(|value| key.iter().any(|known| known == value));
-        for series in self.counters.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+        for series in self.counters.lock().values_mut() {
             series.retain(|key, _| stays(key));
         }
-        for (_, series) in self.times.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+        for (_, series) in self.times.lock().values_mut() {
             series.retain(|key, _| stays(key));
         }
     }
 
     /// Writes all metrics.
     pub fn write(&self, text: &mut String) {
-        for (what, series) in self.counters.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (what, series) in self.counters.lock().iter() {
             let mut samples = Samples::new(text, what.name, "counter", what.help);
             for (values, count) in series {
                 samples.add_encoded(&encoded(what.labels, values), count);
             }
         }
-        for (what, series) in self.times.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for (what, series) in self.times.lock().values() {
             let mut samples = Samples::new(text, what.name, "histogram", what.help);
             for (values, times) in series {
                 let buckets = what.bounds.iter().copied().zip(times.buckets.iter().copied());

@@ -1,15 +1,14 @@
 //! A kubelet's context in a temporary directory, with a scripted container runtime. It has no cgroups, and runs no loops.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::*;
 use crate::config::ServingTls;
-use crate::mutex::lock;
 use crate::plugins::server;
 use skiff_base::clock::ManualClock;
 use skiff_client::{Backend, WatchSelector, WatchStream};
@@ -100,7 +99,7 @@ impl TestNode {
 
     /// How many patches the API has received.
     pub fn patches(&self) -> usize {
-        *lock(&self.api.patches)
+        *self.api.patches.lock()
     }
 }
 
@@ -123,7 +122,7 @@ impl Objects {
         }
 
         let object = objects.find(|object| *object.key() == key).ok_or_else(|| Status::new(Reason::NotFound, "no"))?;
-        *lock(&self.patches) += usize::from(call.verb == Verb::Patch);
+        *self.patches.lock() += usize::from(call.verb == Verb::Patch);
         Ok(Reply::Object { object, created: false })
     }
 }

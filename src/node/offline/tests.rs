@@ -1,11 +1,12 @@
 //! An uplink in front of a server that comes and goes.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use super::journal::Journal;
@@ -27,7 +28,7 @@ struct Server {
 
 impl Backend for Server {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-        let answer = self.objects.lock().unwrap().clone().map(|mut items| {
+        let answer = self.objects.lock().clone().map(|mut items| {
             items.retain(|object| object.key().resource() == call.target.group_resource().as_str());
             let reply = match items.first().filter(|_| call.verb == Verb::Get) {
                 Some(object) => Reply::Object { object: object.clone(), created: false },
@@ -74,7 +75,7 @@ fn start(scope: &Scope, dir: &Path, server: &Arc<Server>) -> Arc<Cache> {
         node: "n".into(),
         user: user.clone(),
         storage: Some(storage(dir)),
-        starts_offline: server.objects.lock().unwrap().is_none(),
+        starts_offline: server.objects.lock().is_none(),
         heartbeat_interval: Duration::from_secs(10),
     };
     let own = WatchSelector { field_selector: "spec.nodeName=n".into(), ..WatchSelector::all(&POD) };
@@ -114,7 +115,7 @@ async fn a_node_starts_from_its_copy_and_then_follows_the_server() {
     assert!(is_outage(&cache.client().get(&POD, "a", "web").await.unwrap_err()));
     assert!(is_outage(&cache.client().get_current(&SECRET, "a", "web").await.unwrap_err()));
 
-    *server.objects.lock().unwrap() = Some(vec![pod("other", 1)]);
+    *server.objects.lock() = Some(vec![pod("other", 1)]);
     until_pods(&cache, &["other"]).await;
     scope.cancel();
 }

@@ -1,11 +1,12 @@
 //! The backend of an agent: asks the servers for what its copy lacks, and answers from the copy without them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::collection::Collection;
 use super::copy::{Copy, Watching};
@@ -224,7 +225,7 @@ impl Uplink {
     }
 
     fn listed(&self) -> MutexGuard<'_, BTreeMap<String, Listed>> {
-        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listed.lock()
     }
 }
 

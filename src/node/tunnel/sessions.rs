@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Connection, DialRequest};
@@ -35,16 +36,12 @@ pub struct Session {
     requests: mpsc::Receiver<DialRequest>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Sessions {
     /// Opens a session with a node. Older ones remain for their pending requests.
     pub fn begin(self: &Arc<Self>, node: &str) -> Session {
         let id = self.next_id();
         let (sender, requests) = mpsc::channel(PENDING_MAX);
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         let of_node = nodes.entry(node.to_owned()).or_default();
         of_node.push(Arc::new(Shared { id, requests: sender, pending: Mutex::default() }));
         if of_node.len() > SESSIONS_PER_NODE_MAX {
@@ -54,12 +51,12 @@ impl Sessions {
     }
 
     pub fn has(&self, node: &str) -> bool {
-        lock(&self.nodes).contains_key(node)
+        self.nodes.lock().contains_key(node)
     }
 
     /// How many nodes have a session.
     pub fn count(&self) -> usize {
-        lock(&self.nodes).len()
+        self.nodes.lock().len()
     }
 
     /// Dials `target` on a node. Returns `None` if the node has no session. The caller sets the timeout.
@@ -68,7 +65,7 @@ impl Sessions {
         loop {
             // Try the newest first: older sessions may be dead but undetected.
             let session = {
-                let nodes = lock(&self.nodes);
+                let nodes = self.nodes.lock();
                 nodes.get(node)?.iter().rev().find(|session| session.id < before)?.clone()
             };
             match session.dial(DialRequest { id: self.next_id(), target: target.to_owned() }).await {
@@ -80,8 +77,8 @@ impl Sessions {
 
     /// Delivers an agent's connection or dial error. Returns false if the request was cancelled.
     pub fn deliver(&self, node: &str, id: u64, connected: io::Result<Connection>) -> bool {
-        let of_node = lock(&self.nodes).get(node).cloned().unwrap_or_default();
-        let waiting = of_node.iter().find_map(|session| lock(&session.pending).remove(&id));
+        let of_node = self.nodes.lock().get(node).cloned().unwrap_or_default();
+        let waiting = of_node.iter().find_map(|session| session.pending.lock().remove(&id));
         waiting.is_some_and(|waiting| waiting.send(connected).is_ok())
     }
 
@@ -90,7 +87,7 @@ impl Sessions {
     }
 
     fn end(&self, node: &str, id: u64) {
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         if let Some(of_node) = nodes.get_mut(node) {
             of_node.retain(|session| session.id != id);
             if of_node.is_empty() {
@@ -106,7 +103,7 @@ impl Shared {
         let (sender, connected) = oneshot::channel();
         let _waiting = PendingDial { session: self, id: request.id };
         {
-            let mut pending = lock(&self.pending);
+            let mut pending = self.pending.lock();
             if pending.len() >= PENDING_MAX {
                 let why = "too many pending connections to this node";
                 return Some(Err(io::Error::other(why)));
@@ -129,7 +126,7 @@ struct PendingDial<'a> {
 
 impl Drop for PendingDial<'_> {
     fn drop(&mut self) {
-        lock(&self.session.pending).remove(&self.id);
+        self.session.pending.lock().remove(&self.id);
     }
 }
 

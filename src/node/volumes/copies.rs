@@ -8,8 +8,10 @@ use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::compare::{compare_contents, settle};
 use super::copy::{Copied, copy_tree};
@@ -106,8 +108,7 @@ impl Copies {
         }
 
         let is_running = |jobs: &mut HashMap<PathBuf, Job>| jobs.get(path).is_some_and(|job| job.result.is_none());
-        (jobs, _) =
-            self.changed.wait_timeout_while(jobs, ANSWER_WITHIN, is_running).unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while_for(&mut jobs, is_running, ANSWER_WITHIN);
         let Some(job) = jobs.get_mut(path) else { return Ok(Progress::Running) };
         job.asked_at = Some(Instant::now());
         let Some(result) = job.result.take() else { return Ok(Progress::Running) };
@@ -195,11 +196,11 @@ impl Copies {
     }
 
     fn in_use(&self) -> MutexGuard<'_, Vec<PathBuf>> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_use.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PathBuf, Job>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.jobs.lock()
     }
 }
 

@@ -7,7 +7,8 @@
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::{VolumeError, local};
 
@@ -17,7 +18,7 @@ pub const DIR: &str = "exclusive-volumes";
 /// Makes `pod` the holder of the volume, unless another directory in `pods` holds it. Idempotent and blocking.
 pub fn acquire(pods: &Path, pod: &str, volume: &str) -> Result<(), VolumeError> {
     static LOCK: Mutex<()> = Mutex::new(());
-    let _alone = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = LOCK.lock();
 
     let own = pods.join(pod);
     let failed = |source| VolumeError::Io { path: own.join(DIR), source };

@@ -8,7 +8,8 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, PoisonError};
+
+use parking_lot::{Condvar, Mutex};
 
 use super::mounts;
 use super::ownership::{self, Owner};
@@ -157,8 +158,8 @@ static FREED: Condvar = Condvar::new();
 
 impl SetupLock {
     pub fn with(path: &Path) -> Self {
-        let busy = BUSY.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut busy = FREED.wait_while(busy, |busy| busy.contains(path)).unwrap_or_else(PoisonError::into_inner);
+        let mut busy = BUSY.lock();
+        FREED.wait_while(&mut busy, |busy| busy.contains(path));
         busy.insert(path.to_owned());
         Self(path.to_owned())
     }
@@ -166,7 +167,7 @@ impl SetupLock {
 
 impl Drop for SetupLock {
     fn drop(&mut self) {
-        BUSY.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+        BUSY.lock().remove(&self.0);
         FREED.notify_all();
     }
 }

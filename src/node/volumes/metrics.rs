@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{MountedVolume, claims};
 use crate::context::Context;
@@ -119,7 +120,7 @@ impl Mounts {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<[String; 2], Mount>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -9,9 +9,9 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::copies::{check_room, missing_bytes};
@@ -327,11 +327,11 @@ fn file_of(state: &Path, path: &Path) -> PathBuf {
 }
 
 fn lock() -> MutexGuard<'static, ()> {
-    RECORDS_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    RECORDS_LOCK.lock()
 }
 
 fn releases() -> MutexGuard<'static, BTreeMap<PathBuf, Instant>> {
-    RELEASES.lock().unwrap_or_else(PoisonError::into_inner)
+    RELEASES.lock()
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::syscalls;
 use skiff_base::beneath::{Dir, Visit};
@@ -62,7 +63,7 @@ impl Projects {
 pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
     let Some(mount) = mount_of(path) else { return Ok(()) };
     let shown = path.display().to_string();
-    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock();
     let mut known = projects.read()?;
     let project = match known.get(&shown) {
         Some(project) => *project,
@@ -82,14 +83,14 @@ pub fn limit(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaEr
 /// Changes the limit of a directory that has one.
 pub fn resize(path: &Path, bytes: u64, projects: &Projects) -> Result<(), QuotaError> {
     let Some(mount) = mount_of(path) else { return Ok(()) };
-    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock();
     let Some(project) = projects.read()?.remove(&path.display().to_string()) else { return Ok(()) };
     set_limit(&mount, project, bytes)
 }
 
 /// Lets the quota follow a directory that was renamed.
 pub fn rename(from: &Path, to: &Path, projects: &Projects) -> Result<(), QuotaError> {
-    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock();
     let mut known = projects.read()?;
     let Some(project) = known.remove(&from.display().to_string()) else { return Ok(()) };
     known.insert(to.display().to_string(), project);
@@ -98,7 +99,7 @@ pub fn rename(from: &Path, to: &Path, projects: &Projects) -> Result<(), QuotaEr
 
 /// Releases the quota of a removed directory.
 pub fn release(path: &Path, projects: &Projects) {
-    let _guard = PROJECTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = PROJECTS_LOCK.lock();
     let released = (|| {
         let mut known = projects.read()?;
         let Some(project) = known.remove(&path.display().to_string()) else { return Ok(()) };

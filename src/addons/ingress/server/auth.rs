@@ -1,7 +1,7 @@
 //! Authenticates requests: against a password file, or by asking another service.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -9,6 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, LOCATION, SET_CO
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use http_body_util::{Either, Full};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::super::auth::{Auth, BasicAuth, ExternalAuth};
@@ -185,7 +186,7 @@ impl Passwords {
     ) -> Result<bool, StatusCode> {
         let Some((hash, password)) = authorization.and_then(|value| credentials(auth, value)) else { return Ok(false) };
         let id = fingerprint([hash.as_bytes(), &password]);
-        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = || self.verified.lock();
         let is_known = || verified().get(&id, self.started.elapsed()).is_some();
         if is_known() {
             return Ok(true);

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::super::rule::{Rule, Source, Upstream};
@@ -111,7 +112,7 @@ impl Reporter {
     fn record(&self, event: ObjectEvent) -> bool {
         ERRORS.with(&[&event.reason]).add(1);
         let (key, now) = ((event.regarding.uid.clone(), event.reason.clone()), Instant::now());
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         recent.retain(|_, at| now - *at < EVENT_INTERVAL);
         let passes = recent.len() < EVENTS_MAX && !recent.contains_key(&key);
         if passes {

@@ -2,9 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl Default for Resolver {
 impl Resolver {
     /// At least one address, or the reason why there is none.
     pub async fn resolve(&self, host: &(String, u16)) -> Answer {
-        let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = || self.answers.lock();
         let known = || answers().get(host, self.started.elapsed());
         if let Some(answer) = known() {
             return answer;

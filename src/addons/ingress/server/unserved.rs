@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 
 use super::forward::ForwardError;
 use super::report::Reporter;
@@ -84,7 +84,7 @@ impl Unserved {
         // Judging a redirect matches routes, for which other requests must not wait.
         let answer = answer();
 
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         if routes.len() >= ROUTES_MAX && !routes.contains_key(source.object.key()) {
             routes.clear();
         }

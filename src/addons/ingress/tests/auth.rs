@@ -23,7 +23,7 @@ async fn sso(proxy: &mut Proxy) -> Arc<Mutex<String>> {
             let status = head.split_once("status=").map_or("401", |(_, rest)| &rest[..3]);
             let headers = "X-User: ann\r\nSet-Cookie: s=1\r\nWWW-Authenticate: Bearer\r\nConnection: close";
             let response = format!("HTTP/1.1 {status} X\r\n{headers}\r\n\r\n");
-            *last.lock().unwrap() = head;
+            *last.lock() = head;
             stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
@@ -65,7 +65,7 @@ async fn an_external_service_decides_and_names_the_user() {
     let response = proxy.raw(&allowed).await;
     assert!(["x-user=ann\n", "body=hi", "Set-Cookie: s=1"].iter().all(|it| response.contains(it)), "{response}");
     assert!(!response.contains("claimed"), "{response}");
-    let asked = asked.lock().unwrap().clone();
+    let asked = asked.lock().clone();
     for expected in ["GET /check?host=api ", "X-Original-Url: http://api/old?q\r", "X-Original-Method: POST\r"] {
         assert!(asked.contains(expected), "{asked}");
     }

@@ -19,10 +19,11 @@ mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
@@ -66,7 +67,7 @@ impl Proxy {
     async fn new() -> Self {
         let events = Arc::new(Mutex::new(Vec::new()));
         let sink = events.clone();
-        let sink = Box::new(move |event| sink.lock().unwrap().push(event));
+        let sink = Box::new(move |event| sink.lock().push(event));
         let listeners =
             Listeners::new(Server::new(&Scope::root("test"), "n1", ResidentMemory::unmeasured(MEMORY_BYTES), sink));
         let (memo, base, translation, reserved, ports, sent) = Default::default();
@@ -179,7 +180,7 @@ impl Proxy {
     async fn warned(&self, expected: &str) {
         let all = || {
             let line = |it: &ObjectEvent| format!("{} {}: {}\n", it.regarding.name, it.reason, it.message);
-            self.events.lock().unwrap().iter().chain(&self.translation.warnings).map(line).collect::<String>()
+            self.events.lock().iter().chain(&self.translation.warnings).map(line).collect::<String>()
         };
         let found = eventually(async || all().contains(expected).then_some(())).await;
         assert!(found.is_some(), "expected {expected:?} in\n{}", all());

@@ -73,7 +73,7 @@ async fn failing_backends_are_reported_and_affect_no_others() {
     for event in ["i0 NothingServed", "i2 NothingServed"] {
         proxy.warned(event).await;
     }
-    assert_eq!(proxy.events.lock().unwrap().len(), 7, "repeated failures are one event");
+    assert_eq!(proxy.events.lock().len(), 7, "repeated failures are one event");
 }
 
 /// It answers with the status that ends the path.
@@ -105,7 +105,7 @@ async fn a_backend_is_reported_until_it_serves_a_request() {
         for request in requests {
             proxy.get(request).await;
         }
-        let events = std::mem::take(&mut *proxy.events.lock().unwrap());
+        let events = std::mem::take(&mut *proxy.events.lock());
         events.iter().map(|it| format!("{} {}", it.regarding.name, it.reason)).collect::<Vec<_>>().join(", ")
     };
 
@@ -116,7 +116,7 @@ async fn a_backend_is_reported_until_it_serves_a_request() {
     // The first route gets another backend, and the others only a new revision.
     proxy.apply(&ingresses(&["root/ a proxy-body-size=1m", "w/api any", "w/guarded any", "w/flaky any"]));
     proxy.check(&[("w/flaky/500", "500"), ("root/", "<a>")]).await;
-    assert_eq!(proxy.events.lock().unwrap().iter().map(|it| &*it.reason).collect::<String>(), "Served");
+    assert_eq!(proxy.events.lock().iter().map(|it| &*it.reason).collect::<String>(), "Served");
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn a_backend_that_leads_browsers_nowhere_is_reported() {
         proxy.check(&[(request, "404")]).await;
     }
 
-    let events = proxy.events.lock().unwrap();
+    let events = proxy.events.lock();
     let last_words = events.iter().map(|it| (&*it.regarding.name, it.message.rsplit(": ").next().unwrap()));
     let expected = [
         ("i1", "it redirects /loop to the same URL"),

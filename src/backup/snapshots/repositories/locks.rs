@@ -3,9 +3,9 @@
 //! They do not keep out the cluster that owns the destination. Its prune can fail a restore here, which is then repeated.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::rest::LOCKS;
 
@@ -48,6 +48,6 @@ impl MemoryLocks {
     }
 
     fn all(&self) -> MutexGuard<'_, VecDeque<(String, Bytes)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

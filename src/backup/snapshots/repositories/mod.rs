@@ -14,12 +14,13 @@ mod ticket;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use keys::{IfMissing, MasterKey};
@@ -222,7 +223,7 @@ impl Repositories {
     }
 
     fn requests_of(&self, id: &RepositoryId) -> Arc<Semaphore> {
-        let mut all = self.requests_by_repository.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.requests_by_repository.lock();
         all.retain(|_, requests| requests.strong_count() > 0);
         all.get(id).and_then(Weak::upgrade).unwrap_or_else(|| {
             let requests = Arc::new(Semaphore::new(REQUESTS_PER_REPOSITORY_MAX));
@@ -260,7 +261,7 @@ impl Repositories {
         *checked = None;
         let key = keys::synchronize(&*self.key_store, &self.storage, self.known_key(), if_missing).await?;
         let Some(key) = key else { return Ok(None) };
-        *self.key.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
+        *self.key.lock() = Some(key.clone());
         *checked = Some(self.clock.elapsed());
 
         if let Some(directory) = self.storage.directory()
@@ -272,7 +273,7 @@ impl Repositories {
     }
 
     fn known_key(&self) -> Option<MasterKey> {
-        self.key.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.key.lock().clone()
     }
 
     fn now_secs(&self) -> i64 {

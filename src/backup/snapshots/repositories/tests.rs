@@ -15,19 +15,19 @@ struct Cluster(Arc<Mutex<KeyState>>);
 
 impl KeyStore for Cluster {
     fn read(&self) -> BoxFuture<'_, Result<KeyState, KeyError>> {
-        let state = self.0.lock().unwrap().clone();
+        let state = self.0.lock().clone();
         let read: Result<KeyState, KeyError> =
             if state.cluster.is_empty() { Err("no leader".into()) } else { Ok(state) };
         Box::pin(std::future::ready(read))
     }
 
     fn write<'a>(&'a self, key: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
-        self.0.lock().unwrap().stored = Some(key.clone());
+        self.0.lock().stored = Some(key.clone());
         Box::pin(async { Ok(String::new()) })
     }
 
     fn delete_offered_token(&self) -> BoxFuture<'_, Result<(), KeyError>> {
-        self.0.lock().unwrap().offered_token = None;
+        self.0.lock().offered_token = None;
         Box::pin(async { Ok(()) })
     }
 }
@@ -51,8 +51,8 @@ impl Site {
         Repositories::new(destination, Box::new(self.cluster.clone()), self.clock.clone()).unwrap()
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, KeyState> {
-        self.cluster.0.lock().unwrap()
+    fn state(&self) -> parking_lot::MutexGuard<'_, KeyState> {
+        self.cluster.0.lock()
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -6,9 +6,10 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::*;
 use skiff_base::rand::{Rand, SystemRand};
@@ -83,7 +84,7 @@ impl Site {
 
     async fn deliver(&self, name: &str, body: Bytes) -> Result<Bytes, Status> {
         let _alone = self.turn.lock().await;
-        let mirrors = self.nodes.lock().unwrap().entry(name.to_owned()).or_default().clone();
+        let mirrors = self.nodes.lock().entry(name.to_owned()).or_default().clone();
         let state = self.root.path().join(name);
         // At this time, no file is old enough to be skipped by its times.
         let node = Node { pods: state.join("pods"), state, now_seconds: 0 };
@@ -96,8 +97,8 @@ impl Site {
     }
 
     fn due_fault(&self) -> Option<Fault> {
-        let count = self.requests.lock().unwrap().len();
-        self.fault.lock().unwrap().take_if(|(at, _)| *at <= count).map(|(_, fault)| fault)
+        let count = self.requests.lock().len();
+        self.fault.lock().take_if(|(at, _)| *at <= count).map(|(_, fault)| fault)
     }
 
     fn assert_copied(&self) {
@@ -109,13 +110,13 @@ impl Kubelets for Site {
     fn ask<'a>(&'a self, node: &'a str, _: &'a str, body: Bytes) -> BoxFuture<'a, Result<Bytes, Status>> {
         Box::pin(async move {
             let fault = self.due_fault();
-            self.requests.lock().unwrap().push((node.to_owned(), body.clone()));
+            self.requests.lock().push((node.to_owned(), body.clone()));
             let lost = Status::new(Reason::ServiceUnavailable, "lost");
             match fault {
                 Some(Fault::LostRequest) => return Err(lost),
                 Some(Fault::LostAnswer) => return self.deliver(node, body).await.and(Err(lost)),
                 Some(Fault::Repeated) => drop(self.deliver(node, body.clone()).await),
-                Some(Fault::Restart) => drop(self.nodes.lock().unwrap().remove(node)),
+                Some(Fault::Restart) => drop(self.nodes.lock().remove(node)),
                 None => (),
             }
             self.deliver(node, body).await
@@ -234,7 +235,7 @@ async fn a_fault_at_any_request_leaves_no_copy_or_an_exact_one() {
         // Two passes take at least ten requests.
         for at in 0..10 {
             let site = Site::new();
-            *site.fault.lock().unwrap() = Some((at, fault));
+            *site.fault.lock() = Some((at, fault));
             fs::write(site.at("file"), "monday").unwrap();
             let first = site.pass().await;
             fs::write(site.at("file"), "friday").unwrap();
@@ -254,7 +255,7 @@ async fn late_requests_of_a_former_leader_do_no_harm() {
     let site = Site::new();
     fs::write(site.at("file"), "monday").unwrap();
     site.pass().await.unwrap();
-    let late = site.requests.lock().unwrap().clone();
+    let late = site.requests.lock().clone();
     fs::write(site.at("file"), "friday").unwrap();
 
     for (node, body) in late {

@@ -1,8 +1,9 @@
 //! Carries out the steps of [`super::step`].
 
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::request::{Request, claim_of, final_status, status_of};
 use super::step::{self, Step, entering, next_step};
@@ -267,11 +268,11 @@ impl Execution<'_> {
     }
 
     fn progress(&self) -> Option<Progress> {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.progress.lock()
     }
 
     fn set_progress(&self, progress: Progress) {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
+        *self.progress.lock() = Some(progress);
     }
 
     fn mirror(&self) -> Mirror {

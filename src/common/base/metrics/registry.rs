@@ -2,8 +2,10 @@
 //!
 //! A metric registers itself at its first use, so a component that does not run costs nothing.
 
-use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
+use std::sync::{Arc, LazyLock, Once};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::series::{Family, Histogram, Labels, SeriesValue};
 
@@ -55,7 +57,7 @@ impl<C: SeriesValue> Metric<C> {
     pub fn with(&'static self, values: &[&str]) -> Arc<C> {
         self.registered.call_once(|| {
             let render: Render = Box::new(|page| self.family.render(page));
-            REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push((self.endpoint, render));
+            REGISTERED.lock().push((self.endpoint, render));
         });
         self.family.with(values)
     }
@@ -87,6 +89,6 @@ pub fn render(endpoint: Endpoint, page: &mut String) {
 
 /// Without the metrics that every process has. For a child, whose page becomes a part of its parent's.
 pub fn render_only(endpoint: Endpoint, page: &mut String) {
-    let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let registered = REGISTERED.lock();
     registered.iter().filter(|(at, _)| *at == endpoint).for_each(|(_, render)| render(page));
 }

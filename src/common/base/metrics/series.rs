@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use foldhash::HashMap;
 use foldhash::quality::RandomState;
+use parking_lot::RwLock;
 
 use super::{Samples, encode};
 
@@ -86,7 +87,7 @@ impl<C: SeriesValue> Family<C> {
             return cell.clone();
         }
 
-        let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut series = self.series.write();
         let is_full = series.len() >= SERIES_MAX || self.labels_bytes.load(Ordering::Relaxed) >= LABELS_BYTES_MAX;
         if is_full || values.iter().map(|value| value.len()).sum::<usize>() > VALUES_BYTES_MAX {
             return Arc::new(C::new(self.bounds));
@@ -102,28 +103,28 @@ impl<C: SeriesValue> Family<C> {
 
     /// Removes all series.
     pub fn clear(&self) {
-        let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut series = self.series.write();
         series.clear();
         self.labels_bytes.store(0, Ordering::Relaxed);
     }
 
     /// Removes the series that `keep` rejects, such as those of deleted objects.
     pub fn retain(&self, keep: &dyn Fn(Labels<'_>) -> bool) {
-        let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut series = self.series.write();
         series.retain(|_, (labels, _)| keep(Labels(labels)));
         self.labels_bytes.store(series.values().map(|(labels, _)| labels.len()).sum(), Ordering::Relaxed);
     }
 
     /// Sets all series to zero, and removes those that are not in use.
     pub fn reset(&self) {
-        let mut series = self.series.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut series = self.series.write();
         series.retain(|_, (_, cell)| Arc::strong_count(cell) > 1);
         series.values().for_each(|(_, cell)| cell.reset());
         self.labels_bytes.store(series.values().map(|(labels, _)| labels.len()).sum(), Ordering::Relaxed);
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<u64, (Box<str>, Arc<C>)>> {
-        self.series.read().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, HashMap<u64, (Box<str>, Arc<C>)>> {
+        self.series.read()
     }
 
     fn key(&self, values: &[&str]) -> String {

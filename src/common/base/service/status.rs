@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
 use crate::metrics::{GaugeGuard, metrics};
@@ -61,7 +62,7 @@ pub(super) fn lose(name: &'static str) {
 }
 
 fn registered() -> MutexGuard<'static, BTreeMap<u64, Arc<Task>>> {
-    REGISTERED.lock().unwrap_or_else(PoisonError::into_inner)
+    REGISTERED.lock()
 }
 
 impl Registration {

@@ -43,6 +43,7 @@ pub struct Synced {
     /// The encoded watch event that has led to this state, shared by all nodes.
     pub event: OnceLock<Bytes>,
     /// The part of a large list that last ended with this object, shared by all nodes.
+    /// The lock is that of `std`, since releases have exported this field.
     pub block: Mutex<Option<Box<Block>>>,
 }
 

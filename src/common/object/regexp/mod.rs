@@ -7,8 +7,9 @@ mod class;
 mod syntax;
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::Mutex;
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::hir::Hir;
@@ -70,7 +71,7 @@ impl Regexp {
     /// Compiles `pattern`, or takes it from the cache.
     pub fn cached(pattern: &str) -> Result<Arc<Self>, SyntaxError> {
         static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
-        let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || CACHE.lock();
         if let Some(found) = cache().get(pattern) {
             return Ok(found);
         }

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::process::{Command, Stdio};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::files::parse_document;
 use skiff_base::clock::SystemClock;
@@ -35,7 +37,7 @@ pub(super) fn credential(context: &Tree, stdin: Stdin) -> Result<Tree, String> {
 /// Credentials by context. A command that reads its kubeconfig for each request must not ask the user each time.
 pub(super) fn cache() -> MutexGuard<'static, HashMap<Tree, Tree>> {
     static CACHE: LazyLock<Mutex<HashMap<Tree, Tree>>> = LazyLock::new(Mutex::default);
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+    CACHE.lock()
 }
 
 fn run(exec: &Tree, cluster: &Tree, stdin: Stdin) -> Result<Tree, String> {

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::Attributes;
@@ -106,7 +107,7 @@ impl ImagePolicy {
 
     async fn verdict(&self, spec: Tree, scope: &Scope) -> Result<Arc<Tree>, String> {
         let key: [u8; 32] = Sha256::digest(spec.to_string()).into();
-        let known = self.verdicts.lock().unwrap_or_else(PoisonError::into_inner).get(&key, self.clock.elapsed());
+        let known = self.verdicts.lock().get(&key, self.clock.elapsed());
         if let Some(verdict) = known {
             return Ok(verdict);
         }
@@ -121,7 +122,7 @@ impl ImagePolicy {
 
         let ttl = if is_allowed(&verdict) { self.settings.allow_ttl } else { self.settings.deny_ttl };
         let now = self.clock.elapsed();
-        self.verdicts.lock().unwrap_or_else(PoisonError::into_inner).put(key, verdict.clone(), now + ttl, now);
+        self.verdicts.lock().put(key, verdict.clone(), now + ttl, now);
         Ok(verdict)
     }
 

@@ -22,7 +22,7 @@ impl Guarded {
         let received = specs.clone();
         let serving = serve(move |_, body| {
             let review: Tree = serde_json::from_slice(body).unwrap();
-            received.lock().unwrap().push(review["spec"].clone());
+            received.lock().push(review["spec"].clone());
             let has = |image: &str| review.items("spec.containers").iter().any(|it| it.text("image") == image);
             let code = if has("unknown") { 503 } else { 200 };
             let allowed = !has("bad");
@@ -60,7 +60,7 @@ impl Guarded {
     }
 
     fn reviews(&self) -> usize {
-        self.specs.lock().unwrap().len()
+        self.specs.lock().len()
     }
 }
 
@@ -71,7 +71,7 @@ async fn the_image_policy_decides_on_new_pods_and_is_remembered() {
     assert!(code == 403 && status.text("message").ends_with("denied one or more images: unsigned"), "{status}");
     let annotations = json!({"a.image-policy.k8s.io/ticket": "7"});
     let expected = json!({"containers": [{"image": "bad"}], "annotations": annotations, "namespace": "default"});
-    assert_eq!(guarded.specs.lock().unwrap()[0], expected);
+    assert_eq!(guarded.specs.lock()[0], expected);
 
     assert_eq!(guarded.create("a", "good").await.0, 201);
     assert_eq!(guarded.create("b", "good").await.0, 201);

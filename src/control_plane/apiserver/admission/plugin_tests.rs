@@ -1,10 +1,11 @@
 //! Special cases of the built-in plugins and of webhook matching, with complete requests.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::subresource_tests::{add_policy, cluster, observer, ok, pod, rule, send};
 use crate::authz::{
@@ -160,7 +161,7 @@ struct Recorder(Mutex<Vec<String>>);
 impl WebhookAuthorizer for Recorder {
     fn authorize<'a>(&'a self, ask: &'a AuthorizationAttributes<'a>) -> BoxFuture<'a, AuthorizerDecision> {
         if let AccessTarget::Resource(at) = ask.what {
-            self.0.lock().unwrap().push(format!("{} {}", ask.verb, at.version));
+            self.0.lock().push(format!("{} {}", ask.verb, at.version));
         }
         Box::pin(async { AuthorizerDecision::Allowed(Reason::Webhook(String::new())) })
     }
@@ -180,7 +181,7 @@ async fn an_authorizer_is_asked_about_all_versions_unless_a_request_names_one() 
         ("authorization.k8s.io/v1/selfsubjectaccessreviews", review, "get *"),
     ] {
         world.send_with(&format!("POST /apis/{path}"), body, &[("impersonate-user", "u")]).await;
-        assert_eq!(std::mem::take(&mut *recorder.0.lock().unwrap()), ["create v1", expected]);
+        assert_eq!(std::mem::take(&mut *recorder.0.lock()), ["create v1", expected]);
     }
 }
 
@@ -195,7 +196,7 @@ async fn an_authorizer_is_asked_about_all_versions_of_a_signer() {
     let headers = [("impersonate-user", "u"), ("content-type", "application/merge-patch+json")];
     for (subresource, body, expected) in [("approval", json!({}), "approve *"), ("status", failed, "sign *")] {
         world.send_with(&format!("PATCH {REQUESTS}/r/{subresource}"), body, &headers).await;
-        assert_eq!(std::mem::take(&mut *recorder.0.lock().unwrap()), ["patch v1", expected]);
+        assert_eq!(std::mem::take(&mut *recorder.0.lock()), ["patch v1", expected]);
     }
 }
 

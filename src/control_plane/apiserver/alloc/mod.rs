@@ -10,9 +10,10 @@ mod reservations;
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::ops::{Range, RangeInclusive};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 
 use skiff_base::rand::Rand;
 use skiff_object::field::FieldErrors;
@@ -89,7 +90,7 @@ impl Allocator {
         if !errors.is_empty() {
             return refuse(errors, service);
         }
-        let mut pending = self.pending.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut pending = self.pending.lock();
         let state = self.store.state();
         let key = Key::of("services", on.namespace, service.text("metadata.name"));
         let mut used = stored(&state);

@@ -3,8 +3,10 @@
 //! A write can commit after its request has timed out or its client has gone. Its values then stay reserved until the
 //! Service has changed, or for [`UNKNOWN_WRITE_HOLD`].
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::Allocations;
 use skiff_object::{Key, Reason, Revision, Status, Timestamp};
@@ -53,7 +55,7 @@ impl Reservations {
 impl Drop for Reservations {
     fn drop(&mut self) {
         let Some((pending, reserved)) = self.held.take() else { return };
-        let mut pending = pending.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut pending = pending.lock();
         pending.of_requests.addresses.retain(|address| !reserved.values.addresses.contains(address));
         pending.of_requests.ports.retain(|port| !reserved.values.ports.contains(port));
         if self.may_commit {
@@ -95,11 +97,11 @@ mod tests {
         let values = Allocations { ports: [30_080].into(), ..Allocations::default() };
         let reserved = Reserved { values, service: key("a"), revision: None, since: Timestamp::from_secs(0) };
         let pending: Arc<Mutex<Pending>> = Arc::default();
-        let reservations = pending.lock().unwrap().hold(pending.clone(), reserved);
+        let reservations = pending.lock().hold(pending.clone(), reserved);
         end(reservations);
 
         let mut used = Allocations::default();
-        pending.lock().unwrap().add_to(&mut used, &key(name), state, Timestamp::from_secs(secs));
+        pending.lock().add_to(&mut used, &key(name), state, Timestamp::from_secs(secs));
         used.ports.contains(&30_080)
     }
 

@@ -6,7 +6,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::sink::Writer;
 use skiff_base::clock::ClockRef;
@@ -58,7 +60,7 @@ impl Writer for LogFile {
     async fn write(&mut self, batch: Vec<Arc<[u8]>>) -> Result<(), String> {
         let log = self.0.clone();
         let written = Scope::blocking(move || {
-            let mut log = log.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let mut log = log.lock();
             log.write(&batch)
         });
         written.await.map_err(|error| error.to_string())

@@ -3,8 +3,9 @@
 //! A record emits ResponseComplete when its last reference is dropped: usually when the response is built, and for
 //! watches and streams when they end.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::value::RawValue;
 
 use super::event::{self, EventData, ObjectReference, ResponseStatus, UserInfo};
@@ -253,7 +254,7 @@ impl Record {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.inner.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! counted and logged. In blocking mode a request waits until its event is written.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::event::EventData;
@@ -134,7 +135,7 @@ impl Queue {
                 (Some(sender), Some(Pending { written: receiver, is_strict }))
             }
         };
-        let mut waiting = self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut waiting = self.waiting.lock();
         if waiting.events.len() >= self.options.buffer || waiting.bytes + text.len() > WAITING_BYTES_MAX {
             waiting.dropped += 1;
             // The sender is dropped, so a blocked request wakes immediately.
@@ -151,12 +152,12 @@ impl Queue {
     }
 
     fn count(&self) -> usize {
-        self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).events.len()
+        self.waiting.lock().events.len()
     }
 
     /// The next batch, and the number of events dropped since the last one.
     fn pop(&self) -> (Vec<Event>, u64) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut waiting = self.waiting.lock();
         let bytes_max = self.options.truncate.map_or(usize::MAX, |Truncate { batch_bytes, .. }| batch_bytes);
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(event) = waiting.events.front().filter(|_| batch.len() < self.options.batch.size) {

@@ -1,7 +1,9 @@
 //! Tests of the audit events that requests produce.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::options::{Mode, Options, Truncate};
 use super::policy::Policy;
@@ -23,7 +25,7 @@ impl Writer for TestObjects {
     }
 
     async fn write(&mut self, batch: Vec<Arc<[u8]>>) -> Result<(), String> {
-        self.0.lock().unwrap().extend(batch.iter().map(|event| serde_json::from_slice::<Tree>(event).unwrap()));
+        self.0.lock().extend(batch.iter().map(|event| serde_json::from_slice::<Tree>(event).unwrap()));
         Ok(())
     }
 }
@@ -62,7 +64,7 @@ async fn written_by(writer: impl Writer, rules: &str, options: Options) -> (Worl
 /// Stops the audit log and returns all events.
 async fn all(audit_log: TestObjects, scope: Scope) -> Vec<Tree> {
     assert!(scope.stop(Duration::from_secs(5)).await);
-    std::mem::take(&mut *audit_log.0.lock().unwrap())
+    std::mem::take(&mut *audit_log.0.lock())
 }
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -275,7 +277,7 @@ async fn blocking_mode_writes_events_before_responding() {
     let (world, _scope) = written_by(audit_log.clone(), "- level: Metadata", Options::BLOCKING).await;
     for seen in 1..4 {
         assert_eq!(world.send("GET /version", Tree::Null).await.0, 200);
-        let events = audit_log.0.lock().unwrap();
+        let events = audit_log.0.lock();
         let stages: Vec<&str> = events.iter().rev().take(2).map(|event| event.text("stage")).collect();
         assert_eq!((events.len(), stages), (2 * seen, vec!["ResponseComplete", "RequestReceived"]));
     }

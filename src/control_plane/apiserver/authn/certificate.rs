@@ -1,8 +1,9 @@
 //! Client certificate authentication: the common name is the user name, and the organizations are the groups.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls_pki_types::CertificateDer;
 
 use super::{Refused, authenticated};
@@ -73,7 +74,7 @@ impl Certificates {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, VerifiedCertificate>> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.remembered.lock()
     }
 }
 

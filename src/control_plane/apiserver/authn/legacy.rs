@@ -2,9 +2,9 @@
 //! labelled invalid.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use super::legacy_labels::start;
@@ -30,14 +30,14 @@ pub struct LegacyUse {
 
 impl LegacyUse {
     fn note(&self, secret: Key) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_MAX && waiting.insert(secret) {
             self.added.notify_one();
         }
     }
 
     pub(super) fn take(&self) -> BTreeSet<Key> {
-        std::mem::take(&mut *self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
+        std::mem::take(&mut *self.waiting.lock())
     }
 }
 

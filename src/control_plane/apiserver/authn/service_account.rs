@@ -1,9 +1,10 @@
 //! Service account token authentication: verifies the token and that its bound objects exist.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::legacy::{self, LegacyUse};
@@ -80,13 +81,13 @@ impl ServiceAccounts {
 
     fn claims(&self, token: &str, now: Timestamp) -> Result<Arc<Claims>, Refused> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
-        let known = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&digest).cloned();
+        let known = self.remembered.lock().get(&digest).cloned();
         if let Some(claims) = known {
             claims.check(&self.issuers, now.as_secs()).map_err(Refused::because)?;
             return Ok(claims);
         }
         let claims = Arc::new(self.key.verify(token, &self.issuers, now.as_secs()).map_err(Refused::because)?);
-        let mut remembered = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut remembered = self.remembered.lock();
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();
         }

@@ -1,11 +1,11 @@
 //! Tests of authentication and impersonation.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use http::HeaderValue;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::authz::{AuthorizationAttributes, Authz, Policies, ResourceRef, bootstrap};
@@ -25,17 +25,17 @@ impl TestObjects {
         let key = Key::of(resource, namespace, name);
         tree.set("metadata.name", name);
         let object = Object::new(key.clone(), Revision(1), serde_json::to_vec(&tree).unwrap().into());
-        self.0.lock().unwrap().insert(key, object);
+        self.0.lock().insert(key, object);
     }
 
     fn remove(&self, resource: &str, namespace: &str, name: &str) {
-        self.0.lock().unwrap().remove(&Key::of(resource, namespace, name));
+        self.0.lock().remove(&Key::of(resource, namespace, name));
     }
 }
 
 impl Objects for TestObjects {
     fn get(&self, key: &Key) -> Option<ObjectRef> {
-        self.0.lock().unwrap().get(key).cloned()
+        self.0.lock().get(key).cloned()
     }
 }
 

@@ -3,7 +3,7 @@
 //! The version increases when a watch on one of the four resources has an event. The store notifies watches before it
 //! acknowledges a write, so an acknowledged role change applies to the next request.
 
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 use super::related::is_related;
 use super::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, Policies, ROLE_BINDINGS, ROLES};
@@ -33,7 +33,7 @@ impl StoredPolicies {
 
 impl Policies for StoredPolicies {
     fn version(&self) -> u64 {
-        let mut seen = self.seen.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut seen = self.seen.lock();
         let now = self.store.state().revision();
         if seen.revision == now && !seen.watches.is_empty() {
             return seen.version;

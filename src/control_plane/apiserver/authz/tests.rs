@@ -1,7 +1,8 @@
 //! Tests of authorization decisions and their messages.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use super::*;
 use skiff_object::tree::{TreePath, json};
@@ -25,7 +26,7 @@ impl TestObjects {
         let version = self.version.fetch_add(1, Ordering::SeqCst) + 1;
         for (key, tree) in bootstrap::parse(policy) {
             let bytes = serde_json::to_vec(&tree).unwrap().into();
-            self.objects.lock().unwrap().push(Object::new(key, Revision(version), bytes));
+            self.objects.lock().push(Object::new(key, Revision(version), bytes));
         }
     }
 }
@@ -41,7 +42,7 @@ impl Policies for TestObjects {
 
     fn list(&self, resource: &str) -> Vec<ObjectRef> {
         let of = |object: &&ObjectRef| object.key().resource() == resource;
-        self.objects.lock().unwrap().iter().filter(of).cloned().collect()
+        self.objects.lock().iter().filter(of).cloned().collect()
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
 
 use super::width::{self, ListRequest, StorageStats, Width};
 use crate::authz::ResourceRef;
@@ -34,7 +36,7 @@ pub struct WatchGuard {
 
 impl Drop for WatchGuard {
     fn drop(&mut self) {
-        let mut watches = self.watches.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut watches = self.watches.write();
         if let Some(count) = watches.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
@@ -76,14 +78,14 @@ impl WorkEstimator {
             return None;
         }
         let key = self.key(target, at.namespace, at.name);
-        let mut watches = self.watches.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut watches = self.watches.write();
         *watches.entry(key).or_default() += 1;
         Some(WatchGuard { key, watches: self.watches.clone() })
     }
 
     /// The number of watches that a write notifies: cluster-wide, on its namespace and on the object.
     fn watchers(&self, target: &Target) -> u32 {
-        let watches = self.watches.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let watches = self.watches.read();
         if watches.is_empty() {
             return 0;
         }
@@ -103,7 +105,7 @@ impl WorkEstimator {
     fn stored(&self, target: &Target) -> Option<StorageStats> {
         let key = self.key(target, "", "");
         let now = self.clock.elapsed();
-        let lock = || self.stored.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let lock = || self.stored.lock();
         if let Some((since, stored)) = lock().get(&key)
             && now.saturating_sub(*since) < STORED_FOR
         {

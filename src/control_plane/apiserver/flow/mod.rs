@@ -29,12 +29,13 @@ mod tests;
 mod width;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::HeaderValue;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use skiff_base::clock::ClockRef;
@@ -285,7 +286,7 @@ impl Flow {
     /// Applies a new configuration. Remaining levels keep their queues. A removed level is dropped after its last
     /// request.
     fn configure(&self, config: Config) {
-        let _turn = self.changing.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let _turn = self.changing.lock();
         let old = self.active.load();
         let shares: Vec<_> = config.levels.iter().map(|level| level.shares).collect();
         let mut levels = Vec::with_capacity(config.levels.len());

@@ -1,9 +1,10 @@
 //! The authorization webhook.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::super::authz::config::WebhookConfig;
@@ -41,8 +42,7 @@ impl AccessWebhook {
         }
         let review = question::review(ask, self.config.version);
         let key: [u8; 32] = Sha256::digest(review["spec"].to_string()).into();
-        let known =
-            self.answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&key, self.clock.elapsed());
+        let known = self.answers.lock().get(&key, self.clock.elapsed());
         if let Some(verdict) = known {
             return opinion_of(&verdict);
         }
@@ -67,7 +67,7 @@ impl AccessWebhook {
         if written_by_client(ask) < REMEMBERED_BYTES_MAX {
             let ttl = if verdict.is_allowed { self.config.authorized_ttl } else { self.config.unauthorized_ttl };
             let now = self.clock.elapsed();
-            let mut answers = self.answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let mut answers = self.answers.lock();
             answers.put(key, verdict.clone(), now + ttl, now);
         }
         opinion_of(&verdict)

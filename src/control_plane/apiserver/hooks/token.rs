@@ -1,9 +1,10 @@
 //! The token authentication webhook, for tokens that no local authenticator accepts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::super::metrics::Metrics;
@@ -47,7 +48,7 @@ impl TokenWebhook {
     pub async fn ask(&self, token: &str, wanted: &[String], own: &[String]) -> Result<TokenReviewResult, String> {
         let key = key_of(token, wanted);
         let since = self.clock.elapsed();
-        let known = self.answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&key, since);
+        let known = self.answers.lock().get(&key, since);
         let (outcome, how) = match known {
             Some(answer) => (Ok(answer), "hit"),
             None => (self.fetch(token, wanted, own, key).await, "miss"),
@@ -82,7 +83,7 @@ impl TokenWebhook {
         self.metrics.token_fetch_results.with(&[if settled.is_some() { "ok" } else { "error" }]).add(1);
         if let Some(answer) = settled {
             let now = self.clock.elapsed();
-            let mut answers = self.answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let mut answers = self.answers.lock();
             answers.put(key, answer.clone(), now + self.ttl, now);
         }
         answer

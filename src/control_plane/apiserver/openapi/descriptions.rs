@@ -4,8 +4,10 @@
 
 use std::collections::HashMap;
 use std::io::Read as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use skiff_base::service::Scope;
 
@@ -79,7 +81,7 @@ struct CachedDescriptions {
 impl DescriptionCache {
     /// Returns the descriptions. A task in `scope` evicts them later.
     pub fn get(&self, scope: &Scope) -> Arc<Descriptions> {
-        let mut kept = lock(&self.0);
+        let mut kept = self.0.lock();
         kept.was_asked = true;
         if let Some(descriptions) = &kept.descriptions {
             return descriptions.clone();
@@ -94,16 +96,12 @@ impl DescriptionCache {
 async fn evict_when_unused(cache: &Mutex<CachedDescriptions>) {
     loop {
         tokio::time::sleep(KEPT_FOR).await;
-        let mut kept = lock(cache);
+        let mut kept = cache.lock();
         if !std::mem::take(&mut kept.was_asked) {
             kept.descriptions = None;
             return;
         }
     }
-}
-
-fn lock(kept: &Mutex<CachedDescriptions>) -> std::sync::MutexGuard<'_, CachedDescriptions> {
-    kept.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 #[cfg(test)]

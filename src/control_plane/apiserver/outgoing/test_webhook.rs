@@ -3,10 +3,11 @@
 #![expect(clippy::disallowed_methods, reason = "a test fails if its tasks panic")]
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::dialer::{BoxWire, Dialer};
@@ -65,8 +66,8 @@ impl Webhook {
                     let mut stream = BufReader::new(stream);
                     let mut of_connection = 0;
                     while let Some((head, review)) = next(&mut stream).await {
-                        told.lock().unwrap().push(head);
-                        received.lock().unwrap().push(review.clone());
+                        told.lock().push(head);
+                        received.lock().push(review.clone());
                         let act = act(requests.fetch_add(1, Ordering::SeqCst), of_connection);
                         of_connection += 1;
                         match act {
@@ -124,13 +125,13 @@ impl Webhook {
 
     /// The value of a header in each request, in order.
     pub fn told(&self, name: &str) -> Vec<String> {
-        let heads = self.heads.lock().unwrap();
+        let heads = self.heads.lock();
         heads.iter().flatten().filter(|(said, _)| said == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// The bodies of the requests since the last call.
     pub fn take_reviews(&self) -> Vec<Tree> {
-        std::mem::take(&mut self.reviews.lock().unwrap())
+        std::mem::take(&mut self.reviews.lock())
     }
 
     pub fn counts(&self) -> (usize, usize) {

@@ -1,9 +1,10 @@
 //! Renewal of a server's certificates and of the administrator's kubeconfig.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::{CertificateSet, Problem};
 use crate::cluster::PeerClient;
@@ -47,7 +48,7 @@ impl ServerCertificates {
             )));
         }
         chosen.retain(|known| names.is_empty() || names.iter().any(|name| name.eq_ignore_ascii_case(known)));
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let rotated =
             self.pki.certificates().filter(|it| chosen.contains(&it.name())).try_for_each(|it| it.rotate(now_secs));
         self.peer_client.reconnect();
@@ -60,7 +61,7 @@ impl ServerCertificates {
 
     /// Blocking: reads and writes files.
     fn renew(&self, now_secs: i64) -> Vec<Problem> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let mut problems = Vec::new();
         let mut is_renewed = false;
         for certificate in self.pki.certificates() {

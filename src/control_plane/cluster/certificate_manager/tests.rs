@@ -2,8 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::test_server::{TestServer, after, get, now_secs};
 use super::*;
@@ -33,7 +35,7 @@ struct Scripted {
 
 impl CertificateSet for Scripted {
     fn renew_if_due(&self, now_secs: i64) -> BoxFuture<'static, Vec<Problem>> {
-        self.checks.lock().unwrap().push((self.started.elapsed(), now_secs));
+        self.checks.lock().push((self.started.elapsed(), now_secs));
         assert!(!self.panics.swap(false, Ordering::SeqCst), "on purpose");
         let problems = self.problems.clone();
         Box::pin(async move { problems })
@@ -58,7 +60,7 @@ async fn checks(problems: Vec<Problem>, panics: bool, meanwhile: impl FnOnce(&Ma
     meanwhile(&clock);
     tokio::time::sleep(48 * HOUR).await;
     assert!(scope.stop(HOUR).await);
-    certificates.checks.lock().unwrap().clone()
+    certificates.checks.lock().clone()
 }
 
 fn problem(ends_secs: Option<i64>) -> Vec<Problem> {

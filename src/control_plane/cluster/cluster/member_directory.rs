@@ -1,7 +1,9 @@
 //! Addresses of the servers: from the store, and from requests of the servers themselves.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::{Member, hex};
 use skiff_object::tree::{from_tree, json, to_tree};
@@ -28,20 +30,20 @@ impl MemberDirectory {
 
     pub fn learn(&self, member: Member) {
         if member.number() != 0 && !member.address.is_empty() {
-            self.learned.lock().unwrap_or_else(PoisonError::into_inner).insert(member.number(), member);
+            self.learned.lock().insert(member.number(), member);
         }
     }
 
     /// Records that server `id` sent a request from `address`.
     pub fn learn_address(&self, id: u64, address: &str) {
-        let mut learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learned = self.learned.lock();
         if learned.get(&id).is_none_or(|known| known.address != address) {
             learned.insert(id, Member { id: hex(id), address: address.to_owned(), ..Member::default() });
         }
     }
 
     pub fn address(&self, id: u64) -> Option<String> {
-        let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|it| it.address.clone());
+        let learned = self.learned.lock().get(&id).map(|it| it.address.clone());
         learned.or_else(|| self.stored(id).map(|member| member.address))
     }
 
@@ -59,7 +61,7 @@ impl MemberDirectory {
 
     /// All known servers that were not removed.
     pub fn all(&self) -> Vec<Member> {
-        let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let learned = self.learned.lock().clone();
         let stored = self.all_stored().into_iter().filter(|it| !it.is_removed).map(|it| (it.number(), it));
         let mut all: BTreeMap<u64, Member> = stored.collect();
         for (id, member) in learned {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{ADDRESS, FROM, HELLO, MESSAGES, Member, MemberDirectory, RENEWALS, STATE, VERSION};
@@ -82,7 +83,7 @@ impl PeerClient {
 
     /// Uses new connections, which authenticate with renewed certificates, for later requests.
     pub fn reconnect(&self) {
-        self.0.remotes.lock().unwrap_or_else(PoisonError::into_inner).values().for_each(|remote| remote.reconnect());
+        self.0.remotes.lock().values().for_each(|remote| remote.reconnect());
     }
 
     pub fn own(&self) -> Option<Member> {
@@ -101,12 +102,7 @@ impl PeerClient {
         {
             tracing::info!(%address, "advertising this server's new address");
             self.0.directory.learn(self.0.member.borrow().clone());
-            self.0
-                .remotes
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .values()
-                .for_each(|remote| remote.disconnect(|_| true));
+            self.0.remotes.lock().values().for_each(|remote| remote.disconnect(|_| true));
         }
     }
 
@@ -179,7 +175,7 @@ impl PeerClient {
     }
 
     fn remote(&self, own: &Identity, address: &str) -> Result<Arc<RemoteBackend>, Undelivered> {
-        let mut remotes = self.0.remotes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remotes = self.0.remotes.lock();
         if let Some(remote) = remotes.get(address) {
             return Ok(remote.clone());
         }

@@ -5,13 +5,14 @@
 //! new one, also after downtime. So does a server that had yet another token when the rotation reached it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::retired;
@@ -181,13 +182,13 @@ impl JoinTokens {
     async fn read(&self, stored: Option<ObjectRef>) -> Result<Option<Rotation>> {
         let Some(stored) = stored else { return Ok(None) };
         {
-            let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.lock();
             if known.0 == stored.revision() {
                 return Ok(Some(known.1.clone()));
             }
         }
         let rotation = Rotation::open(&stored, self.sealing.clone()).await?;
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = (stored.revision(), rotation.clone());
+        *self.known.lock() = (stored.revision(), rotation.clone());
         Ok(Some(rotation))
     }
 

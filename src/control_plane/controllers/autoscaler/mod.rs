@@ -13,11 +13,12 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 
 use self::limits::ScaleHistory;
 use self::metric::{Metric, MetricQuery, no_match};
@@ -101,14 +102,14 @@ impl Autoscaler {
     async fn turn(&self, key: Key) -> (Key, bool) {
         let snap = self.cache.snapshot();
         let Some(hpa) = snap.get::<HorizontalPodAutoscaler>(&key) else {
-            lock(&self.memories).remove(&key);
-            lock(&self.found).remove(&key);
+            self.memories.lock().remove(&key);
+            self.found.lock().remove(&key);
             return (key, false);
         };
-        let mut memory = lock(&self.memories).remove(&key).unwrap_or_default();
+        let mut memory = self.memories.lock().remove(&key).unwrap_or_default();
         let mut round = Round::new(&hpa, snap.now());
         self.evaluate(&snap, &hpa, &mut round, &mut memory).await;
-        lock(&self.memories).insert(key.clone(), memory);
+        self.memories.lock().insert(key.clone(), memory);
         if let Some(object) = round.changed()
             && let Err(status) = self.client.update_status(&HORIZONTAL_POD_AUTOSCALER, object).await
             && !status.is(Reason::NotFound)
@@ -226,7 +227,7 @@ impl Autoscaler {
                 return Err(round.bad_selector("InvalidSelector", format!("{error_message}: {}", status.message)));
             }
         };
-        let mut found = lock(&self.found);
+        let mut found = self.found.lock();
         found.insert(hpa.key().clone(), pods.iter().map(|pod| pod.uid().to_owned()).collect());
         let is_ours = |uids: &BTreeSet<String>| pods.iter().any(|pod| uids.contains(pod.uid()));
         let steering: Vec<String> = found
@@ -268,8 +269,4 @@ fn selector_of(query: &LabelQuery) -> LabelSelector {
         match_expressions: query.as_expressions().iter().map(requirement).collect(),
         ..LabelSelector::default()
     }
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -19,12 +19,13 @@ mod volume;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use self::adoption::DIRECTORY_ADOPTED;
@@ -275,11 +276,11 @@ impl Provisioner {
                 }
             },
         };
-        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+        *self.config.lock() = Arc::new(config);
     }
 
     fn config(&self) -> Arc<Config> {
-        self.config.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.config.lock().clone()
     }
 
     async fn turn(&self, key: Key) -> (Key, Result<(), Failure>) {

@@ -2,8 +2,9 @@
 //! complete.
 
 use std::collections::HashMap;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::MutexGuard;
 
 use super::volume::{self, NewVolume};
 use super::{Failure, Provisioner};
@@ -93,7 +94,7 @@ impl Provisioner {
     }
 
     fn restore_events(&self) -> MutexGuard<'_, HashMap<String, Duration>> {
-        self.restore_events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.restore_events.lock()
     }
 }
 

@@ -306,9 +306,10 @@ fn failure(verb: &'static str, status: &Status) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use futures_util::future::BoxFuture;
+    use parking_lot::Mutex;
 
     use super::*;
     use skiff_base::clock::ManualClock;
@@ -327,7 +328,7 @@ mod tests {
 
     impl Backend for Server {
         fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            self.verbs.lock().unwrap().push(call.verb);
+            self.verbs.lock().push(call.verb);
             let pod = Object::new(POD.key("default", "a"), Revision(1), r#"{"metadata":{"uid":"u"}}"#.into());
             let found = Answer { reply: Reply::Object { object: pod, created: false }, warnings: Vec::new() };
             let answer = if call.verb == self.refused { Err(Status::internal("down")) } else { Ok(found) };
@@ -345,7 +346,7 @@ mod tests {
         let recorder =
             EventRecorder::start(&Scope::root("test"), client.clone(), ManualClock::starting_at(0), "test", "");
         execute(&client, &recorder, steps).await;
-        backend.verbs.lock().unwrap().clone()
+        backend.verbs.lock().clone()
     }
 
     /// Gives these answers in turn.
@@ -353,7 +354,7 @@ mod tests {
 
     impl Backend for Script {
         fn call(&self, _: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            let next = self.0.lock().unwrap().remove(0);
+            let next = self.0.lock().remove(0);
             let answer =
                 next.map(|object| Answer { reply: Reply::Object { object, created: false }, warnings: Vec::new() });
             Box::pin(async { answer })
@@ -371,7 +372,7 @@ mod tests {
         let recorder =
             EventRecorder::start(&Scope::root("test"), client.clone(), ManualClock::starting_at(0), "test", "");
         let outcome = execute(&client, &recorder, vec![step]).await;
-        assert!(backend.0.lock().unwrap().is_empty());
+        assert!(backend.0.lock().is_empty());
         outcome.failure.is_none()
     }
 

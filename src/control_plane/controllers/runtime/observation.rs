@@ -3,8 +3,9 @@
 //! The silence of a node proves nothing about a time in which this process was frozen or its machine slept, or
 //! which its clock skipped.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use skiff_object::Timestamp;
 
@@ -26,7 +27,7 @@ impl Observation {
 
     /// Each caller looks for a gap itself: after one, all timers fire at once and in any order.
     pub fn since(&self, now: Timestamp) -> Timestamp {
-        let mut span = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut span = self.0.lock();
         if now >= span.end + GAP_MIN || now + GAP_MIN <= span.end {
             span.start = now;
         }

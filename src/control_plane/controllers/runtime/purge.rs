@@ -163,9 +163,9 @@ async fn list(client: &Client, kind: &Kind, namespace: &str, left: &mut Leftover
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
     use futures_util::future::BoxFuture;
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::testing::situation;
@@ -181,7 +181,7 @@ mod tests {
 
     impl Backend for Server {
         fn call(&self, call: Call) -> BoxFuture<'_, Result<Answer, Status>> {
-            self.verbs.lock().unwrap().push(call.verb);
+            self.verbs.lock().push(call.verb);
             let reply = Reply::Object { object: self.namespace.clone(), created: false };
             Box::pin(async { Ok(Answer { reply, warnings: Vec::new() }) })
         }
@@ -200,7 +200,7 @@ mod tests {
 
             let result = run(&client, &purge).await;
             assert!(is_purged || result.is_err());
-            assert_eq!(*server.verbs.lock().unwrap() != [Verb::Get], is_purged);
+            assert_eq!(*server.verbs.lock() != [Verb::Get], is_purged);
         }
     }
 }

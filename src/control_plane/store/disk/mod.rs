@@ -17,7 +17,8 @@ mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::damage::{Damages, Part, Remedy};
 use super::files::{DiskRef, aside, disk_usage, quarantine};
@@ -189,6 +190,6 @@ impl StateDatabase {
     }
 
     fn contents(&self) -> MutexGuard<'_, Option<Contents>> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock()
     }
 }

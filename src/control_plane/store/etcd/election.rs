@@ -1,7 +1,8 @@
 //! Leader election: combines etcd's leader key with the state of this server's lease.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::proto::KeyValue;
@@ -123,8 +124,8 @@ impl LeaderElection {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, ElectionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, ElectionState> {
+        self.state.lock()
     }
 }
 

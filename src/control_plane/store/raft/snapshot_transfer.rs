@@ -8,11 +8,12 @@
 //! answer   = 0 | 1 records:bytes | 2 records:bytes summary
 //! ```
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::files::DiskRef;
 use crate::network::{NetworkError, NetworkRef, PeerRequest};
@@ -60,12 +61,12 @@ impl SnapshotSender {
     }
 
     pub fn set(&self, base: Option<SnapshotState>) {
-        *self.offer.lock().unwrap_or_else(PoisonError::into_inner) = base.map(Arc::new);
+        *self.offer.lock() = base.map(Arc::new);
         self.asked_now();
     }
 
     pub fn is_open(&self) -> bool {
-        self.offer.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.offer.lock().is_some()
     }
 
     /// Time since the last request.
@@ -82,7 +83,7 @@ impl SnapshotSender {
             "" => None,
             text => Some(Key::parse(text).ok_or_else(|| reader.value(text.len() as u64))?),
         };
-        let offer = self.offer.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let offer = self.offer.lock().clone();
         Ok(match offer.filter(|base| base.state.position().index == index) {
             Some(base) => part(&base, after.as_ref()),
             None => Bytes::from_static(&[GONE]),

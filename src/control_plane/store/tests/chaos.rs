@@ -3,8 +3,9 @@
 //! `SKIFF_SEED=n` reruns one seed; `SKIFF_SEEDS=count` runs more seeds.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
 
 use super::cluster::Cluster;
 use super::*;
@@ -18,7 +19,7 @@ struct AcknowledgedWrites(Arc<Mutex<BTreeMap<String, (u64, Revision)>>>);
 
 impl AcknowledgedWrites {
     fn acknowledged(&self, key: &str, value: u64, revision: Revision) {
-        let mut acked = self.0.lock().unwrap();
+        let mut acked = self.0.lock();
         let last = acked.insert(key.to_owned(), (value, revision));
         assert!(last.is_none_or(|(_, before)| before < revision), "revisions of {key} went back to {revision}");
     }
@@ -63,7 +64,7 @@ async fn survive(seed: u64) {
     cluster.agreed().await;
     let state = cluster.store(1).state();
     assert!(written.load(Ordering::SeqCst) > 20, "too few writes succeeded");
-    for (name, (value, revision)) in acked.0.lock().unwrap().iter() {
+    for (name, (value, revision)) in acked.0.lock().iter() {
         let stored =
             state.get(&key(name)).unwrap_or_else(|| panic!("{name} was acknowledged at {revision} and is gone"));
         let shown = show(stored);

@@ -1,9 +1,9 @@
 //! Several servers in one process, in simulated time, on a network with message loss, delays and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::*;
@@ -32,17 +32,17 @@ struct Port {
 
 impl Net {
     fn chance(&self) -> (u64, u64, Duration) {
-        let net = self.0.lock().unwrap();
+        let net = self.0.lock();
         let delay = net.rand.next_u64() % (net.delay_ms_max + 1);
         (net.rand.next_u64() % 100, net.lost_percent, Duration::from_millis(delay))
     }
 
     pub fn any_leader(&self) -> Option<Store> {
-        self.0.lock().unwrap().stores.values().find(|store| store.leads()).cloned()
+        self.0.lock().stores.values().find(|store| store.leads()).cloned()
     }
 
     fn connected(&self, from: u64, to: u64) -> Option<Store> {
-        let net = self.0.lock().unwrap();
+        let net = self.0.lock();
         let parted = net.isolated.contains(&from) || net.isolated.contains(&to);
         net.stores.get(&to).filter(|_| !parted).cloned()
     }
@@ -183,7 +183,7 @@ impl Cluster {
         };
         let scope = Scope::root("server");
         let store = Store::open(options, &scope).await.unwrap();
-        self.net.0.lock().unwrap().stores.insert(id, store);
+        self.net.0.lock().stores.insert(id, store);
         self.scopes.insert(id, scope);
         self.starts += 1;
     }
@@ -199,35 +199,35 @@ impl Cluster {
 
     pub async fn stop(&mut self, id: u64) {
         let scope = self.scopes.remove(&id).unwrap();
-        self.net.0.lock().unwrap().stores.remove(&id);
+        self.net.0.lock().stores.remove(&id);
         assert!(scope.stop(Duration::from_secs(30)).await);
     }
 
     pub fn store(&self, id: u64) -> Store {
-        self.net.0.lock().unwrap().stores[&id].clone()
+        self.net.0.lock().stores[&id].clone()
     }
 
     pub fn running(&self) -> Vec<(u64, Store)> {
-        self.net.0.lock().unwrap().stores.iter().map(|(id, store)| (*id, store.clone())).collect()
+        self.net.0.lock().stores.iter().map(|(id, store)| (*id, store.clone())).collect()
     }
 
     pub fn isolate(&self, ids: impl IntoIterator<Item = u64>) {
-        self.net.0.lock().unwrap().isolated = ids.into_iter().collect();
+        self.net.0.lock().isolated = ids.into_iter().collect();
     }
 
     pub fn losing(&self, lost_percent: u64, delay_ms_max: u64) {
-        let mut net = self.net.0.lock().unwrap();
+        let mut net = self.net.0.lock();
         (net.lost_percent, net.delay_ms_max) = (lost_percent, delay_ms_max);
     }
 
     pub fn random_below(&self, bound: u64) -> u64 {
-        self.net.0.lock().unwrap().rand.next_u64() % bound
+        self.net.0.lock().rand.next_u64() % bound
     }
 
     /// Waits for a leader that is not partitioned.
     pub async fn leader(&self) -> u64 {
         loop {
-            let isolated = self.net.0.lock().unwrap().isolated.clone();
+            let isolated = self.net.0.lock().isolated.clone();
             let running = self.running();
             let leads = running.iter().filter(|(id, store)| store.leads() && !isolated.contains(id));
             if let Some((id, _)) = leads.max_by_key(|(_, store)| store.role().borrow().term()) {

@@ -7,12 +7,13 @@ use std::collections::HashMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::guardian::Guardian;
 use super::hierarchy::Hierarchy;
-use crate::mutex::lock;
 use skiff_base::service::Scope;
 
 /// In the kubelet's directory.
@@ -96,7 +97,7 @@ impl Freezer {
 
     /// Ends the freeze that the pod is in, since a frozen process handles no signal. With cgroup v1, not even SIGKILL.
     pub fn stopping(&self, uid: &str) -> Stopping {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.stopping.push(uid.to_owned());
         if state.has_frozen(uid) {
             // After a failure, the owner of the freeze tries again.
@@ -106,17 +107,17 @@ impl Freezer {
     }
 
     pub fn is_frozen(&self, uid: &str) -> bool {
-        lock(&self.0).has_frozen(uid)
+        self.0.lock().has_frozen(uid)
     }
 
     /// Whether a freeze may be why the pod has failed a probe that began then.
     pub fn excuses(&self, uid: &str, began: Instant) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         state.has_frozen(uid) || state.thawed_at.get(uid).is_some_and(|at| began <= *at + RECOVERY_TIME)
     }
 
     fn begin(&self, pods: Vec<(String, PathBuf)>) -> Result<(), FreezeError> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if pods.iter().any(|(uid, _)| state.stopping.contains(uid)) {
             return Err(FreezeError::Stopping);
         }
@@ -126,7 +127,7 @@ impl Freezer {
 
     /// Returns whether all are frozen. Cgroup v1 may need to be told again if a process forks meanwhile.
     fn push(&self) -> Result<bool, FreezeError> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         if state.frozen.is_empty() {
             return Err(FreezeError::Stopping);
         }
@@ -157,7 +158,7 @@ impl State {
 impl Frozen {
     /// Fails unless the pods have been frozen all the time.
     pub fn confirm(&self) -> Result<(), FreezeError> {
-        if lock(&self.freezer.0).frozen.is_empty() {
+        if self.freezer.0.lock().frozen.is_empty() {
             return Err(FreezeError::Stopping);
         }
         for file in &self.files {
@@ -172,7 +173,7 @@ impl Frozen {
 impl Drop for Frozen {
     fn drop(&mut self) {
         // The state has no files left if a pod was stopped, and that thaw may have failed.
-        let _ = lock(&self.freezer.0).thaw();
+        let _ = self.freezer.0.lock().thaw();
         match thaw(&self.files) {
             Ok(()) => drop(fs::remove_file(&self.record)),
             Err(error) => tracing::error!(%error, files = ?self.files, "cannot thaw pods; restart skiff"),
@@ -182,7 +183,7 @@ impl Drop for Frozen {
 
 impl Drop for Stopping {
     fn drop(&mut self) {
-        let mut state = lock(&self.freezer.0);
+        let mut state = self.freezer.0.lock();
         if let Some(at) = state.stopping.iter().position(|uid| *uid == self.uid) {
             state.stopping.swap_remove(at);
         }

@@ -1,8 +1,9 @@
 //! Node pressure conditions. A condition stays for a while after its threshold is no longer met, so that evicted pods
 //! are not rescheduled immediately.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::signals::Shared;
 use crate::node::status::Pressure;
@@ -50,7 +51,7 @@ impl Pressures {
 
     /// As [`Self::note`], after a check of only some resources.
     pub(super) fn note_of(&self, checked: &[Shared], short: impl IntoIterator<Item = Shared>, now: Duration) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         for &shared in checked {
             last.of(shared).is_met = false;
         }
@@ -60,7 +61,7 @@ impl Pressures {
     }
 
     pub fn at(&self, now: Duration) -> Pressure {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         let lasts = |it: Condition| it.is_met || it.met_at.is_some_and(|at| now.saturating_sub(at) < self.transition);
         Pressure { memory: lasts(last.memory), disk: lasts(last.disk), pids: lasts(last.pids) }
     }

@@ -2,15 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_cri::v1::{Image, ImageFsInfoResponse, ImageSpec};
+use parking_lot::Mutex;
 
 pub use super::collection_policy::Policy;
 use crate::context::{Context, ContextRef};
 use crate::metrics;
-use crate::mutex::lock;
 use crate::pods::manager::Pods;
 use skiff_base::error::ErrorChain;
 use skiff_client::ObjectEvent;
@@ -94,11 +94,11 @@ impl Collector {
             match ctx.cri.remove_image(spec).await {
                 Ok(()) => {
                     ctx.counts.add(&metrics::COLLECTED_IMAGES, &[if bytes > 0 { "space" } else { "age" }]);
-                    freed += lock(&self.0).remove(&image).map_or(0, |known| known.bytes);
+                    freed += self.0.lock().remove(&image).map_or(0, |known| known.bytes);
                 }
                 Err(error) => {
                     tracing::warn!(image, %error, "cannot remove an image");
-                    lock(&self.0).entry(image).and_modify(|known| known.is_stuck = true);
+                    self.0.lock().entry(image).and_modify(|known| known.is_stuck = true);
                 }
             }
         }
@@ -126,7 +126,7 @@ impl Collector {
             |image: &&Image| image.repo_tags.iter().chain(&image.repo_digests).any(|name| pinned.contains(name));
         used.extend(images.iter().filter(is_pinned).map(|image| image.id.clone()));
         let now = ctx.clock.elapsed();
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         known.retain(|id, _| images.iter().any(|image| image.id == *id && !is_kept(image, ctx)));
         for image in images.iter().filter(|image| !is_kept(image, ctx)) {
             let new = Known { first_seen: now, last_used: None, bytes: image.size, is_stuck: false };

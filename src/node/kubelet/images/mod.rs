@@ -7,15 +7,14 @@ pub mod collect;
 mod collection_policy;
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 
 use k8s_cri::v1::{Image, PodSandboxConfig};
+use parking_lot::Mutex;
 
 use super::context::Context;
 use super::metrics::{ENSURED_IMAGES, PULL_CHECKS, PULL_TIMES};
 use super::pods::backoff::BackOff;
 use super::pods::plan::Waiting;
-use crate::mutex::lock;
 use skiff_base::duration::show_secs as go_duration;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::FileError;
@@ -198,7 +197,7 @@ impl Images {
         drop(turn);
         match pulled {
             Ok(image) => {
-                lock(&self.failures).forget(&key);
+                self.failures.lock().forget(&key);
                 let message = format!(
                     "Successfully pulled image {name:?} in {} ({} including waiting). Image size: {} bytes.",
                     short(ended - began),
@@ -213,7 +212,7 @@ impl Images {
                 let error_message = format!("Failed to pull image {name:?}: {message}");
                 ctx.record_event(pod, request.container, true, "Failed", error_message.clone());
                 let now = ctx.now();
-                lock(&self.failures).remember(&key, &message, now);
+                self.failures.lock().remember(&key, &message, now);
                 // Retried immediately, which reports the back-off.
                 Err(NoImage { waiting: Waiting::new(pull_failure_reason(&message), message), retry_at: now })
             }
@@ -272,7 +271,7 @@ impl Images {
     }
 
     fn still_waiting(&self, ctx: &Context, key: &str, name: &str) -> Option<NoImage> {
-        let failures = lock(&self.failures);
+        let failures = self.failures.lock();
         let (failed_at, message) = failures.last.get(key)?;
         let wait = failures.waits.waiting(key, *failed_at, ctx.now())?;
         let message = format!("Back-off pulling image {name:?}: ErrImagePull: {message}");
@@ -282,7 +281,7 @@ impl Images {
     /// Removes the back-off of a deleted pod.
     pub fn forget_pod(&self, uid: &str) {
         let prefix = format!("{uid}_");
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         let keys: Vec<String> = failures.last.keys().filter(|key| key.starts_with(&prefix)).cloned().collect();
         for key in keys {
             failures.forget(&key);

@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn durations_read_as_go_prints_them() {
-        let shown = [10, 80, 300, 3661].map(|secs| go_duration(Duration::from_secs(secs)));
+        let shown = [10, 80, 300, 3661].map(|secs| skiff_base::duration::show_secs(Duration::from_secs(secs)));
         assert_eq!(shown, ["10s", "1m20s", "5m0s", "1h1m1s"]);
     }
 

@@ -7,9 +7,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::plan::{Failure, Waiting};
@@ -18,7 +18,6 @@ use crate::cgroups::amounts::whole;
 use crate::cgroups::tree::Cgroups;
 use crate::config::Config;
 use crate::evict::signals::MEMORY;
-use crate::mutex::lock;
 use crate::node::facts::meminfo;
 use crate::node::sizing::Sizing;
 use crate::usage::memory::room_in;
@@ -148,7 +147,7 @@ impl Pace {
             return false;
         }
 
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         let Some(refusal) = queue.refusals.get_mut(pod.uid()) else { return false };
         let is_short = self.headroom_bytes() < CONTAINER_MARGIN_BYTES;
         // A pod that fails for another reason must not keep the room from others.
@@ -159,14 +158,14 @@ impl Pace {
     }
 
     pub fn has_refused_pods(&self) -> bool {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         queue.expire(self.clock.elapsed());
         !queue.refusals.is_empty()
     }
 
     /// Whether the pod waits for its sandbox, so that evicting it would free nothing.
     pub fn holds_back(&self, pod: &NodePod) -> bool {
-        lock(&self.queue).refusals.get(pod.uid()).is_some_and(|refusal| refusal.place.start == Start::Sandbox)
+        self.queue.lock().refusals.get(pod.uid()).is_some_and(|refusal| refusal.place.start == Start::Sandbox)
     }
 
     /// Whether pods are admitted under memory pressure, to wait here.
@@ -176,7 +175,7 @@ impl Pace {
 
     /// Memory that a start in progress is about to give back. No pod is evicted for it.
     pub fn transient_bytes(&self) -> u64 {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         queue.expire(self.clock.elapsed());
         if self.is_small && queue.starting() > 0 { TRANSIENT_BYTES } else { 0 }
     }
@@ -187,12 +186,12 @@ impl Pace {
     }
 
     async fn turn(&self, pod: &NodePod, start: Start, bytes: u64) -> Option<Turn<'_>> {
-        let place = lock(&self.queue).join(pod.priority(), start);
+        let place = self.queue.lock().join(pod.priority(), start);
         let turn = Turn { pace: self, place };
         loop {
             let changed = self.changed.notified();
             let now = self.clock.elapsed();
-            let verdict = lock(&self.queue).decide(place, pod.uid(), bytes, || self.headroom_bytes(), now);
+            let verdict = self.queue.lock().decide(place, pod.uid(), bytes, || self.headroom_bytes(), now);
             match verdict {
                 Verdict::Go => {
                     self.changed.notify_waiters();
@@ -228,7 +227,7 @@ impl Start {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        lock(&self.pace.queue).leave(self.place, self.pace.clock.elapsed());
+        self.pace.queue.lock().leave(self.place, self.pace.clock.elapsed());
         self.pace.changed.notify_waiters();
     }
 }

@@ -12,9 +12,10 @@ mod schedule;
 mod url;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::count::{Counter, Purpose};
@@ -24,7 +25,6 @@ use super::context::{Context, ContextRef};
 use super::metrics::{PROBE_TIMES, PROBES};
 use super::pods::plan::{Health, KillReason};
 use super::pods::seen::{Instance, Seen, State};
-use crate::mutex::lock;
 use skiff_base::service::{OwnedScope, Scope};
 use skiff_object::Timestamp;
 use skiff_pod::spec::{Container, NodePod, Probe};
@@ -77,7 +77,7 @@ impl Probes {
 
     /// Probe results by container ID.
     pub fn health(&self) -> HashMap<String, Health> {
-        self.running.iter().map(|(id, watched)| (id.clone(), *lock(&watched.results.health))).collect()
+        self.running.iter().map(|(id, watched)| (id.clone(), *watched.results.health.lock())).collect()
     }
 
     /// Leaves only the readiness probes. A container that is being stopped is expected to fail the others.
@@ -245,7 +245,7 @@ impl Task {
     /// Stores a result. Returns whether the probe is finished.
     fn set_result(&self, success: bool) -> bool {
         // Locked throughout: the result of another probe must not overwrite a failure, which is never repeated.
-        let mut health = lock(&self.results.health);
+        let mut health = self.results.health.lock();
         let before = *health;
         let mut after = before;
         let grace = self.probe.termination_grace_period_seconds;

@@ -1,17 +1,16 @@
 //! Authentication and authorization of the kubelet's API, with TokenReview and SubjectAccessReview. The API server may
 //! do everything.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::answer::Failure;
 use super::route::Route;
 use crate::context::ContextRef;
-use crate::mutex::lock;
 use skiff_base::expiring::Expiring;
 use skiff_object::kind::Kind;
 use skiff_object::tree::json;
@@ -91,13 +90,13 @@ impl Access {
         let (verb, parts) = (verb(method, path), parts(path));
         let cache_key = decision_key(peer, token, verb, parts);
         let now = self.ctx.clock.elapsed();
-        let known = lock(&self.decisions).get(&cache_key, now);
+        let known = self.decisions.lock().get(&cache_key, now);
         let allowed = match known {
             Some(allowed) => allowed,
             None => {
                 let allowed = self.judge(peer, token, verb, parts).await?;
                 let until = now + if allowed { ALLOWED_FOR } else { DENIED_FOR };
-                lock(&self.decisions).put(cache_key, allowed, until, now);
+                self.decisions.lock().put(cache_key, allowed, until, now);
                 allowed
             }
         };

@@ -5,10 +5,10 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, split};
 
 use skiff_transport::relay::{self, Side, Writer};
@@ -28,7 +28,7 @@ where
 {
     let ((from_client, to_client), (from_runtime, to_runtime)) = (split(client), split(runtime));
     let streams = Mutex::new(Streams::default());
-    let lock = || streams.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || streams.lock();
     let up = frames(from_client).map_ok(|(raw, frame)| {
         lock().sent(&frame);
         raw

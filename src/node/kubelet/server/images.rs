@@ -1,11 +1,10 @@
 //! Serves images to other nodes. An image that was pulled with a pod's credentials is never served.
 
-use std::sync::{Mutex, PoisonError};
-
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::answer::{Answer, Failure, json};
@@ -41,8 +40,7 @@ pub async fn serve(ctx: &Context, query: &Query) -> Result<Answer, Failure> {
     let chunks = Store::new(channel).read(digest).await.map_err(failed)?;
     // The mutex only makes the body `Sync`.
     let transfer = Mutex::new((chunks, permit));
-    let chunks =
-        stream::poll_fn(move |cx| transfer.lock().unwrap_or_else(PoisonError::into_inner).0.poll_next_unpin(cx));
+    let chunks = stream::poll_fn(move |cx| transfer.lock().0.poll_next_unpin(cx));
     Ok(Answer::new(BodyExt::boxed(StreamBody::new(chunks.map_ok(Frame::data).map_err(std::io::Error::other)))))
 }
 

@@ -1,8 +1,9 @@
 //! CPU usage between successive readings, for the Summary API's `usageNanoCores`.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Readings that are closer together would mostly measure the reading itself.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ struct Reading {
 impl CpuRates {
     /// Takes the cumulative CPU time of everything that runs.
     pub fn update<'a>(&self, readings: impl Iterator<Item = (&'a str, u64)>, at: Duration) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let next = |id: &str, cpu_nanos: u64| match known.get(id) {
             Some(last) if at < last.at + WINDOW_MIN => *last,
             last => {
@@ -38,6 +39,6 @@ impl CpuRates {
 
     /// `None` before the second reading.
     pub fn nano_cores(&self, id: &str) -> Option<u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id)?.nano_cores
+        self.0.lock().get(id)?.nano_cores
     }
 }

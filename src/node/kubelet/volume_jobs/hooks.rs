@@ -7,17 +7,16 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use k8s_cri::v1::ContainerState;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 
 use super::writers::Writers;
 use crate::context::Context;
-use crate::mutex::lock;
 use crate::pods::make::names::{CONTAINER_NAME, POD_UID};
 use skiff_base::service::Scope;
 use skiff_cri::client::CriError;
@@ -207,14 +206,14 @@ pub(super) async fn run_post(ctx: &Context, namespace: &str) -> Vec<HookError> {
 }
 
 fn add(record: &Path, command: Command) -> io::Result<()> {
-    let _alone = lock(&RECORD_LOCK);
+    let _alone = RECORD_LOCK.lock();
     let mut owed = read(record)?;
     owed.push(command);
     write(record, &owed)
 }
 
 fn strike(record: &Path, command: &Command) -> io::Result<()> {
-    let _alone = lock(&RECORD_LOCK);
+    let _alone = RECORD_LOCK.lock();
     let mut owed = read(record)?;
     owed.retain(|other| other != command);
     write(record, &owed)

@@ -64,9 +64,9 @@ impl Backend for Relay {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
     use futures_util::FutureExt;
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::volume_jobs::table::Table;
@@ -76,7 +76,7 @@ mod tests {
 
     impl Gateway for Recorder {
         fn send(&self, request: Request<Body>) -> BoxFuture<'_, io::Result<Response<Body>>> {
-            self.0.lock().unwrap().push(format!("{} {:?}", request.uri(), request.headers()[TICKET_HEADER]));
+            self.0.lock().push(format!("{} {:?}", request.uri(), request.headers()[TICKET_HEADER]));
             Box::pin(async { Ok(Response::new(Body::default())) })
         }
     }
@@ -98,6 +98,6 @@ mod tests {
         gate.opened.cancel();
         snapshot.await.unwrap();
         let expected = [r#"/?create=true "old""#, r#"/snapshots/1 "new""#];
-        assert_eq!(*recorder.0.lock().unwrap(), expected.map(|end| format!("{REPOSITORIES_PATH}/c/shop/db_u{end}")));
+        assert_eq!(*recorder.0.lock(), expected.map(|end| format!("{REPOSITORIES_PATH}/c/shop/db_u{end}")));
     }
 }

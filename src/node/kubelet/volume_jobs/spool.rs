@@ -5,8 +5,8 @@
 //! without its packs would damage later backups.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Frame;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use crate::mutex::lock;
 use skiff_base::service::Scope;
 use skiff_restic::{Backend, Body};
 use skiff_volumes::backup::{Draft, Room};
@@ -69,19 +69,19 @@ impl Spool {
     /// Returns when restic cannot finish without the network.
     pub async fn failure(&self) -> io::Error {
         self.has_failed.cancelled().await;
-        lock(&self.failure).take().unwrap_or_else(|| io::ErrorKind::Other.into())
+        self.failure.lock().take().unwrap_or_else(|| io::ErrorKind::Other.into())
     }
 
     /// What restic takes for stored, but is not.
     pub fn held_bytes(&self) -> u64 {
-        lock(&self.held).iter().map(|held| held.bytes).sum()
+        self.held.lock().iter().map(|held| held.bytes).sum()
     }
 
     pub async fn send_held(&self, bytes_per_second: Option<u64>) -> Result<(), skiff_restic::Error> {
         loop {
-            let Some(held) = lock(&self.held).first().cloned() else { return Ok(()) };
+            let Some(held) = self.held.lock().first().cloned() else { return Ok(()) };
             skiff_restic::upload(&*self.backend, &|| self.request(&held, bytes_per_second)).await?;
-            lock(&self.held).remove(0);
+            self.held.lock().remove(0);
         }
     }
 
@@ -132,13 +132,13 @@ impl Spool {
         }
         file.flush().await?;
 
-        lock(&self.held).push(Held { path, name, bytes });
+        self.held.lock().push(Held { path, name, bytes });
         Ok(())
     }
 
     /// The answer waits for the end of the attempt, so that restic's failure does not overtake the cause.
     async fn fail(&self, error: io::Error) -> io::Result<Response<Body>> {
-        lock(&self.failure).get_or_insert(error);
+        self.failure.lock().get_or_insert(error);
         self.has_failed.cancel();
         self.is_thawed.cancelled().await;
         Err(io::Error::other("the attempt was given up"))
@@ -196,7 +196,7 @@ mod tests {
             Box::pin(async move {
                 let path = request.uri().to_string();
                 let content = collect(request.into_body()).await?;
-                lock(&self.0).push(format!("{path} {}", String::from_utf8_lossy(&content)));
+                self.0.lock().push(format!("{path} {}", String::from_utf8_lossy(&content)));
                 Ok(Response::new(Body::default()))
             })
         }
@@ -223,11 +223,11 @@ mod tests {
         spool.send(post("/data/a", "pack")).await.unwrap();
         spool.send(post("/index/b", "index")).await.unwrap();
         assert!(spool.send(post("/locks/c", "lock")).now_or_never().is_none());
-        assert!(spool.held_bytes() == 9 && *lock(&recorder.0) == ["/index/ "]);
+        assert!(spool.held_bytes() == 9 && *recorder.0.lock() == ["/index/ "]);
 
         spool.is_thawed.cancel();
         assert!(spool.send(post("/index/d", "of an abandoned restic")).await.is_err());
         spool.send_held(None).await.unwrap();
-        assert_eq!(*lock(&recorder.0), ["/index/ ", "/data/a pack", "/index/b index"]);
+        assert_eq!(*recorder.0.lock(), ["/index/ ", "/data/a pack", "/index/b index"]);
     }
 }

@@ -1,14 +1,14 @@
 //! The jobs of this node by their ID, and the results that the leader has yet to fetch.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::mutex::lock;
 use skiff_volume_api::backups::Progress;
 use skiff_volume_api::jobs::JobState;
 
@@ -36,11 +36,11 @@ impl Table {
     /// Notes a request. If the job is new, the caller has to run it, and to drop the sender at its end.
     pub fn ask(&self, id: &str, ticket: String) -> (Arc<Job>, Option<watch::Sender<JobState>>) {
         let request = LastRequest { time: Instant::now(), ticket };
-        let mut jobs = lock(&self.0);
+        let mut jobs = self.0.lock();
         jobs.retain(|_, job| !job.has_ended() || job.asked_at().elapsed() < RESULT_KEPT_FOR);
 
         if let Some(job) = jobs.get(id) {
-            *lock(&job.last_request) = request;
+            *job.last_request.lock() = request;
             return (job.clone(), None);
         }
         let (sender, state) = watch::channel(JobState::Waiting);
@@ -67,7 +67,7 @@ impl Table {
     }
 
     pub async fn cancel(&self, id: &str, limit: Duration) -> JobState {
-        let job = lock(&self.0).get(id).cloned();
+        let job = self.0.lock().get(id).cloned();
         let Some(job) = job else { return JobState::Done };
 
         job.stop.cancel();
@@ -80,7 +80,7 @@ impl Table {
 
     /// Leaves a later job with the same ID.
     pub fn forget(&self, id: &str, job: &Arc<Job>) {
-        let mut jobs = lock(&self.0);
+        let mut jobs = self.0.lock();
         if jobs.get(id).is_some_and(|known| Arc::ptr_eq(known, job)) {
             jobs.remove(id);
         }
@@ -89,7 +89,7 @@ impl Table {
 
 impl Job {
     pub fn ticket(&self) -> String {
-        lock(&self.last_request).ticket.clone()
+        self.last_request.lock().ticket.clone()
     }
 
     /// Returns when nobody asks for the job any more.
@@ -100,7 +100,7 @@ impl Job {
     }
 
     fn asked_at(&self) -> Instant {
-        lock(&self.last_request).time
+        self.last_request.lock().time
     }
 
     fn has_ended(&self) -> bool {

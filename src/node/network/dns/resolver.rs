@@ -1,9 +1,10 @@
 //! Resolves queries from static hosts, the cluster's zone, the cache or upstream servers.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::cache::Cache;
@@ -87,7 +88,7 @@ impl ActiveConfig {
             None => self.main.as_ref(),
             Some(place) => self.others.get(place).and_then(Option::as_ref),
         };
-        cache.map(|cache| cache.lock().unwrap_or_else(PoisonError::into_inner))
+        cache.map(|cache| cache.lock())
     }
 }
 

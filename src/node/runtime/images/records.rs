@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use k8s_cri::v1::Image;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -166,7 +166,7 @@ impl PullRecords {
 
     /// Adds credentials to the record of an image.
     pub fn add(&self, name: &str, id: &str, access: Option<&Access>, now: Timestamp) -> Result<(), FileError> {
-        let _whole = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _whole = self.writing.lock();
         let old = self.read(id)?;
         let mut record = old.clone().unwrap_or_else(|| Pulled::empty(id, now));
         let changed = access.is_some_and(|access| {

@@ -15,8 +15,9 @@ mod verify;
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use self::source::Source;
 use self::target::Target;
@@ -287,6 +288,6 @@ impl<T> Streams<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PathBuf, Stream<T>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,9 +1,10 @@
 //! What single steps ask of the nodes, and what they record.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::super::{Next, Relocator, StepError};
 use super::*;
@@ -41,7 +42,7 @@ struct Leader {
 
 impl Nodes {
     fn change(&self, what: &str, node: &str, path: &str) {
-        self.changes.lock().unwrap().push(format!("{what} {}", Place { node: node.into(), path: path.into() }));
+        self.changes.lock().push(format!("{what} {}", Place { node: node.into(), path: path.into() }));
     }
 
     fn change_volume(&self, node: &str, request: &LocalVolume, fault: Option<Fault>) -> Result<Done, Status> {
@@ -127,7 +128,7 @@ impl Leader {
     }
 
     fn changes(&self) -> String {
-        self.nodes.changes.lock().unwrap().join("; ")
+        self.nodes.changes.lock().join("; ")
     }
 
     /// Writes the volume as the next leader would.

@@ -2,11 +2,12 @@
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::*;
@@ -52,7 +53,7 @@ impl TestPlugin {
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Answers)) {
-        change(&mut self.answers.lock().unwrap());
+        change(&mut self.answers.lock());
     }
 
     async fn serve(self, stream: UnixStream) {
@@ -79,7 +80,7 @@ impl TestPlugin {
     }
 
     fn answer(&self, path: &str, request: &[u8]) -> Vec<u8> {
-        let Answers { version, key_id, ciphertext, annotation_bytes } = self.answers.lock().unwrap().clone();
+        let Answers { version, key_id, ciphertext, annotation_bytes } = self.answers.lock().clone();
         match path.strip_prefix("/v2.KeyManagementService/").unwrap() {
             "Status" => StatusResponse { version: version.into(), healthz: "ok".into(), key_id }.encode_to_vec(),
             "Encrypt" => {

@@ -6,7 +6,9 @@ pub mod types;
 mod validating;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::admission::Attributes;
 use crate::admission::webhook::review;
@@ -27,7 +29,7 @@ const PROGRAMS_MAX: usize = 4_096;
 
 impl ProgramCache {
     pub fn get(&self, source: &str) -> Arc<Result<Program, String>> {
-        let mut programs = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut programs = self.0.lock();
         if let Some(program) = programs.get(source) {
             return program.clone();
         }

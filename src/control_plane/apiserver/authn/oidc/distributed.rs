@@ -2,9 +2,10 @@
 //!
 //! Only the claim for groups is resolved, as in Kubernetes, and only a verified token causes a request.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 
 use super::provider::Provider;
@@ -78,7 +79,7 @@ impl Groups {
     }
 
     fn lock(&self) -> MutexGuard<'_, Expiring<[u8; 32], Arc<Fetched>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,8 +7,9 @@ mod mapping;
 mod provider;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::{Refused, authenticated};
@@ -100,7 +101,7 @@ impl Issuers {
 
     fn verified(&self, issuer: &Issuer, token: &str, now_secs: i64) -> Result<Arc<User>, String> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
-        let known = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&digest).cloned();
+        let known = self.remembered.lock().get(&digest).cloned();
         if let Some((user, _)) = known.filter(|(_, until)| now_secs <= *until) {
             return Ok(user);
         }
@@ -112,7 +113,7 @@ impl Issuers {
         added.map_err(|why| format!("could not expand distributed claims: {why}"))?;
         let user = authenticated(Arc::new(issuer.config.mapping.user(&claims)?));
 
-        let mut remembered = self.remembered.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut remembered = self.remembered.lock();
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();
         }

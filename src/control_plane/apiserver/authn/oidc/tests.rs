@@ -65,7 +65,7 @@ impl TestIssuer {
             if let Some(token) = path.strip_prefix("/echo/") {
                 return (200, token.to_owned());
             }
-            (200, json!({"keys": served.lock().unwrap().clone()}).to_string())
+            (200, json!({"keys": served.lock().clone()}).to_string())
         });
         let (Loopback { url, authority }, working) = serving.await;
         let scope = Scope::root("issuer");
@@ -162,7 +162,7 @@ async fn an_unknown_key_id_triggers_a_rate_limited_key_refresh() {
     let new = Signer::new("new");
     let token = new.sign(&issuing.claims());
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    issuing.keys.lock().unwrap().push(new.jwk());
+    issuing.keys.lock().push(new.jwk());
     issuers.prepare_for(&token, NOW).await;
     assert!(outcome(&issuers, &token, NOW).starts_with("oidc:17 "));
     let before = issuing.asked.load(Ordering::SeqCst);

@@ -1,9 +1,10 @@
 //! Tests of proxied subresources, with a backend that records requests.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{BoxWire, Dialer};
@@ -30,7 +31,7 @@ impl Backend {
                 head if head.contains("refuse") => "400 Bad Request",
                 _ => "200 OK",
             };
-            asked.lock().unwrap().push((address, head));
+            asked.lock().push((address, head));
             let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 2\r\nAccess-Control-Allow-Origin: *\r\n\r\nok");
             theirs.write_all(answer.as_bytes()).await.unwrap();
         });
@@ -115,7 +116,7 @@ async fn credentials_are_not_forwarded_to_proxy_targets() {
     ] {
         let (code, response) = world.send_with(&format!("GET {path}"), Tree::Null, &headers).await;
         assert_eq!(code, 200, "{path}: {response}");
-        let (address, head) = backend.0.lock().unwrap().pop().unwrap();
+        let (address, head) = backend.0.lock().pop().unwrap();
         assert_eq!(address, at);
         let names: Vec<&str> = head.lines().filter_map(|line| Some(line.split_once(": ")?.0)).collect();
         assert!(!names.iter().any(|name| name.starts_with("x-remote-") || name.starts_with("impersonate-")), "{head}");
@@ -144,7 +145,7 @@ async fn proxies_connect_only_to_pod_addresses() {
         let (code, response) = world.send("GET /api/v1/namespaces/default/pods/p/proxy/x", Tree::Null).await;
         assert_eq!((code, response.text("message")), (400, "address not allowed"));
     }
-    assert_eq!(backend.0.lock().unwrap().len(), 1);
+    assert_eq!(backend.0.lock().len(), 1);
 }
 
 #[tokio::test]
@@ -176,7 +177,7 @@ async fn the_verb_watch_opens_no_proxy() {
         assert_eq!(code(format!("GET /api/v1/{object}/proxy/x?watch=true")).await, 403, "{object}");
     }
     assert_eq!(code("GET /api/v1/watch/namespaces/default/pods/p/log".into()).await, 405);
-    assert_eq!(backend.0.lock().unwrap().len(), 0);
+    assert_eq!(backend.0.lock().len(), 0);
 }
 
 #[tokio::test]
@@ -195,7 +196,7 @@ async fn a_kubelet_cannot_redirect_logs_or_streams() {
     ] {
         assert_eq!(world.send_with(&format!("GET {path}"), Tree::Null, headers).await.0, expected, "{path}");
     }
-    assert_eq!(backend.0.lock().unwrap().len(), 5, "this server follows no redirect");
+    assert_eq!(backend.0.lock().len(), 5, "this server follows no redirect");
 }
 
 #[tokio::test]
@@ -220,7 +221,7 @@ async fn a_refused_upgrade_leaves_the_client_with_the_api() {
     client.read_to_string(&mut responses).await.unwrap();
 
     assert!(responses.starts_with("HTTP/1.1 400") && responses.contains("gitVersion"), "{responses}");
-    assert_eq!(backend.0.lock().unwrap().len(), 1);
+    assert_eq!(backend.0.lock().len(), 1);
 }
 
 #[tokio::test]

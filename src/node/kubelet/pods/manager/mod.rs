@@ -12,11 +12,12 @@ mod sweep;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -551,8 +552,8 @@ impl Pods {
         self.lock().values().for_each(|worker| worker.handle.signals.wake.notify_one());
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, WorkerEntry>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<String, WorkerEntry>> {
+        self.workers.lock()
     }
 }
 

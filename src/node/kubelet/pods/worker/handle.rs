@@ -1,13 +1,13 @@
 //! What the pod manager and a worker share.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::mutex::lock;
 use crate::pods::allocate::Pending;
 use crate::pods::plan::{EVICTED, Eviction, Waiting};
 use crate::pods::seen::Seen;
@@ -112,12 +112,12 @@ pub struct Signals {
 
 impl Signals {
     pub fn container_ended(&self, id: &str) {
-        lock(&self.ended).insert(id.to_owned());
+        self.ended.lock().insert(id.to_owned());
         self.wake.notify_one();
     }
 
     pub(crate) fn sandbox_lost(&self, id: &str) {
-        *lock(&self.lost_sandbox) = Some(id.to_owned());
+        *self.lost_sandbox.lock() = Some(id.to_owned());
         self.wake.notify_one();
     }
 
@@ -140,7 +140,7 @@ impl Signals {
 
     /// The last known state in the runtime.
     pub fn seen(&self) -> Arc<Seen> {
-        lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     fn the_exit_of_an_unknown_container_concerns_no_waiting_worker() {
         let signals = Signals::default();
         let sandbox = Sandbox { id: "own".into(), ..Sandbox::default() };
-        *lock(&signals.seen) = Arc::new(Seen { sandboxes: vec![sandbox], instances: Vec::new() });
+        *signals.seen.lock() = Arc::new(Seen { sandboxes: vec![sandbox], instances: Vec::new() });
         assert!(signals.may_own("new"));
 
         signals.is_waiting.store(true, Ordering::SeqCst);

@@ -14,7 +14,6 @@ use crate::context::ContextRef;
 use crate::logs::files::PodRecord;
 use crate::logs::history;
 use crate::metrics::{POD_START_SECONDS, RELIST_SECONDS, TERMINATED_CONTAINERS};
-use crate::mutex::lock;
 use crate::pods::plan::{Health, KillReason};
 use crate::pods::runtime;
 use crate::pods::seen::{Instance, Seen};
@@ -131,7 +130,7 @@ impl Observer {
 
     /// Waits for an update, a signal or the end of a write, at most for `limit`.
     pub async fn wait(&mut self, mut limit: Duration) {
-        if !lock(&self.signals.ended).is_empty() {
+        if !self.signals.ended.lock().is_empty() {
             limit = limit.min(LAG_PERIOD);
         }
 
@@ -212,7 +211,7 @@ impl Observer {
         let began = self.ctx.clock.elapsed();
         let mut pause = LAG_STEP;
         loop {
-            let hints: HashSet<String> = lock(&self.signals.ended).clone();
+            let hints: HashSet<String> = self.signals.ended.lock().clone();
             let is_full = !hints.is_empty() || began >= self.statuses_read_at + STATUS_TTL;
             let exited = is_full.then(|| runtime::only_exited(before));
             let timer = RELIST_SECONDS.timer(&[]);
@@ -225,7 +224,7 @@ impl Observer {
             seen.order_ips(&self.updates.borrow().pod, &self.ctx.config.node_ips());
             interrupted::apply(&self.ctx.paths, uid, before, &mut seen);
             for sandbox in &mut seen.sandboxes {
-                sandbox.is_ready &= lock(&self.signals.lost_sandbox).as_ref() != Some(&sandbox.id);
+                sandbox.is_ready &= self.signals.lost_sandbox.lock().as_ref() != Some(&sandbox.id);
             }
 
             let live: HashSet<&String> = seen.live_ids().collect();
@@ -235,10 +234,10 @@ impl Observer {
                 pause = (pause * 2).min(LAG_STEP_MAX);
                 continue;
             }
-            lock(&self.signals.ended).retain(|id| !hints.contains(id) || live.contains(id));
+            self.signals.ended.lock().retain(|id| !hints.contains(id) || live.contains(id));
             self.count_ends(before, &seen);
             let seen = Arc::new(seen);
-            *lock(&self.signals.seen) = seen.clone();
+            *self.signals.seen.lock() = seen.clone();
             return Ok(seen);
         }
     }
