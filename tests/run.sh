@@ -265,6 +265,13 @@ short_soak() {
   fi
 }
 
+# Nodes evict their pods and refuse copies below 5 %, so on such a disk most tests would wait for their timeouts.
+has_disk_space() {
+  local size free
+  read -r size free < <(df --output=size,avail "${TMPDIR:-/tmp}" | tail -n 1)
+  [ $((free * 100)) -gt $((size * 5)) ] || { echo "less than 5 % of the disk of ${TMPDIR:-/tmp} is free: make room" >&2; false; }
+}
+
 # $1 is a function that runs beside the unit tests.
 default_suite() {
   must install_packages "${build_packages[@]}"
@@ -275,6 +282,7 @@ default_suite() {
   use_binary echo "${CARGO_TARGET_DIR:-target}/debug/skiff"
   collect test_tools
   [ $failed = 0 ] || finish
+  must has_disk_space
 
   # Tests mostly wait, so the compiler gets the time that they leave idle.
   in_background 19 build_other_tests
@@ -283,6 +291,7 @@ default_suite() {
   one tests/compat/check.py "$SKIFF_BINARY"
   one env --chdir tests/upstream python3 -B -m unittest comparison.test_frame comparison.test_judge
   collect build_other_tests
+  must has_disk_space
   in_background 19 "$1"
   count run_tests
   collect "$1"
