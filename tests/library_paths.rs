@@ -4,16 +4,19 @@
 
 mod base {
     use skiff::base::child::host_files;
+    use skiff::base::nft::testing::written;
     use skiff::base::{address, backoff, beneath, child, clock, error, escape, expiring, fs, gate, hex, home, http1};
     use skiff::base::{listener, memory, metrics, nft, platform, problems, rand, resolver, seal, service, spdy};
     use skiff::base::{telemetry, text, turns, version, websocket, work_queue};
 }
 
 mod readers {
+    use skiff::api::{authz::Rule, metrics::Histogram};
     use skiff::base::escape::{escape, unescape};
     use skiff::kubelet::located::{Entry, Node, Problem, Value};
     use skiff::kubelet::pods::backoff::go_duration;
     use skiff::object::time::show_go_duration;
+    use skiff::{resources::names, security::hex};
 }
 
 /// Methods, which `use` cannot name.
@@ -46,13 +49,14 @@ fn statistics_keep_their_signature() {
 
 mod client {
     use skiff::client::offline::{Setup, Storage, Uplink, is_kept, is_outage, log_failure};
+    use skiff::client::volumes::{backups, jobs, mirror, relocation};
     use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};
 }
 
 mod kubelet {
     use skiff::kubelet::{cgroups, config, containerd, context, cri, csi, devices, dra, evict, images, located, locks};
     use skiff::kubelet::{logs, metrics, node, plugins, pods, probes, registries, server, settings, shutdown, spec};
-    use skiff::kubelet::{static_pods, usage, volumes};
+    use skiff::kubelet::{spec::Pod, start, start_with_gateway, static_pods, usage, volumes};
 
     use cgroups::amounts::{SHARES_MIN, millis, whole};
     use cgroups::{driver, huge_pages, qos, totals};

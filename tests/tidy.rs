@@ -50,6 +50,8 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     ("/mountinfo", &["src/common/base/mounts.rs"]),
     ("libyaml_safer", &["src/common/object/codec/yaml/"]),
     ("thread_rng", &[]),
+    // Locks are parking_lot's, except for one field that releases have exported.
+    ("PoisonError", &["src/control_plane/apiserver/node_sync/list.rs"]),
     ("from_os_rng", &["src/common/base/rand.rs"]),
     (
         "unsafe {",

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 pub use skiff_base::locks;
 pub use skiff_cri::client as cri;
+pub use skiff_kubelet::start as start_with_gateway;
 pub use skiff_kubelet::*;
 pub use skiff_object::codec::yaml::located;
 pub use skiff_runtime::{defaults, embedded, registries};
@@ -12,7 +13,6 @@ use skiff_base::clock::ClockRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client};
 use skiff_kubelet::shutdown::Shutdown;
-use skiff_restic::Gateway;
 
 /// Starts the kubelet without backups and restores of volumes.
 pub fn start(
@@ -26,25 +26,15 @@ pub fn start(
     start_with_gateway(scope, config, client, cache, clock, network, None)
 }
 
-/// Starts the kubelet in `scope` and returns immediately.
-pub fn start_with_gateway(
-    scope: &Scope,
-    mut config: Config,
-    client: Client,
-    cache: Arc<Cache>,
-    clock: ClockRef,
-    network: node::NetworkFailure,
-    gateway: Option<Arc<dyn Gateway>>,
-) -> Arc<Shutdown> {
-    // Programs that are older than `given` ask for a runtime by naming another one than runc.
-    config.given.default_runtime |= config.default_runtime != "runc";
-    skiff_kubelet::start(scope, config, client, cache, clock, network, gateway)
-}
-
 pub mod cgroups {
     pub use skiff_kubelet::cgroups::*;
     pub use skiff_pod::{huge_pages, qos, totals};
     pub use skiff_runtime::cgroup_driver as driver;
+
+    pub mod amounts {
+        pub use skiff_kubelet::cgroups::amounts::*;
+        pub use skiff_pod::totals::{SHARES_MIN, millis, whole};
+    }
 }
 
 pub mod config {
@@ -93,6 +83,11 @@ pub mod logs {
     pub use skiff_kubelet::logs::*;
 }
 
+pub mod metrics {
+    pub use skiff_kubelet::metrics::*;
+    pub use skiff_volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
+}
+
 pub mod node {
     pub use skiff_kubelet::node::*;
 
@@ -103,7 +98,7 @@ pub mod node {
 }
 
 pub mod plugins {
-    pub use skiff_cri::plugin as connection;
+    pub use skiff_cri::plugin::{self as connection, REGISTRY};
     pub use skiff_kubelet::plugins::*;
 }
 

@@ -13,7 +13,7 @@ use skiff_object::Status;
 use skiff_volume_api::backups::Progress;
 use skiff_volume_api::mirror::{self as wire, Action, Batch, Draft, Inspect, OldDirectory, Pass, Position, Request};
 
-pub use skiff_volume_api::mirror::{DirectoryState, Fence};
+use skiff_volume_api::mirror::{DirectoryState, Fence};
 
 /// A request may have to wait until a slow disk has written all that a pass has sent.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);

@@ -10,8 +10,9 @@ use serde_json::json;
 
 use super::api::{self, Api, Detail};
 use super::inventory::{self, Backup, Excluded, Inventory, LocalVolume, PARALLEL_NODES_MAX, Unanswered};
-use super::text::{self, age, bytes, plain};
+use super::text::{self, age, plain};
 use skiff_admin::output::print;
+use skiff_admin::sizes::bytes;
 use skiff_admin::table::table;
 use skiff_client::volumes::Volume;
 use skiff_client::volumes::local::{named_node, path_of};

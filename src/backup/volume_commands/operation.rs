@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::api::{self, Api, POLL_INTERVAL};
 use super::{inventory, source, text};
 use skiff_admin::output::print;
+use skiff_admin::sizes;
 use skiff_config::volume::Named;
 use skiff_object::{Kind, ObjectRef, Reason, Status, Timestamp, Tree};
 use skiff_volume_api::backups::{
@@ -285,7 +286,7 @@ impl State {
             BackupPhase::Failed => Self::Failed(message),
             BackupPhase::Completed => {
                 let mut parts =
-                    vec![format!("backed up as {name}: {}, {} added", text::bytes(bytes), text::bytes(added_bytes))];
+                    vec![format!("backed up as {name}: {}, {} added", sizes::bytes(bytes), sizes::bytes(added_bytes))];
                 parts.extend(consistency.map(|kind| format!("consistency {kind:?}")));
                 parts.extend((!message.is_empty()).then_some(message));
                 Self::Completed(parts.join("; "))

@@ -1,7 +1,7 @@
 //! Sizes, ages and messages as `skiff volume` prints them.
 
 use super::inventory::{Excluded, Unanswered};
-pub use skiff_admin::sizes::bytes;
+use skiff_admin::sizes::bytes;
 use skiff_config::volume::Named;
 use skiff_object::Timestamp;
 use skiff_object::time::human_duration;

@@ -33,7 +33,7 @@ pub struct Config {
     /// Socket of an existing container runtime; `None` starts a containerd.
     pub runtime_endpoint: Option<PathBuf>,
     /// Runtime handler of pods without a RuntimeClass, in a containerd that skiff starts.
-    /// Unless it is [`Self::given`], the node chooses between runc and crun.
+    /// A runc that is not [`Self::given`] may give way to crun.
     pub default_runtime: &'static str,
     /// Overrides the built-in pause image.
     pub pause_image: Option<String>,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use skiff_base::metrics::{self, Samples};
-pub use skiff_volumes::metrics::{STORAGE_ERRORS, STORAGE_SECONDS};
 
 /// Maximum number of series of a metric, since label values come from pods.
 const SERIES_MAX: usize = 2_000;

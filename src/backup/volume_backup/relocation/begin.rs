@@ -8,12 +8,13 @@ use super::admit::{Admission, Directory, Obstacle, Route};
 use super::pods::is_lost;
 use super::request::{Mode, Request, claim_of};
 use super::{Next, Relocator, StepError};
-use crate::pump::{self, DirectoryState, MirrorError};
+use crate::pump::{self, MirrorError};
 use crate::source::find_backup;
 use skiff_client::volumes::Volume;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::{Node, Reference};
+use skiff_volume_api::mirror::DirectoryState;
 use skiff_volume_api::mirror::{self as wire, Inspect};
 use skiff_volume_api::relocation::{Backup, Place, Record, records};
 

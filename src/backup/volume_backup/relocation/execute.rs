@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::request::{Request, claim_of, final_status, status_of};
 use super::step::{self, Step, entering, next_step};
 use super::{HELD_PAUSE, Next, Relocator, StepError, WAIT_PAUSE};
-use crate::pump::{self, Fence, Mirror, MirrorError, PassSummary};
+use crate::pump::{self, Mirror, MirrorError, PassSummary};
 use crate::record::observe;
 use crate::source::{advance_restore, cancel_job};
 use skiff_client::identity::Identity;
@@ -23,6 +23,7 @@ use skiff_object::view::{PersistentVolume, Pod, Reference};
 use skiff_object::{PatchKind, Reason, Status};
 use skiff_volume_api::backups::Progress;
 use skiff_volume_api::jobs::JobState;
+use skiff_volume_api::mirror::Fence;
 use skiff_volume_api::mirror::Replacement;
 use skiff_volume_api::relocation::{Backup, Place, RECORDS, Record, Stage};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
 
-use skiff_kubelet::cgroups::amounts::millis;
 use skiff_kubelet::devices::cpus::{CpuList, Reservation};
 use skiff_kubelet::devices::host::HostDevice;
 use skiff_kubelet::node::reserved::Reserved;
+use skiff_pod::totals::millis;
 
 #[derive(Debug, Args)]
 pub struct DeviceFlags {

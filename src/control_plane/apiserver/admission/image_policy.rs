@@ -43,8 +43,8 @@ pub struct Settings {
 
 pub struct ImagePolicy {
     settings: Settings,
-    /// Made for the first review. A client that could not be made fails each review.
-    hook: OnceLock<Result<Hook, String>>,
+    /// Made for the first review.
+    hook: OnceLock<Hook>,
     /// The `status` of recent reviews, by the hash of their `spec`.
     verdicts: Mutex<Expiring<[u8; 32], Arc<Tree>>>,
     clock: ClockRef,
@@ -116,8 +116,7 @@ impl ImagePolicy {
             "kind": "ImageReview", "apiVersion": "imagepolicy.k8s.io/v1alpha1", "metadata": {}, "spec": spec,
             "status": {"allowed": false},
         });
-        let hook = self.hook.get_or_init(|| self.connect(scope)).as_ref().map_err(String::clone)?;
-        let answer = hook.ask(&review, |_, _| ()).await.map_err(|failed| failed.why)?;
+        let answer = self.hook(scope)?.ask(&review, |_, _| ()).await.map_err(|failed| failed.why)?;
         let verdict = Arc::new(answer.at("status").cloned().unwrap_or_default());
 
         let ttl = if is_allowed(&verdict) { self.settings.allow_ttl } else { self.settings.deny_ttl };
@@ -126,9 +125,20 @@ impl ImagePolicy {
         Ok(verdict)
     }
 
-    fn connect(&self, scope: &Scope) -> Result<Hook, String> {
+    fn hook(&self, scope: &Scope) -> Result<&Hook, String> {
+        if let Some(hook) = self.hook.get() {
+            return Ok(hook);
+        }
         let hook = Hook::new(&self.settings.kubeconfig, scope, TIMEOUT, self.clock.clone())?;
-        Ok(hook.with_backoff(self.settings.backoff))
+        Ok(self.hook.get_or_init(|| hook.with_backoff(self.settings.backoff)))
+    }
+}
+
+/// The verdict of a caller that cannot ask the webhook.
+pub fn refuse_unreviewed(on: &Attributes<'_>, pod: &Tree) -> Result<(), Status> {
+    match spec_of_review(on, pod) {
+        Some(_) => Err(on.forbidden(pod, format!("{NAME} reviews only requests to the API server"))),
+        None => Ok(()),
     }
 }
 

@@ -11,7 +11,7 @@ use skiff_pod::huge_pages::{self, HugePages};
 use skiff_pod::qos::QosClass;
 use skiff_pod::spec::{Container, NodePod, PodSpec};
 use skiff_pod::totals::{self, amount};
-pub use skiff_pod::totals::{SHARES_MIN, millis, whole};
+use skiff_pod::totals::{SHARES_MIN, millis, whole};
 
 /// The period of the CPU quota.
 pub const PERIOD_US: i64 = 100_000;

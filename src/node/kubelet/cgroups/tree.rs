@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::amounts::{CgroupFeatures, ResourceConfig, SHARES_MIN};
+use super::amounts::{CgroupFeatures, ResourceConfig};
 use super::freezer::Freezer;
 use super::hierarchy::Hierarchy;
 use super::systemd::{self, SystemdError};
 use crate::metrics::CGROUP_SECONDS;
 use skiff_pod::qos::QosClass;
+use skiff_pod::totals::SHARES_MIN;
 use skiff_runtime::cgroup_driver as driver;
 use skiff_runtime::cgroup_driver::CgroupDriver;
 

@@ -1,9 +1,9 @@
 //! What the containers of a pod need, and which of them can share it because they never run together. Pure.
 
 use super::cpus;
-use crate::cgroups::amounts::{millis, whole};
 use skiff_pod::qos::QosClass;
 use skiff_pod::spec::{Container, NodePod};
+use skiff_pod::totals::{millis, whole};
 
 pub struct Need<'a> {
     pub container: &'a str,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::rank::is_critical;
-use crate::cgroups::amounts::whole;
 use skiff_pod::spec::{NodePod, Volume};
 use skiff_pod::totals;
+use skiff_pod::totals::whole;
 
 const NAME: &str = "ephemeral-storage";
 

@@ -7,12 +7,12 @@ use std::fmt::Write;
 
 use super::limits::LocalUse;
 use super::signals::{IMAGE_DISK, IMAGE_INODES, Shared, Signal, bytes};
-use crate::cgroups::amounts::whole;
 use crate::usage::Used;
 use crate::usage::group::GroupUse;
 use skiff_pod::spec::CRITICAL_PRIORITY;
 use skiff_pod::spec::{Container, NodePod};
 use skiff_pod::totals;
+use skiff_pod::totals::whole;
 
 /// A running pod and its usage.
 pub struct Candidate<'a> {

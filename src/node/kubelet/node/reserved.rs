@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use super::facts::Facts;
-use crate::cgroups::amounts::{ResourceConfig, cpu_shares, millis, whole};
+use crate::cgroups::amounts::{ResourceConfig, cpu_shares};
 use crate::evict::signals::{MEMORY, NODE_DISK, Signal, Threshold};
 use crate::evict::thresholds::is_off;
 use skiff_object::StringMap;
 use skiff_object::quantity::Quantity;
 use skiff_pod::huge_pages::HugePages;
+use skiff_pod::totals::{millis, whole};
 
 /// `kubeReserved`, `systemReserved` and `evictionHard`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

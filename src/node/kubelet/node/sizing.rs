@@ -9,6 +9,7 @@ use super::facts::meminfo;
 use super::reserved::Reserved;
 use crate::config::Config;
 use crate::evict::signals::{MEMORY, ThresholdValue};
+use skiff_runtime::containerd::runtimes::RUNC;
 use skiff_runtime::defaults::Defaults;
 
 /// Upstream's default.
@@ -48,7 +49,7 @@ pub struct Given {
 impl Given {
     /// `handler`, unless it is only the flag's default and the node is free to choose.
     pub fn runtime(self, handler: &'static str) -> Option<&'static str> {
-        self.default_runtime.then_some(handler)
+        (self.default_runtime || handler != RUNC).then_some(handler)
     }
 }
 
@@ -158,7 +159,7 @@ mod tests {
         sizing.reserve(&mut reserved, given);
         let memory_bytes = memory_mib << 20;
         let facts = Facts { cpus: 1, memory_bytes, disk_bytes: 0, pids: 0, pods_max: 1, huge_pages: Vec::new() };
-        let allocatable = crate::cgroups::amounts::whole(&reserved.allocatable(&facts), "memory");
+        let allocatable = skiff_pod::totals::whole(&reserved.allocatable(&facts), "memory");
         [allocatable >> 20, reserved.limits(&facts).memory_bytes.unwrap() >> 20]
     }
 

@@ -19,7 +19,7 @@ pub const USUAL_ROOT: &str = "/var/lib/kubelet";
 const LINK_TARGET: &str = "skiff/agent/kubelet";
 
 /// Directories that pods create by mounting them, with or without a kubelet.
-const OF_PODS: [&str; 5] = ["plugins", super::REGISTRY, "pods", "device-plugins", "pod-resources"];
+const OF_PODS: [&str; 5] = ["plugins", skiff_cri::plugin::REGISTRY, "pods", "device-plugins", "pod-resources"];
 
 #[derive(Debug, thiserror::Error)]
 enum LinkError {

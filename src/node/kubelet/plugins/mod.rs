@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::{csi, devices, dra};
 use skiff_base::backoff::Backoff;
 use skiff_base::watch::{Watch, WatchFlags};
-pub use skiff_cri::plugin::REGISTRY;
+use skiff_cri::plugin::REGISTRY;
 use skiff_cri::plugin::{CallError, Connection, Empty};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,7 +14,6 @@ use tokio::sync::Notify;
 
 use super::plan::{Failure, Waiting};
 use super::seen::Seen;
-use crate::cgroups::amounts::whole;
 use crate::cgroups::tree::Cgroups;
 use crate::config::Config;
 use crate::evict::signals::MEMORY;
@@ -24,6 +23,7 @@ use crate::usage::memory::room_in;
 use skiff_base::clock::ClockRef;
 use skiff_object::Timestamp;
 use skiff_pod::spec::{CRITICAL_PRIORITY, Container, NodePod};
+use skiff_pod::totals::whole;
 
 /// Of the container's status, the Event and the node's problem.
 pub const REASON: &str = "WaitingForMemory";

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::seen::Seen;
 use super::{allocate, status};
-use crate::cgroups::amounts::{self, millis, whole};
+use crate::cgroups::amounts;
 use crate::cgroups::tree::CgroupError;
 use crate::context::Context;
 use crate::usage;
@@ -15,6 +15,7 @@ use skiff_object::{StringMap, Tree, TreePath};
 use skiff_pod::qos::QosClass;
 use skiff_pod::spec::{Container, NodePod, Resources};
 use skiff_pod::totals;
+use skiff_pod::totals::{millis, whole};
 
 /// Resources that were last applied to a running pod.
 #[derive(Clone, Debug, Default)]
