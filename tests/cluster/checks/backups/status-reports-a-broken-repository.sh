@@ -15,10 +15,12 @@ mkdir $D/locks; hold_lock >/dev/null; cp $D/locks/* $files/locks/ || broken "no 
 backup data second
 must volume forget first --yes --no-wait
 await "the erasure" '! k get volumebackup first' 120
-rm -f $files/locks/*
 
+# Only after the stop: that may interrupt a prune, whose lock would delay the check by ten minutes.
+lab stop $L 1
+rm -f $files/locks/*
 find $files/data -type f -delete
-lab stop $L 1; sed -i 's/^0 0 29 2 /* * * * /' $D/1.args; lab start $L 1
+sed -i 's/^0 0 29 2 /* * * * /' $D/1.args; lab start $L 1
 await "a report of the damage" 'problems | grep -iE "damaged|retention is stopped"' 200
 is "the claim in the report" '.*default/data.*' "$(problems | grep -iE 'damaged|retention is stopped')"
 tally
