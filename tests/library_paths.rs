@@ -49,7 +49,7 @@ fn statistics_keep_their_signature() {
 
 mod client {
     use skiff::client::offline::{Setup, Storage, Uplink, is_kept, is_outage, log_failure};
-    use skiff::client::volumes::{backups, jobs, mirror, relocation};
+    use skiff::client::volumes::{backups, jobs, mirror::Fence, relocation};
     use skiff::client::{backend, cache, devices, mirror, offline, quarantine, remote, snapshot, volumes};
 }
 
