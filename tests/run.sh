@@ -373,7 +373,7 @@ vm)
 long)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
-  checks
+  SKIFF_DYNAMIC_BIN=$(unoptimized) checks
   # Three consecutive seeds cover all layouts.
   first_seed=$RANDOM
   for offset in 0 1 2; do one tests/cluster/soak/soak.py --seed $((first_seed + offset)) --rounds 50; done

@@ -2,7 +2,8 @@
 # An agent's clock is nine hours ahead, as with a hardware clock in local time, and is then corrected. Its pods go on getting new tokens.
 # faketime moves the clocks, so this needs a dynamically linked skiff. To save the wait, all clocks then jump beyond the token's life.
 . "$CHECKS/lib.sh"
-preload=$(faketime -m -f +0 printenv LD_PRELOAD) && ldd "$SKIFF_BIN" 2>/dev/null | grep -q libc || broken "needs faketime and a dynamically linked skiff"
+preload=$(faketime -m -f +0 printenv LD_PRELOAD) || broken "faketime is missing"
+use_dynamic_binary
 set_clock() { echo "$2" >$D/clock; mv $D/clock $D/clock$1; }   # set_clock HOST OFFSET
 start() {   # start HOST ARGUMENTS...
   printf '#!/bin/sh\nLD_PRELOAD=%q FAKETIME_TIMESTAMP_FILE=%s FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 exec %q "$@"\n' \

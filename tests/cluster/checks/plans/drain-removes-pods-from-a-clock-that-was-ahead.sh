@@ -3,6 +3,7 @@
 # The node does not install while that pod's PodDisruptionBudget forbids its eviction.
 . "$CHECKS/lib.sh"; . "$here/plans.bash"
 library=$(compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1') || broken "libfaketime is missing"
+use_dynamic_binary
 up 1; lab stop $L 1
 LD_PRELOAD=$library FAKETIME=+2h FAKETIME_ONLY_CMDS=$(basename "$(realpath "$SKIFF_BIN")") FAKETIME_DISABLE_SHM=1 FAKETIME_DONT_FAKE_MONOTONIC=1 \
   NO_FAKE_STAT=1 lab start $L 1
