@@ -349,16 +349,6 @@ impl Trial<'_> {
         })
         .await;
     }
-
-    /// The end of every server's log.
-    pub fn logs(&self) -> String {
-        let end = |machine: &Machine| {
-            let log = machine.log();
-            let lines: Vec<&str> = log.lines().collect();
-            format!("--- {}\n{}\n", machine.name(), lines[lines.len().saturating_sub(30)..].join("\n"))
-        };
-        self.machines.iter().map(end).collect()
-    }
 }
 
 fn is_same(mut names: Vec<String>, wanted: &[String]) -> bool {

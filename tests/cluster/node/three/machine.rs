@@ -24,6 +24,8 @@ pub const PORT: u16 = 6443;
 pub const READY_MAX: Duration = Duration::from_secs(90);
 const DISK: &str = "size=300m,mode=0700";
 const BALLAST: &str = "ballast";
+/// A failing test prints this much of each server's log.
+const REPORTED_LINES: usize = 30;
 
 pub struct Machine {
     pub number: usize,
@@ -155,6 +157,12 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            println!("--- {}\n{}", self.name(), lines[lines.len().saturating_sub(REPORTED_LINES)..].join("\n"));
+        }
+
         self.server.process = None;
         let _ = umount2(&self.server.dir.join("disk"), MntFlags::MNT_DETACH); // best-effort cleanup
     }

@@ -85,13 +85,14 @@ async fn three_servers_stay_consistent_under_faults() {
     for worker in working {
         worker.await.expect("a worker that ends");
     }
+    write_last_object(&servers).await;
     end.cancel();
     for watcher in watching {
         tokio::time::timeout(machine::READY_MAX, watcher).await.expect("watchers catch up in time").expect("a watcher");
     }
     let failed = record.failures();
-    assert!(failed.is_empty(), "{} requests failed:\n{}\n{}", failed.len(), failed.join("\n"), trial.logs());
-    let summary = record.judge().unwrap_or_else(|fault| panic!("{fault}\n{}", trial.logs()));
+    assert!(failed.is_empty(), "{} requests failed:\n{}", failed.len(), failed.join("\n"));
+    let summary = record.judge().unwrap_or_else(|fault| panic!("{fault}"));
     println!(
         "{} operations, {} of them without an answer, {} events in {} watches, {} frames: no fault",
         summary.ops,
@@ -131,4 +132,15 @@ async fn begin(servers: &Servers) -> u64 {
     assert!(matches!(made, Outcome::Answer(201, _)), "{made:?}");
     let Outcome::Answer(200, list) = send(&remote, "GET", PATH, None).await else { panic!("no list") };
     list.text("metadata.resourceVersion").parse().expect("a revision")
+}
+
+/// Gives the watchers an event after all revisions that clients have seen. A list can report the revision of an object
+/// in another namespace, and a watcher reconnects long before a bookmark would tell it of that revision.
+async fn write_last_object(servers: &Servers) {
+    let remote = servers.read().expect("the servers")[0].clone();
+    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "last-"}});
+    until("the last object is written", async || {
+        matches!(send(&remote, "POST", PATH, Some(object.clone())).await, Outcome::Answer(201, _))
+    })
+    .await;
 }
