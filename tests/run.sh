@@ -48,7 +48,7 @@ count() {
   say "$*"
   "$@" 2>&1 | tee "$log"
   status=${PIPESTATUS[0]}
-  [ "$status" = 0 ] || { echo "FAILED: $*"; grep -E '^ *FAIL' "$log" | sort -u | head -n 20; } >>"$failures"
+  [ "$status" = 0 ] || { echo "FAILED: $*"; causes "$log"; } >>"$failures"
   # nextest repeats the output of failed tests, with their own counts.
   if grep -q 'Summary.* run: ' "$log"; then sed -i '/Summary.* run: /!d' "$log"; fi
   local p f s
@@ -56,6 +56,11 @@ count() {
   [ "$status" = 0 ] || [ "$f" -gt 0 ] || f=1
   passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
   rm -f "$log"
+}
+# The failed tests in a log, and the first lines of their panics.
+causes() {
+  grep -E '^ *FAIL' "$1" | sort -u | head -n 20
+  grep -A 6 ' panicked at ' "$1" | cut -c 1-400 | head -n 40
 }
 number_of() { sed 's/\x1b\[[0-9;]*m//g' "$2" | grep -oE "[0-9]+ $1" | awk '{n += $1} END {print n + 0}'; }
 # What did not run, to be repeated at the end.
