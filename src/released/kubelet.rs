@@ -113,8 +113,11 @@ pub mod pods {
 }
 
 pub mod spec {
-    pub use skiff_pod::spec::NodePod as Pod;
-    pub use skiff_pod::spec::*;
+    pub use skiff_pod::spec::{
+        CRITICAL_PRIORITY, Container, ContainerSecurity, DnsConfig, DnsOption, EmptyDir, EnvVar, Handler, HostAlias,
+        KeyToPath, Lifecycle, LocalRef, Metadata, NodePod as Pod, PodSecurity, PodSpec, Probe, Profile, ReadinessGate,
+        Resources, RestartPolicy, Role, SeLinuxOptions, Sysctl, Volume, VolumeMount, container, volume,
+    };
 }
 
 pub mod usage {
