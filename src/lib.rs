@@ -1,4 +1,4 @@
-//! Skiff: Kubernetes in one binary. This crate has the subcommands and wires the others together; see `ARCHITECTURE.md`.
+//! Skiff: Kubernetes in one binary. This crate wires the others, and keeps released paths; see `ARCHITECTURE.md`.
 
 // Here and not in Cargo.toml: the helper functions of integration tests may unwrap.
 #![warn(clippy::unwrap_used)]

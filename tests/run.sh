@@ -14,8 +14,8 @@
 #   tests/run.sh soak [OPTION]...  a cluster through rounds of random faults: see docs/soak.md
 #   tests/run.sh churn [OPTION]... thousands of short-lived objects, after which nothing may have grown
 #
-# SKIFF_BINARY names a binary for the last eight, instead of building one. SKIFF_RUNTIME_SHIM names a build of skiff's shim
-# for all nodes on this machine.
+# SKIFF_BINARY names a binary to test instead of building one; quick, lint and coverage ignore it. SKIFF_RUNTIME_SHIM names a
+# build of skiff's shim for all nodes on this machine.
 #
 # The last line is the number of passed, failed and skipped tests. Tests that need reference data are skipped without it,
 # and listed before that line: SKIFF_UPSTREAM names its folder, and they then fail without it (see CONTRIBUTING.md).
@@ -60,7 +60,7 @@ count() {
 # The failed tests in a log, and the first lines of their panics.
 causes() {
   grep -E '^ *FAIL' "$1" | sort -u | head -n 20
-  grep -A 6 ' panicked at ' "$1" | cut -c 1-400 | head -n 40
+  grep -a -A 6 ' panicked at ' "$1" | cut -c 1-400 | head -n 40
 }
 number_of() { sed 's/\x1b\[[0-9;]*m//g' "$2" | grep -oE "[0-9]+ $1" | awk '{n += $1} END {print n + 0}'; }
 # What did not run, to be repeated at the end.
