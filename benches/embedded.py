@@ -27,6 +27,8 @@ def processes() -> list[int]:
 
 def start_once(binary: str, data: pathlib.Path, path: str) -> dict[str, float]:
     """The time until the node is Ready, and the PSS of skiff and containerd soon afterwards."""
+    # memory_mib tells skiff's processes by this path.
+    os.environ["SKIFF_BIN"] = binary
     ready = data.with_suffix(".ready")
     ready.unlink(missing_ok=True)
     command = ["ip", "netns", "exec", NAMESPACE, "env", f"PATH={path}", binary, "server", f"--data-dir={data}", f"--ready-file={ready}"]
