@@ -216,3 +216,6 @@ class Debian(Machine):
 
     def remove(self) -> None:
         call(self.script, "down")
+        # The script leaves a namespace that has processes, and this process has entered it.
+        if self.exists():
+            call("ip", "netns", "delete", self.namespace)
