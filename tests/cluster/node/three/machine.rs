@@ -12,6 +12,7 @@ use skiff::client::remote::RemoteBackend;
 use skiff::object::Timestamp;
 use skiff_harness::binary;
 use skiff_harness::command::run;
+use skiff_harness::process::tail;
 use skiff_harness::server::Instance;
 use skiff_harness::wait::Wait;
 
@@ -158,9 +159,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            println!("--- {}\n{}", self.name(), lines[lines.len().saturating_sub(REPORTED_LINES)..].join("\n"));
+            println!("--- {}\n{}", self.name(), tail(&self.server.log(), REPORTED_LINES));
         }
 
         self.server.process = None;
