@@ -67,9 +67,9 @@ build() {
         ${link_level:+--config "profile.dist.package.skiff.opt-level=$link_level"}
 }
 
-# Builds the shim, and prints its path.
+# Builds the shim, and prints its path. The arguments are a command that runs cargo.
 build_shim() {
-    RUSTFLAGS=$flags cargo build --manifest-path src/node/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
+    RUSTFLAGS=$flags "$@" cargo build --manifest-path src/node/shim/Cargo.toml --release --locked --target "$target" --target-dir "$target_dir/shim" >&2 || return
     printf '%s\n' "$target_dir/shim/$target/release/containerd-shim-runc-v2"
 }
 
@@ -111,7 +111,13 @@ elif is_for_release; then
     flags="$flags -C profile-use=$profile $little_early_inlining"
 fi
 
-build "$flags" "$target_dir" >&2
+# The shim takes the time in which the binary's crates wait for each other. Fewer jobs than cores mean that memory is short.
+if ! is_for_release && [ "$(nproc)" -gt 1 ] && [ "${CARGO_BUILD_JOBS:-$(nproc)}" = "$(nproc)" ]; then
+    # Ctrl-C ends a pipeline, but no background job. If the shim fails here, it fails again below.
+    build_shim nice -n 19 env CARGO_BUILD_JOBS=1 >/dev/null 2>&1 | build "$flags" "$target_dir" >&2
+else
+    build "$flags" "$target_dir" >&2
+fi
 binary=$target_dir/$target/$cargo_profile/skiff
 
 # A release gets the shim with its runtime.
