@@ -5,10 +5,7 @@ Defaults: 250 agents, 60 seconds. Needs root, containerd and nft. Every agent is
 and containerd, so the time to join includes their CPU usage on this machine.
 """
 
-import glob
-import hashlib
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -16,6 +13,7 @@ import time
 
 sys.dont_write_bytecode = True
 import network
+from isolated import restart_isolated
 from network import row, run, until
 
 AGENTS_MAX = 252  # addresses of the LAN
@@ -57,7 +55,6 @@ class Cluster(network.Cluster):
 
 
 def measure(count, idle_seconds, root):
-    run("mount -t tmpfs tmpfs /run")
     cluster = Cluster(count + 1, root)
     server, *agents = cluster.machines
     server.start("server")
@@ -85,28 +82,11 @@ def measure(count, idle_seconds, root):
     row("RSS of the server; of an agent", f"{server.rss()}; {agents[-1].rss()}")
 
 
-def remove_cgroups(data_dir):
-    name = "kubepods-" + hashlib.sha256(data_dir.encode()).hexdigest()[:8]
-    for depth in range(3):
-        for top in glob.glob(f"/sys/fs/cgroup/{'*/' * depth}{name}"):
-            for directory, _, _ in os.walk(top, topdown=False):
-                os.rmdir(directory)
-
-
 def main(_binary, count="250", idle_seconds="60"):
     if not (count.isdecimal() and idle_seconds.isdecimal() and 0 < int(count) <= AGENTS_MAX):
         sys.exit(f"AGENTS must be between 1 and {AGENTS_MAX}, and IDLE_SECONDS a whole number")
-    if root := os.environ.get("AGENTS_BENCH_ROOT"):
-        return measure(int(count), int(idle_seconds), root)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    # All processes, mounts and links end with these namespaces. Only files and cgroups outlive them.
-    command = [*"unshare --net --pid --mount-proc --kill-child".split(), sys.executable, *sys.argv]
-    with tempfile.TemporaryDirectory(prefix="skiff-bench-") as root:
-        try:
-            return subprocess.run(command, env={**os.environ, "AGENTS_BENCH_ROOT": root}).returncode
-        finally:
-            for data_dir in glob.glob(f"{root}/*"):
-                remove_cgroups(data_dir)
+    restart_isolated("loopback")
+    return measure(int(count), int(idle_seconds), tempfile.mkdtemp())
 
 
 if __name__ == "__main__":

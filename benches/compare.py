@@ -23,6 +23,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from isolated import restart_isolated
+
 ROOT = Path(__file__).resolve().parents[1]
 START_SECS_MAX = 60
 IDLE_SECS = 0.1
@@ -146,7 +148,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
     binaries = [options.baseline, *options.binary]
-    kbench = find_kbench()
+    kbench = os.environ["KBENCH"] = find_kbench()
+    restart_isolated()
     counts_instructions = can_count_instructions()
 
     samples: dict[tuple[int, Workload], list[Sample]] = {}

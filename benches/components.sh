@@ -8,21 +8,14 @@ binary=$(realpath "$1")
 measure() {
   local data
   data=$(mktemp -d)
-  ip link set lo up
-  ip link add eth0 up type bridge
-  ip address add 192.0.2.1/24 dev eth0
-  ip route add default via 192.0.2.254
   "$binary" server --config /dev/null --data-dir "$data" --write-kubeconfig "$data/kubeconfig" ${1:+--disable $1} 2>/dev/null &
   sleep 30
   awk -v name="${1:-nothing}" '/VmRSS/ {printf "| without %-20s | %.1f MiB |\n", name, $2 / 1024}' "/proc/$!/status"
-  kill $! && wait
-  "$binary" killall --data-dir "$data"
-  rm -rf --one-file-system "$data"
 }
 
 export binary
 export -f measure
 for name in '' traefik gateway-api servicelb local-storage metrics-server coredns helm-controller dashboard logging upgrade-controller; do
-  unshare --net bash -c 'measure "$0"' "$name" &
+  "$(dirname "$0")/../tools/lab/isolate" bash -c 'measure "$0"' "$name" &
 done
 wait

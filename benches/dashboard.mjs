@@ -1,6 +1,6 @@
 // Measures the dashboard's first meaningful paint with an empty cache, and scrolling through a list of pods.
 //
-//   SKIFF_BINARY=… [PODS=5000] [RUNS=7] node benches/dashboard.mjs FOLDER_WITH_NODE_MODULES
+//   SKIFF_BINARY=… [PODS=5000] [RUNS=7] tools/lab/isolate node benches/dashboard.mjs FOLDER_WITH_NODE_MODULES
 //
 // Needs chromium on PATH and playwright-core.
 

@@ -27,6 +27,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from isolated import restart_isolated
+
 CONNECTIONS = 4000
 THREADS_PER_INPUT = 4
 # Above the API's own limit, so that a slow request counts as slow, not as failed.
@@ -255,6 +257,8 @@ def main() -> None:
     parser.add_argument("--ingress-port", type=int, help="also attack the Ingress a.test on this port of the server")
     parser.add_argument("--seconds", type=float, default=20, help="of the quiet phase, and of the attack")
     options = parser.parse_args()
+    if options.binary:
+        restart_isolated()
 
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         kubeconfig = options.kubeconfig or stack.enter_context(three_servers(options.binary, Path(name)))

@@ -8,19 +8,11 @@ binary=$(realpath "${1:?usage: benches/ingress.sh BINARY}")
 for program in containerd kubectl nginx wrk curl busybox openssl python3; do
   command -v $program >/dev/null || { echo "$program is not installed" >&2; exit 1; }
 done
-[ "${2:-}" = isolated ] || exec unshare --net bash "$0" "$binary" isolated
+[ "${2:-}" = isolated ] || exec "$(dirname "$0")/../tools/lab/isolate" --network loopback bash "$0" "$binary" isolated
 cd "$(dirname "$0")/.."
-duration=${DURATION:-4} routes=${ROUTES:-1000} address=192.0.2.1 pids=()
-dir=$(mktemp -d /tmp/skiff-bench-XXXXXX)
+duration=${DURATION:-4} routes=${ROUTES:-1000} address=192.0.2.1
+dir=$(mktemp -d)
 export KUBECONFIG=$dir/kubeconfig no_proxy='*' NO_PROXY='*'
-
-stop() {
-  kill "${pids[@]}" 2>/dev/null || true
-  wait
-  "${SKIFF_BINARY:-$binary}" killall --data-dir "$dir/data" || true
-  rm -rf "$dir"
-}
-trap stop EXIT
 
 row() { printf '| %-52s | %16s | %10s |\n' "$1" "$2" "${3:-}"; }
 # Of the server and its children, which share the executable's pages.
@@ -36,7 +28,6 @@ start_nginx() { # NAME WORKERS CONFIGURATION
   echo "daemon off; worker_processes $2; pid $dir/$1.pid; events { worker_connections 1000; }
     http { access_log off; keepalive_requests 10000000; $3 }" >"$dir/$1.conf"
   nginx -e "$dir/log" -c "$dir/$1.conf" &
-  pids+=($!)
 }
 # Prints requests per second and the number of failures.
 load() {
@@ -60,10 +51,8 @@ start_nginx proxy "$(nproc)" "upstream backend { server $address:8000; keepalive
 : >"$dir/config.yaml"
 "$binary" server --config "$dir/config.yaml" --data-dir "$dir/data" --write-kubeconfig "$KUBECONFIG" --node-ip $address >>"$dir/log" 2>&1 &
 server=$!
-pids+=("$server")
 await kubectl get --raw /apis/networking.k8s.io/v1/ingressclasses/skiff
 kubectl proxy --port 8001 >/dev/null &
-pids+=($!)
 kubectl create secret tls web --cert "$dir/crt" --key "$dir/key" >/dev/null
 kubectl create ingress web --rule 'localhost/*=web:80,tls=web' >/dev/null
 kubectl create --validate=false -f - >/dev/null <<EOF

@@ -6,7 +6,6 @@ network, so that no CNI plugin is measured. A node's figures include its child p
 """
 
 import argparse
-import hashlib
 import json
 import os
 import shutil
@@ -18,6 +17,7 @@ import time
 from pathlib import Path
 
 from compare import server
+from isolated import ISOLATE
 from volumes import NAMESPACE, Api, Json, cpu_secs
 
 PODS = 110
@@ -26,14 +26,6 @@ CGROUP = "skiff-bench"
 SETTLE_SECS = 10
 POLL_SECS = 0.5
 TIMEOUT_SECS = 600
-# The namespaces end all processes and mounts. Upstream's kubelet would change the machine's kernel parameters.
-ISOLATED = """
-    ip link set lo up && ip link add lan type bridge && ip address add 192.0.2.1/24 dev lan && ip link set lan up &&
-    ip route add default via 192.0.2.254 &&
-    for dir in /run /var/lib /var/log; do mount -t tmpfs none $dir; done &&
-    for dir in /proc/sys/vm /proc/sys/kernel; do mount -o bind,ro $dir $dir; done &&
-    mount --make-rshared / && "$@"
-"""
 CONTAINERD = """version = 2
 root = "{folder}/containerd"
 [plugins."io.containerd.grpc.v1.cri"]
@@ -131,7 +123,11 @@ def measure_start(pids: list[int], api: Api) -> dict[str, float]:
 
 
 def measure(arguments: argparse.Namespace) -> None:
-    folder = Path(arguments.isolated)
+    for hierarchy in hierarchies():
+        (hierarchy / CGROUP).mkdir()
+    subprocess.run(["mount", "--make-rshared", "/"], check=True)
+
+    folder = Path(tempfile.mkdtemp())
     start_containerd(folder)
     # A copy, or the node would share its pages.
     with server(str(shutil.copy(arguments.nodes[0], folder))) as (_, of_server):
@@ -144,23 +140,9 @@ def measure(arguments: argparse.Namespace) -> None:
 
 
 def run_isolated(arguments: argparse.Namespace, node: str) -> dict[str, float]:
-    for hierarchy in hierarchies():
-        (hierarchy / CGROUP).mkdir()
-    with tempfile.TemporaryDirectory() as folder:
-        command = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", ISOLATED, "sh", sys.executable, __file__]
-        command += [f"--isolated={folder}", f"--idle={arguments.idle}", arguments.nodes[0], node]
-        try:
-            figures: dict[str, float] = json.loads(subprocess.check_output(command + ["--only-idle"] * arguments.only_idle))
-            return figures
-        finally:
-            remove_cgroups(f"{folder}/agent")
-
-
-def remove_cgroups(data_dir: str) -> None:
-    of_skiff = f"kubepods-{hashlib.sha256(data_dir.encode()).hexdigest()[:8]}"
-    for top in (hierarchy / name for hierarchy in hierarchies() for name in [CGROUP, of_skiff]):
-        for path, _, _ in os.walk(top, topdown=False):
-            os.rmdir(path)
+    command = [str(ISOLATE), sys.executable, __file__, "--isolated", f"--idle={arguments.idle}", arguments.nodes[0], node]
+    figures: dict[str, float] = json.loads(subprocess.check_output(command + ["--only-idle"] * arguments.only_idle))
+    return figures
 
 
 def main() -> None:
@@ -169,7 +151,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--idle", type=int, default=60, help="seconds")
     parser.add_argument("--only-idle", action="store_true")
-    parser.add_argument("--isolated", help=argparse.SUPPRESS)
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.isolated:
         return measure(arguments)

@@ -9,4 +9,4 @@ for program in containerd ctr nft iperf3 ping python3 busybox; do
   command -v "$program" >/dev/null || { echo "$program is not installed" >&2; exit 1; }
 done
 cd "$(dirname "$0")"
-exec unshare --net python3 -B network.py "$binary"
+exec ../tools/lab/isolate --network loopback python3 -B network.py "$binary"

@@ -4,22 +4,16 @@
 # Runs a server with its node in a data directory of its own (root, containerd, kubectl needed).
 # IDLE is how many seconds the idle figures are taken over (120).
 set -euo pipefail
+[ -n "${LAB_ISOLATED:-}" ] || exec "$(dirname "$0")/../tools/lab/isolate" "$0" "$@"
 cd "$(dirname "$0")/.."
 binary=${1:-target/release/skiff}
 idle=${IDLE:-120}
-dir=$(mktemp -d /tmp/skiff-bench-XXXXXX)
+dir=$(mktemp -d)
 data=$dir/data
 kubeconfig=$dir/kubeconfig
 server=
 image=skiff.test/busybox:1
 export KUBECONFIG=$kubeconfig
-
-stop() {
-  [ -z "$server" ] || { kill "$server" 2>/dev/null; wait "$server" 2>/dev/null || true; }
-  "${SKIFF_BINARY:-$binary}" killall --data-dir "$data" || true
-  rm -rf "$dir"
-}
-trap stop EXIT
 
 now() { date +%s.%N; }
 since() { awk -v a="$1" -v b="$(now)" 'BEGIN { printf "%.2f", b - a }'; }

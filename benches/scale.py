@@ -43,8 +43,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from agents import remove_cgroups
 from compare import ROOT, find_kbench
+from isolated import restart_isolated
 from planes import ADDRESS, PORT, Agent, Failure, Hollow, Plane, Process, Skiff, Upstream, run, until
 
 CLUSTER_PHASES = ["services", "agent", "idle", "latency", "rolling", "policies", "overload", "failure", "restart"]
@@ -506,31 +506,21 @@ def find_hollow() -> str:
 
 def main() -> int:
     options = parse_options()
-    if root := os.environ.get("SCALE_BENCH_ROOT"):
-        files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-        run("mount -t tmpfs tmpfs /run")
-        # Without a fixed address, the bridge would change it with each agent.
-        run("ip -batch -", f"link set lo up\nlink add br0 up address 02:00:00:00:00:fe type bridge\naddress add {ADDRESS}/24 dev br0")
-        bench = Bench(options, Path(root))
-        try:
-            measure(bench)
-        finally:
-            bench.print_table()
-        return min(bench.failures, 1)
-
     if options.logs:
         os.makedirs(options.logs, exist_ok=True)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    generators = {"KBENCH": find_kbench(), "HOLLOW": find_hollow()}
-    # All processes, mounts and links end with these namespaces. Only files and cgroups outlive them.
-    command = [*"unshare --net --pid --mount-proc --kill-child".split(), sys.executable, "-B", *sys.argv]
-    with tempfile.TemporaryDirectory(prefix="skiff-bench-") as root:
-        try:
-            return subprocess.run(command, env={**os.environ, **generators, "SCALE_BENCH_ROOT": root}).returncode
-        finally:
-            for data_dir in Path(root).glob("*/agent"):
-                remove_cgroups(str(data_dir))
+    os.environ.update(KBENCH=find_kbench(), HOLLOW=find_hollow())
+    restart_isolated("loopback")
+
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    # Without a fixed address, the bridge would change it with each agent.
+    run("ip -batch -", f"link add br0 up address 02:00:00:00:00:fe type bridge\naddress add {ADDRESS}/24 dev br0")
+    bench = Bench(options, Path(tempfile.mkdtemp()))
+    try:
+        measure(bench)
+    finally:
+        bench.print_table()
+    return min(bench.failures, 1)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from compare import server, wait_until_idle
+from isolated import restart_isolated
 from volumes import CLIENTS, Api, Json, cpu_secs
 
 REPLICAS = 10
@@ -120,6 +121,7 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--pods", type=int, nargs="+", default=[5_000, 50_000], help="multiples of 100, ascending")
     arguments = parser.parse_args()
+    restart_isolated()
 
     print("| pods | elapsed | CPU of the server | crashing applications found | complete |")
     with server(arguments.binary, "--disable-controller-manager", "--disable-scheduler") as (pid, folder):

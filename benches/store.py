@@ -17,6 +17,7 @@ import tempfile
 import time
 
 sys.dont_write_bytecode = True
+from isolated import restart_isolated
 from network import connect_as_admin, run, until
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -85,6 +86,7 @@ def measure(binary, data, objects, rounds, size):
 
 
 def main(binaries):
+    restart_isolated()
     print("| workload | binary | bytes written per byte | disk use | CPU | restart |\n" + "| --- " * 6 + "|")
     for name, *workload in WORKLOADS:
         for binary in binaries:

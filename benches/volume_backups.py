@@ -13,7 +13,6 @@ cgroup. That needs cgroup v1. Pages of programs that the host has cached before 
 
 import argparse
 import contextlib
-import ctypes
 import itertools
 import json
 import os
@@ -27,13 +26,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from isolated import restart_isolated
+
 LAB = Path(__file__).resolve().parent.parent / "tools/lab/lab"
 NAME = f"backups{os.getpid()}"
-DIR = Path(f"/tmp/lab-{NAME}")
+DIR = Path(tempfile.gettempdir(), f"lab-{NAME}")
 STORE = DIR / "backups"
 SIGNALS = DIR / "signals"
 MEMORY = Path("/sys/fs/cgroup/memory")
-CLONE_NEWNS = 0x20000
 FILE_BYTES = 10_000
 # What the kernel, init and sshd are assumed to take of a small machine.
 SYSTEM_MB = 112
@@ -355,8 +355,8 @@ def main() -> None:
     options = parser.parse_args()
     os.environ["SKIFF_BIN"] = str(options.binary.resolve())
 
-    assert ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0, "run this as root"
-    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    assert os.geteuid() == 0, "run this as root"
+    restart_isolated()
     if options.machine_mb:
         # The default on such a machine. skiff sees the memory of this one.
         flags = [f"--volume-backup-memory-limit={options.machine_mb // 2}Mi"]

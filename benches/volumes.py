@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from compare import server, wait_until_idle
+from isolated import restart_isolated
 
 NODES = 20
 CLIENTS = 8
@@ -109,6 +110,7 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
+    restart_isolated()
 
     for mode in ["Immediate", "WaitForFirstConsumer"]:
         rounds = [[measure(arguments.binary, claims, mode) for claims in (100, 1000)] for _ in range(arguments.rounds)]

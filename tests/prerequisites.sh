@@ -11,10 +11,19 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
   quick_packages=(e2fsprogs:mkfs.ext4 rsync)
   test_packages=(containerd runc nftables:nft iproute2:ip iputils-ping:ping procps:ps busybox-static:busybox docker-registry curl openssl
     kubernetes-client:kubectl etcd-server:etcd xz-utils:xz zstd e2fsprogs:mkfs.ext4 tinyproxy-bin:tinyproxy git
-    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync sudo faketime)
+    patchelf binutils:readelf rpm:rpmbuild libdeflate-tools:libdeflate-gzip restic rsync sudo faketime python3-venv)
   copies_packages=(attr:setfattr acl:setfacl xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs)
   acme_packages=(pebble bind9:/usr/sbin/named bind9-dnsutils:dig)
   lint_packages=(nodejs:node npm python3-venv)
+}
+
+# Prints the path of the program $1. The links that an installed skiff or k3s has made under such names as kubectl do not count.
+stock_program() {
+  local path
+  while read -r path; do
+    [[ $(readlink "$path") =~ (^|/)(skiff|k3s)$ ]] || { echo "$path"; return; }
+  done < <(type -ap "$1")
+  false
 }
 
 is_installed() {
@@ -22,7 +31,7 @@ is_installed() {
   python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
   # Test images hold this program without libraries.
   busybox-static:*) command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1 ;;
-  *) command -v "${1#*:}" >/dev/null ;;
+  *) stock_program "${1#*:}" >/dev/null ;;
   esac
 }
 
@@ -33,6 +42,20 @@ explain_missing() {
   fi
 }
 
+# Prints the links by which systemd and SysV init start services at boot.
+boot_links() { find /etc/systemd/{system,user} /etc/rc?.d -type l ! -lname /dev/null ! -name 'K[0-9]*' 2>/dev/null | sort; }
+
+# Disables the services that are not in $1, an earlier output of boot_links. Debian keeps them disabled when it upgrades them.
+disable_new_services() {
+  local link
+  comm -13 <(echo "$1") <(boot_links) | while read -r link; do
+    case $link in
+    /etc/rc?.d/*) [ ! -L "$link" ] || update-rc.d "${link##*/S[0-9][0-9]}" disable >/dev/null 2>&1 ;;
+    *) rm -f "$link" ;;
+    esac
+  done
+}
+
 install_packages() (
   missing=()
   for entry in "$@"; do is_installed "$entry" || { explain_missing "$entry"; missing+=("${entry%:*}"); }; done
@@ -41,13 +64,18 @@ install_packages() (
   command -v apt-get >/dev/null || { echo "install what Debian has in these packages: ${missing[*]}" >&2; return 1; }
   [ "$(id -u)" = 0 ] || { echo "packages are missing; run: sudo apt-get install ${missing[*]}" >&2; return 1; }
   echo "installing ${missing[*]}"
-  # The tests start their own services, so packages must not.
-  if [ ! -e /usr/sbin/policy-rc.d ]; then
-    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
-    printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
-  fi
+  # The tests start their own services, so packages must not, neither now nor at the next boot.
+  enabled=$(boot_links) policy=/usr/sbin/policy-rc.d
+  [ ! -e $policy ] || policy=''
+  trap 'trap "" INT TERM HUP; rm -f $policy; disable_new_services "$enabled"' EXIT
+  trap 'exit 1' INT TERM HUP
+  [ -z "$policy" ] || { printf '#!/bin/sh\nexit 101\n' >$policy && chmod +x $policy; }
+
+  apt=(env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get install -y -qq --no-install-recommends "${missing[@]}")
   apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null || return
+  "${apt[@]}" --download-only >/dev/null || return
+  # Ctrl-C must not reach dpkg. It would leave packages half installed, and whoever completes them would enable their services.
+  setsid --wait "${apt[@]}" </dev/null >/dev/null || return
 
   for entry in "$@"; do
     is_installed "$entry" || { explain_missing "$entry"; echo "${entry%:*} is installed, but PATH does not lead to its program" >&2; return 1; }
@@ -61,12 +89,15 @@ install_moto() {
   python3 -m venv target/moto && target/moto/bin/pip install --quiet --no-compile 'moto[s3]==5.2.1' flask flask-cors
 }
 
-# The official Kubernetes client for Python, Chromium, and what drives that.
-install_clients() {
-  install_packages python3-venv nodejs:node npm chromium || return 1
-  if ! target/client/bin/python3 -c 'import kubernetes' 2>/dev/null; then
-    python3 -m venv target/client && target/client/bin/pip install --quiet --no-compile 'kubernetes==37.0.2' || return 1
-  fi
+# The official Kubernetes client for Python.
+install_python_client() {
+  target/client/bin/python3 -c 'import kubernetes' 2>/dev/null && return 0
+  python3 -m venv target/client && target/client/bin/pip install --quiet --no-compile 'kubernetes==37.0.2'
+}
+
+# Chromium, and what drives it.
+install_browser() {
+  install_packages nodejs:node npm chromium || return 1
   [ -d target/browser/node_modules/playwright-core ] ||
     npm install --silent --no-audit --no-fund --prefix target/browser playwright-core@1.64.1 >/dev/null
 }
@@ -75,7 +106,7 @@ install_clients() {
 install_current_kubectl() {
   local minor minor_min=34 dir=$PWD/target/kubectl
   export PATH=$dir/bin:$PATH
-  minor=$("${KUBECTL:-kubectl}" version --client -o json 2>/dev/null | jq -r .clientVersion.minor | tr -cd 0-9)
+  minor=$("${KUBECTL:-$(stock_program kubectl)}" version --client -o json 2>/dev/null | jq -r .clientVersion.minor | tr -cd 0-9)
   [ "${minor:-0}" -lt $minor_min ] || return 0
 
   echo "installing kubectl"

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# tests/run.sh - runs all tests. Installs what they need, so run it as root on Debian.
+# tests/run.sh - runs the tests, apart from the machine and from an installed skiff. Installs what they need, so run it as root on Debian.
 #
-#   tests/run.sh                   what CI runs, with an unoptimized binary
+#   tests/run.sh                   unit tests, API tests, the compatibility check, and clusters with containers
+#   tests/run.sh full              that, and then `extra`
+#   tests/run.sh extra             lint, long simulations, power cuts, releases, the dashboard, training, chosen checks and a short soak
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
-#   tests/run.sh lint              rustfmt, clippy, and the linters of other languages
+#   tests/run.sh lint              rustfmt, clippy, the released library, and the linters of other languages
 #   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
-#   tests/run.sh coverage          lists the functions that neither the default tests nor the checks run; takes two hours
+#   tests/run.sh coverage          lists the functions that neither `full` nor the checks run; takes two hours
 #   tests/run.sh release           the end-to-end and client tests with the static, optimized binary
-#   tests/run.sh long              what the default leaves out: checks, 180 rounds of the soak, churn, vm, tutorials; takes hours
+#   tests/run.sh long              what `full` leaves out: checks, 180 rounds of the soak, churn, vm, tutorials; takes hours
 #   tests/run.sh vm [STEP]...      the installation on emulated Debian machines: these steps and what they need, or all, in 90 minutes
 #   tests/run.sh tutorials         the commands of docs/tutorials on emulated machines; with names of pages, only those
 #   tests/run.sh checks [GROUP]... the acceptance checks in tests/cluster/checks
@@ -38,208 +40,115 @@ compgen -G "${CARGO_TARGET_DIR:-target}/debug/incremental/*" >/dev/null || expor
 passed=0 failed=0 skipped=0
 reports=$(mktemp -d)
 trap 'rm -rf "$reports"; give_back_target' EXIT
-# What failed is repeated at the end, since a long log is often cut.
-failures=$reports/failures
+# With a trap, bash waits until the running command has cleaned up.
+trap 'trap - INT; kill -INT $$' INT
+# What failed or was skipped is repeated at the end, since a long log is often cut.
+touch "$reports"/{notices,stages,times}
 
-# Runs a command and adds up the numbers in 'N passed', 'N failed', 'N skipped' and 'N filtered out' of its output.
-count() {
-  local log status
-  log=$(mktemp)
-  say "$*"
-  "$@" 2>&1 | tee "$log"
-  status=${PIPESTATUS[0]}
-  [ "$status" = 0 ] || { echo "FAILED: $*"; causes "$log"; } >>"$failures"
-  # nextest repeats the output of failed tests, with their own counts.
-  if grep -q 'Summary.* run: ' "$log"; then sed -i '/Summary.* run: /!d' "$log"; fi
-  local p f s
-  p=$(number_of passed "$log") f=$(number_of failed "$log") s=$(number_of '(skipped|filtered out)' "$log")
-  [ "$status" = 0 ] || [ "$f" -gt 0 ] || f=1
-  passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
-  rm -f "$log"
+# stage NAME COMMAND...: notes the time of the command, and below it the parts that it has reported.
+stage() {
+  local began=$SECONDS
+  say "$1"
+  "${@:2}"
+  { printf '%4d:%02d  %s\n' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$1"; cat "$reports/stages"; } >>"$reports/times"
+  : >"$reports/stages"
 }
-# The failed tests in a log, and the first lines of their panics.
-causes() {
-  grep -E '^ *FAIL' "$1" | sort -u | head -n 20
-  grep -a -A 6 ' panicked at ' "$1" | cut -c 1-400 | head -n 40
-}
-number_of() { sed 's/\x1b\[[0-9;]*m//g' "$2" | grep -oE "[0-9]+ $1" | awk '{n += $1} END {print n + 0}'; }
-# What did not run, to be repeated at the end.
-notices=()
-notice() { say "SKIPPED: $*"; notices+=("$*"); }
-skip() { notice "$@"; skipped=$((skipped + 1)); }
 finish() {
+  say "the time of each stage; indented ones ran beside each other"
+  cat "$reports/times"
   echo
-  [ ! -e "$failures" ] || cat "$failures"
-  [ ${#notices[@]} = 0 ] || printf 'SKIPPED: %s\n' "${notices[@]}"
+  cat "$reports/notices"
   echo "$passed passed, $failed failed, $skipped skipped"
   exit $((failed > 0))
 }
+fail() { failed=$((failed + 1)); echo "FAILED: $*" >>"$reports/notices"; }
+skip() { skipped=$((skipped + 1)); echo "SKIPPED: $*" >>"$reports/notices"; }
 # Runs a command without which the tests cannot run.
-must() { "$@" || { echo "cannot run the tests: $* has failed" >&2; failed=$((failed + 1)); finish; }; }
+must() { "$@" || { fail "cannot run the tests without: $*"; finish; }; }
 # Runs a command that counts as one test.
-one() { say "$*"; if "$@"; then passed=$((passed + 1)); else failed=$((failed + 1)); echo "FAILED: $*" >>"$failures"; fi; }
+one() { if "$@"; then passed=$((passed + 1)); else fail "$@"; fi; }
+# Runs a command that prints a line 'N passed, N failed, N skipped' at its end.
+count() {
+  local status output p f s
+  exec {output}> >(tee --ignore-interrupts "$reports/log")
+  "$@" >&$output 2>&1 {output}>&-
+  status=$?
+  exec {output}>&-
+  wait $!
 
-# Runs a function in the background, at the priority $1. `collect` waits for it, prints its output and adds its counts.
-declare -A background=()
-in_background() {
-  local name=$2
-  say "$name: started in the background"
-  (
-    renice -n "$1" -p $BASHPID >/dev/null
-    passed=0 failed=0 skipped=0 notices=()
-    "$name"
-    printf '%s\n' "$passed $failed $skipped" "${notices[@]}" >"$reports/$name.counts"
-  ) >"$reports/$name.log" 2>&1 &
-  background[$name]=$!
-}
-collect() {
-  local name=$1 lines=("0 1 0") p f s
-  wait "${background[$name]}"
-  say "$name: its output"
-  cat "$reports/$name.log"
-  # Without counts it has exited early, which is a failure.
-  [ ! -f "$reports/$name.counts" ] || mapfile -t lines <"$reports/$name.counts"
-  read -r p f s <<<"${lines[0]}"
+  read -r p _ f _ s _ < <(grep -aE '^[0-9]+ passed, [0-9]+ failed, [0-9]+ skipped$' "$reports/log" | tail -n 1)
   passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
-  notices+=("${lines[@]:1}")
+  ((status == 0 || f > 0)) || fail "$@"
 }
 
-# Tests to leave out, by a part of their name, because something that they need is missing.
-left_out=()
-requires() {
-  local path=$1
-  shift
-  [ -e "$path" ] || { notice "$* ($path is missing)"; left_out+=("$@"); }
-}
-upstream=${SKIFF_UPSTREAM:-target/upstream}
-# Whoever names the folder asks for these tests, so none is left out then.
-requires_upstream() { [ -n "${SKIFF_UPSTREAM:-}" ] || requires "$upstream/$1" "${@:2}"; }
-find_reference_data() {
-  requires_upstream k8s-1.36 reference_documents_are_served the_builtin_table_matches \
-    reference_objects_round_trip
-  requires_upstream fidelity/cases create_responses_match_upstream column_definitions_match_upstream
-  requires_upstream differential responses_to_changed_objects
-  requires /dev/fuse survive_power_cuts
-}
-
-run_tests() {
-  local name
-  if command -v cargo-nextest >/dev/null; then
-    local filter='all()'
-    for name in "${left_out[@]}"; do filter="$filter - test($name)"; done
-    # Many tests wait for servers and timeouts.
-    cargo nextest run --workspace --no-fail-fast --test-threads $((3 * $(nproc))) "$@" -E "$filter"
-  else
-    local skips=()
-    for name in "${left_out[@]}"; do skips+=(--skip "$name"); done
-    cargo test --workspace --no-fail-fast "$@" -- "${skips[@]}"
-  fi
+# The command also ends if this script is killed.
+isolated() { setpriv --pdeathsig TERM tools/lab/isolate "$@"; }
+runner=(python3 -B tests/runner/main.py)
+suite() {
+  must has_disk_space
+  count isolated "${runner[@]}" "$1" "$reports"
 }
 
 # The shim is outside the workspace.
-shim_target=$(realpath -m "${CARGO_TARGET_DIR:-target}/shim")
-shim_cargo() { CARGO_TARGET_DIR=$shim_target cargo "$1" --manifest-path src/node/shim/Cargo.toml "${@:2}"; }
-build_shim() { count shim_cargo build --quiet --locked --all-targets; }
-shim() {
-  count shim_cargo test --quiet --locked
-  must install_current_kubectl
-  local program=${SKIFF_RUNTIME_SHIM:-$shim_target/debug/containerd-shim-runc-v2}
-  count env SKIFF_BIN="$SKIFF_BINARY" SKIFF_RUNTIME_SHIM="$program" tests/cluster/checks/run node/shim-serves-containers.sh \
-    node/build-from-source-brings-the-shim.sh
-}
-
-# The checks of volume backups and moves that cover most.
-volume_backups() {
-  must install_current_kubectl
-  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run -j 1 backups/bucket-and-token-restore-a-site.sh \
-    backups/volumes-move-between-agents-behind-nat.sh copies/move-and-clone-keep-extended-attributes.sh
-}
-
-# How install.sh prepares a build from source.
-build_set_up() {
-  command -v rustup >/dev/null || { skip "install/build-sets-up-rust.sh needs rustup"; return; }
-  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run install/build-sets-up-rust.sh
-}
-
-# The two checks of automatic certificates that cover most.
-certificates() {
-  must install_current_kubectl
-  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run -j 1 acme/agent-answers-http-01.sh acme/wildcard-by-rfc-2136.sh
-}
+shim_cargo() { CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/shim cargo "$1" --manifest-path src/node/shim/Cargo.toml "${@:2}"; }
+build_shim() { must shim_cargo build --quiet --locked --all-targets; }
+# Isolated commands have no network, and the tests of release.sh read the licences of all crates.
+fetch_crates() { cargo fetch --quiet --locked && shim_cargo fetch --quiet --locked; }
 
 lint() {
-  count cargo fmt --all --check
-  count cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim,skiff-fuzz/targets -- -D warnings
-  count shim_cargo fmt --check
+  must install_packages "${build_packages[@]}" "${lint_packages[@]}"
+  one cargo fmt --all --check
+  one cargo clippy --workspace --quiet --lib --bins --benches --tests --test '*' --features sim,skiff-fuzz/targets -- -D warnings
+  one tests/library/check.sh
+  one shim_cargo fmt --check
   # --locked also fails if its lock file is out of date.
-  count shim_cargo clippy --quiet --locked --all-targets -- -D warnings
+  one shim_cargo clippy --quiet --locked --all-targets -- -D warnings
   one tools/lint/run.sh
 }
 
 # Sets SKIFF_BINARY, unless it is set, to the output of the given command.
 use_binary() {
-  say "building the binary"
-  [ -n "${SKIFF_BINARY:-}" ] || SKIFF_BINARY=$("$@") || { failed=$((failed + 1)); finish; }
+  [ -n "${SKIFF_BINARY:-}" ] || SKIFF_BINARY=$("$@") || { fail "the build"; finish; }
   SKIFF_BINARY=$(realpath "$SKIFF_BINARY")
   export SKIFF_BINARY
 }
-unoptimized() { cargo binary --quiet --locked && echo "${CARGO_TARGET_DIR:-target}/debug/skiff"; }
+unoptimized() { cargo binary --locked && echo "${CARGO_TARGET_DIR:-target}/debug/skiff"; }
 
-# The program as users see it: with containers, stock clients and a browser.
-end_to_end() {
-  # The two halves share nothing, and the first mostly waits.
-  in_background 0 containers
-  clients
-  collect containers
+test_tools() { install_packages "${test_packages[@]}" && install_moto && install_python_client && fetch_crates; }
+# The downloads run beside the compiler. Ctrl-C ends a pipeline, but no background job.
+tools_and_program() { test_tools >&2 | cargo test --locked --workspace --test e2e --test node --no-run; }
+build() {
+  must install_packages "${build_packages[@]}"
+  must tools_and_program
+  use_binary echo "${CARGO_TARGET_DIR:-target}/debug/skiff"
 }
 
-# They are started without cargo, which would wait until another build releases the build directory.
-build_container_tests() {
-  container_tests=$(cargo test --quiet --locked --workspace --test e2e --no-run --message-format json-render-diagnostics |
-    jq -r 'select(.target.name == "e2e").executable') || { failed=$((failed + 1)); finish; }
-}
-build_other_tests() { count cargo test --quiet --locked --workspace --no-run; }
-containers() { count "$container_tests"; }
-
-# Chromium aborts its requests when an interface of the machine changes, and the container tests add and remove some.
-in_own_network() { unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"; }
-
-clients() {
-  one env TRAIN_PERCENT=10 sh benches/train.sh "$SKIFF_BINARY"
-  count target/client/bin/python3 tests/api/clients/python.py
-
-  local manifests=$upstream/manifests.tar.xz
-  if [ -e "$manifests" ] || [ -n "${SKIFF_UPSTREAM:-}" ]; then
-    count target/client/bin/python3 tests/api/clients/manifests.py "$manifests"
-  else
-    skip "tests/api/clients/manifests.py needs $manifests"
-  fi
-
-  count in_own_network node tests/api/clients/dashboard.mjs target/browser
-}
-
-# What only running the tests needs, not building them.
-test_tools() {
-  must install_packages "${test_packages[@]}" "${acme_packages[@]}" "${lint_packages[@]}"
-  must install_moto
-  must install_clients
-  # The tests of release.sh read the licences of all crates, without a network.
-  must cargo fetch --quiet --locked
-  must shim_cargo fetch --quiet --locked
+extra_tests() {
+  must install_packages "${acme_packages[@]}"
+  must install_browser
+  must install_current_kubectl
+  suite extra
 }
 
 checks() {
+  local targets=("$@") chosen
+  [ "${targets[0]:-}" != -j ] || targets=("${targets[@]:2}")
+  [ "${targets[0]:-}" != --share ] || targets=("${targets[@]:3}")
+  chosen=${targets[*]:-pressure dashboard acme copies}
+
   must install_current_kubectl
   must install_moto
-  if [ $# = 0 ] || [[ $* = *pressure* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages crun; fi
-  if [ $# = 0 ] || [[ $* = *node* || $* = *pressure* || $* =~ ^-j\ [0-9]+$ ]]; then must has_rust; build_shim; fi
-  if [ $# = 0 ] || [[ $* = *dashboard* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages chromium; fi
-  if [ $# = 0 ] || [[ $* = *acme* || $* =~ ^-j\ [0-9]+$ ]]; then must install_packages "${acme_packages[@]}"; fi
-  if [ $# = 0 ] || [[ $* = *copies* || $* =~ ^-j\ [0-9]+$ ]]; then
+  if [[ $chosen = *pressure* ]]; then must install_packages crun; fi
+  if [[ $chosen = *node* || $chosen = *pressure* ]]; then must has_rust; build_shim; fi
+  if [[ $chosen = *dashboard* ]]; then must install_packages chromium; fi
+  if [[ $chosen = *acme* ]]; then must install_packages "${acme_packages[@]}"; fi
+  if [[ $chosen = *copies* ]]; then
     must install_packages "${copies_packages[@]}"
     must install_helm
   fi
-  count env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
+  must has_disk_space
+  count isolated env SKIFF_BIN="$SKIFF_BINARY" tests/cluster/checks/run "$@"
+  grep -aE '^(WRONG|BROKEN|skip) ' "$reports/log" >>"$reports/notices"
 }
 
 is_step() { grep -qF "step(\"$1\"," tests/machine/scenarios.rs || { echo "tests/machine/scenarios.rs has no step '$1'" >&2; false; }; }
@@ -251,7 +160,16 @@ machines() {
     must fetch_runtime
     must shim_cargo fetch --quiet --locked
   fi
-  count cargo test --quiet --locked --test vm -- "$@"
+  local command=(cargo test --quiet --locked --test vm -- "$@")
+  # The caller's machines are outside of any isolation.
+  if [ -n "${SKIFF_VM_FROM:-}" ]; then count "${command[@]}"; return; fi
+
+  local image
+  image=$(tools/vm.sh dir)
+  must tools/vm.sh prepare
+  # The disks go with the isolation. Some steps download packages for their machines.
+  count isolated --network host sh -ec 'export SKIFF_VM_DIR=$(mktemp -d)
+    ln -s "$0/base.img" "$0/kernel" "$0/initrd" "$0/key" "$SKIFF_VM_DIR"; exec "$@"' "$(realpath "$image")" "${command[@]}"
 }
 
 tutorials() {
@@ -261,10 +179,10 @@ tutorials() {
   for page in "$@"; do one tests/machine/tutorials/run.sh "docs/tutorials/$(basename "$page" .md).md"; done
 }
 
+# It runs alone, since a machine that stalls for seconds is a fault that the test does not know of.
 short_soak() {
-  one tests/cluster/soak/test_rules.py
   if [ -e /dev/loop-control ]; then
-    one env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
+    one isolated env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
   else
     skip "tests/cluster/soak needs loop devices"
   fi
@@ -277,53 +195,23 @@ has_disk_space() {
   [ $((free * 100)) -gt $((size * 5)) ] || { echo "less than 5 % of the disk of ${TMPDIR:-/tmp} is free: make room" >&2; false; }
 }
 
-# $1 is a function that runs beside the unit tests.
-default_suite() {
-  must install_packages "${build_packages[@]}"
-  find_reference_data
-  in_background 0 test_tools
-  say "building the program"
-  build_container_tests
-  use_binary echo "${CARGO_TARGET_DIR:-target}/debug/skiff"
-  collect test_tools
-  [ $failed = 0 ] || finish
-  must has_disk_space
-
-  # Tests mostly wait, so the compiler gets the time that they leave idle.
-  in_background 19 build_other_tests
-  in_background 19 build_shim
-  end_to_end
-  one tests/compat/check.py "$SKIFF_BINARY"
-  one env --chdir tests/upstream python3 -B -m unittest comparison.test_frame comparison.test_judge
-  collect build_other_tests
-  must has_disk_space
-  in_background 19 "$1"
-  count run_tests
-  collect "$1"
-  collect build_shim
-  shim
-  build_set_up
-  volume_backups
-  certificates
-  # Last, since a machine that stalls for seconds is a fault that the test does not know of.
-  short_soak
-}
-
 coverage() {
   # shellcheck source=tests/coverage/profiles.sh
   . tests/coverage/profiles.sh
   must install_packages "${build_packages[@]}" "llvm-$llvm_version:llvm-cov-$llvm_version" binutils:readelf
   must instrument_builds
-  shim_target=$CARGO_TARGET_DIR/shim
   say "the counts are in $profiles until the report has been printed"
 
   unset SKIFF_BINARY
   use_binary unoptimized
   build_shim
-  export SKIFF_RUNTIME_SHIM=$shim_target/debug/containerd-shim-runc-v2
+  export SKIFF_RUNTIME_SHIM=$CARGO_TARGET_DIR/shim/debug/containerd-shim-runc-v2
   must share_profile "$SKIFF_BINARY"
 
-  default_suite true
+  build
+  suite default
+  extra_tests
+  short_soak
   checks -j $((2 * $(nproc)))
   must tests/coverage/report.py "$profiles" "$CARGO_TARGET_DIR"
   rm -rf "$profiles"
@@ -336,45 +224,44 @@ is_root() {
   [ "$(id -u)" = 0 ] || { echo "these tests start containers, and so need root: use sudo, or run 'tests/run.sh quick'" >&2; false; }
 }
 
-case ${1:-all} in all | coverage | shim | release | vm | long | tutorials | checks | soak | churn) must is_root ;; esac
+case ${1:-all} in all | full | extra | coverage | shim | release | vm | long | tutorials | checks | soak | churn) must is_root ;; esac
 # These need no compiler if they are given a binary.
 [[ ${SKIFF_BINARY:-} && ${1:-} =~ ^(checks|soak|churn|tutorials)$ ]] || must has_rust
 
 case ${1:-all} in
-all)
-  default_suite lint ;;
+all | full | extra)
+  stage "tools and build" build
+  [ "${1:-}" = extra ] || stage tests suite default
+  if [ "${1:-all}" != all ]; then
+    stage lint lint
+    stage "extra tests" extra_tests
+    stage soak short_soak
+  fi ;;
 coverage)
-  coverage ;;
+  stage coverage coverage ;;
 quick)
   must install_packages "${build_packages[@]}" "${quick_packages[@]}"
-  find_reference_data
-  count cargo fmt --all --check
-  # Simulations, bulk data, and tests that wait for real timeouts.
-  left_out+=(responses_to_changed_objects {seeds,disk,etcd,refusals}_tests:: disk::tests:: tests::{chaos,cluster,etcd} s3::tests::
-    sealed::tests:: certificate_manager::tests:: join::tests:: a_stuck_writer deep_directory_trees the_etcd_backend)
-  # These need root.
-  left_out+=(mounted_tests::)
-  count run_tests --lib --test tidy --test roundtrip --test schemagen ;;
+  must cargo fetch --quiet --locked
+  # These tests start no server, so they may also run where a user can make no namespaces.
+  if isolated true 2>/dev/null; then runner=(isolated "${runner[@]}"); fi
+  stage "quick tests" count "${runner[@]}" quick "$reports" ;;
 lint)
-  must install_packages "${build_packages[@]}" "${lint_packages[@]}"
-  lint ;;
+  stage lint lint ;;
 shim)
-  must install_packages "${build_packages[@]}" "${test_packages[@]}"
-  use_binary unoptimized
-  build_shim
-  shim ;;
+  stage "tools and build" build
+  must install_current_kubectl
+  stage tests suite shim ;;
 release)
-  must install_packages "${build_packages[@]}" "${test_packages[@]}"
-  must install_clients
-  use_binary ./install.sh build
-  build_container_tests
-  end_to_end ;;
+  stage "optimized build" use_binary ./install.sh build
+  stage "tools and build" build
+  must install_browser
+  stage tests suite release ;;
 vm)
   # Before a build of many minutes.
   for step in "${@:2}"; do must is_step "$step"; done
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
-  machines "${@:2}" ;;
+  stage machines machines "${@:2}" ;;
 long)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
@@ -389,15 +276,15 @@ long)
 tutorials)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary ./install.sh build
-  tutorials "${@:2}" ;;
+  stage tutorials tutorials "${@:2}" ;;
 checks)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary unoptimized
-  checks "${@:2}" ;;
+  stage checks checks "${@:2}" ;;
 soak | churn)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary unoptimized
-  one "tests/cluster/soak/$1.py" "${@:2}" ;;
+  stage "$1" one "tests/cluster/soak/$1.py" "${@:2}" ;;
 *)
   echo "unknown argument '$1'; see the top of $0" >&2
   exit 2 ;;

@@ -1,4 +1,4 @@
-# Runs all acceptance checks, of which the workflow for pull requests has only a few.
+# Runs all acceptance checks, of which the workflow for pull requests runs a share.
 name: acceptance checks
 on:
   schedule:

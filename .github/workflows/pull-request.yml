@@ -15,7 +15,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces, mount file systems and run containers, whose overlays need a real file system.
-      options: --privileged --init --volume /tmp
+      options: --privileged --init --volume /tmp --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
       - name: Install the tools
@@ -23,7 +23,7 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends nodejs npm python3-venv fuse3
           rustup component add clippy rustfmt
-      - uses: taiki-e/install-action@nextest
+      - uses: azure/setup-helm@v4
       - run: .ci/run
   dependencies:
     runs-on: ubuntu-latest

@@ -18,6 +18,8 @@ use std::sync::LazyLock;
 /// The absolute path of the program under test: `SKIFF_BINARY`, or else this build.
 pub fn binary() -> &'static str {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
+        // A server would read the machine's configuration, and so could join its cluster or write to its bucket.
+        assert!(env::var_os("LAB_ISOLATED").is_some(), "start this test with cargo, or under tools/lab/isolate");
         let path = match env::var_os("SKIFF_BINARY").or_else(|| env::var_os("CARGO_BIN_EXE_skiff")) {
             Some(named) => PathBuf::from(named),
             // Started without cargo. Tests are in `deps`, beside the program.

@@ -28,6 +28,7 @@ async function freePort() {
 
 /** Starts both, calls `use`, and stops them. `url` signs in as the administrator. */
 export async function withDashboard(use) {
+  if (!process.env.LAB_ISOLATED) throw new Error("this starts a server: run it under tools/lab/isolate");
   const { chromium } = createRequire(join(resolve(process.argv[2]), "package.json"))("playwright-core");
   const binary = resolve(process.env.SKIFF_BINARY);
   const folder = mkdtempSync(join(tmpdir(), "skiff-dashboard-"));

@@ -7,9 +7,13 @@ import subprocess
 import tempfile
 import time
 
+from isolated import restart_isolated
 from kubernetes import config
 
 TIMEOUT_SECS = 60
+
+# Every script that imports this module starts a server.
+restart_isolated()
 
 
 def until(what, holds):

@@ -1,6 +1,6 @@
 """Migrates a cluster that Kubernetes' own programs created, and compares every object.
 
-    SKIFF_BINARY=target/release/skiff unshare --net python3 tests/api/migrate/upstream.py WORK_DIR [MANIFEST...]
+    SKIFF_BINARY=target/release/skiff tools/lab/isolate --network loopback python3 tests/api/migrate/upstream.py WORK_DIR [MANIFEST...]
 
 Needs root, PyYAML, kubeadm, kube-apiserver, kube-controller-manager, kubectl, etcd and etcdctl. A second run reuses the
 cluster in WORK_DIR. With SKIFF_KINE=PROGRAM, kube-apiserver writes to that kine with SQLite instead of etcd.

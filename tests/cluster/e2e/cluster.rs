@@ -1,7 +1,6 @@
 //! One running skiff, and kubectl pointed at it.
 
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
@@ -15,28 +14,8 @@ use skiff_harness::{binary, require_root};
 
 pub const IMAGE_TWO: &str = "skiff.test/busybox:2";
 
-const DIR_PREFIX: &str = "skiff-e2e-";
-
-/// Removes the clusters of runs that were killed. Their bridges keep the routes to pods and Services, so that the machine
-/// would not reach those of a new cluster.
-fn remove_abandoned_clusters() {
-    for entry in fs::read_dir(std::env::temp_dir()).unwrap().flatten() {
-        let dir = entry.path();
-        let is_ours = entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)
-            && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == 0);
-        if is_ours && File::open(&dir).is_ok_and(|opened| opened.try_lock().is_ok()) {
-            println!("removing the cluster of an interrupted run in {}", dir.display());
-            let data_dir = dir.join("data");
-            assert!(!data_dir.exists() || node::kill_all(&data_dir, Command::new("sh")), "killall failed");
-            fs::remove_dir_all(&dir).unwrap();
-        }
-    }
-}
-
 pub struct Cluster {
     dir: tempfile::TempDir,
-    /// Tells other runs that `dir` is in use.
-    _lock: File,
     server: Option<Process>,
     kubectl: String,
     namespace: String,
@@ -45,13 +24,10 @@ pub struct Cluster {
 impl Cluster {
     pub fn start() -> Self {
         require_root();
-        remove_abandoned_clusters();
-        let dir = tempfile::Builder::new().prefix(DIR_PREFIX).tempdir().unwrap();
-        let lock = File::open(dir.path()).unwrap();
-        lock.lock().unwrap();
+        let dir = tempfile::tempdir().unwrap();
 
         let kubectl = std::env::var("KUBECTL").unwrap_or_else(|_| "kubectl".into());
-        let mut cluster = Self { dir, _lock: lock, server: None, kubectl, namespace: "default".into() };
+        let mut cluster = Self { dir, server: None, kubectl, namespace: "default".into() };
         cluster.launch();
         cluster.wait("the node to be Ready", |cluster| {
             cluster.try_kubectl("get nodes -o jsonpath={.items[*].status.conditions[?(@.type=='Ready')].status}")
@@ -69,8 +45,7 @@ impl Cluster {
             .arg("--data-dir")
             .arg(self.data_dir())
             .arg("--write-kubeconfig")
-            .arg(self.kubeconfig())
-            .env_remove("KUBECONFIG");
+            .arg(self.kubeconfig());
         self.server = Some(Process::logged(&mut command, &self.log()));
     }
 

@@ -39,7 +39,7 @@ class Topology:
 def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
     """Adds the options that all runs have."""
     parser.add_argument("--binary", type=Path, default=os.environ.get("SKIFF_BINARY"), help="default: $SKIFF_BINARY")
-    parser.add_argument("--out", type=Path, help="a new directory for logs; default: a temporary one, kept after a violation")
+    parser.add_argument("--out", type=Path, help="a new directory for logs; default: one in /var/tmp, kept after a violation")
     options = parser.parse_args()
     if not options.binary:
         parser.error("set SKIFF_BINARY or --binary")
@@ -55,7 +55,7 @@ class Cluster:
         self.topology = topology
         self.scratch = scratch
         self.keeps_logs = out is not None
-        self.out = (out or Path(tempfile.mkdtemp(prefix="soak-logs-"))).resolve()
+        self.out = (out or Path(tempfile.mkdtemp(prefix="soak-logs-", dir="/var/tmp"))).resolve()
         self.out.mkdir(parents=True, exist_ok=True)
         # All hosts share it, and no power cut touches it.
         self.ledger = scratch / "ledger"

@@ -14,14 +14,13 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+from isolated import restart_isolated
+
 # What a request to a broken cluster may raise. Anything else is a bug of the test.
 FAILURES = (OSError, http.client.HTTPException, ValueError, subprocess.TimeoutExpired)
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-CLONE_NEWNS = 0x00020000
-CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
-PR_SET_PDEATHSIG = 1
 
 
 def timestamp() -> str:
@@ -109,43 +108,25 @@ def network_of(pid: int) -> Iterator[None]:
 
 
 def isolated(main: Callable[[Path], int]) -> int:
-    """Runs `main` with a scratch directory, as process 1 of new PID, mount and network namespaces.
-
-    It can neither signal nor reach anything else, and the kernel removes its processes, mounts and links however it ends.
-    """
-    with tempfile.TemporaryDirectory(prefix="soak-", dir="/tmp") as scratch:
-        libc("unshare", CLONE_NEWPID)
-        child = os.fork()
-        if child == 0:
-            status = 1
-            try:
-                enter_namespaces(scratch)
-                status = main(Path(scratch))
-            except BaseException:
-                traceback.print_exc()
-            finally:
-                os._exit(status)
-
-        print(f"to look inside: nsenter -t {child} -m -n -p kubectl --kubeconfig {scratch}/kubeconfig get pods", flush=True)
-        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-            signal.signal(number, lambda *_: send(signal.SIGTERM, [child]))
-        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-
-
-def enter_namespaces(scratch: str) -> None:
-    libc("prctl", PR_SET_PDEATHSIG, signal.SIGTERM)
+    """Runs `main` under tools/lab/isolate, with a scratch directory in memory."""
+    restart_isolated("loopback")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     # Ctrl-C must not reach the hosts before their logs are saved.
     os.setpgid(0, 0)
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
-    libc("unshare", CLONE_NEWNS | CLONE_NEWNET)
-    run("mount", "--make-rprivate", "/")
-    run("mount", "-t", "proc", "proc", "/proc")
-    for path in "/run", scratch:
-        run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", path)
+    scratch = tempfile.mkdtemp(prefix="soak-")
+    run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", scratch)
+    init = os.environ["LAB_ISOLATED"]
+    print(f"to look inside: nsenter -t {init} -m -n -p kubectl --kubeconfig {scratch}/kubeconfig get pods", flush=True)
+    os.environ["RUST_BACKTRACE"] = "1"
+    # A host may run a release that does not know the shim.
+    os.environ.pop("SKIFF_RUNTIME_SHIM", None)
 
-    # skiff takes settings from variables.
-    for name in os.environ.keys() - {"PATH", "_RJEM_MALLOC_CONF", "SKIFF_LOG_LEVEL"}:
-        del os.environ[name]
-    os.environ.update(HOME=scratch, RUST_BACKTRACE="1")
+    status = 1
+    try:
+        status = main(Path(scratch))
+    except BaseException:
+        traceback.print_exc()
+    # The threads that send traffic must not hold up the exit.
+    os._exit(status)

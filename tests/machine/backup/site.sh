@@ -48,7 +48,7 @@ end_trial() {
   [ $result != 0 ] || return
   on_vm 'journalctl --no-pager -u skiff -n 60'
   [ -n "${KEEP_SECS:-}" ] || return
-  say "until $D/done exists: nsenter -m -t $$ env SKIFF_VM_DIR=$D/vm $SOURCES/tools/vm.sh sh 1"
+  say "until $D/done exists: nsenter -m -t $LAB_ISOLATED env SKIFF_VM_DIR=$D/vm $SOURCES/tools/vm.sh sh 1"
   within $KEEP_SECS test -e $D/done
 }
 

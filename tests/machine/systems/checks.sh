@@ -31,4 +31,4 @@ vm 1 put "$shim" /root/target/shim/debug/containerd-shim-runc-v2
 # An emulated processor needs seconds to start the stock kubectl, so the checks get skiff's. Each look takes the processor from
 # what a check waits for, so they are rarer.
 on 1 'ln -s skiff /usr/local/bin/kubectl'
-on 1 "SKIFF_BIN=/usr/local/bin/skiff CHECK_SLOWDOWN=8 LAB_POLL_SECS=6 tests/cluster/checks/run -j $jobs $*"
+on 1 "SKIFF_BIN=/usr/local/bin/skiff CHECK_OWNS_MACHINE=1 CHECK_SLOWDOWN=8 LAB_POLL_SECS=6 tests/cluster/checks/run -j $jobs $*"

@@ -68,8 +68,6 @@ class Part:
     accepted: list[Accepted] = field(default_factory=list)
     # Simpler setups of a scenario, for shrinking. Its steps are left out without the part's help.
     simpler_setups: Callable[[Json], Iterable[Json]] = lambda setup: []
-    # Runs outside of the namespaces after each play, with the same folder: for what outlives them, such as cgroups.
-    clean_up: Callable[[Path], None] = lambda folder: None
 
 
 def load_part(name: str) -> Part:

@@ -14,15 +14,12 @@ from .cluster import ADDRESS
 from .part import Json, Scenario, Side, load_part
 
 PACKAGE = Path(__file__).parent
-# The namespaces end all processes and mounts, and have no route to anything. Upstream's kubelet would change kernel parameters.
-ISOLATED = f"""
-    ip link set lo up && ip link add lan type bridge && ip address add {ADDRESS}/24 dev lan && ip link set lan up &&
-    ip route add default via 192.0.2.254 &&
-    for dir in /run /var/lib /var/log; do mount -t tmpfs none $dir || exit; done &&
-    for dir in /proc/sys/vm /proc/sys/kernel; do mount -o bind,ro $dir $dir || exit; done &&
-    mount --make-rshared / && "$@"
+SET_UP = f"""
+    ip link add lan type bridge && ip address add {ADDRESS}/24 dev lan && ip link set lan up &&
+    ip route add default via 192.0.2.254 && mount --make-rshared / && exec "$@"
 """
-UNSHARE = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-c", ISOLATED, "sh"]
+ISOLATE = PACKAGE.resolve().parents[2] / "tools/lab/isolate"
+ISOLATED = ["setpriv", "--pdeathsig", "TERM", str(ISOLATE), "--network=loopback", "sh", "-c", SET_UP, "sh"]
 
 
 class Player:
@@ -52,7 +49,7 @@ class Player:
             except KeyboardInterrupt:
                 theirs.cancel()
                 for process in self.plays:
-                    process.kill()
+                    process.terminate()
                 raise
 
         for scenario in scenarios:
@@ -95,10 +92,9 @@ class Player:
         (folder / "order.json").write_text(json.dumps(order))
 
         began = time.monotonic()
-        process = subprocess.Popen([*UNSHARE, sys.executable, "-m", "comparison.isolated", str(folder)], cwd=PACKAGE.parent)
+        process = subprocess.Popen([*ISOLATED, sys.executable, "-m", "comparison.isolated", str(folder)], cwd=PACKAGE.parent)
         self.plays.append(process)
         status = process.wait()
-        self.part.clean_up(folder / "play")
         if status != 0:
             sys.exit(f"{self.name}: the play failed; its logs are in {folder}")
         print(f"  {label}: played {len(scenarios)} in {time.monotonic() - began:.0f} s", flush=True)

@@ -6,7 +6,7 @@
 # place of the packaged ones.
 set -euo pipefail
 [ $# -ge 3 ] || { echo "usage: $0 BINARY SUITE ECHO [FLAG]..." >&2; exit 2; }
-[ "$1" = isolated ] || exec unshare --net bash "$0" isolated "$@"
+[ "$1" = isolated ] || exec "$(dirname "$0")/../../../tools/lab/isolate" --network loopback bash "$0" isolated "$@"
 binary=$(realpath "$2") suite=$(realpath "$3") echo=$4 server=
 shift 4
 dir=$(mktemp -d -t skiff-gateway-XXXXXX)

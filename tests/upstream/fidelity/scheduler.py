@@ -27,6 +27,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from isolated import restart_isolated
+
 Json = dict[str, Any]
 # By pod, plugin and node.
 Scores = dict[str, dict[str, dict[str, int]]]
@@ -393,6 +395,7 @@ def main() -> int:
     parser.add_argument("--clusters", type=int, default=5)
     parser.add_argument("--pods", type=int, default=120, help="for each cluster")
     args = parser.parse_args()
+    restart_isolated()
     # So that the servers are stopped too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 

@@ -3,7 +3,7 @@
 # build to the machine. Stand-ins take the place of the compilers and of build.sh.
 . "$CHECKS/lib.sh"
 sources=$(realpath "$CHECKS/../../..")
-rustup=$(command -v rustup) && command -v sudo >/dev/null || broken "this check needs rustup and sudo"
+rustup=$(command -v rustup) && command -v sudo >/dev/null || skipped "this check needs rustup and sudo"
 required=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$sources/Cargo.toml")
 platform=$(uname -m)-unknown-linux-gnu
 clone="$D/home/a clone" mirror=http://198.18.0.254:8000

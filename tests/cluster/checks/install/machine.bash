@@ -15,6 +15,8 @@ machine() {
   cat "$here/inside.bash" - >$root/script
   timeout -s KILL 280 unshare --mount --net --pid --ipc --uts --fork --kill-child bash -ec '
     mount --make-rprivate /; mount --bind $0 $0; cd $0; mount -t proc proc proc
+    # A kubelet with the default data directory would set the parameters of the real kernel.
+    for parameters in proc/sys/{kernel,vm}; do mount -o bind,ro $parameters $parameters; done
     for device in null zero random urandom; do touch dev/$device; mount --bind /dev/$device dev/$device; done
     counts=dev/shm/skiff-coverage   # of `tests/run.sh coverage`
     if [ -d /$counts ]; then mkdir -p $counts; mount --bind /$counts $counts; fi

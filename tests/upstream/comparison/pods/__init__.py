@@ -12,7 +12,7 @@ from . import observe
 from .accepted import ACCEPTED
 from .generate import scenario
 from .life import Life
-from .node import Node, Restarts, remove_cgroups
+from .node import Node, Restarts
 from .stage import Stage, answer_in_background
 
 PODS_AT_ONCE = 60
@@ -94,4 +94,4 @@ def simpler_setups(setup: Json) -> Iterator[Json]:
             yield simpler
 
 
-PART = Part(count=1000, generate=generate, play=play, accepted=ACCEPTED, simpler_setups=simpler_setups, clean_up=remove_cgroups)
+PART = Part(count=1000, generate=generate, play=play, accepted=ACCEPTED, simpler_setups=simpler_setups)

@@ -247,9 +247,3 @@ def cgroup_names(folder: Path) -> list[str]:
 
 def hierarchies() -> list[Path]:
     return [CGROUPS] if (CGROUPS / "cgroup.controllers").exists() else [path for path in CGROUPS.iterdir() if not path.is_symlink()]
-
-
-def remove_cgroups(folder: Path) -> None:
-    for hierarchy, name in itertools.product(hierarchies(), cgroup_names(folder)):
-        for path, _, _ in os.walk(hierarchy / name, topdown=False):
-            os.rmdir(path)

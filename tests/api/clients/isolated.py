@@ -1,0 +1,1 @@
+../../../tools/lab/isolated.py
