@@ -3,28 +3,40 @@
 #
 #   root      makes the root, the user and the clone
 #   install   `sudo ./install.sh`, without starting the service; Rust comes from a mirror of this machine's toolchain
-#   cluster   `sudo ./install.sh` again, in a network of its own; a pod must answer through its Service
+#   cluster   `sudo ./install.sh` again; an application must answer through its Ingress
 #   quick     `tests/run.sh quick` as the user, with only the packages that it asks for
-#   tests     `sudo tests/run.sh`
+#   tests     `sudo tests/run.sh` beside that cluster, once whole and once interrupted; beside.sh is the judge
 #
-# Without stages it runs all, which takes over an hour. It needs root, mmdebstrap, rustup and busybox-static, and leaves DIR for
-# inspection. SKIFF_CLONE_SUITE (trixie) is the Debian release.
+# Without stages it runs all, which takes about an hour. It needs root, mmdebstrap, slirp4netns, rustup and busybox-static, and leaves
+# DIR for inspection. SKIFF_CLONE_SUITE (trixie) is the Debian release.
 set -euo pipefail
 [ $# -ge 1 ] || { sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' "$0"; exit 2; }
 sources=$(realpath "$(dirname "$0")/../..")
 root=$(realpath -m "$1")
 shift
 
-# inside [OPTION OF UNSHARE]... SCRIPT: runs the script as root in the new root, with mounts and processes of its own.
+# Gives the command a network of its own, with an uplink for downloads.
+with_uplink() {
+  unshare --net sleep infinity &
+  local holder=$!
+  while [ /proc/$holder/ns/net -ef /proc/self/ns/net ]; do sleep 0.1; done
+  read -r -n 1 < <(slirp4netns --configure --disable-host-loopback --ready-fd 3 $holder eth0 3>&1 >/dev/null 2>&1)
+  nsenter --target $holder --net "$@"
+}
+export -f with_uplink
+
+# inside SCRIPT: runs the script as root in the new root. The cluster and the tests share that machine's one network.
 inside() {
   # shellcheck disable=SC2016 # The inner shell expands them.
-  unshare --mount --pid --fork --kill-child "${@:1:$#-1}" bash -ec '
-    mount --make-rprivate /; mount --bind "$0" "$0"; cd "$0"
-    mount -t proc proc proc; mount --rbind /sys sys; mount --rbind /dev dev; mount -t tmpfs run run
-    cp /etc/resolv.conf /etc/hosts etc/; echo "127.0.1.1 $(hostname)" >>etc/hosts
+  "$sources/tools/lab/isolate" --network host bash -ec 'with_uplink "$@"' - unshare --mount bash -ec '
+    mount --bind "$0" "$0"; cd "$0"
+    mount --rbind /proc proc; mount -t sysfs sys sys; mount --rbind /sys/fs/cgroup sys/fs/cgroup
+    mount --rbind /dev dev; mount -t tmpfs -o mode=755 run run
+    # A user namespace may mount /proc only if one is mounted whole.
+    mkdir run/proc; mount -t proc proc run/proc
+    echo "nameserver 10.0.2.3" >etc/resolv.conf; cp /etc/hosts etc/; echo "127.0.1.1 $(hostname)" >>etc/hosts
     mkdir -p old; pivot_root . old; cd /; umount -l /old; mount --make-rshared /
-    # Process 1 has to reap the orphans of containers.
-    env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -ec "$1" & wait $!' "$root" "${!#}"
+    exec env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -ec "$1"' "$root" "$1"
 }
 
 # Prints the shell code that runs the command $1 as the user in the clone.
@@ -35,6 +47,7 @@ make_root() {
   mmdebstrap --quiet --variant=minbase --include=sudo,git "${SKIFF_CLONE_SUITE:-trixie}" "$root"
   # A proxy of this machine may have an authority of its own.
   [ ! -d /usr/local/share/ca-certificates ] || cp -r /usr/local/share/ca-certificates "$root/usr/local/share/"
+  echo NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt >>"$root/etc/environment"
   git -C "$sources" bundle create --quiet "$root/srv/skiff.bundle" HEAD
   version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$sources/Cargo.toml")
   "$sources/tools/lab/rust_mirror.py" "$(rustc --print sysroot)" "$(command -v rustup)" "$version" "$root/srv/rust"
@@ -47,23 +60,24 @@ install() {
   time inside "$(as_user 'sudo RUSTUP_DIST_SERVER=file:///srv/rust SKIFF_INSTALL_SKIP_START=true ./install.sh')"
 }
 
-cluster() {
-  "$sources/tools/lab/mkimage" busybox:lab "$root/srv/busybox.tar" >/dev/null
-  cp "$(command -v busybox)" "$root/srv/"
-  # shellcheck disable=SC2016 # The inner shell expands them.
-  inside --net --uts 'ip="/srv/busybox ip"; $ip link set lo up; $ip link add eth0 type veth; $ip link set eth0 up; $ip link set veth0 up
-    $ip address add 198.18.0.1/24 dev eth0; $ip route add default via 198.18.0.254
-    trap "skiff uninstall </dev/null" EXIT
+# with_cluster SCRIPT: runs the script in the clone, while an installed cluster serves an application.
+with_cluster() {
+  "$sources/tools/lab/mkimage" skiff.test/busybox:1 "$root/srv/busybox.tar" >/dev/null
+  inside 'cd /home/user/skiff
+    trap "skiff uninstall </dev/null; rm -rf /srv/backups" EXIT
+    tests/machine/beside.sh configure
     '"$(as_user 'sudo ./install.sh')"'
     install -D /srv/busybox.tar /var/lib/skiff/agent/images/busybox.tar
-    export KUBECONFIG=/etc/skiff/skiff.yaml
-    kubectl create deployment web --image busybox:lab -- sh -c "echo hello >/www/index.html; exec httpd -f -h /www"
-    kubectl expose deployment web --port 80
-    kubectl rollout status deployment web --timeout 120s
-    address=$(kubectl get service web -o jsonpath={.spec.clusterIP})
-    curl -fsS --retry 10 --retry-all-errors "http://$address" | grep -x hello
-    ls -l /proc/[0-9]*/exe 2>/dev/null | grep /var/lib/skiff/agent/shim/
-    skiff status'
+    tests/machine/beside.sh deploy
+    '"$1"
+}
+
+cluster() { with_cluster 'ls -l /proc/[0-9]*/exe 2>/dev/null | grep /var/lib/skiff/agent/shim/; skiff status'; }
+
+tests() {
+  # su would start a session of its own, which the Ctrl-C does not reach.
+  local command='setpriv --reuid user --regid user --init-groups sudo tests/run.sh'
+  with_cluster "time tests/machine/beside.sh run $command; tests/machine/beside.sh interrupt $command; skiff status"
 }
 
 quick() {
@@ -75,13 +89,12 @@ quick() {
   inside "$(as_user "sudo apt-get install -y -qq --no-install-recommends $missing >/dev/null && tests/run.sh quick")"
 }
 
-[ $# != 0 ] || set -- root install cluster quick tests
+[ $# != 0 ] || set -- root install cluster tests quick
 for stage in "$@"; do
   echo "== $stage"
   case $stage in
   root) make_root ;;
-  install | cluster | quick) "$stage" ;;
-  tests) time inside "$(as_user 'sudo tests/run.sh')" ;;
+  install | cluster | tests | quick) "$stage" ;;
   *) echo "unknown stage '$stage'" >&2; exit 2 ;;
   esac
 done
