@@ -23,6 +23,7 @@ use skiff_config::AgentConfig;
 use skiff_config::addresses;
 use skiff_config::components::COREDNS;
 use skiff_host::notify;
+use skiff_host::ranges::{Cluster, Reservation};
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_network::policy;
 use skiff_object::kind::{ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE};
@@ -43,8 +44,9 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     super::full_disk::manage_reserve(&root, &config.data_dir);
     let _running = quarantine::open(&root, &config.data_dir.join(super::data_dir::CRASHES));
     let mut signals = Signals::listen()?;
+    let mut ranges = Reservation::default();
     let node = tokio::select! {
-        started = start(&root, &config) => started?,
+        started = start(&root, &config, &mut ranges) => started?,
         () = signals.next() => return Ok(()),
     };
     notify::ready();
@@ -58,12 +60,13 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     }
 }
 
-async fn start(root: &Scope, config: &Arc<AgentConfig>) -> Result<Arc<Shutdown>> {
+async fn start(root: &Scope, config: &Arc<AgentConfig>, ranges: &mut Reservation) -> Result<Arc<Shutdown>> {
     super::runtime::prepare(&config.data_dir, &config.node).await?;
     let clock = SystemClock::shared();
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
     addresses::remember(root, &config.node, &config.data_dir.join("agent"));
     let joined = join::agent::join(config).await?;
+    ranges.take(&config.data_dir, &joined.network, Cluster::Existing).await?;
     let pool = joined.credentials.backend.clone();
     let node_user = User::named(&node_client(&config.node.name).common_name, &[]);
     let storage = join::agent::offline_storage(config).unwrap_or_else(|error| {

@@ -26,6 +26,7 @@ mod overrides;
 mod ownership;
 mod processes;
 mod quoting;
+pub mod ranges;
 mod request;
 mod rollback;
 mod server;

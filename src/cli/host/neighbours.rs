@@ -9,6 +9,8 @@ use skiff_config::DATA_DIR;
 
 /// The directory of most kubelets. A node with the default data directory makes it a link, if it does not exist.
 pub const KUBELET_DIR: &str = "/var/lib/kubelet";
+/// `/sys/class/net` may show another namespace.
+const LINKS: &str = "/proc/net/dev";
 
 pub fn is_kubelet_dir_linked() -> bool {
     let own_targets = [Path::new("skiff/agent/kubelet"), &Path::new(DATA_DIR).join("agent/kubelet")];
@@ -25,8 +27,12 @@ pub fn other_kubelet() -> Option<&'static str> {
 
 /// Whether an instance other than that of `own_bridge` has a pod network in this network namespace.
 pub fn has_other_instance(own_bridge: &str) -> bool {
-    // `/sys/class/net` may show another namespace.
-    fs::read_to_string("/proc/net/dev").is_ok_and(|links| has_other_bridge(&links, own_bridge))
+    fs::read_to_string(LINKS).is_ok_and(|links| has_other_bridge(&links, own_bridge))
+}
+
+/// The bridges of all instances in this network namespace.
+pub fn bridges() -> std::io::Result<Vec<String>> {
+    Ok(bridges_in(&fs::read_to_string(LINKS)?).map(str::to_owned).collect())
 }
 
 /// k3s rewrites its arguments as one. Its shims outlive it, with their pods.
@@ -42,9 +48,13 @@ fn kubelet_of(command: &str) -> Option<&'static str> {
 }
 
 fn has_other_bridge(links: &str, own_bridge: &str) -> bool {
+    bridges_in(links).any(|name| name != own_bridge)
+}
+
+fn bridges_in(links: &str) -> impl Iterator<Item = &str> {
     let is_instance = |id: &str| id == "0" || (id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    let mut names = links.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));
-    names.any(|name| name != own_bridge && name.strip_prefix("skiff").is_some_and(is_instance))
+    let names = links.lines().filter_map(|line| Some(line.split_once(':')?.0.trim()));
+    names.filter(move |name| name.strip_prefix("skiff").is_some_and(is_instance))
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ use skiff_cluster::identities::sans;
 use skiff_cluster::join::tokens::JoinTokens;
 use skiff_config::ServerConfig;
 use skiff_host::notify;
+use skiff_host::ranges::{Reservation, configured_cluster};
 use skiff_kubelet::shutdown::Shutdown;
 use skiff_recovery::drill;
 use skiff_sandbox::Children;
@@ -106,6 +107,7 @@ struct Stages {
     /// The ingress and the DNS server, which end five minutes after the last process has let go of them.
     children: Arc<Children>,
     node: Option<Arc<Shutdown>>,
+    ranges: Reservation,
     _running: quarantine::Running,
 }
 
@@ -150,6 +152,14 @@ pub struct Server {
 }
 
 async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockRef) -> Result<(Stages, Arc<Api>)> {
+    // First, so that a new cluster can still get other ranges. Those of other servers are reserved when they are known.
+    let mut ranges = Reservation::default();
+    if config.run_node
+        && let Some(cluster) = configured_cluster(&config)
+    {
+        ranges.take(&config.data_dir, &config.network, cluster).await?;
+    }
+
     super::data_dir::prepare(&config.data_dir, "server")?;
     let listener = bind(&config)?;
     skiff_recovery::refuse_incomplete(&config.data_dir.join("server"))?;
@@ -161,7 +171,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
 
     let _running = quarantine::open(root, &config.data_dir.join(super::data_dir::CRASHES));
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
-    let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, _running };
+    let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, ranges, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
     let server = serving::start(root, &mut stages, config, state, listener, is_drill, clock).await?;
     bootstrapping::ensure(&server).await?;

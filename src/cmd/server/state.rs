@@ -12,6 +12,7 @@ use skiff_cluster::datastore::{self, OpenedDatastore};
 use skiff_cluster::identities::open_identities;
 use skiff_cluster::{encryption, founding};
 use skiff_config::ServerConfig;
+use skiff_host::ranges::Cluster;
 use skiff_security::encryption::Keyring;
 use skiff_security::join::JoinToken;
 use skiff_security::pki::Pki;
@@ -52,10 +53,13 @@ pub async fn open(
             let opened = datastore::open(&mut config, &etcd, clock.clone(), &scope).await?;
             let OpenedDatastore { store, pki, token, etcd, lock } = opened;
             stages.lock = Some(lock);
+            reserve_ranges(stages, &config).await?;
             (store, pki, token, Datastore::Etcd(etcd))
         }
         None => {
             datastore::refuse_external(&server_dir)?;
+            // Before this server becomes a member that the others would miss.
+            reserve_ranges(stages, &config).await?;
             let keyring = encryption::open(&server_dir, &config.encryption).await?;
             let options = Options {
                 network: Arc::new(peer_client.clone()),
@@ -74,6 +78,13 @@ pub async fn open(
     directory.open(store.clone());
     peer_client.open(member(&config, &store), &pki)?;
     Ok((config, State { store, pki, token, peer_client, datastore }))
+}
+
+async fn reserve_ranges(stages: &mut Stages, config: &ServerConfig) -> Result<()> {
+    if config.run_node {
+        stages.ranges.take(&config.data_dir, &config.network, Cluster::Existing).await?;
+    }
+    Ok(())
 }
 
 /// Opens the embedded store, and the certificates and token of this server.

@@ -21,8 +21,9 @@ use skiff_base::problems::Problems;
 use skiff_base::telemetry::LogSettings;
 use skiff_cluster::join;
 use skiff_config::check::CheckFlags;
-use skiff_config::{self as config, NodeConfig, Task};
+use skiff_config::{self as config, NodeConfig, ServerConfig, Task};
 use skiff_cri::paths::Paths;
+use skiff_host::ranges;
 use skiff_kubelet::node::{host, kernel};
 use skiff_network::firewall;
 use skiff_object::Timestamp;
@@ -63,6 +64,7 @@ async fn examine(command: Vec<OsString>, may_wait: bool) -> Vec<Finding> {
             if config.run_node && !config.witness {
                 findings.extend(node(&config.data_dir, &config.node));
                 findings.extend(host(&config.data_dir, &config.network.cluster_cidrs).await);
+                findings.extend(ranges_in_use(&config).await);
             }
             findings.extend(joining::of_server(&config, may_wait).await);
             findings.extend(deprecated::check(&config.kubeconfig).await);
@@ -123,6 +125,13 @@ fn node(data_dir: &Path, config: &NodeConfig) -> Vec<Finding> {
         findings.extend(machine::shim(data_dir, config, usage));
     }
     findings
+}
+
+/// A node that joins learns its ranges only when it starts.
+async fn ranges_in_use(config: &ServerConfig) -> Option<Finding> {
+    let cluster = ranges::configured_cluster(config)?;
+    let refusal = ranges::check(&config.data_dir, &config.network, cluster).await.err()?;
+    Some(Finding::Error(refusal.to_string()))
 }
 
 /// What a running node has found, and what can be told without one.

@@ -1,0 +1,102 @@
+//! Decides whether a node may start beside the others of its network namespace, and words the refusal.
+
+use std::path::PathBuf;
+
+use ipnet::IpNet;
+
+use crate::quote;
+
+/// Whether the user can still choose the ranges.
+#[derive(Clone, Copy)]
+pub enum Cluster {
+    New,
+    Existing,
+}
+
+/// A node that runs, or whose pod network remains.
+pub struct Node {
+    pub owner: Owner,
+    pub ranges: Vec<IpNet>,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Owner {
+    /// An earlier process of the node that is starting.
+    This,
+    Other {
+        data_dir: PathBuf,
+    },
+    /// The node's files are not visible, as those of a container with the host's network.
+    Unknown {
+        bridge: String,
+    },
+}
+
+pub fn refusal(wanted: &[IpNet], cluster: Cluster, nodes: &[Node]) -> Option<String> {
+    // The pods of a node that restarts are there already. A refusal would only leave them without a kubelet.
+    if nodes.iter().any(|node| node.owner == Owner::This) {
+        return None;
+    }
+    nodes.iter().find_map(|node| conflict_with(node, wanted, cluster))
+}
+
+fn conflict_with(node: &Node, wanted: &[IpNet], cluster: Cluster) -> Option<String> {
+    let mut pairs = wanted.iter().flat_map(|range| node.ranges.iter().map(move |used| (range, used)));
+    let (range, used) = pairs.find(|(range, used)| range.contains(*used) || used.contains(*range))?;
+
+    let (mark, argument) = match &node.owner {
+        Owner::This => return None,
+        Owner::Other { data_dir } => (format!("data directory {}", data_dir.display()), quote(data_dir)),
+        Owner::Unknown { bridge } => (format!("bridge {bridge}"), "DIR".into()),
+    };
+    let remedy = match cluster {
+        Cluster::New => "set --cluster-cidr and --service-cidr to unused ranges",
+        Cluster::Existing => "run this node on another machine or in another network namespace",
+    };
+    Some(format!(
+        "the range {range} is in use on this machine: the node with the {mark} has {used}; {remedy}, or stop that node \
+         and its pods with `skiff killall --data-dir {argument}`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    const DEFAULTS: &str = "10.42.0.0/16 10.43.0.0/16";
+
+    fn ranges(text: &str) -> Vec<IpNet> {
+        text.split(' ').map(|range| range.parse().unwrap()).collect()
+    }
+
+    fn other(used: &str) -> Node {
+        Node { owner: Owner::Other { data_dir: "/srv/a b".into() }, ranges: ranges(used) }
+    }
+
+    #[test]
+    fn only_overlapping_ranges_are_refused() {
+        let nodes = [other(DEFAULTS), other("fd00:42::/64")];
+        for wanted in [DEFAULTS, "10.0.0.0/8", "10.42.8.0/24", "10.52.0.0/16 10.42.0.0/16", "fd00:42::/56"] {
+            assert!(refusal(&ranges(wanted), Cluster::New, &nodes).is_some(), "{wanted}");
+        }
+        assert_eq!(refusal(&ranges("10.41.0.0/16 10.44.0.0/16 fd00:43::/56"), Cluster::New, &nodes), None);
+    }
+
+    #[test]
+    fn a_node_restarts_even_beside_one_with_the_same_ranges() {
+        let nodes = [other(DEFAULTS), Node { owner: Owner::This, ranges: ranges(DEFAULTS) }];
+        assert_eq!(refusal(&ranges(DEFAULTS), Cluster::Existing, &nodes), None);
+    }
+
+    #[test]
+    fn only_a_new_cluster_is_told_to_choose_other_ranges() {
+        expect!["the range 10.42.0.0/16 is in use on this machine: the node with the data directory /srv/a b has 10.42.0.0/24; set --cluster-cidr and --service-cidr to unused ranges, or stop that node and its pods with `skiff killall --data-dir '/srv/a b'`"]
+            .assert_eq(&refusal(&ranges(DEFAULTS), Cluster::New, &[other("10.42.0.0/24")]).unwrap());
+
+        let hidden = Node { owner: Owner::Unknown { bridge: "skiff0123abcd".into() }, ranges: ranges("10.43.0.0/16") };
+        expect!["the range 10.43.0.0/16 is in use on this machine: the node with the bridge skiff0123abcd has 10.43.0.0/16; run this node on another machine or in another network namespace, or stop that node and its pods with `skiff killall --data-dir DIR`"]
+            .assert_eq(&refusal(&ranges(DEFAULTS), Cluster::Existing, &[hidden]).unwrap());
+    }
+}
