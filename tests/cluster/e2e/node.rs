@@ -74,9 +74,6 @@ spec:
 
 /// The pod's cgroup enforces requests and limits, including init containers and overhead.
 pub fn limits(c: &mut Cluster) {
-    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        return println!("      skipped: cgroup v2 is covered by the run on an emulated machine");
-    }
     c.apply(
         "apply -f -",
         &format!(
@@ -101,11 +98,21 @@ spec:
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).trim().to_owned()
     };
     let pod = |file: &str| format!("burstable/pod{uid}/{file}");
-    assert_eq!(read("memory", &pod("memory.limit_in_bytes")), (96 << 20).to_string());
-    assert_eq!(read("cpu", &pod("cpu.cfs_quota_us")), "50000");
-    assert_eq!(read("cpu", &pod("cpu.shares")), "256");
-    c.wait("the share of burstable pods", |_| read("cpu", "burstable/cpu.shares") == "256");
-    assert!(read("memory", "memory.limit_in_bytes").parse::<u64>().unwrap() < 1 << 60, "all pods together are limited");
+    let memory_of_all = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        // cgroup v2 has one tree for all controllers, and 256 shares are a weight of 10.
+        assert_eq!(read("", &pod("memory.max")), (96 << 20).to_string());
+        assert_eq!(read("", &pod("cpu.max")), "50000 100000");
+        assert_eq!(read("", &pod("cpu.weight")), "10");
+        c.wait("the weight of burstable pods", |_| read("", "burstable/cpu.weight") == "10");
+        read("", "memory.max")
+    } else {
+        assert_eq!(read("memory", &pod("memory.limit_in_bytes")), (96 << 20).to_string());
+        assert_eq!(read("cpu", &pod("cpu.cfs_quota_us")), "50000");
+        assert_eq!(read("cpu", &pod("cpu.shares")), "256");
+        c.wait("the share of burstable pods", |_| read("cpu", "burstable/cpu.shares") == "256");
+        read("memory", "memory.limit_in_bytes")
+    };
+    assert!(memory_of_all.parse::<u64>().is_ok_and(|bytes| bytes < 1 << 60), "all pods together are limited");
     let resources = c.kubectl("get pod limited -o jsonpath={.status.resources}");
     assert!(resources.contains(r#""memory":"96Mi""#), "{resources}");
 }

@@ -523,20 +523,18 @@ fn manifest_folder(c: &mut Cluster) {
     c.kubectl("delete namespace from-folder");
 }
 
+/// The kubectl of the other steps, and the versions that Google's SDK has installed, if any.
 fn every_kubectl(c: &mut Cluster) {
     c.kubectl(&format!("run box --image={IMAGE} --restart=Never -- sleep 3600"));
     c.kubectl("wait --for=condition=Ready pod/box --timeout=60s");
     let folder = std::path::Path::new("/usr/lib/google-cloud-sdk/bin");
-    for minor in 27..=36 {
-        let client = folder.join(format!("kubectl.1.{minor}"));
-        if !client.exists() {
-            continue;
-        }
+    let versions = (27..=36).map(|minor| folder.join(format!("kubectl.1.{minor}"))).filter(|client| client.exists());
+    for client in versions.chain([c.command(&[]).get_program().into()]) {
         let run = |args: &[&str]| {
             let stock = c.command(args);
             let output =
                 std::process::Command::new(&client).args(stock.get_args()).env("HOME", c.scratch("")).output().unwrap();
-            assert!(output.status.success(), "kubectl 1.{minor} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+            assert!(output.status.success(), "{client:?} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
             String::from_utf8_lossy(&output.stdout).into_owned()
         };
         assert!(run(&["get", "pods"]).contains("box"));
