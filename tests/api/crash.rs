@@ -9,12 +9,15 @@ use super::writer::{self, Seen};
 
 #[test]
 fn acknowledged_writes_survive_random_kills() {
+    // The child process runs this test too, and stays in this call.
+    writer::write_if_asked();
+
     let kills: u64 = std::env::var("SKIFF_CRASH_KILLS").ok().map_or(20, |text| text.parse().expect("a number"));
     let dir = tempfile::tempdir().expect("a directory");
     let rand = SystemRand::shared();
     let mut seen = Seen::default();
     for _ in 0..kills {
-        let mut child = writer::start("crash::child", &dir.path().join("store"));
+        let mut child = writer::start("crash::acknowledged_writes_survive_random_kills", &dir.path().join("store"));
         let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         // Some kills happen during startup, most during writes.
         let mut left = rand.next_u64() % 400;
@@ -29,10 +32,4 @@ fn acknowledged_writes_survive_random_kills() {
     }
     println!("{kills} kills, {} writes acknowledged, revision {}", seen.acknowledged, seen.revision);
     assert!(seen.acknowledged > kills, "too few writes succeeded");
-}
-
-/// Entry point of the child process; not a test.
-#[test]
-fn child() {
-    writer::write_if_asked();
 }

@@ -30,6 +30,8 @@ pub mod telemetry;
 pub mod test_mounts;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_port;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_skip;
 #[cfg(feature = "testing")]
 pub mod test_upstream;
 pub mod text;

@@ -66,5 +66,5 @@ await withDashboard(async (dashboard) => {
     await run(group, dashboard).catch((error) => check(`the setup of ${group.name}`, () => { throw error; }));
   }
 }).catch((error) => check("the setup", () => { throw error; }));
-console.log(`${passed} passed, ${failed} failed`);
-process.exitCode = failed ? 1 : 0;
+console.log(`${passed} passed, ${failed} failed, 0 skipped`);
+process.exitCode = failed || !passed ? 1 : 0;

@@ -170,7 +170,7 @@ def main(archive, only=""):
                 failed += 1
                 traceback.print_exc()
                 print(f"FAILED  {path.stem}", flush=True)
-    print(f"{passed} passed, {failed} failed")
+    print(f"{passed} passed, {failed} failed, 0 skipped")
     return failed > 0 or passed == 0
 
 

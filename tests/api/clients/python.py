@@ -296,7 +296,7 @@ def main():
                 failed += 1
                 traceback.print_exc()
                 print(f"FAILED  {test.__name__}")
-    print(f"{len(TESTS) - failed} passed" + (f", {failed} failed" if failed else ""))
+    print(f"{len(TESTS) - failed} passed, {failed} failed, 0 skipped")
     return failed
 
 

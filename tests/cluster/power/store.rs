@@ -13,6 +13,9 @@ use super::{READY_MAX, TELL_EVERY, check_requirements, setting};
 
 #[test]
 fn frequent_checkpoints_survive_power_cuts() {
+    // The child process runs this test too, and stays in this call.
+    writer::write_if_asked();
+
     check_requirements();
     let (cuts, seed) = (setting("SKIFF_POWER_CUTS", 10), setting("SKIFF_POWER_SEED", 1));
     let root = tempfile::tempdir().expect("a directory");
@@ -35,7 +38,7 @@ fn frequent_checkpoints_survive_power_cuts() {
 }
 
 fn run_until_cut(disk: &Mounted, root: &std::path::Path, seen: &mut Seen) {
-    let mut child = writer::start("store::child", &root.join("store"));
+    let mut child = writer::start("store::frequent_checkpoints_survive_power_cuts", &root.join("store"));
     let output = BufReader::new(child.stdout.take().expect("piped"));
     let reading = std::thread::spawn(move || output.lines().map_while(Result::ok).collect::<Vec<_>>());
     let deadline = Instant::now() + READY_MAX;
@@ -49,10 +52,4 @@ fn run_until_cut(disk: &Mounted, root: &std::path::Path, seen: &mut Seen) {
     let _ = child.kill(); // it may have exited
     child.wait().expect("the child exits");
     reading.join().expect("lines").iter().for_each(|line| seen.line(line));
-}
-
-/// Entry point of the child process; not a test.
-#[test]
-fn child() {
-    writer::write_if_asked();
 }

@@ -16,7 +16,7 @@ boot_and_cut() {
   : >"$console"
   timeout 1800 "$here/board.sh" boot "$binary" "boots=$1 acknowledged=$2" -nic none &
   until grep -aq "^configmap/w$(($2 + 50)) " "$console"; do
-    kill -0 $! 2>/dev/null || { tail -n 80 "$console"; echo "0 passed, 1 failed"; exit 1; }
+    kill -0 $! 2>/dev/null || { tail -n 80 "$console"; echo "0 passed, 1 failed, 0 skipped"; exit 1; }
     sleep 0.2
   done
   kill -9 "$(cat "$dir/pid")"
@@ -31,4 +31,4 @@ for boots in $(seq 0 "$cuts"); do
   boot_and_cut "$boots" "$acknowledged"
   acknowledged=$(sed -n 's,^configmap/w\([0-9]*\) .*,\1,p' "$console" | tail -n 1)
 done
-echo "1 passed, 0 failed"
+echo "1 passed, 0 failed, 0 skipped"

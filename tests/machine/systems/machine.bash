@@ -77,7 +77,7 @@ finish() {
 
   for number in "${!systems[@]}"; do vm "$number" cut; done
   rm -rf "$D"
-  [ $passed = 0 ] || echo "$passed passed, $((status != 0)) failed"
+  [ $passed = 0 ] || echo "$passed passed, $((status != 0)) failed, 0 skipped"
   exit $status
 }
 trap finish EXIT

@@ -95,6 +95,8 @@ fn is_confined(site: &Site, pid: i32) {
         let key = site.data_dir(1).join("server/tls/server-ca.key");
         let open = |pid| site.output(1, "python3", &format!("{HERE}/open_in.py {pid} {}", key.display()));
         assert_eq!([open(site.pid(1)), open(pid)], ["opened", "ENOSYS"]);
+    } else {
+        skiff_base::test_skip::skipped("the system call in a confined child, which is implemented only for x86-64");
     }
 }
 

@@ -74,7 +74,7 @@ async fn three_servers_stay_consistent_under_faults() {
         }
         if !clock::CAN_BE_SET {
             faults.retain(|fault| !fault.sets_clocks());
-            println!("SKIPPED: clock faults, which are implemented only for x86-64");
+            skiff_base::test_skip::skipped("clock faults, which are implemented only for x86-64");
         }
         for fault in faults {
             trial.inject(fault).await;
