@@ -13,4 +13,5 @@ for round in $(seq 100); do
   for i in 1 2; do rotate $i; rotate $i --finish && right "the rotation can be finished"; done
   wrong "in round $round both commands succeed with different CAs, and no command repairs that"
 done
+rm -f $D/[12]/server/tls/staged.json; said=$(rotate 1) || broken "a single rotation fails too: $said"
 right "the servers agree in all rounds"

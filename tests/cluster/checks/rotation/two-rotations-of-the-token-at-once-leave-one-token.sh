@@ -11,4 +11,5 @@ for delay in 0.02 0.04 0.01; do
   lab stop $L 2; lab start $L 2; second_is_ready
   within 15 '[ "$(secret 1)" = "$(secret 2)" ]' || wrong "n1 has the token $(secret 1), and n2 has $(secret 2)"
 done
+[[ $(secret 1) =~ ^(first|second)- ]] || broken "no rotation has changed the token"
 right "the servers agree in all rounds"
