@@ -80,7 +80,7 @@ pub fn adopt_children(data_dir: &Path, node: &NodeConfig, log: &LogSettings) -> 
         dir: Paths::of(data_dir).run.join("children"),
         log_level: log.level.to_string(),
         log_format: log.format.to_string(),
-        memory_bytes: node.containment.child_memory_bytes(),
+        memory_bytes: node.settings().containment.child_memory_bytes(),
         parent_port: node.kubelet_port,
     })
 }

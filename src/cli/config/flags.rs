@@ -2,7 +2,7 @@
 //!
 //! Names and defaults are those of k3s or kube-apiserver where they have the flag. Configuration files use the same
 //! names (see `file`). The flags for audit, authentication, authorization and snapshots are in the files that validate
-//! them.
+//! them. The structs here are released: a new flag of `server` or `agent` goes into `settings`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ pub struct ServerFlags {
     #[command(flatten)]
     pub mask_sizes: super::node_lifecycle::MaskSizeFlags,
     #[command(flatten)]
-    pub load_balancer: super::load_balancer::LoadBalancerFlags,
+    pub load_balancer: super::settings::ControlPlaneSettings,
     #[command(flatten)]
     pub eviction_rates: super::node_lifecycle::EvictionRateFlags,
     #[command(flatten)]
@@ -724,7 +724,7 @@ pub struct NodeFlags {
     #[command(flatten)]
     pub container_logs: super::container_logs::ContainerLogFlags,
     #[command(flatten)]
-    pub containment: super::containment::ContainmentFlags,
+    pub containment: super::settings::NodeSettings,
 }
 
 #[derive(Debug, Args)]

@@ -33,6 +33,7 @@ pub mod ranges;
 mod resources;
 pub mod restored;
 mod scheduler;
+pub mod settings;
 pub mod site;
 pub mod snapshots;
 pub mod status;
@@ -106,7 +107,8 @@ pub struct ServerConfig {
     pub advertise_address: IpAddr,
     /// `--advertise-address` is set.
     pub has_fixed_address: bool,
-    pub load_balancer: load_balancer::LoadBalancerFlags,
+    /// Also holds every newer setting; read it with [`Self::settings`].
+    pub load_balancer: settings::ControlPlaneSettings,
     pub node_mask_sizes: skiff_controllers::node::ipam::MaskSizes,
     pub eviction_rates: skiff_controllers::node::zones::EvictionRates,
     pub terminated_pods_max: Option<std::num::NonZeroUsize>,
@@ -253,7 +255,8 @@ pub struct NodeConfig {
     pub pause_image: Option<String>,
     pub images: skiff_runtime::images::context::ImageSources,
     pub logging: skiff_kubelet::logs::history::Config,
-    pub containment: containment::ContainmentFlags,
+    /// Also holds every newer setting; read it with [`Self::settings`].
+    pub containment: settings::NodeSettings,
 }
 
 impl NetworkConfig {
