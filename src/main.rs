@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use skiff::cmd;
-use skiff::cmd::config::local::Installation;
+use skiff_config::local::Installation;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -34,16 +34,16 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use config::Task;
+pub use crate::released::commands::config;
 use skiff_base::service::{self, compute};
 use skiff_commands::{certificate, check, help, member, migrate, secrets_encrypt, token, ui, wait};
-pub use skiff_config as config;
+use skiff_config::Task;
 use skiff_status::Process;
 
 /// Runs the subcommand to completion.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let mut task = config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
+    let mut task = skiff_config::parse(args.clone()).map_err(|error| help::with_kubectl_hint(error, &args))?;
 
     match &task {
         Task::Server(config) => skiff_host::note_older_files(&config.data_dir)?,
@@ -52,9 +52,9 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
     }
     if let Task::Server(server) = &task
         && !server.witness
-        && config::ranges::fit_new_cluster(server)?
+        && skiff_config::ranges::fit_new_cluster(server)?
     {
-        task = config::parse(args)?;
+        task = skiff_config::parse(args)?;
     }
 
     let done = match task {
