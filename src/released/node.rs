@@ -339,7 +339,9 @@ pub mod kubelet {
             pub use skiff_volumes::mounts::{Flags, UnknownOption, bind, flags, huge_pages, is_mounted, is_read_only,
                 mounted_in, remove_all, share, supports_labels, tmpfs, unmount_all, unmount_now};
         }
-        pub mod old_directories { pub use skiff_volumes::old_directories::erase_oldest_beside; }
+        pub mod old_directories {
+            pub use skiff_volumes::old_directories::erase_oldest_beside;
+        }
         pub mod operations { pub use skiff_volumes::operations::{lock, run}; }
         pub mod payload { pub use skiff_volumes::payload::{Inputs, PayloadError, PodSize, files}; }
         pub mod persistent {
