@@ -113,6 +113,7 @@ const PURE: &[&str] = &[
     "src/addons/acme/plan.rs",
     "src/addons/acme/secret.rs",
     "src/addons/acme/state.rs",
+    "src/cli/host/ranges/conflict.rs",
     "src/common/base/backoff.rs",
     "src/common/base/work_queue.rs",
     "src/common/object/",

@@ -33,16 +33,24 @@ pub enum Owner {
 }
 
 pub fn refusal(wanted: &[IpNet], cluster: Cluster, nodes: &[Node]) -> Option<String> {
-    // The pods of a node that restarts are there already. A refusal would only leave them without a kubelet.
-    if nodes.iter().any(|node| node.owner == Owner::This) {
-        return None;
-    }
-    nodes.iter().find_map(|node| conflict_with(node, wanted, cluster))
+    let own: Vec<&Node> = nodes.iter().filter(|node| node.owner == Owner::This).collect();
+    let held: Vec<IpNet> = own.iter().flat_map(|node| &node.ranges).copied().collect();
+    let is_restart = matches!(cluster, Cluster::Existing) && !own.is_empty();
+
+    // Two nodes may overlap already. A refusal would then only leave the pods of this one without a kubelet.
+    let overlaps_already = |other: &Node| {
+        let mut contested = wanted.iter().filter(|range| overlap(range, &other.ranges).is_some());
+        is_restart && (held.is_empty() || contested.any(|range| overlap(range, &held).is_some()))
+    };
+    nodes.iter().filter(|node| !overlaps_already(node)).find_map(|node| conflict_with(node, wanted, cluster))
+}
+
+fn overlap(range: &IpNet, others: &[IpNet]) -> Option<IpNet> {
+    others.iter().copied().find(|other| range.contains(other) || other.contains(range))
 }
 
 fn conflict_with(node: &Node, wanted: &[IpNet], cluster: Cluster) -> Option<String> {
-    let mut pairs = wanted.iter().flat_map(|range| node.ranges.iter().map(move |used| (range, used)));
-    let (range, used) = pairs.find(|(range, used)| range.contains(*used) || used.contains(*range))?;
+    let (range, used) = wanted.iter().find_map(|range| Some((range, overlap(range, &node.ranges)?)))?;
 
     let (mark, argument) = match &node.owner {
         Owner::This => return None,
@@ -51,7 +59,7 @@ fn conflict_with(node: &Node, wanted: &[IpNet], cluster: Cluster) -> Option<Stri
     };
     let remedy = match cluster {
         Cluster::New => "set --cluster-cidr and --service-cidr to unused ranges",
-        Cluster::Existing => "run this node on another machine or in another network namespace",
+        Cluster::Existing => "give this node the ranges that its cluster was created with, run it on another machine",
     };
     Some(format!(
         "the range {range} is in use on this machine: the node with the {mark} has {used}; {remedy}, or stop that node \
@@ -91,12 +99,21 @@ mod tests {
     }
 
     #[test]
+    fn an_earlier_start_with_other_ranges_is_no_excuse() {
+        let nodes = [other(DEFAULTS), Node { owner: Owner::This, ranges: ranges("10.52.0.0/24 10.53.0.0/16") }];
+        for cluster in [Cluster::New, Cluster::Existing] {
+            assert!(refusal(&ranges(DEFAULTS), cluster, &nodes).is_some());
+            assert!(refusal(&ranges("10.52.0.0/16 10.43.0.0/16"), cluster, &nodes).is_some());
+        }
+    }
+
+    #[test]
     fn only_a_new_cluster_is_told_to_choose_other_ranges() {
         expect!["the range 10.42.0.0/16 is in use on this machine: the node with the data directory /srv/a b has 10.42.0.0/24; set --cluster-cidr and --service-cidr to unused ranges, or stop that node and its pods with `skiff killall --data-dir '/srv/a b'`"]
             .assert_eq(&refusal(&ranges(DEFAULTS), Cluster::New, &[other("10.42.0.0/24")]).unwrap());
 
         let hidden = Node { owner: Owner::Unknown { bridge: "skiff0123abcd".into() }, ranges: ranges("10.43.0.0/16") };
-        expect!["the range 10.43.0.0/16 is in use on this machine: the node with the bridge skiff0123abcd has 10.43.0.0/16; run this node on another machine or in another network namespace, or stop that node and its pods with `skiff killall --data-dir DIR`"]
+        expect!["the range 10.43.0.0/16 is in use on this machine: the node with the bridge skiff0123abcd has 10.43.0.0/16; give this node the ranges that its cluster was created with, run it on another machine, or stop that node and its pods with `skiff killall --data-dir DIR`"]
             .assert_eq(&refusal(&ranges(DEFAULTS), Cluster::Existing, &[hidden]).unwrap());
     }
 }

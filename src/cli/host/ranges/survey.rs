@@ -27,6 +27,7 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
     let mut run_dirs = entries(Path::new("/run"));
     run_dirs.retain(|dir| file_name(dir).starts_with("skiff"));
     let mut nodes = Vec::new();
+    let mut own_ranges = Vec::new();
 
     let mut known_dirs = vec![own_dir.to_owned(), DATA_DIR.into()];
     for (record, file) in run_dirs.iter().filter_map(|dir| read_record(dir)) {
@@ -34,7 +35,9 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
             continue;
         }
         let owner = owner_of(&record.data_dir, own_dir);
-        if owner != Owner::This && (bridges.contains(&bridge_of(&record.data_dir)) || is_locked(&file)) {
+        if owner == Owner::This {
+            own_ranges.extend(record.ranges);
+        } else if bridges.contains(&bridge_of(&record.data_dir)) || is_locked(&file) {
             nodes.push(Node { owner, ranges: record.ranges });
         }
         known_dirs.push(record.data_dir);
@@ -54,7 +57,7 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
 
     // With another CNI plugin, a node has no bridge.
     if Paths::of(own_dir).containerd_socket().exists() {
-        nodes.push(Node { owner: Owner::This, ranges: Vec::new() });
+        nodes.push(Node { owner: Owner::This, ranges: own_ranges });
     }
     Ok(nodes)
 }
