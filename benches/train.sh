@@ -4,6 +4,9 @@
 # TRAIN_PERCENT (100) scales the number of requests down, to test this script with an unoptimized binary.
 set -eu
 
+# A build may lack the rights for tools/lab/isolate. Its servers still must not take the caller's datastore or bucket.
+unset KUBECONFIG $(env | sed -En 's/^((SKIFF|K3S|AWS)_[A-Z0-9_]*)=.*/\1/p')
+
 binary=$1
 export TRAIN_PERCENT="${TRAIN_PERCENT:-100}"
 dir=$(mktemp -d)

@@ -81,8 +81,9 @@ count() {
   ((status == 0 || f > 0)) || fail "$@"
 }
 
-# The command also ends if this script is killed.
-isolated() { setpriv --pdeathsig TERM tools/lab/isolate "$@"; }
+# A command with this prefix also ends if this script is killed.
+tied=(setpriv --pdeathsig TERM)
+isolated() { "${tied[@]}" tools/lab/isolate "$@"; }
 runner=(python3 -B tests/runner/main.py)
 suite() {
   must has_disk_space
@@ -116,7 +117,7 @@ unoptimized() { cargo binary --locked && echo "${CARGO_TARGET_DIR:-target}/debug
 
 test_tools() { install_packages "${test_packages[@]}" && install_moto && install_python_client && fetch_crates; }
 # The downloads run beside the compiler. Ctrl-C ends a pipeline, but no background job.
-tools_and_program() { test_tools >&2 | cargo test --locked --workspace --test e2e --test node --no-run; }
+tools_and_program() { test_tools >&2 | "${tied[@]}" cargo test --locked --workspace --test e2e --test node --no-run; }
 build() {
   must install_packages "${build_packages[@]}"
   must tools_and_program
@@ -182,7 +183,7 @@ tutorials() {
 # It runs alone, since a machine that stalls for seconds is a fault that the test does not know of.
 short_soak() {
   if [ -e /dev/loop-control ]; then
-    one isolated env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
+    one "${tied[@]}" env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed 19 --rounds 2
   else
     skip "tests/cluster/soak needs loop devices"
   fi
@@ -268,9 +269,9 @@ long)
   SKIFF_DYNAMIC_BIN=$(unoptimized) checks
   # Three consecutive seeds cover all layouts.
   first_seed=$RANDOM
-  for offset in 0 1 2; do one tests/cluster/soak/soak.py --seed $((first_seed + offset)) --rounds 50; done
-  one env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed $first_seed --rounds 30 --backups
-  one tests/cluster/soak/churn.py --cycles 2000
+  for offset in 0 1 2; do one "${tied[@]}" tests/cluster/soak/soak.py --seed $((first_seed + offset)) --rounds 50; done
+  one "${tied[@]}" env -u SKIFF_OLD_BINARY tests/cluster/soak/soak.py --seed $first_seed --rounds 30 --backups
+  one "${tied[@]}" tests/cluster/soak/churn.py --cycles 2000
   machines
   tutorials ;;
 tutorials)
@@ -284,7 +285,7 @@ checks)
 soak | churn)
   must install_packages "${build_packages[@]}" "${test_packages[@]}"
   use_binary unoptimized
-  stage "$1" one "tests/cluster/soak/$1.py" "${@:2}" ;;
+  stage "$1" one "${tied[@]}" "tests/cluster/soak/$1.py" "${@:2}" ;;
 *)
   echo "unknown argument '$1'; see the top of $0" >&2
   exit 2 ;;

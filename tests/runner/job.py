@@ -35,6 +35,7 @@ class Counts:
 
 
 LIBTEST_SUMMARY = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
+UNITTEST_SUMMARY = re.compile(r"^Ran (\d+) tests? in .*\n\nOK(?: \(skipped=(\d+)\))?$", re.MULTILINE)
 SCRIPT_SUMMARY = re.compile(r"^(\d+) passed(?:, (\d+) failed)?(?:, (\d+) skipped)?$", re.MULTILINE)
 
 
@@ -45,7 +46,8 @@ def skip_reasons(output: str) -> list[str]:
 
 def count(status: int, output: str) -> Counts:
     """A command without a summary is one test. Neither a summary nor an exit status can hide a failure of the other."""
-    summaries = SCRIPT_SUMMARY.findall(output) or LIBTEST_SUMMARY.findall(output) or [(status == 0, 0, 0)]
+    of_unittest = [(int(ran) - int(left or 0), 0, left) for ran, left in UNITTEST_SUMMARY.findall(output)]
+    summaries = SCRIPT_SUMMARY.findall(output) or LIBTEST_SUMMARY.findall(output) or of_unittest or [(status == 0, 0, 0)]
     passed, failed, skipped = (int(number or 0) for number in summaries[-1])
 
     if skipped == 0:

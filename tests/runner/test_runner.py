@@ -19,6 +19,7 @@ class Counting(unittest.TestCase):
         self.assertEqual(count(0, "SKIPPED: no IPv6\n" + ONE_PASSED), Counts(0, 0, 1))
         self.assertEqual(count(0, "test a ... SKIPPED: no IPv6\n" + ONE_PASSED), Counts(0, 0, 1))
         self.assertEqual(count(0, "skip   a/b: no loop\n2 passed, 0 failed, 1 skipped\n"), Counts(2, 0, 1))
+        self.assertEqual(count(0, "Ran 5 tests in 0.1s\n\nOK (skipped=2)\n"), Counts(3, 0, 2))
 
     def test_a_name_that_matches_no_test_fails(self) -> None:
         self.assertEqual(count(0, ONE_PASSED.replace("1 passed", "0 passed")), Counts(0, 1, 0))

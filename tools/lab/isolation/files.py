@@ -46,6 +46,7 @@ def make_private(scratch: Path, groups: cgroups.Groups, network: Network) -> Non
         (stage / path.name).mkdir()
         kernel.mount("tmpfs", stage / path.name, options=f"mode={mode}")
         replace_keeping_work(path, stage / path.name, scratch)
+    Path("/run/lock").mkdir()
     for name in "log", "lib":
         # These are on a disk, since a data directory may be large.
         (scratch / ".var" / name).mkdir()
