@@ -7,7 +7,6 @@ network, so that no CNI plugin is measured. A node's figures include its child p
 
 import argparse
 import json
-import os
 import shutil
 import statistics
 import subprocess

@@ -11,7 +11,7 @@ files() {
     { grep -E "$1" || true; } | { grep -vxFf tools/lint/exempt.txt || true; } | sort
 }
 mapfile -t shell < <(files '\.(sh|bash)$|^tools/lab/lab$')
-mapfile -t python < <(files '\.py$|^tools/lab/mkimage$')
+mapfile -t python < <(files '\.py$|^tools/lab/(mkimage|isolate)$')
 mapfile -t javascript < <(files '\.m?js$')
 mapfile -t markdown < <(files '\.md$')
 
@@ -31,7 +31,7 @@ if [ ${#python[@]} -gt 0 ]; then
   for directory in $(dirname "${python[@]}" | sort -u); do
     mapfile -t neighbours < <(printf '%s\n' "${python[@]}" | grep -x "$directory/[^/]*")
     $tools/bin/mypy --no-error-summary --cache-dir $tools/cache --disallow-untyped-defs --follow-imports silent \
-      --ignore-missing-imports "${neighbours[@]}" || status=1
+      --ignore-missing-imports --scripts-are-modules "${neighbours[@]}" || status=1
   done
 fi
 if [ ${#javascript[@]} -gt 0 ]; then

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """compare.py SKIFF COREDNS [SEED]: asks both servers about generated Services, and prints the differences by kind.
 
-Run it as root in a network namespace of its own: `tools/lab/isolate --network loopback tests/upstream/dns/compare.py ...`. It needs kubectl and dig.
+Run it as root: `tools/lab/isolate --network loopback tests/upstream/dns/compare.py ...`. It needs kubectl and dig.
 """
 
 import collections
