@@ -3,7 +3,7 @@
 #
 #   tests/run.sh                   unit tests, API tests, the compatibility check, and clusters with containers
 #   tests/run.sh full              that, and then `extra`
-#   tests/run.sh extra             lint, long simulations, power cuts, releases, the dashboard, training, chosen checks and a short soak
+#   tests/run.sh extra             lint, long simulations, more clusters, releases, the dashboard, training, chosen checks and a short soak
 #   tests/run.sh quick             the fast tests, which need neither root nor containerd: about a minute once compiled
 #   tests/run.sh lint              rustfmt, clippy, the released library, and the linters of other languages
 #   tests/run.sh shim              skiff's shim: its unit tests, and a scenario with containers
@@ -117,7 +117,7 @@ unoptimized() { cargo binary --locked && echo "${CARGO_TARGET_DIR:-target}/debug
 
 test_tools() { install_packages "${test_packages[@]}" && install_moto && install_python_client && fetch_crates; }
 # The downloads run beside the compiler. Ctrl-C ends a pipeline, but no background job.
-tools_and_program() { test_tools >&2 | "${tied[@]}" cargo test --locked --workspace --test e2e --test node --no-run; }
+tools_and_program() { test_tools >&2 | "${tied[@]}" cargo test --locked --workspace --test e2e --test node --test api --no-run; }
 build() {
   must install_packages "${build_packages[@]}"
   must tools_and_program

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 /// Allows for a debug build on a busy machine.
 pub const DEFAULT: Wait = Wait::secs(120);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// How long and how often to look. Every method looks at least once, and panics at the deadline.
 #[derive(Clone, Copy)]
@@ -52,7 +53,8 @@ impl Wait {
                 Ok(found) => return found,
                 Err(seen) => self.check_deadline(started, what, &seen),
             }
-            std::thread::sleep(self.interval);
+            // Such a look usually starts kubectl, which takes the processor from what the test waits for.
+            std::thread::sleep(self.interval.max((started.elapsed() / 4).min(BACKOFF_MAX)));
         }
     }
 
