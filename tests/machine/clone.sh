@@ -66,6 +66,7 @@ with_cluster() {
   inside 'cd /home/user/skiff
     trap "skiff uninstall </dev/null; rm -rf /srv/backups" EXIT
     tests/machine/beside.sh configure
+    apt-get install -y -qq --no-install-recommends restic >/dev/null
     '"$(as_user 'sudo ./install.sh')"'
     install -D /srv/busybox.tar /var/lib/skiff/agent/images/busybox.tar
     tests/machine/beside.sh deploy

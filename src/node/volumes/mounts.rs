@@ -280,9 +280,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         symlink("/", dir.path().join("root")).unwrap();
         assert!(is_mounted(&dir.path().join("root/proc")).unwrap());
-        assert!(
-            !is_mounted(&dir.path().join("root/etc")).unwrap() && !is_mounted(&dir.path().join("no/proc")).unwrap()
-        );
+        for path in ["root/proc/self", "no/proc"] {
+            assert!(!is_mounted(&dir.path().join(path)).unwrap(), "{path}");
+        }
     }
 
     #[test]

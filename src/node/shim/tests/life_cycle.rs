@@ -262,8 +262,8 @@ fn a_checkpoint_is_restored_at_the_start_and_a_failure_ends_the_task() {
 
 #[test]
 fn both_outputs_reach_a_file_or_a_logging_program() {
-    let logger = "binary-v2:///bin/sh?-c=echo+>%265;+cat+<%263+>BUNDLE/log;+cat+<%264+>>BUNDLE/log";
-    for (name, destination) in [("file", "file://BUNDLE/log"), ("logger", logger)] {
+    let logger = "binary-v2:///bin/sh?-c=echo+>%265;+cat+<%263+>BUNDLE/output;+cat+<%264+>>BUNDLE/output";
+    for (name, destination) in [("file", "file://BUNDLE/output"), ("logger", logger)] {
         let shim = Shim::start(name);
         shim.on("create", "echo out; echo error >&2; sleep 600 & echo $! >init.pid");
         let uri = destination.replace("BUNDLE", shim.bundle.to_str().unwrap());
@@ -272,7 +272,7 @@ fn both_outputs_reach_a_file_or_a_logging_program() {
         );
         shim.delete().unwrap();
 
-        let log = shim.read("log");
+        let log = shim.read("output");
         assert!(log == "out\nerror\n" || log == "error\nout\n", "{name}: {log}");
     }
 }
