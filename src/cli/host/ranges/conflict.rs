@@ -21,7 +21,7 @@ pub struct Node {
 
 #[derive(Debug, PartialEq)]
 pub enum Owner {
-    /// An earlier process of the node that is starting.
+    /// An earlier process of the node that is starting. Its ranges are those of its record, so one of 0.4.0 has none.
     This,
     Other {
         data_dir: PathBuf,
@@ -40,7 +40,7 @@ pub fn refusal(wanted: &[IpNet], cluster: Cluster, nodes: &[Node]) -> Option<Str
     // Two nodes may overlap already. A refusal would then only leave the pods of this one without a kubelet.
     let overlaps_already = |other: &Node| {
         let mut contested = wanted.iter().filter(|range| overlap(range, &other.ranges).is_some());
-        is_restart && (held.is_empty() || contested.any(|range| overlap(range, &held).is_some()))
+        is_restart && (held.is_empty() || contested.all(|range| overlap(range, &held).is_some()))
     };
     nodes.iter().filter(|node| !overlaps_already(node)).find_map(|node| conflict_with(node, wanted, cluster))
 }
@@ -96,6 +96,19 @@ mod tests {
     fn a_node_restarts_even_beside_one_with_the_same_ranges() {
         let nodes = [other(DEFAULTS), Node { owner: Owner::This, ranges: ranges(DEFAULTS) }];
         assert_eq!(refusal(&ranges(DEFAULTS), Cluster::Existing, &nodes), None);
+    }
+
+    #[test]
+    fn an_upgrade_from_a_release_without_records_is_not_refused() {
+        let nodes = [other(DEFAULTS), Node { owner: Owner::This, ranges: Vec::new() }];
+        assert_eq!(refusal(&ranges(DEFAULTS), Cluster::Existing, &nodes), None);
+        assert!(refusal(&ranges(DEFAULTS), Cluster::New, &nodes).is_some());
+    }
+
+    #[test]
+    fn one_shared_range_does_not_excuse_another() {
+        let nodes = [other(DEFAULTS), Node { owner: Owner::This, ranges: ranges("10.52.0.0/16 10.43.0.0/16") }];
+        assert!(refusal(&ranges(DEFAULTS), Cluster::Existing, &nodes).is_some());
     }
 
     #[test]

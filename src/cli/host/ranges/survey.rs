@@ -51,8 +51,11 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
         let known = known_dirs.iter().find(|dir| has_bridge(dir)).cloned();
         let dir = known.or_else(|| processes::all().into_iter().filter_map(processes::data_dir_of).find(has_bridge));
 
-        let ranges = routed_to(&bridge).await?;
-        nodes.push(Node { owner: dir.map_or(Owner::Unknown { bridge }, |dir| owner_of(&dir, own_dir)), ranges });
+        let routed = routed_to(&bridge).await?;
+        let owner = dir.map_or(Owner::Unknown { bridge }, |dir| owner_of(&dir, own_dir));
+        // Routes do not show all that this node has held: only one bridge has the route of a shared range.
+        let ranges = if owner == Owner::This { own_ranges.clone() } else { routed };
+        nodes.push(Node { owner, ranges });
     }
 
     // With another CNI plugin, a node has no bridge.
