@@ -17,7 +17,7 @@ count_shims() { { grep -sx containerd-shim /proc/[0-9]*/comm || true; } | wc -l;
 machine_state() {
   ls /sys/class/net
   cat /proc/net/route /proc/self/mounts
-  nft --stateless list ruleset
+  nft --numeric --stateless list ruleset
   find /etc/systemd/system /etc/rc?.d -type l ! -name 'K[0-9]*'
   find $backups /etc/skiff /usr/local/bin /opt -printf '%p %s %T@\n'
   find /tmp /sys/fs/cgroup -name 'sk.*' -o -name 'kubepods*'
@@ -52,7 +52,7 @@ watched() {
   rm -rf $notes
   mkdir $notes
   save_state before
-  until [ -e $notes/done ]; do request || true; sleep 0.5; done >$notes/answers &
+  until [ -e $notes/done ]; do request || true; sleep "${LAB_POLL_SECS:-0.5}"; done >$notes/answers &
   prober=$!
 
   ("$@") || status=$?
@@ -69,8 +69,9 @@ watched() {
 case ${1:-} in
 configure)
   mkdir -p /etc/skiff $backups
-  # With this schedule, a new file can only come from a test.
-  printf '%s\n' "volume-backups: $backups" "snapshot-dir: $backups/snapshots" 'snapshot-schedule-cron: "0 0 29 2 *"' >/etc/skiff/config.yaml ;;
+  # With these schedules, a new file can only come from a test.
+  printf '%s\n' "volume-backups: $backups" "snapshot-dir: $backups/snapshots" 'snapshot-schedule-cron: "0 0 29 2 *"' \
+    'volume-backup-schedule-cron: never' >/etc/skiff/config.yaml ;;
 deploy)
   # shellcheck source=tests/machine/board/application.sh
   . "$(dirname "$0")/board/application.sh"
@@ -81,7 +82,9 @@ deploy)
   done
   # This shows that the configuration is in use.
   skiff snapshot save
-  ls $backups/snapshots/* ;;
+  ls $backups/snapshots/*
+  # The cluster saves snapshots of its own for a minute after a change of volumes.
+  while [ -n "$(find $backups -newermt '-70 seconds')" ]; do sleep 5; done ;;
 run) watched "${@:2}" ;;
 interrupt) watched interrupted "${@:2}" ;;
 *) sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' "$0"; exit 2 ;;

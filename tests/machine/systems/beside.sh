@@ -27,7 +27,8 @@ install_cluster() {
   vm 1 put "$(stock_program kubectl)" /usr/bin/kubectl
 }
 
-run_suite() { in_checkout "tests/machine/beside.sh $1 env SKIFF_BINARY=/root/skiff E2E_ONLY=${E2E_ONLY:-} tools/lab/isolate /root/e2e"; }
+# Each request takes the emulated processor from the suite, so they are rarer.
+run_suite() { in_checkout "LAB_POLL_SECS=3 tests/machine/beside.sh $1 env SKIFF_BINARY=/root/skiff E2E_ONLY=${E2E_ONLY:-} tools/lab/isolate /root/e2e"; }
 
 SKIFF_VM_MEMORY=${SKIFF_VM_MEMORY:-4096} start 1 checks
 step install_cluster
