@@ -2,7 +2,7 @@
 # systemd's own systemctl finds the unit in an image enabled, and gone after the uninstaller. Without an init system, the
 # installer says that nothing will start skiff.
 . "$CHECKS/lib.sh"; . "$here/machine.bash"
-command -v systemctl >/dev/null || broken "systemctl is missing"
+command -v systemctl >/dev/null || skipped "systemctl is missing"
 state() { systemctl --root $D/root is-enabled skiff.service 2>/dev/null; }
 install='version v1; SKIFF_INSTALL_SKIP_START=true install_version v1 server'
 
