@@ -10,4 +10,8 @@ cd "$(dirname "$0")/../.."
 # A test among the targets turns on the feature `testing` of the crates.
 messages=$(cargo clippy --workspace --quiet --lib --test tidy --features sim,skiff-fuzz/targets \
   --message-format json-render-diagnostics -- -D warnings)
-python3 -B tests/library/main.py "$@" <<<"$messages"
+python3 -B tests/library/main.py features "$@" <<<"$messages"
+
+# Users get the library without these features, so no released item may move behind one.
+messages=$(cargo check --quiet --lib --message-format json-render-diagnostics)
+python3 -B tests/library/main.py plain "$@" <<<"$messages"
