@@ -35,7 +35,7 @@ interrupted() {
   local shims job
   shims=$(count_shims)
   set -m
-  "$@" </dev/null &
+  env --default-signal=INT "$@" </dev/null &
   job=$!
   set +m
   until (($(count_shims) > shims)); do

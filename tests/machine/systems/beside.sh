@@ -8,8 +8,6 @@
 binary=$(realpath "$1")
 
 cd "$SOURCES"
-# shellcheck source=tests/prerequisites.sh
-. tests/prerequisites.sh
 suite=$(cargo test --quiet --locked --workspace --test e2e --no-run --message-format json-render-diagnostics |
   jq -r 'select(.target.name == "e2e").executable')
 # The suite has the path of the checkout compiled in.
@@ -24,7 +22,8 @@ install_cluster() {
   on 1 'systemctl is-active skiff; test -d /sys/fs/cgroup/kubepods.slice'
 
   vm 1 put "$suite" /root/e2e
-  vm 1 put "$(stock_program kubectl)" /usr/bin/kubectl
+  # An emulated processor needs seconds to start the stock kubectl, so the suite gets skiff's.
+  on 1 'cp /root/skiff /usr/bin/kubectl'
 }
 
 # Each request takes the emulated processor from the suite, so they are rarer.
