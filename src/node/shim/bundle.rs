@@ -24,7 +24,7 @@ pub const ROOTFS: &str = "rootfs";
 pub const DELETED: &str = "deleted";
 const OPTIONS: &str = "options.json";
 const RUNTIME: &str = "runtime";
-const SPEC: &str = "config.json";
+pub const SPEC: &str = "config.json";
 
 /// The options that say how to call the OCI runtime.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ pub fn read_pid(path: &Path) -> Result<Pid> {
     pid.ok_or_else(|| Error::Failed(format!("{} holds no PID", path.display())))
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = fs::read(path).doing(format_args!("read {}", path.display()))?;
     serde_json::from_slice(&text).doing(format_args!("parse {}", path.display()))
 }

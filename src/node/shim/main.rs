@@ -23,6 +23,7 @@ mod service;
 mod socket;
 mod stdio;
 mod syscalls;
+mod volumes;
 mod wire;
 
 use std::io::{Read, Write};

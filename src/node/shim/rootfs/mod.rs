@@ -176,7 +176,7 @@ fn resolve(root: &Path, target: &str) -> io::Result<PathBuf> {
     if path.starts_with(root.canonicalize()?) { Ok(path) } else { Err(ErrorKind::InvalidInput.into()) }
 }
 
-async fn blocking(work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+pub async fn blocking(work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
     tokio::task::spawn_blocking(work).await.doing("finish a mount operation").flatten()
 }
 
