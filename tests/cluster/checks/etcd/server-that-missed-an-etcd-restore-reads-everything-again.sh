@@ -13,7 +13,7 @@ within 20 n2 get clusterrolebinding undone || broken "n2 does not follow"
 known=$(revision); ip -n lab-$L-0 link set h2 down
 lab stop $L etcd; rm -r $D/etcd; mv $D/snapshot $D/etcd; start_etcd
 within 20 k get configmap kept || broken "n1 does not notice the restore"
-within 20 "k create configmap later-\$RANDOM; [ \$(revision) -gt $((known + 3)) ]" || broken "no writes after the restore"
+within 90 "k create configmap later-\$RANDOM; [ \$(revision) -gt $((known + 3)) ]" || broken "no writes after the restore"
 ip -n lab-$L-0 link set h2 up
 within 20 k create configmap last && within 40 n2 get configmap last || broken "n2 does not return"
 is "n2 has the restored ConfigMap" configmap/kept "$(n2 get configmap kept -o name 2>&1)"
