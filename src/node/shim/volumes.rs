@@ -51,7 +51,7 @@ fn rewrite(path: &Path) -> Result<()> {
     bundle::write(path, &serde_json::to_vec(&spec).doing("encode the spec")?)
 }
 
-/// A `hostPath` has no `mountOptions`, and stays as the runtime mounts it.
+/// Every volume with `mountOptions` is below the directory of its pod. Other paths stay as the runtime mounts them.
 fn is_volume(source: &Path) -> bool {
     let names: Vec<_> = source.iter().map(|name| name.to_str()).collect();
     names.windows(3).any(|names| matches!(names, [Some("pods"), _, Some("volumes" | "volume-subpaths")]))
