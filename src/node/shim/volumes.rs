@@ -4,24 +4,26 @@
 //! again with only the options of the spec, so the spec has to repeat them.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{StatVfsMountFlags as Flags, statvfs};
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::error::{Doing, Result};
 use crate::{bundle, rootfs};
 
-const RESTRICTIONS: [(Flags, &str); 3] =
-    [(Flags::NOEXEC, "noexec"), (Flags::NOSUID, "nosuid"), (Flags::NODEV, "nodev")];
+const RESTRICTIONS: [&str; 3] = ["noexec", "nosuid", "nodev"];
 
 #[derive(Deserialize, Serialize)]
 struct Mount {
-    #[serde(default)]
-    source: PathBuf,
-    #[serde(default)]
-    options: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<Vec<String>>,
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
 }
@@ -39,9 +41,10 @@ fn rewrite(path: &Path) -> Result<()> {
     let mut mounts: Option<Vec<Mount>> = serde_json::from_str(raw.get()).doing("parse the container's mounts")?;
 
     let mut has_changed = false;
-    for mount in mounts.iter_mut().flatten().filter(|mount| is_volume(&mount.source)) {
-        let found = statvfs(&mount.source).doing(format_args!("read the flags of {}", mount.source.display()))?;
-        has_changed |= mount.restrict(found.f_flag);
+    for mount in mounts.iter_mut().flatten() {
+        let Some(source) = mount.source.as_deref().filter(|source| is_volume(source)) else { continue };
+        let found = mount_options(source).doing(format_args!("read the mount options of {}", source.display()))?;
+        has_changed |= mount.restrict(&found);
     }
     if !has_changed {
         return Ok(());
@@ -57,16 +60,30 @@ fn is_volume(source: &Path) -> bool {
     names.windows(3).any(|names| matches!(names, [Some("pods"), _, Some("volumes" | "volume-subpaths")]))
 }
 
+/// Reads the mount table, since `statfs` would ask the file system, whose server may fail or stall.
+fn mount_options(path: &Path) -> io::Result<String> {
+    let handle = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let details = fs::read_to_string(format!("/proc/self/fdinfo/{}", handle.as_raw_fd()))?;
+    let id = details.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
+
+    // The table of a chroot lacks the mount that holds its root. That is not a mount of the kubelet.
+    let table = fs::read("/proc/self/mountinfo")?;
+    let table = String::from_utf8_lossy(&table);
+    let line = table.lines().find(|line| line.split(' ').next() == id);
+    Ok(line.and_then(|line| line.split(' ').nth(5)).unwrap_or_default().to_owned())
+}
+
 impl Mount {
     /// Returns whether it has added an option.
-    fn restrict(&mut self, flags: Flags) -> bool {
-        let before = self.options.len();
-        for (flag, option) in RESTRICTIONS {
-            if flags.contains(flag) && !self.options.iter().any(|known| known == option) {
-                self.options.push(option.into());
+    fn restrict(&mut self, host_options: &str) -> bool {
+        let options = self.options.get_or_insert_default();
+        let before = options.len();
+        for option in host_options.split(',').filter(|option| RESTRICTIONS.contains(option)) {
+            if !options.iter().any(|known| known == option) {
+                options.push(option.into());
             }
         }
-        self.options.len() > before
+        options.len() > before
     }
 }
 
@@ -82,11 +99,18 @@ mod tests {
     }
 
     #[test]
+    fn a_source_or_options_may_be_null() {
+        let mut mount: Mount = serde_json::from_str(r#"{"source":null,"options":null}"#).unwrap();
+        assert!(mount.restrict("nosuid"));
+        assert_eq!(serde_json::to_string(&mount).unwrap(), r#"{"options":["nosuid"]}"#);
+    }
+
+    #[test]
     fn a_mount_gains_each_restriction_once_and_loses_nothing() {
         let text = r#"{"source":"/a","options":["rbind","nodev"],"destination":"/b"}"#;
         let mut mount: Mount = serde_json::from_str(text).unwrap();
-        assert!(!mount.restrict(Flags::NODEV | Flags::NOATIME));
-        assert!(mount.restrict(Flags::NODEV | Flags::NOEXEC));
+        assert!(!mount.restrict("rw,nodev,noatime"));
+        assert!(mount.restrict("rw,nodev,noexec"));
         assert_eq!(serde_json::to_string(&mount).unwrap(), text.replace(r#""nodev""#, r#""nodev","noexec""#));
     }
 }
