@@ -47,7 +47,7 @@ const FENCED_CALLS: &[(&str, &[&str])] = &[
     ("SystemTime::now", &["src/common/base/clock.rs", "src/node/shim/"]),
     ("Timestamp::now", &["src/common/base/clock.rs"]),
     ("inotify::", &["src/common/base/watch.rs"]),
-    ("/mountinfo", &["src/common/base/mounts.rs"]),
+    ("/mountinfo", &["src/common/base/mounts.rs", "src/node/shim/volumes.rs"]),
     ("libyaml_safer", &["src/common/object/codec/yaml/"]),
     ("thread_rng", &[]),
     // Locks are parking_lot's, except for one field that releases have exported.
