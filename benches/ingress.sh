@@ -25,8 +25,10 @@ await() {
   tail "$dir/log" >&2; echo "timed out: $*" >&2; exit 1
 }
 start_nginx() { # NAME WORKERS CONFIGURATION
+  # The isolation hides nginx's own directory in /var/lib.
+  local paths=({client_body,proxy,fastcgi,uwsgi,scgi}"_temp_path $dir/$1.temp;")
   echo "daemon off; worker_processes $2; pid $dir/$1.pid; events { worker_connections 1000; }
-    http { access_log off; keepalive_requests 10000000; $3 }" >"$dir/$1.conf"
+    http { access_log off; keepalive_requests 10000000; ${paths[*]} $3 }" >"$dir/$1.conf"
   nginx -e "$dir/log" -c "$dir/$1.conf" &
 }
 # Prints requests per second and the number of failures.
