@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::conflict::{Node, Owner};
+use super::conflict::{Evidence, Node, Owner};
 use super::{NAMESPACE, RECORD, Record};
 use crate::layout::{entries, file_name};
 use crate::{neighbours, processes};
@@ -38,7 +38,7 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
         if owner == Owner::This {
             own_ranges.extend(record.ranges);
         } else if bridges.contains(&bridge_of(&record.data_dir)) || is_locked(&file) {
-            nodes.push(Node { owner, ranges: record.ranges });
+            nodes.push(Node { owner, ranges: record.ranges, evidence: Evidence::Record });
         }
         known_dirs.push(record.data_dir);
     }
@@ -53,14 +53,19 @@ pub async fn nodes(own_dir: &Path) -> Result<Vec<Node>> {
 
         let routed = routed_to(&bridge).await?;
         let owner = dir.map_or(Owner::Unknown { bridge }, |dir| owner_of(&dir, own_dir));
-        // Routes do not show all that this node has held: only one bridge has the route of a shared range.
-        let ranges = if owner == Owner::This { own_ranges.clone() } else { routed };
-        nodes.push(Node { owner, ranges });
+        nodes.push(Node { owner, ranges: routed, evidence: Evidence::Routes });
     }
 
     // With another CNI plugin, a node has no bridge.
     if Paths::of(own_dir).containerd_socket().exists() {
-        nodes.push(Node { owner: Owner::This, ranges: own_ranges });
+        nodes.push(Node { owner: Owner::This, ranges: Vec::new(), evidence: Evidence::Routes });
+    }
+
+    if !own_ranges.is_empty() {
+        for node in nodes.iter_mut().filter(|node| node.owner == Owner::This) {
+            node.ranges.clone_from(&own_ranges);
+            node.evidence = Evidence::Record;
+        }
     }
     Ok(nodes)
 }
@@ -114,7 +119,8 @@ async fn routed_to(bridge: &str) -> Result<Vec<IpNet>> {
     with_netlink(|links| async move {
         let Some(index) = links.index(bridge).await? else { return Ok(Vec::new()) };
         let routes = links.routes().await?.into_iter().map(|known| known.route);
-        Ok(routes.filter(|route| route.link == Some(index) && route.via.is_none()).map(|route| route.to).collect())
+        let ranges = routes.filter(|route| route.link == Some(index) && route.via.is_none()).map(|route| route.to);
+        Ok(ranges.filter(|range| !matches!(range, IpNet::V6(range) if range.addr().is_unicast_link_local())).collect())
     })
     .await
 }

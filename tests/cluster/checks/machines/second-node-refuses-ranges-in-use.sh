@@ -39,6 +39,8 @@ beside 1 2 server --cluster-cidr 10.52.0.0/16 --service-cidr 10.53.0.0/16; is "o
 is "their route" yes "$(works 'on 1 ip route | grep ^10.53.0.0/16')"
 : >"$D/1.log"; lab start "$L" 1; is "a restart of the first node" ready "$(outcome 1)"
 lab stop "$L" 2; beside 1 2 server; is "a restart without the other ranges" "$D/1" "$(outcome 2)"
+rm "/run/skiff-$(host_id 2)/ranges.json" || broken
+beside 1 2 server; is "an upgrade from 0.4.0 without the other ranges" "$D/1" "$(outcome 2)"
 rm -rf "$D/2/server"; beside 1 2 server; is "a new cluster in the same directory" "$D/1" "$(outcome 2)"
 remove 1 2
 
