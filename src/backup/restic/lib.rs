@@ -13,6 +13,7 @@ mod relay;
 mod scratch;
 mod shared;
 mod sizing;
+mod stats;
 mod version;
 
 use std::os::unix::fs::PermissionsExt;
@@ -93,6 +94,12 @@ pub struct Snapshot {
     pub tags: Vec<String>,
     /// 0 if a restic before 0.17 has made or listed it.
     pub bytes: u64,
+    /// Whether it has `/data`, and nothing else.
+    pub is_of_volume: bool,
+    /// An earlier snapshot, with which restic has compared the files.
+    pub parent: Option<String>,
+    /// Whether a command such as `repair snapshots`, `rewrite` or `tag` has made it from another snapshot.
+    pub is_rewritten: bool,
 }
 
 /// The program: `SKIFF_RESTIC`, or else the first in `PATH` and the usual folders.
@@ -163,7 +170,8 @@ impl Repository {
 
     /// Fails for a snapshot without `/data`, of which restic would restore nothing and succeed.
     pub async fn snapshot(&self, id: &str) -> Result<Snapshot, Error> {
-        self.list(&[checked_id(id)?]).await?.pop().ok_or_else(|| Error::NoSnapshot(id.into()))
+        let listed = self.list(&[checked_id(id)?]).await?.pop();
+        listed.filter(|snapshot| snapshot.is_of_volume).ok_or_else(|| Error::NoSnapshot(id.into()))
     }
 
     /// Of the program.
@@ -171,7 +179,7 @@ impl Repository {
         Ok(Version::parse(&self.run(Operation::Manage, words(&["version"])).await?.output.text()))
     }
 
-    /// The snapshots of `/data`, oldest first. Takes no lock.
+    /// The snapshots that restic can read, oldest first. Takes no lock.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>, Error> {
         self.list(&[]).await
     }

@@ -19,6 +19,8 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 #[derive(Default)]
 pub struct Output {
     pub progress: Option<Progress>,
+    /// The answer of `stats`.
+    pub total_size: Option<u64>,
     pub totals: Option<Totals>,
     /// The first error with a file that has not just vanished.
     pub file_error: Option<String>,
@@ -49,6 +51,7 @@ struct Message {
     bytes_restored: u64,
     total_bytes: u64,
     total_bytes_processed: u64,
+    total_size: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +61,8 @@ struct Listed {
     paths: Option<Vec<String>>,
     tags: Option<Vec<String>>,
     summary: Option<Message>,
+    parent: Option<String>,
+    original: Option<String>,
 }
 
 impl Lines {
@@ -89,6 +94,8 @@ impl Output {
                 self.progress = Some(Progress { bytes_done, bytes_total: message.total_bytes });
             }
             "summary" => self.totals = Some(Totals { bytes: message.total_bytes_processed }),
+            // The answer of `stats` has no type.
+            "" if message.total_size.is_some() => self.total_size = message.total_size,
             // The scan only estimates the size.
             "error" if message.during == "scan" => (),
             "error" => self.read_error(&message, is_gone),
@@ -133,17 +140,18 @@ impl Output {
         let listing = self.listing.as_deref().ok_or_else(|| invalid(self.text()))?;
         let listed: Option<Vec<Listed>> = serde_json::from_str(listing).map_err(|error| invalid(error.to_string()))?;
 
-        let of_volume = |it: &Listed| it.paths.as_ref().is_some_and(|paths| *paths == [DATA]);
         let snapshot = |it: Listed| {
             Some(Snapshot {
                 time: Timestamp::parse(&it.time)?,
                 id: it.id,
                 tags: it.tags.unwrap_or_default(),
                 bytes: it.summary.map_or(0, |summary| summary.total_bytes_processed),
+                is_of_volume: it.paths.is_some_and(|paths| paths == [DATA]),
+                parent: it.parent,
+                is_rewritten: it.original.is_some(),
             })
         };
-        let mut snapshots: Vec<Snapshot> =
-            listed.into_iter().flatten().filter(of_volume).filter_map(snapshot).collect();
+        let mut snapshots: Vec<Snapshot> = listed.into_iter().flatten().filter_map(snapshot).collect();
         snapshots.sort_by_key(|snapshot| snapshot.time);
         Ok(snapshots)
     }
@@ -260,7 +268,8 @@ mod tests {
             r#"{"time":"2026-12-30T13:12:28.156426008+01:00","paths":["/data"],"tags":["a"],"summary":{"total_bytes_processed":5},"id":"e1"},"#,
             r#"{"time":"2026-12-30T13:12:28Z","paths":["/etc"],"id":"ff"}]"#,
         ));
-        let listed = output.snapshots().unwrap();
+        let mut listed = output.snapshots().unwrap();
+        listed.retain(|snapshot| snapshot.is_of_volume);
         assert_eq!(Vec::from_iter(listed.iter().map(|it| (it.id.as_str(), it.bytes))), [("e1", 5), ("39", 0)]);
 
         assert!(read("[]").snapshots().unwrap().is_empty());

@@ -14,6 +14,8 @@ pub const PATH: &str = "/volumeJobs";
 pub const REPOSITORIES_PATH: &str = "/v1-skiff/volume-repositories";
 /// The header with [`Access::ticket`].
 pub const TICKET_HEADER: &str = "x-skiff-ticket";
+/// Begins the tag with the bytes that restic has counted for the further names of files with hard links.
+pub const LINKS_TAG: &str = "link-bytes=";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "camelCase")]

@@ -2,6 +2,7 @@
 //!
 //! The leader decides from a repository and `skiff volume` from the objects, both by these rules.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,8 +13,13 @@ use skiff_object::{Meta, ObjectRef, Timestamp};
 
 /// Label of a backup that another copy of the cluster has made. It is restored only by name, and never expires.
 pub const FOREIGN: &str = "volume.skiff.io/foreign";
+/// Annotation of a restore or move whose backup a command has chosen from the objects. They may not show what the
+/// repository has, so the leader confirms the choice.
+pub const DEFAULT_BACKUP: &str = "volume.skiff.io/default-backup";
 /// Later times than this after now are those of a wrong clock.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
+
+const NAMED_FLAWS_MAX: usize = 3;
 
 /// `status.provenance` of a VolumeBackup: who has made the backup, and after which others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,12 +41,60 @@ pub struct Rank {
     sequence: i64,
 }
 
-/// A completed backup that a restore could take.
+/// Why a backup may not have the data that was saved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// The repository has the file of its snapshot, but restic leaves that out of its list.
+    Unreadable,
+    /// The cluster has a record of it, but the repository has no file.
+    Missing,
+    /// Another program has written its snapshot, so no guarantee is known.
+    Altered,
+}
+
+/// The newest data may be in a flawed backup. Only a person may go back to older data.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// The names of the backups that a restore would prefer if they were whole, the best first.
+    pub flawed: Vec<(String, Flaw)>,
+    /// The name of the best backup without a known flaw.
+    pub whole: Option<String>,
+}
+
+/// A backup that was completed once.
 pub struct Candidate<T> {
-    pub backup: T,
+    pub name: String,
+    pub backup: Result<T, Flaw>,
     pub rank: Rank,
     pub consistency: Option<Consistency>,
     pub is_foreign: bool,
+}
+
+impl Rank {
+    /// Nothing tells when the backup was made, so it may be the newest.
+    pub const UNKNOWN: Self = Self { is_credible: true, sequence: i64::MAX };
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unreadable => "is damaged: restic cannot read the file of its snapshot",
+            Self::Missing => "is missing from the repository",
+            Self::Altered => "was rewritten, as by `restic repair snapshots`, and may lack data",
+        })
+    }
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, flaw) in self.flawed.iter().take(NAMED_FLAWS_MAX) {
+            write!(f, "the backup {name} {flaw}; ")?;
+        }
+        match &self.whole {
+            Some(name) => write!(f, "to go back to the earlier backup {name}, restore with --backup {name}"),
+            None => f.write_str("the claim has no whole backup"),
+        }
+    }
 }
 
 impl Provenance {
@@ -74,10 +128,22 @@ pub fn is_too_weak(consistency: Option<Consistency>, claim: &Meta) -> bool {
 }
 
 /// The cluster's newest backup that is as consistent as the claim asks for, or else its newest one.
-pub fn default_source<T>(candidates: impl IntoIterator<Item = Candidate<T>>, claim: &Meta) -> Option<T> {
-    let own = candidates.into_iter().filter(|candidate| !candidate.is_foreign);
-    let best = own.max_by_key(|candidate| (!is_too_weak(candidate.consistency, claim), candidate.rank))?;
-    Some(best.backup)
+///
+/// Fails if a flawed backup would have won.
+pub fn default_source<T>(candidates: impl IntoIterator<Item = Candidate<T>>, claim: &Meta) -> Result<Option<T>, Doubt> {
+    let mut own: Vec<Candidate<T>> = candidates.into_iter().filter(|candidate| !candidate.is_foreign).collect();
+    // A rewritten backup has the rank of its original, which wins while it is there.
+    own.sort_by_key(|it| (!is_too_weak(it.consistency, claim), it.rank, it.backup.is_ok()));
+
+    let mut flawed = Vec::new();
+    for Candidate { name, backup, .. } in own.into_iter().rev() {
+        match backup {
+            Ok(backup) if flawed.is_empty() => return Ok(Some(backup)),
+            Ok(_) => return Err(Doubt { flawed, whole: Some(name) }),
+            Err(flaw) => flawed.push((name, flaw)),
+        }
+    }
+    if flawed.is_empty() { Ok(None) } else { Err(Doubt { flawed, whole: None }) }
 }
 
 #[cfg(test)]
@@ -93,16 +159,32 @@ mod tests {
         provenance.rank(Timestamp::from_secs(start_secs), Timestamp::from_secs(NOW))
     }
 
-    /// Each word is the sequence number of a backup, and letters: `l`ive, `f`oreign.
-    fn source<'a>(freeze_timeout: &str, backups: &'a str) -> Option<&'a str> {
+    /// Each word is the sequence number of a backup, and letters: `l`ive, `f`oreign, `d`amaged.
+    fn choice<'a>(freeze_timeout: &str, backups: &'a str) -> Result<Option<&'a str>, Doubt> {
         let claim = json!({"annotations": {FREEZE_TIMEOUT: freeze_timeout}});
         let candidates = backups.split(' ').map(|word| Candidate {
-            backup: word,
+            name: word.into(),
+            backup: if word.contains('d') { Err(Flaw::Unreadable) } else { Ok(word) },
             rank: rank(word.trim_end_matches(char::is_alphabetic).parse().ok(), 0),
             consistency: Some(if word.contains('l') { Consistency::Live } else { Consistency::Frozen }),
             is_foreign: word.contains('f'),
         });
         default_source(candidates, &serde_json::from_str(&claim.to_string()).unwrap())
+    }
+
+    fn source<'a>(freeze_timeout: &str, backups: &'a str) -> Option<&'a str> {
+        choice(freeze_timeout, backups).unwrap()
+    }
+
+    #[test]
+    fn a_flawed_backup_stops_the_choice_only_if_it_would_have_won() {
+        let doubt = choice("10s", "1 2 3d 4l").unwrap_err();
+        assert_eq!(doubt, Doubt { flawed: vec![("3d".into(), Flaw::Unreadable)], whole: Some("2".into()) });
+        assert_eq!(choice("10s", "1d").unwrap_err().whole, None);
+
+        for backups in ["1d 2", "2 2d", "2 3df", "2 3dl"] {
+            assert_eq!(source("10s", backups), Some("2"), "{backups}");
+        }
     }
 
     #[test]

@@ -2,15 +2,16 @@
 //!
 //! Nodes write the tags. So a tag only ever affects the backups of its own repository, and a name in that namespace.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::record::Record;
 use skiff_client::identity::{Identity, Kinship};
 use skiff_object::Timestamp;
 use skiff_object::names::is_dns1123_subdomain;
-use skiff_restic::DRAFT_TAG;
+use skiff_restic::{DRAFT_TAG, Snapshot};
 use skiff_volume_api::backups::{BackupPhase, BackupStatus, Consistency, RepositoryId};
-use skiff_volume_api::newest::{Provenance, Rank};
+use skiff_volume_api::jobs::LINKS_TAG;
+use skiff_volume_api::newest::{Flaw, Provenance, Rank};
 
 const BACKUP_TAG: &str = "skiff";
 const SCHEDULED_TAG: &str = "scheduled";
@@ -25,6 +26,7 @@ pub struct Entry {
     pub name: String,
     pub job: String,
     pub is_scheduled: bool,
+    /// `None` if another program has written the snapshot.
     pub consistency: Option<Consistency>,
     pub provenance: Provenance,
 }
@@ -35,6 +37,8 @@ pub struct Listing {
     pub ids: BTreeSet<String>,
     pub entries: Vec<Entry>,
     pub drafts: Vec<String>,
+    /// The snapshots that restic could read, each with its parent.
+    pub parents: BTreeMap<String, Option<String>>,
 }
 
 pub enum Correction<'a> {
@@ -46,7 +50,7 @@ pub enum Correction<'a> {
         record: &'a Record,
         entry: &'a Entry,
     },
-    /// A version before 0.4 has recovered the object, and has not told who made the backup.
+    /// An earlier version has recovered the object, and has not told who made the backup or that it was rewritten.
     Attribute {
         record: &'a Record,
         entry: &'a Entry,
@@ -58,6 +62,7 @@ impl Entry {
     pub fn status(&self, repository: &RepositoryId) -> BackupStatus {
         BackupStatus {
             phase: BackupPhase::Completed,
+            message: self.flaw().map(|flaw| format!("it {flaw}")).unwrap_or_default(),
             repository: Some(repository.clone()),
             snapshot_id: self.id.clone(),
             consistency: self.consistency,
@@ -66,6 +71,10 @@ impl Entry {
             bytes: self.bytes,
             ..BackupStatus::default()
         }
+    }
+
+    pub fn flaw(&self) -> Option<Flaw> {
+        self.consistency.is_none().then_some(Flaw::Altered)
     }
 
     pub fn rank(&self, now: Timestamp) -> Rank {
@@ -84,11 +93,26 @@ impl Entry {
 }
 
 impl Listing {
+    pub fn add_snapshot(&mut self, snapshot: &Snapshot) {
+        if snapshot.is_of_volume {
+            self.add(&snapshot.id, snapshot.time, &snapshot.tags, snapshot.bytes);
+        }
+        self.parents.insert(snapshot.id.clone(), snapshot.parent.clone());
+
+        // restic copies the tags to a rewritten snapshot, whatever it has cut from the files.
+        if snapshot.is_rewritten
+            && let Some(entry) = self.entries.iter_mut().rfind(|entry| entry.id == snapshot.id)
+        {
+            entry.consistency = None;
+        }
+    }
+
     pub fn add(&mut self, id: &str, time: Timestamp, tags: &[String], bytes: u64) {
         if !skiff_restic::is_id(id) {
             return;
         }
         self.ids.insert(id.to_owned());
+        self.parents.insert(id.to_owned(), None);
 
         let has = |wanted: &str| tags.iter().any(|tag| tag == wanted);
         let value = |prefix: &str| tags.iter().find_map(|tag| tag.strip_prefix(prefix)).unwrap_or_default();
@@ -98,6 +122,7 @@ impl Listing {
         }
 
         let name = value("name=");
+        let bytes = bytes.saturating_sub(value(LINKS_TAG).parse().unwrap_or(0));
         self.entries.push(Entry {
             id: id.to_owned(),
             time: Timestamp::from_secs(time.as_secs()),
@@ -112,6 +137,11 @@ impl Listing {
                 sequence: value("sequence=").parse().ok(),
             },
         });
+    }
+
+    /// The files that restic has left out of its list.
+    pub fn unreadable(&self) -> impl Iterator<Item = &String> {
+        self.ids.iter().filter(|id| !self.parents.contains_key(*id))
     }
 
     /// Whether the tags show that `entry` has the data of another copy of the cluster.
@@ -134,6 +164,7 @@ impl Listing {
         self.ids.retain(|id| !ids.contains(id));
         self.entries.retain(|entry| !ids.contains(&entry.id));
         self.drafts.retain(|id| !ids.contains(id));
+        self.parents.retain(|id, _| !ids.contains(id));
     }
 
     /// `records` are all of the repository's namespace, and older than the listing.
@@ -162,7 +193,7 @@ impl Listing {
                 // A running job reports its result itself.
                 if matches!(record.status.phase, BackupPhase::Pending | BackupPhase::Failed) {
                     corrections.push(Correction::Complete { record, entry });
-                } else if record.lacks_provenance() {
+                } else if record.lacks_provenance() || (record.status.consistency.is_some() && entry.flaw().is_some()) {
                     corrections.push(Correction::Attribute { record, entry });
                 }
             } else {
@@ -194,7 +225,8 @@ pub fn tags(record: &Record, job: &str, provenance: &Provenance) -> Vec<String> 
     tags
 }
 
-fn spare_name(id: &str) -> String {
+/// The name of a backup whose tags give none.
+pub fn spare_name(id: &str) -> String {
     format!("backup-{id:.16}")
 }
 

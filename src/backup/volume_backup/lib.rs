@@ -5,6 +5,7 @@
 
 mod activity;
 mod catalog;
+mod choice;
 mod maintenance;
 mod metrics;
 pub mod pump;

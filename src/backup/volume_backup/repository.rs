@@ -93,7 +93,7 @@ impl Backups {
 
         let _turn = self.short_commands.lock().await;
         for snapshot in repository.snapshots().await? {
-            listing.add(&snapshot.id, snapshot.time, &snapshot.tags, snapshot.bytes);
+            listing.add_snapshot(&snapshot);
         }
         Ok(listing)
     }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use crate::Context;
+use crate::catalog::Listing;
+use crate::choice::Evidence;
 use crate::record::{self, Record};
 use crate::repository::RepositoryError;
+use crate::{Backups, Context};
 use skiff_backup::repositories::Rights;
 use skiff_client::identity::Identity;
 use skiff_client::volumes::Claim;
@@ -12,9 +14,10 @@ use skiff_client::{ObjectEvent, Snapshot};
 use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::view::{Node, Reference};
 use skiff_object::{Reason, Status};
-use skiff_volume_api::backups::{BackupPhase, Consistency, VOLUME_BACKUP};
+use skiff_restic::Error as ResticError;
+use skiff_volume_api::backups::{BackupPhase, Consistency, RepositoryId, VOLUME_BACKUP};
 use skiff_volume_api::jobs::{self, JobRequest, JobState, RestoreJob};
-use skiff_volume_api::newest::{Candidate, default_source};
+use skiff_volume_api::newest::{Doubt, Flaw};
 use skiff_volume_api::relocation::Backup;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,8 +36,25 @@ pub enum FindError {
     NoBackup,
     #[error("the claim's backups are being forgotten, or were made by another copy of this cluster: name one")]
     OnlyByName,
+    #[error("{0}")]
+    Doubtful(Doubt),
+    #[error("the repository has the newer backup {0}, which had no object yet: repeat the command")]
+    Superseded(String),
     #[error("cannot list the backups: {0}")]
     Unavailable(String),
+    #[error("cannot tell which backup is the newest: {0}")]
+    Unlisted(String),
+}
+
+impl From<RepositoryError> for FindError {
+    fn from(error: RepositoryError) -> Self {
+        match error {
+            RepositoryError::Restic(ResticError::WrongPassword | ResticError::Damaged(_)) => {
+                Self::Unlisted(error.to_string())
+            }
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
 }
 
 impl FindError {
@@ -47,33 +67,24 @@ impl FindError {
 /// The VolumeBackup `name` in the claim's namespace. For an empty name, the default source in the claim's repository.
 pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Backup, FindError> {
     let backups = ctx.backups.as_ref().ok_or(FindError::NotConfigured)?;
+    record::cached(ctx).await;
+    let snap = ctx.cache.snapshot();
     if !name.is_empty() {
-        record::cached(ctx).await;
-        return find_named(&ctx.cache.snapshot(), claim.namespace(), name);
+        return find_named(&snap, claim.namespace(), name);
     }
+
+    let repository = record::repository_of(&snap, claim).ok_or(FindError::NoBackup)?;
+    let identity = Identity::of(&snap).ok_or(FindError::NoBackup)?;
+    let mut records = Record::all_in(&snap, claim.namespace());
+    records.retain(|record| record.status.repository.as_ref() == Some(&repository));
 
     // After the restore of a snapshot, the objects lack the newest backups.
-    let repository = record::repository_of(&ctx.cache.snapshot(), claim).ok_or(FindError::NoBackup)?;
-    let unlisted = |error: RepositoryError| FindError::Unavailable(error.to_string());
-    if backups.snapshot_ids(&repository).await.map_err(unlisted)?.is_empty() {
-        return Err(FindError::NoBackup);
-    }
-    let listing = backups.list(&repository).await.map_err(unlisted)?;
-
-    let snap = ctx.cache.snapshot();
-    let identity = Identity::of(&snap).ok_or(FindError::NoBackup)?;
-    let records = Record::all_in(&snap, claim.namespace());
-    let all = listing.entries.iter().map(|entry| (entry, entry.record(&records)));
-    let wanted = all.filter(|(_, record)| !record.is_some_and(|record| record.spec.forget));
-    let candidates = wanted.map(|(entry, record)| Candidate {
-        backup: (entry, record),
-        rank: entry.rank(snap.now()),
-        consistency: entry.consistency,
-        is_foreign: listing.is_foreign(entry, &identity) || record.is_some_and(Record::is_foreign),
-    });
-
+    let listing = listing_of(backups, &repository).await?;
+    let evidence = Evidence { listing: &listing, records: &records, identity: &identity, now: ctx.cache.now() };
     let none = if listing.entries.is_empty() { FindError::NoBackup } else { FindError::OnlyByName };
-    let (entry, record) = default_source(candidates, claim.meta()).ok_or(none)?;
+    let entry = evidence.default_backup(claim.meta()).map_err(FindError::Doubtful)?.ok_or(none)?;
+
+    let record = entry.record(&records);
     Ok(Backup {
         name: record.map_or(entry.name.as_str(), Record::name).to_owned(),
         repository,
@@ -82,6 +93,40 @@ pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Bac
         bytes: record.map_or(0, |record| record.status.bytes).max(entry.bytes),
         consistency: entry.consistency,
     })
+}
+
+/// Fails if the repository has something that the command which took `chosen` for the default could not see.
+pub(crate) async fn confirm_default(ctx: &Context, claim: &Claim, chosen: &Backup) -> Result<(), FindError> {
+    let default = match find_backup(ctx, claim, "").await {
+        // Somebody is waiting for the command, and can repeat it.
+        Err(FindError::Unavailable(why)) => return Err(FindError::Unlisted(why)),
+        found => found?,
+    };
+
+    // A backup that the cluster has made since the command asked may hold the very state that its user wants to undo.
+    let records = Record::all_in(&ctx.cache.snapshot(), claim.namespace());
+    let is_later = |record: &Record| record.name() == default.name && record.recovered_snapshot().is_none();
+    if default.snapshot_id == chosen.snapshot_id || records.iter().any(is_later) {
+        return Ok(());
+    }
+    Err(FindError::Superseded(default.name))
+}
+
+async fn listing_of(backups: &Backups, repository: &RepositoryId) -> Result<Listing, RepositoryError> {
+    // The repository may not exist.
+    if backups.snapshot_ids(repository).await?.is_empty() {
+        return Ok(Listing::default());
+    }
+
+    let mut listing = backups.list(repository).await?;
+    // Retention may have erased a file before restic came to it.
+    let mut erased: Vec<String> = listing.unreadable().cloned().collect();
+    if !erased.is_empty() {
+        let present = backups.snapshot_ids(repository).await?;
+        erased.retain(|id| !present.contains(id));
+        listing.remove(&erased);
+    }
+    Ok(listing)
 }
 
 /// One round of a restore job. `path` has its base marked. Until the job ends, nothing is erased from the repository.
@@ -108,7 +153,10 @@ pub async fn advance_restore(
         access,
         limits: backups.config.limits,
     };
-    send(ctx, node, id, &JobRequest::Restore(job)).await
+    Ok(match send(ctx, node, id, &JobRequest::Restore(job)).await? {
+        JobState::Failed { message } => JobState::Failed { message: format!("backup {}: {message}", backup.name) },
+        state => state,
+    })
 }
 
 /// The job has stopped when the answer is neither `Waiting` nor `Running`.
@@ -122,10 +170,16 @@ pub async fn fill_claim(ctx: &Context, node: &str, claim: &Claim, path: &str, by
     let backup = find_named(&ctx.cache.snapshot(), claim.namespace(), name).map_err(unavailable)?;
     let state = advance_restore(ctx, node, &filling_job(claim), path, bytes, &backup).await?;
 
-    if state == JobState::Done && backup.consistency == Some(Consistency::Live) {
+    let (reason, message) = match backup.consistency {
+        Some(Consistency::Live) => {
+            ("RestoredLiveBackup", format!("the backup {name} is Live: its files are not of one moment"))
+        }
+        None => ("RestoredAlteredBackup", format!("the backup {name} {}", Flaw::Altered)),
+        Some(_) => return Ok(state),
+    };
+    if state == JobState::Done {
         let regarding = Reference::to(&PERSISTENT_VOLUME_CLAIM, claim.object());
-        let message = format!("the backup {name} is Live: its files are not of one moment");
-        ctx.recorder.record(ObjectEvent::warning(regarding, "RestoredLiveBackup", message));
+        ctx.recorder.record(ObjectEvent::warning(regarding, reason, message));
     }
     Ok(state)
 }

@@ -14,7 +14,7 @@ use skiff_object::kind::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use skiff_object::{ObjectRef, Reason, Timestamp};
 use skiff_volume_api::backups::{BackupPhase, BackupState, BackupStatus, VOLUME_BACKUP, VolumeBackup};
 use skiff_volume_api::coverage::{Exclusion, is_ephemeral, is_local};
-use skiff_volume_api::newest::{FOREIGN, Provenance, Rank};
+use skiff_volume_api::newest::{FOREIGN, Flaw, Provenance, Rank};
 
 pub const PARALLEL_NODES_MAX: usize = 16;
 
@@ -188,10 +188,21 @@ impl Backup {
         self.provenance.rank(self.status.start_time.unwrap_or(Timestamp::UNIX_EPOCH), now)
     }
 
-    /// Compares the UID, since an earlier claim of the same name has another repository.
     pub fn is_usable_by(&self, claim: &Claim) -> bool {
-        let is_of_claim = self.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim.uid());
-        is_of_claim && self.status.phase == BackupPhase::Completed && !self.is_being_forgotten
+        self.is_kept_for(claim) && self.status.phase == BackupPhase::Completed
+    }
+
+    /// Compares the UID, since an earlier claim of the same name has another repository.
+    pub fn is_kept_for(&self, claim: &Claim) -> bool {
+        self.status.repository.as_ref().is_some_and(|id| id.claim_uid() == claim.uid()) && !self.is_being_forgotten
+    }
+
+    /// What its object shows. Only the leader can tell whether restic reads its snapshot.
+    pub fn flaw(&self) -> Option<Flaw> {
+        match self.status.phase {
+            BackupPhase::Completed => self.status.consistency.is_none().then_some(Flaw::Altered),
+            _ => (!self.status.snapshot_id.is_empty()).then_some(Flaw::Missing),
+        }
     }
 }
 

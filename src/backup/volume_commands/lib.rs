@@ -16,7 +16,7 @@ mod text;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use api::Api;
 use inventory::{Backup, Inventory, LocalVolume};
@@ -33,6 +33,7 @@ use skiff_object::kind::PERSISTENT_VOLUME_CLAIM;
 use skiff_object::tree::json;
 use skiff_volume_api::backups::{MoveSpec, RestoreSpec, VOLUME_BACKUP};
 use skiff_volume_api::coverage::Exclusion;
+use skiff_volume_api::newest::DEFAULT_BACKUP;
 
 const FORGET_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -67,12 +68,12 @@ async fn restore(flags: RestoreFlags) -> Result<()> {
     let Some(claim) = &flags.claim else { return restore_missing(&api, &flags).await };
     let claim = flags.api.named(claim)?;
 
-    let backup_name = announce_source(&api, &claim, &or_empty(flags.backup.as_ref())).await?;
+    let (backup_name, flag) = announce_source(&api, &claim, &or_empty(flags.backup.as_ref())).await?;
     let fate = if flags.keep_old_data { "is kept on its node" } else { "is erased within a day" };
     confirm(&format!("The pods of {claim} are restarted, and its present data {fate}."), &flags.confirm)?;
 
     let spec = RestoreSpec { backup_name, keep_old_data: flags.keep_old_data, ..RestoreSpec::default() };
-    execute(&api, vec![Request::restore(&claim, spec)], &flags.wait).await
+    execute(&api, vec![Request::restore(&claim, spec).with_flag(flag)], &flags.wait).await
 }
 
 async fn restore_missing(api: &Api, flags: &RestoreFlags) -> Result<()> {
@@ -123,10 +124,11 @@ async fn move_volumes(flags: MoveFlags) -> Result<()> {
     let mut requests = Vec::new();
     for claim in &claims {
         let mut spec = spec.clone();
+        let mut flag = None;
         if flags.from_backup {
-            spec.backup_name = announce_source(&api, claim, &spec.backup_name).await?;
+            (spec.backup_name, flag) = announce_source(&api, claim, &spec.backup_name).await?;
         }
-        requests.push(Request::moving(claim, spec));
+        requests.push(Request::moving(claim, spec).with_flag(flag));
     }
 
     if flags.from_backup && !claims.is_empty() {
@@ -191,17 +193,18 @@ async fn check_claims(api: &Api, claims: &[Named]) -> Result<()> {
 }
 
 /// Says which backup a restore will take, and returns its name for the request, so that the leader takes no other. An
-/// empty `name` asks for the default.
-async fn announce_source(api: &Api, named: &Named, name: &str) -> Result<String> {
+/// empty `name` asks for the default, and the request then gets the returned flag.
+async fn announce_source(api: &Api, named: &Named, name: &str) -> Result<(String, Option<&'static str>)> {
     let claim = api.claim(named).await?;
     let backups = inventory::backups(api, &named.namespace).await?;
     let now = api::now();
 
-    let Some(backup) = source::choose(&backups, &claim, name, now) else {
+    let chosen = source::choose(&backups, &claim, name, now).map_err(|doubt| anyhow!("{named}: {doubt}"))?;
+    let Some(backup) = chosen else {
         ensure!(name.is_empty(), "the namespace {} has no completed backup {name}", named.namespace);
         // Objects lag behind the repository after the restore of a snapshot.
         print(format!("{named}: no backup is listed; the newest in its repository is used, if there is one\n"))?;
-        return Ok(String::new());
+        return Ok((String::new(), None));
     };
 
     let of = if backup.claim == named.name {
@@ -211,7 +214,7 @@ async fn announce_source(api: &Api, named: &Named, name: &str) -> Result<String>
     };
     print(format!("{named}: the backup {}{of} has {}\n", backup.name, text::data_age(backup.status.start_time, now)))?;
     print(text::warnings(named, &source::caveats(backup, &backups, &claim, now)))?;
-    Ok(backup.name.clone())
+    Ok((backup.name.clone(), name.is_empty().then_some(DEFAULT_BACKUP)))
 }
 
 fn confirm(consequence: &str, flag: &YesFlag) -> Result<()> {

@@ -27,6 +27,8 @@ const LINE_CHARS_MAX: usize = 79;
 pub struct Request {
     claim: Named,
     spec: Spec,
+    /// An annotation of the object, with the value `true`.
+    flag: Option<&'static str>,
 }
 
 enum Spec {
@@ -56,11 +58,11 @@ struct StatusLine {
 
 impl Request {
     pub fn backup(claim: &Named) -> Self {
-        Self { claim: claim.clone(), spec: Spec::Backup(BackupSpec { claim_name: claim.name.clone(), forget: false }) }
+        Self::new(claim, Spec::Backup(BackupSpec { claim_name: claim.name.clone(), forget: false }))
     }
 
     pub fn restore(claim: &Named, spec: RestoreSpec) -> Self {
-        Self { claim: claim.clone(), spec: Spec::Restore(RestoreSpec { claim_name: claim.name.clone(), ..spec }) }
+        Self::new(claim, Spec::Restore(RestoreSpec { claim_name: claim.name.clone(), ..spec }))
     }
 
     pub fn restore_if_missing(claim: &Named) -> Self {
@@ -68,7 +70,15 @@ impl Request {
     }
 
     pub fn moving(claim: &Named, spec: MoveSpec) -> Self {
-        Self { claim: claim.clone(), spec: Spec::Move(MoveSpec { claim_name: claim.name.clone(), ..spec }) }
+        Self::new(claim, Spec::Move(MoveSpec { claim_name: claim.name.clone(), ..spec }))
+    }
+
+    pub fn with_flag(self, flag: Option<&'static str>) -> Self {
+        Self { flag, ..self }
+    }
+
+    fn new(claim: &Named, spec: Spec) -> Self {
+        Self { claim: claim.clone(), spec, flag: None }
     }
 
     fn kind(&self) -> &'static Kind {
@@ -103,7 +113,7 @@ impl Request {
             Spec::Restore(spec) => VolumeRestore::read(object).is_ok_and(|it| it.spec == *spec && is_open(&it.status)),
             Spec::Move(spec) => VolumeMove::read(object).is_ok_and(|it| it.spec == *spec && is_open(&it.status)),
         };
-        fits && !meta.is_deleting()
+        fits && !meta.is_deleting() && self.flag.is_none_or(|flag| meta.annotation(flag).is_some())
     }
 
     /// Returns the name of the object. That is chosen here, so that a repeated request cannot restore twice.
@@ -115,8 +125,11 @@ impl Request {
             Spec::Restore(spec) => json!(spec),
             Spec::Move(spec) => json!(spec),
         };
-        let tree =
+        let mut tree =
             json!({"metadata": {"namespace": self.claim.namespace, "name": name}, "spec": without_defaults(spec)});
+        if let Some(flag) = self.flag {
+            tree["metadata"]["annotations"] = json!({flag: "true"});
+        }
 
         let deadline = Instant::now() + CREATE_TIMEOUT;
         loop {

@@ -5,16 +5,23 @@ use super::text;
 use skiff_client::volumes::Claim;
 use skiff_object::Timestamp;
 use skiff_volume_api::backups::{BackupPhase, Consistency};
-use skiff_volume_api::newest::{Candidate, default_source};
+use skiff_volume_api::newest::{Candidate, Doubt, default_source};
 
 /// The completed backup `name`. For an empty name, the one that the leader would choose for the claim.
-pub fn choose<'a>(backups: &'a [Backup], claim: &Claim, name: &str, now: Timestamp) -> Option<&'a Backup> {
+pub fn choose<'a>(
+    backups: &'a [Backup],
+    claim: &Claim,
+    name: &str,
+    now: Timestamp,
+) -> Result<Option<&'a Backup>, Doubt> {
     if !name.is_empty() {
-        return backups.iter().find(|backup| backup.name == name && backup.status.phase == BackupPhase::Completed);
+        return Ok(backups.iter().find(|backup| backup.name == name && backup.status.phase == BackupPhase::Completed));
     }
 
-    let candidates = backups.iter().filter(|backup| backup.is_usable_by(claim)).map(|backup| Candidate {
-        backup,
+    let made = backups.iter().filter(|it| it.is_usable_by(claim) || (it.is_kept_for(claim) && it.flaw().is_some()));
+    let candidates = made.map(|backup| Candidate {
+        name: backup.name.clone(),
+        backup: backup.flaw().map_or(Ok(backup), Err),
         rank: backup.rank(now),
         consistency: backup.status.consistency,
         is_foreign: backup.is_foreign,
@@ -50,6 +57,11 @@ pub fn caveats(chosen: &Backup, backups: &[Backup], claim: &Claim, now: Timestam
             format!("the newer backup {name} ({age} old) {why}; to take it, restore with --backup {name}")
         }));
     }
+
+    let passed = backups.iter().filter(|it| it.is_kept_for(claim) && it.rank(now) >= chosen.rank(now));
+    let flawed = passed.filter(|it| it.name != chosen.name).filter_map(|it| Some((it, it.flaw()?)));
+    let newest_flawed = flawed.max_by_key(|(backup, _)| backup.rank(now));
+    caveats.extend(newest_flawed.map(|(backup, flaw)| format!("the backup {} {flaw}", backup.name)));
     caveats
 }
 
@@ -74,13 +86,30 @@ mod tests {
     }
 
     #[test]
+    fn a_newest_backup_that_is_gone_or_rewritten_needs_a_decision() {
+        let claim = json!({"metadata": {"uid": "u1"}}).to_string();
+        let claim = Object::new(PERSISTENT_VOLUME_CLAIM.key("shop", "db"), Revision(1), claim.into());
+        let claim = Claim::new(&claim).unwrap();
+        let mut backups = [backup("good", 1, "Frozen"), backup("gone", 2, "Frozen"), backup("cut", 3, "Frozen")];
+        backups[1].status.phase = BackupPhase::Failed;
+        backups[1].status.snapshot_id = "1".into();
+        backups[2].status.consistency = None;
+
+        let doubt = choose(&backups, &claim, "", Timestamp::UNIX_EPOCH).err().unwrap().to_string();
+        for part in ["cut was rewritten", "gone is missing", "--backup good"] {
+            assert!(doubt.contains(part), "{doubt}");
+        }
+        assert!(choose(&backups, &claim, "good", Timestamp::UNIX_EPOCH).unwrap().is_some());
+    }
+
+    #[test]
     fn a_restore_names_what_it_passes_over_and_what_is_weak() {
         let claim = json!({"metadata": {"uid": "u1"}}).to_string();
         let claim = Object::new(PERSISTENT_VOLUME_CLAIM.key("shop", "db"), Revision(1), claim.into());
         let claim = Claim::new(&claim).unwrap();
         let backups = [backup("good", 1, "Frozen"), backup("torn", 2, "Live"), backup("copy", 3, "Frozen")];
         let now = Timestamp::from_secs(30);
-        let said = |name: &str| caveats(choose(&backups, &claim, name, now).unwrap(), &backups, &claim, now);
+        let said = |name: &str| caveats(choose(&backups, &claim, name, now).unwrap().unwrap(), &backups, &claim, now);
 
         assert_eq!(
             said(""),

@@ -29,7 +29,9 @@ pub(super) async fn run(run: &Run<'_>, job: &RestoreJob) -> Result<(), JobError>
     let snapshot = run.unless_stopped(repository.snapshot(&job.snapshot_id)).await??;
     let version = run.unless_stopped(repository.version()).await??;
     let hole_bytes = if version.keeps_holes() { hole_bytes(&snapshot) } else { 0 };
-    let draft = Arc::new(new_draft(run.ctx, job, job.backup_bytes.saturating_sub(hole_bytes)).await?);
+    // The leader's figure may be unknown, or count a file once for each of its names.
+    let file_bytes = run.unless_stopped(repository.restored_bytes(&snapshot)).await??;
+    let draft = Arc::new(new_draft(run.ctx, job, file_bytes.saturating_sub(hole_bytes)).await?);
 
     let result = async {
         run.unless_stopped(fill(run, job, &repository, &snapshot, &draft)).await??;
@@ -67,7 +69,7 @@ async fn fill(
 ) -> Result<(), JobError> {
     let report = |progress| run.report(progress);
 
-    // The size of a backup may be unknown, and others write to the disk too.
+    // Small files take more room than their sizes, and others write to the disk too.
     let disk_full = async {
         loop {
             tokio::time::sleep(SPACE_CHECK_PERIOD).await;
@@ -91,7 +93,15 @@ mod tests {
     fn only_a_valid_tag_lowers_the_room_that_a_restore_needs() {
         let holes = |tags: &[&str]| {
             let tags = tags.iter().map(ToString::to_string).collect();
-            hole_bytes(&Snapshot { id: String::new(), time: skiff_object::Timestamp::UNIX_EPOCH, tags, bytes: 0 })
+            hole_bytes(&Snapshot {
+                id: String::new(),
+                time: skiff_object::Timestamp::UNIX_EPOCH,
+                tags,
+                bytes: 0,
+                is_of_volume: true,
+                parent: None,
+                is_rewritten: false,
+            })
         };
         assert_eq!(holes(&["skiff", "hole-bytes=4096"]), 4096);
         assert_eq!(holes(&["skiff", "name=hole-bytes=1", "hole-bytes=-1"]), 0);
