@@ -13,6 +13,9 @@ pub const KEPT: &str = "volume.skiff.io/kept-directories";
 /// Annotation of a PersistentVolume whose data was lost once: a JSON list of `NODE:PATH`, the directories that it has
 /// left since. Only these may expire, because an earlier one may be newer than the backup that was restored.
 pub const EXPIRING: &str = "volume.skiff.io/expiring-directories";
+/// Annotation of a move from a backup: if the target has the volume's directory, as on a disk that has survived its
+/// machine, the volume gets that directory instead.
+pub const PREFERS_DIRECTORY: &str = "volume.skiff.io/prefers-surviving-directory";
 
 /// One move or restore, until nothing is left to clean up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,7 +31,7 @@ pub struct Record {
     pub start_time: Timestamp,
     pub source: Place,
     pub target: Place,
-    /// `None` copies the live volume.
+    /// `None` copies the live volume, or takes the surviving directory of a lost source.
     pub backup: Option<Backup>,
     /// The volume's size at the start.
     pub bytes: u64,

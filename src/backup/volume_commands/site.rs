@@ -1,7 +1,8 @@
 //! `skiff restore`: brings a lost cluster back on this machine, from its snapshot and the backups of its volumes.
 //!
 //! Each step follows from what it finds, so the command can be repeated: a data directory that has the cluster is not
-//! reset, and a volume that has its directory is not restored. Only the lost server's node is replaced unasked.
+//! reset, and a volume whose directory is on this machine is not restored, whatever its node was called. Only the lost
+//! server's node is replaced unasked.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,6 +26,7 @@ use skiff_object::{ObjectRef, Options};
 use skiff_recovery::{Origin, SiteSnapshot, drill};
 use skiff_volume_api::backups::{BackupPhase, MoveSpec, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::coverage::Exclusion;
+use skiff_volume_api::relocation::PREFERS_DIRECTORY;
 
 /// In the data directory: the [`Origin`] of the snapshot, until its node's volumes are back.
 const RECORD: &str = "server/restored-from.json";
@@ -151,6 +153,9 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     let operations = operation::start(&api, requests).await?;
     let failed = operation::follow(&api, operations).await?;
     print(left_alone(&inventory, &lost, target))?;
+    if let Some(node) = target {
+        print(unused_directories(&api, &inventory, &lost, node).await?)?;
+    }
 
     // No run can restore these, so they are no failure.
     let uncovered: Vec<&Excluded> = inventory.excluded.iter().filter(|it| it.why.is_surprising()).collect();
@@ -168,7 +173,8 @@ async fn restore_volumes(flags: &SiteFlags, settings: &ServerSettings, hint: &st
     }
     ensure!(
         failed.is_empty(),
-        "the cluster runs, but these claims have no backup or could not be restored: {}. {remedy}. To try again, repeat this command",
+        "the cluster runs, but these claims have no backup or could not be restored: {}. {remedy}. To try again, repeat this \
+         command. To choose a backup, run `skiff volume restore CLAIM --backup NAME`",
         text::joined(&failed)
     );
 
@@ -273,9 +279,29 @@ fn request(volume: &LocalVolume, lost: &BTreeSet<String>, target: Option<&str>) 
     }
     if lost.contains(&volume.node) {
         let spec = MoveSpec { node_name: target.unwrap_or_default().into(), from_backup: true, ..MoveSpec::default() };
-        return Some(Request::moving(&volume.named(), spec));
+        return Some(Request::moving(&volume.named(), spec).with_flag(Some(PREFERS_DIRECTORY)));
     }
     (volume.missing && target == Some(volume.node.as_str())).then(|| Request::restore_if_missing(&volume.named()))
+}
+
+/// Warns of what this node has at the old paths of the lost nodes' volumes, if those have got other directories.
+async fn unused_directories(api: &Api, before: &Inventory, lost: &BTreeSet<String>, node: &str) -> Result<String> {
+    let after = Inventory::read(api, "").await?;
+    let has_left = |old: &LocalVolume| after.volumes.iter().any(|new| new.volume == old.volume && new.path != old.path);
+    let left: Vec<&LocalVolume> = before.volumes.iter().filter(|it| lost.contains(&it.node) && has_left(it)).collect();
+    let paths: Vec<String> = left.iter().map(|volume| volume.path.clone()).collect();
+
+    let mut out = String::new();
+    for (volume, state) in left.into_iter().zip(api.inspect(node, &paths, Detail::Existence).await?) {
+        if state.exists {
+            let warning = format!(
+                "{} exists, but is not used: it is empty, or local-path-config gives node {node} other directories",
+                volume.path
+            );
+            out += &text::warnings(&volume.named(), &[warning]);
+        }
+    }
+    Ok(out)
 }
 
 /// Lists the volumes of other nodes, with the command for each node.

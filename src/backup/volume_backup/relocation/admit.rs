@@ -75,9 +75,6 @@ impl Admission<'_> {
             Mode::Live if request.node_name == *node => {
                 Err(Obstacle::Needless(format!("the volume is on node {node}")))
             }
-            Mode::Live if is_lost(snap, node) => {
-                refuse(format!("node {node} is gone or out of service: move the volume from a backup"))
-            }
             _ if is_lost(snap, node) || is_ready(snap, node) => Ok(source),
             Mode::FromBackup => refuse(format!(
                 "node {node} is not ready, but may still write to the volume: if it is off, give it the taint \
@@ -90,7 +87,11 @@ impl Admission<'_> {
     /// Checks that the request is meant for a directory in this state.
     pub fn check_directory(&self, source: &Place, directory: Directory) -> Result<(), Obstacle> {
         match (self.request.mode, directory) {
-            (Mode::Live, Directory::Missing | Directory::Lost) => {
+            (Mode::Live, Directory::Lost) => Err(Obstacle::Refused(format!(
+                "node {} is gone or out of service: move the volume from a backup",
+                source.node
+            ))),
+            (Mode::Live, Directory::Missing) => {
                 Err(Obstacle::Refused(format!("{source} is missing: restore the volume from a backup")))
             }
             (Mode::FromBackup, Directory::Present) => Err(Obstacle::Refused(format!(

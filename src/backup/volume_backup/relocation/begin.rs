@@ -9,13 +9,14 @@ use super::pods::is_lost;
 use super::request::{Mode, Request, claim_of};
 use super::{Next, Relocator, StepError};
 use crate::pump::{self, MirrorError};
-use crate::source::find_backup;
+use crate::source::{FindError, confirm_default, find_backup};
 use skiff_client::volumes::Volume;
 use skiff_client::{ObjectEvent, Snapshot};
 use skiff_controllers::local_path::placement::Placement;
 use skiff_object::view::{Node, Reference};
 use skiff_volume_api::mirror::DirectoryState;
 use skiff_volume_api::mirror::{self as wire, Inspect};
+use skiff_volume_api::newest::DEFAULT_BACKUP;
 use skiff_volume_api::relocation::{Backup, Place, Record, records};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,7 +27,9 @@ struct Origin {
     source: Place,
     directory: Directory,
     backup: Option<Backup>,
-    /// 0 if unknown.
+    /// The volume's directory on a disk that has left the lost node.
+    survivor: Option<Place>,
+    /// The room that a live copy needs; 0 if unknown. For a backup, only the node's restic can tell.
     bytes: u64,
 }
 
@@ -45,6 +48,12 @@ impl From<StepError> for Obstacle {
             StepError::Permanent(why) => Self::Refused(why),
             other => Self::Waiting(other.to_string()),
         }
+    }
+}
+
+impl From<FindError> for Obstacle {
+    fn from(error: FindError) -> Self {
+        if error.is_permanent() { Self::Refused(error.to_string()) } else { Self::Waiting(error.to_string()) }
     }
 }
 
@@ -86,6 +95,11 @@ impl Relocator {
         let source = admission.source()?;
         admission.check_turn()?;
 
+        let survivor = self.find_survivor(admission, &source).await?;
+        if survivor.is_some() {
+            return Ok(Origin { source, directory: Directory::Lost, backup: None, survivor, bytes: 0 });
+        }
+
         let directory = if is_lost(snap, &source.node) {
             Directory::Lost
         } else if self.inspect(&source).await?.exists {
@@ -106,16 +120,13 @@ impl Relocator {
         let Some(claim) = claim_of(snap, volume).filter(|_| request.mode != Mode::Live) else {
             // Without the size, a full disk ends the copy instead.
             let bytes = self.measure(&source).await.unwrap_or(0);
-            return Ok(Origin { source, directory, backup: None, bytes });
+            return Ok(Origin { source, directory, backup: None, survivor: None, bytes });
         };
-        let backup = find_backup(&self.ctx, &claim, &request.backup_name).await.map_err(|error| {
-            if error.is_permanent() {
-                Obstacle::Refused(error.to_string())
-            } else {
-                Obstacle::Waiting(error.to_string())
-            }
-        })?;
-        Ok(Origin { source, directory, bytes: backup.bytes, backup: Some(backup) })
+        let backup = find_backup(&self.ctx, &claim, &request.backup_name).await?;
+        if request.has_flag(DEFAULT_BACKUP) {
+            confirm_default(&self.ctx, &claim, &backup).await?;
+        }
+        Ok(Origin { source, directory, backup: Some(backup), survivor: None, bytes: 0 })
     }
 
     /// The old directories of a lost volume may be newer than its backup. Once that is restored, they would be erased
@@ -151,7 +162,11 @@ impl Relocator {
 
     /// Takes the one with the most room.
     async fn choose_target(&self, admission: &Admission<'_>, origin: Origin) -> Result<Record, Obstacle> {
-        let Origin { source, directory, backup, bytes } = origin;
+        let Origin { source, directory, backup, survivor, bytes } = origin;
+        if let Some(target) = survivor {
+            return admission.survivor_record(source, target, &self.term());
+        }
+
         let targets = admission.targets(&source, directory)?;
         let rooms = join_all(targets.iter().map(|place| self.room(place))).await;
 
@@ -193,7 +208,7 @@ impl Relocator {
         }
     }
 
-    async fn measure(&self, place: &Place) -> Option<u64> {
+    pub(super) async fn measure(&self, place: &Place) -> Option<u64> {
         let request = wire::encode(&Inspect { paths: vec![place.path.clone()], measure: true }, &[]);
         let asked = self.ctx.kubelets.ask(&place.node, wire::INSPECT_PATH, request.into());
         let answer = tokio::time::timeout(INSPECT_TIMEOUT, asked).await.ok()?.ok()?;

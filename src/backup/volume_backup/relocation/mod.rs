@@ -10,6 +10,7 @@ mod failover;
 mod pods;
 mod request;
 mod step;
+mod survivor;
 #[cfg(test)]
 mod tests;
 

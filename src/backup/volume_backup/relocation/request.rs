@@ -6,6 +6,7 @@ use skiff_object::{Kind, ObjectRef, Timestamp};
 use skiff_volume_api::backups::{
     Consistency, Progress, RelocationPhase, RelocationStatus, VOLUME_MOVE, VOLUME_RESTORE, VolumeMove, VolumeRestore,
 };
+use skiff_volume_api::newest::Flaw;
 use skiff_volume_api::relocation::{Record, Stage};
 
 /// Annotation of a request that has been acted on. Unlike the status, it is also on an exported copy.
@@ -91,6 +92,10 @@ impl Request {
         self.object.meta().annotation(HANDLED).is_some()
     }
 
+    pub fn has_flag(&self, annotation: &str) -> bool {
+        self.object.meta().annotation(annotation) == Some("true")
+    }
+
     pub fn kind(&self) -> &'static Kind {
         if matches!(self.mode, Mode::Restore { .. }) { &VOLUME_RESTORE } else { &VOLUME_MOVE }
     }
@@ -145,9 +150,13 @@ pub fn final_status(record: &Record, now: Timestamp) -> RelocationStatus {
     let mut message = format!("the volume is on node {}", record.target.node);
     if let Some(backup) = &record.backup {
         message.push_str(&format!(", with the data of {}", backup.start_time));
-        if backup.consistency == Some(Consistency::Live) {
-            message.push_str(" from a Live backup, whose files are not of one moment");
+        match backup.consistency {
+            Some(Consistency::Live) => message.push_str(" from a Live backup, whose files are not of one moment"),
+            None => message.push_str(&format!(" from a backup that {}", Flaw::Altered)),
+            Some(_) => (),
         }
+    } else if record.is_source_lost {
+        message.push_str(&format!(", with its surviving directory {}", record.target.plain_path()));
     }
     if !record.failure.is_empty() {
         message.push_str(&format!("; not copied: {}", record.failure));

@@ -2,6 +2,7 @@
 
 mod admission;
 mod execution;
+mod survival;
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use skiff_controllers::testing::{NOW, situation};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::tree::json;
 use skiff_object::{Key, Kind, Object, ObjectRef, Revision, Timestamp, Tree, TreePath};
-use skiff_volume_api::backups::{FAILOVER, HELD, VOLUME_MOVE, VOLUME_RESTORE};
+use skiff_volume_api::backups::{Consistency, FAILOVER, HELD, VOLUME_MOVE, VOLUME_RESTORE};
 use skiff_volume_api::relocation::{Backup, Place, Record, Stage, kept_directories, records};
 
 const OLD: &str = "n1:/srv/db";
@@ -134,7 +135,7 @@ impl World {
             snapshot_id: "s".into(),
             start_time: now(),
             bytes: 1,
-            consistency: None,
+            consistency: Some(Consistency::Frozen),
         });
 
         let record = admission.record(Route { source, directory, target, backup }, &self.term)?;

@@ -20,10 +20,7 @@ pub fn moved(user: &User, resource: &str, new: &Tree, old: &Tree) -> Option<Tree
     }
 
     let path = ["spec.local.path", "spec.hostPath.path"].into_iter().find(|path| old.has(path))?;
-    // On the same path, a stale copy could be taken for the volume.
-    if new.text(path) == old.text(path) {
-        return None;
-    }
+    // The path stays the same if the volume's disk has gone to another machine.
     let mut moved = old.clone();
     for field in [path, "spec.nodeAffinity"] {
         moved.set(field, new.at(field)?.clone());
@@ -53,7 +50,7 @@ mod tests {
 
         assert_eq!(switch(&controller, &old), Some(volume("/b", "n2")));
         assert_eq!(switch(&User::named("admin", &["system:masters"]), &old), None);
-        assert_eq!(switch(&controller, &volume("/b", "n1")), None);
+        assert_eq!(switch(&controller, &volume("/b", "n1")), Some(volume("/b", "n2")));
         for annotations in [json!({HELD: "move"}), json!({PROVISIONED_BY: PROVISIONER})] {
             let mut old = old.clone();
             old.set("metadata.annotations", annotations);

@@ -150,6 +150,12 @@ impl Config {
         bases
     }
 
+    /// Whether the node has an entry of its own.
+    pub fn names(&self, node: &str) -> bool {
+        let mut all = self.by_class.values().chain([&self.all]);
+        all.any(|places| matches!(places, VolumePaths::OnNodes(nodes) if nodes.contains_key(node)))
+    }
+
     /// The path with [`BASE_END`] after its base directory, if that is still configured.
     pub fn mark_base(&self, node: &str, path: &str) -> String {
         let bases = self.bases(node);

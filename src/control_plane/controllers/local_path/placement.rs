@@ -47,6 +47,21 @@ impl Placement {
         let name = format!("{:.64}_{id}_{:.120}", volume.name(), claim.unwrap_or_default());
         Ok(Place { node: node.into(), path: format!("{}{BASE_END}{name}", base.path) })
     }
+
+    /// Where `node` would have the directory `lost` if it had got that disk: at the old path, or in a directory of its own.
+    pub fn inherited_places(&self, lost: &Place, node: &str) -> Vec<Place> {
+        let split = lost.path.rsplit_once(BASE_END).or_else(|| lost.path.rsplit_once('/'));
+        let below = split.map_or(lost.path.as_str(), |(_, below)| below);
+
+        // What a node sees outside of the directories that were given to it by name may be a share of another machine.
+        let old_path = (!self.0.names(node)).then(|| lost.path.clone());
+        let own = self.0.bases(node).into_iter().filter(|base| !base.is_shared);
+        let paths = old_path.into_iter().chain(own.map(|base| format!("{}{BASE_END}{below}", base.path)));
+
+        let mut places: Vec<Place> = paths.map(|path| Place { node: node.into(), path }).collect();
+        places.dedup();
+        places
+    }
 }
 
 /// The volume's node, which may be gone. Empty if even its name is unknown.
