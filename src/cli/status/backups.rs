@@ -31,7 +31,7 @@ pub fn problems(claim: &Claim, volume: &Volume, completed: &Completed, now: Time
         let why = if warning.is_empty() { String::new() } else { format!(": {warning}") };
         let message = format!("the newest backup of claim {name} is Live, so its files are not of one moment{why}");
         let remedy = format!(
-            "Correct that, allow a longer pause with `{annotate} {FREEZE_TIMEOUT}=1m`, or give its pods hooks. Then run \
+            "Correct that, or allow a longer pause with `{annotate} {FREEZE_TIMEOUT}=1m`. Then run \
              `skiff volume backup {name}`."
         );
         found.push(Problem::error("BackupInconsistent", message, remedy));

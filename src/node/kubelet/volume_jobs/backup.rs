@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::hooks::Preparation;
 use super::moment::Workspace;
 use super::slots::{Slot, Slots};
 use super::spool::Spool;
@@ -16,7 +17,7 @@ use skiff_base::service::Scope;
 use skiff_object::Timestamp;
 use skiff_restic::{BackupOptions, Summary};
 use skiff_volume_api::backups::{Consistency, Progress};
-use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState};
+use skiff_volume_api::jobs::{BackupJob, BackupResult, JobState, LINKS_TAG};
 use skiff_volumes::backup::{Abilities, Omissions, Source, Staging};
 
 /// Shorter than the life of any pod.
@@ -52,6 +53,8 @@ pub(super) struct Backup<'a> {
     pub source: Arc<Source>,
     pub start_time: Timestamp,
     hole_bytes: u64,
+    link_bytes: u64,
+    preparation: Preparation,
 }
 
 /// What a backup has done, also if it is stopped.
@@ -61,6 +64,8 @@ pub(super) struct Notes {
     pub workspace: Option<Workspace>,
     /// Of a first pass.
     pub draft: Option<Summary>,
+    /// Whether restic has read the volume while only hooks kept pods from writing.
+    has_relied_on_hooks: bool,
 }
 
 /// What a pass reads.
@@ -81,7 +86,7 @@ pub(super) async fn run(run: &Run<'_>, job: &BackupJob, slots: &Slots) -> Result
     run.report(Progress::default());
 
     let mut notes = Notes::default();
-    let backup = run.unless_stopped(Backup::open(run, job, &mut notes)).await??;
+    let mut backup = run.unless_stopped(Backup::open(run, job, &mut notes)).await??;
     // It gives up the slot at its end, so that the post hooks delay no other job.
     let result = backup.after_pre_hooks(slots, slot, &mut notes).await;
 
@@ -93,7 +98,7 @@ pub(super) async fn run(run: &Run<'_>, job: &BackupJob, slots: &Slots) -> Result
 
     let (summary, consistency) = result?;
     // Only after the post hooks, since a pre hook may have frozen the file system.
-    if consistency == Consistency::Hooks
+    if notes.has_relied_on_hooks
         && let Err(error) = backup.mark_changed().await
     {
         notes.warnings.push(format!("the next backup may miss changes that were made during this one: {error}"));
@@ -103,7 +108,7 @@ pub(super) async fn run(run: &Run<'_>, job: &BackupJob, slots: &Slots) -> Result
         consistency,
         warning: notes.warnings.join("; "),
         start_time: backup.start_time,
-        bytes: summary.bytes,
+        bytes: summary.bytes.saturating_sub(backup.link_bytes),
         added_bytes: summary.added_bytes + notes.draft.map_or(0, |draft| draft.added_bytes),
     })
 }
@@ -133,10 +138,12 @@ impl<'a> Backup<'a> {
 
         let inspected = source.clone();
         let mut hole_bytes = 0;
+        let mut link_bytes = 0;
         match Scope::blocking(move || Omissions::of(&inspected)).await {
             Ok(omissions) => {
                 notes.warnings.extend(omissions.warnings(abilities));
                 hole_bytes = omissions.hole_bytes();
+                link_bytes = omissions.link_bytes();
             }
             Err(error) => notes.warnings.push(format!("cannot tell whether the backup lacks something: {error}")),
         }
@@ -144,11 +151,11 @@ impl<'a> Backup<'a> {
         let start_time = run.ctx.now();
         let synced = source.clone();
         blocking("sync", &job.path, move || synced.sync()).await?;
-        Ok(Self { run, job, source, start_time, hole_bytes })
+        Ok(Self { run, job, source, start_time, hole_bytes, link_bytes, preparation: Preparation::Incomplete })
     }
 
     async fn after_pre_hooks(
-        &self,
+        &mut self,
         slots: &Slots,
         slot: Slot<'_>,
         notes: &mut Notes,
@@ -156,8 +163,9 @@ impl<'a> Backup<'a> {
         // A hook is not interrupted: it would go on in its container, and might end after the post hook.
         let writers = self.writers();
         let hooks = hooks::run_pre(self.run.ctx, &writers, &self.run.job.stop, &mut notes.warnings);
-        let (are_prepared, slot) = slot.keep_briefly(hooks).await;
-        let prepared = are_prepared?.then_some(writers);
+        let (preparation, slot) = slot.keep_briefly(hooks).await;
+        self.preparation = preparation?;
+        let prepared = (self.preparation == Preparation::ReplacesFreeze).then_some(writers);
 
         let _slot = match slot {
             Some(slot) => slot,
@@ -173,12 +181,15 @@ impl<'a> Backup<'a> {
         result?
     }
 
-    /// `prepared` are the writers if all have run a pre hook, which is so if there are none.
+    /// `prepared` are the writers if none of them needs a freeze, which is so if there are none.
     async fn best(&self, prepared: Option<Writers>, notes: &mut Notes) -> Result<(Summary, Consistency), JobError> {
         if let Some(writers) = prepared {
             let consistency = if writers.is_empty() { Consistency::Unused } else { Consistency::Hooks };
             match self.while_unchanged(&writers, consistency).await? {
-                Ok(summary) => return Ok((summary, consistency)),
+                Ok(summary) => {
+                    notes.has_relied_on_hooks = !writers.is_empty();
+                    return Ok((summary, consistency));
+                }
                 Err(_) if writers.is_empty() => (),
                 Err(why) => notes.warnings.push(format!("the hooks give no guarantee: {why}")),
             }
@@ -186,7 +197,7 @@ impl<'a> Backup<'a> {
 
         if self.job.freeze_timeout_seconds > 0 {
             match self.of_one_moment(notes).await? {
-                Ok(summary) => return Ok((summary, Consistency::Frozen)),
+                Ok(summary) => return Ok((summary, self.moment_consistency())),
                 // First, since a long warning is cut off.
                 Err(why) => notes.warnings.insert(0, format!("cannot back up with frozen pods: {why}")),
             }
@@ -264,12 +275,20 @@ impl<'a> Backup<'a> {
         if self.hole_bytes > 0 {
             tags.push(format!("{HOLES_TAG}{}", self.hole_bytes));
         }
+        if self.link_bytes > 0 {
+            tags.push(format!("{LINKS_TAG}{}", self.link_bytes));
+        }
         BackupOptions {
             tags,
             shared: None,
             parent: draft_id.or(self.job.parent.as_deref()).map(str::to_owned),
             time: Some(self.start_time),
         }
+    }
+
+    /// The guarantee of a backup whose files are of one moment.
+    pub fn moment_consistency(&self) -> Consistency {
+        if self.preparation == Preparation::Done { Consistency::Hooks } else { Consistency::Frozen }
     }
 
     pub fn writers(&self) -> Writers {

@@ -29,6 +29,10 @@ const RECORD: &str = "post-backup-hooks";
 /// A hook delays the other backups of its namespace.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
+/// Annotation of a pod: with `true`, its pre hook alone makes the volume consistent. As an option of the hook, it can be
+/// changed only by those who may exec into the pod.
+const REPLACES_FREEZE: &str = "volume.skiff.io/pre-backup-replaces-freeze";
+
 /// Held while the record is rewritten.
 static RECORD_LOCK: Mutex<()> = Mutex::new(());
 
@@ -44,6 +48,24 @@ pub(super) enum HookError {
     Unfinished { hook: String, seconds: u64 },
     #[error("cannot use the record of post-backup hooks: {0}")]
     Record(io::Error),
+}
+
+/// What the pre hooks have done for a backup, from the least to the most. The pod with the least counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Preparation {
+    /// A pod has no hook, or its hook has not succeeded.
+    Incomplete,
+    /// The hooks have succeeded, but the pods go on writing.
+    Done,
+    /// The files can be read as they are. That is also so without pods.
+    ReplacesFreeze,
+}
+
+impl Preparation {
+    /// After the pre hook of a pod with these annotations has succeeded.
+    fn by_hook(annotations: &StringMap) -> Self {
+        if annotations.get(REPLACES_FREEZE) == Some("true") { Self::ReplacesFreeze } else { Self::Done }
+    }
 }
 
 /// A hook of one pod.
@@ -96,17 +118,17 @@ impl Command {
     }
 }
 
-/// Returns whether a pre hook has succeeded in each of the pods. Whatever it returns, [`run_post`] has to follow.
+/// Runs the pre hook of each pod. Whatever it returns, [`run_post`] has to follow.
 pub(super) async fn run_pre(
     ctx: &Context,
     writers: &Writers,
     stop: &CancellationToken,
     warnings: &mut Vec<String>,
-) -> Result<bool, HookError> {
-    let mut are_all_prepared = true;
+) -> Result<Preparation, HookError> {
+    let mut preparation = Preparation::ReplacesFreeze;
     for (pod, seen) in &writers.0 {
         if stop.is_cancelled() {
-            return Ok(false);
+            return Ok(Preparation::Incomplete);
         }
 
         let annotations = &pod.metadata.annotations;
@@ -115,7 +137,7 @@ pub(super) async fn run_pre(
             warnings.push(format!("the hooks of pod {} did not run, since {why}", pod.name()));
         }
         if refusal.is_some() || seen.running().next().is_none() {
-            are_all_prepared = false;
+            preparation = Preparation::Incomplete;
             continue;
         }
 
@@ -125,19 +147,20 @@ pub(super) async fn run_pre(
             Scope::blocking(move || add(&record, command)).await.map_err(HookError::Record)?;
         }
         let Some(pre) = Hook::pre(annotations) else {
-            are_all_prepared = false;
+            preparation = Preparation::Incomplete;
             continue;
         };
         let continues_on_error = pre.continues_on_error;
         match Command::new("pre", pod, pre).run(ctx).await {
             Err(error) if continues_on_error => {
                 warnings.push(error.to_string());
-                are_all_prepared = false;
+                preparation = Preparation::Incomplete;
             }
-            other => other?,
+            Err(error) => return Err(error),
+            Ok(()) => preparation = preparation.min(Preparation::by_hook(annotations)),
         }
     }
-    Ok(are_all_prepared)
+    Ok(preparation)
 }
 
 /// Why the hooks of a pod with these annotations must not run.
@@ -254,6 +277,14 @@ mod tests {
         assert!(refusal(&untrusted).unwrap().contains("may not exec"));
         let freezing = StringMap::from([(PRE, r#"["/sbin/fsfreeze", "--freeze", "/data"]"#)]);
         assert!(refusal(&freezing).unwrap().contains("fsfreeze"));
+    }
+
+    #[test]
+    fn a_hook_replaces_the_freeze_only_on_the_word_of_one_who_may_exec() {
+        let with = |value: &str| Preparation::by_hook(&StringMap::from([(REPLACES_FREEZE, value)]));
+        assert_eq!([with("true"), with("yes")], [Preparation::ReplacesFreeze, Preparation::Done]);
+        assert_eq!(Preparation::by_hook(&StringMap::default()), Preparation::Done);
+        assert!(skiff_object::backup_hooks::is_hook_key(REPLACES_FREEZE));
     }
 
     #[test]

@@ -111,7 +111,7 @@ impl Backup<'_> {
             gate.reached.cancelled().await;
             if self.survey().await?.digest == before.digest { Ok(()) } else { Err(Spoiled::FilesChanged) }
         };
-        let options = self.options(Consistency::Frozen, None);
+        let options = self.options(self.moment_consistency(), None);
         guarded(self.restic(Input::Still, &options, &gate), &gate, guard).await
     }
 
@@ -177,7 +177,7 @@ impl Backup<'_> {
 
     async fn read_staged(&self, workspace: &Workspace, staging: Staging) -> Result<Attempt, JobError> {
         let staging = Arc::new(staging);
-        let mut options = self.options(Consistency::Frozen, None);
+        let mut options = self.options(self.moment_consistency(), None);
         let entries = staging.shared();
         if !entries.is_empty() {
             let volume = self.source.dir().enter("").map_err(|source| self.io_error("open the volume", source))?;
@@ -211,7 +211,7 @@ impl Backup<'_> {
         notes.erase_workspace().await;
         let options = BackupOptions { tags: vec![DRAFT_TAG.to_owned()], ..self.options(Consistency::Live, None) };
         let draft = self.unguarded_pass(Input::Changing, &options).await?;
-        let options = self.options(Consistency::Frozen, Some(&notes.draft.insert(draft).snapshot_id));
+        let options = self.options(self.moment_consistency(), Some(&notes.draft.insert(draft).snapshot_id));
 
         let workspace = match self.new_workspace(notes).await {
             Ok(workspace) => workspace,

@@ -2,7 +2,8 @@
 //!
 //! Sockets are not among the findings: they hold no data, and many databases keep one in their volume.
 
-use std::fs::{self, DirEntry, Metadata};
+use std::collections::HashSet;
+use std::fs::{self, DirEntry, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -18,8 +19,11 @@ use skiff_base::text::abbreviate;
 /// The kernel's limit for the names of a file's attributes.
 const NAMES_BYTES_MAX: usize = 64 << 10;
 const PATH_BYTES_MAX: usize = 120;
-/// Smaller holes make no difference to a restore.
-const HOLE_BYTES_MIN: u64 = 1 << 20;
+/// restic's smallest chunk. A restore skips only the zeros with which a chunk begins, and the chunk that reaches into a
+/// hole ends after at most this much of it.
+const CHUNK_BYTES_MIN: u64 = 512 << 10;
+/// A hole of this size has a whole chunk of zeros. restic fills all holes of a file that has no such chunk.
+const HOLE_BYTES_MIN: u64 = 2 * CHUNK_BYTES_MIN;
 /// A machine's kernel gives these to all files by its own policy.
 const HOST_LABELS: [&[u8]; 4] = [b"security.selinux", b"security.SMACK64", b"security.ima", b"security.evm"];
 
@@ -55,7 +59,15 @@ pub struct Omissions {
     /// Links whose text is not UTF-8.
     raw_links: Finding,
     sparse: Finding,
-    hole_bytes: u64,
+    holes: Holes,
+    link_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Holes {
+    bytes: u64,
+    /// What is sure to be a hole again after a restore with restic 0.15 or later.
+    kept_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -75,24 +87,34 @@ impl Omissions {
         let root = fs::read_link(source.dir().handle())?;
         let mut names = vec![0; NAMES_BYTES_MAX];
         found.inspect_attributes(&source.dir().handle().join("."), &mut names, &|| ".".into())?;
+        let mut linked = HashSet::new();
         source.dir().walk(&mut |dir, entry| {
             let meta = entry.metadata()?;
-            found.inspect(&root, dir, entry, &meta, &mut names)?;
+            if meta.is_file() && meta.nlink() > 1 && !linked.insert((meta.dev(), meta.ino())) {
+                found.link_bytes = found.link_bytes.saturating_add(meta.len());
+            } else {
+                found.inspect(&root, dir, entry, &meta, &mut names)?;
+            }
             visit_of(dir, entry, &meta)
         })?;
         Ok(found)
     }
 
-    /// How much less room the files take than their sizes add up to.
+    /// How much less room the restored files take than their sizes add up to, if restic keeps holes.
     pub fn hole_bytes(&self) -> u64 {
-        self.hole_bytes
+        self.holes.kept_bytes
+    }
+
+    /// By how much the sizes of all names exceed those of all files.
+    pub fn link_bytes(&self) -> u64 {
+        self.link_bytes
     }
 
     /// One sentence for each kind.
     pub fn warnings(&self, restic: Abilities) -> Vec<String> {
         let holes = format!(
             "a restore with restic before 0.15 fills {} MiB of holes, and needs room for that: sparse files",
-            self.hole_bytes >> 20
+            self.holes.bytes >> 20
         );
         let findings = [
             (&self.mounts, true, "the backup lacks what is mounted in the volume: mount points"),
@@ -156,10 +178,17 @@ impl Omissions {
             self.raw_links.note(path);
         }
 
-        let hole_bytes = meta.len().saturating_sub(meta.blocks() * 512);
-        if meta.is_file() && hole_bytes >= HOLE_BYTES_MIN && has_hole(dir, entry, meta) {
-            self.sparse.note(path);
-            self.hole_bytes = self.hole_bytes.saturating_add(hole_bytes);
+        // A compressed file has few blocks too. One that cannot be opened has been removed or replaced.
+        if meta.is_file()
+            && meta.len().saturating_sub(meta.blocks() * 512) >= HOLE_BYTES_MIN
+            && let Ok(file) = dir.open_file(entry.file_name())
+        {
+            let Holes { bytes, kept_bytes } = Holes::among(hole_lengths(&file, meta.len()));
+            if bytes > 0 {
+                self.sparse.note(path);
+            }
+            self.holes.bytes = self.holes.bytes.saturating_add(bytes);
+            self.holes.kept_bytes = self.holes.kept_bytes.saturating_add(kept_bytes);
         }
         Ok(())
     }
@@ -188,6 +217,20 @@ impl Omissions {
     }
 }
 
+impl Holes {
+    /// `lengths` are those of the holes of one file.
+    fn among(lengths: impl Iterator<Item = u64>) -> Self {
+        let mut holes = Self::default();
+        let mut has_zero_chunk = false;
+        for length in lengths {
+            holes.bytes += length;
+            holes.kept_bytes += length.saturating_sub(CHUNK_BYTES_MIN);
+            has_zero_chunk |= length >= HOLE_BYTES_MIN;
+        }
+        if has_zero_chunk { holes } else { Self { kept_bytes: 0, ..holes } }
+    }
+}
+
 impl Finding {
     fn note(&mut self, path: impl FnOnce() -> PathBuf) {
         if self.count == 0 {
@@ -208,9 +251,17 @@ fn fate_of(name: &[u8]) -> Fate {
     }
 }
 
-/// A compressed file has few blocks too. One that cannot be opened has been removed or replaced.
-fn has_hole(dir: &Dir, entry: &DirEntry, meta: &Metadata) -> bool {
-    dir.open_file(entry.file_name()).is_ok_and(|file| seek(&file, SeekFrom::Hole(0)).is_ok_and(|at| at < meta.len()))
+/// Ends early after an error, or if a pod fills a hole meanwhile. A restore then asks for more room than it needs.
+fn hole_lengths(file: &File, size: u64) -> impl Iterator<Item = u64> {
+    let mut position = 0;
+    std::iter::from_fn(move || {
+        let start = seek(file, SeekFrom::Hole(position)).ok()?;
+        position = match seek(file, SeekFrom::Data(start)) {
+            Err(Errno::NXIO) => size,
+            data => data.ok()?.min(size),
+        };
+        position.checked_sub(start).filter(|length| *length > 0)
+    })
 }
 
 #[cfg(test)]
@@ -236,6 +287,29 @@ mod tests {
         assert_eq!(counts("security.capability system.posix_acl_access trusted.SGI_ACL_FILE"), [0, 0]);
         assert_eq!(counts("security.selinux system.posix_acl_access"), [1, 0]);
         assert_eq!(counts("security.own user.a trusted.a"), [3, 2]);
+    }
+
+    #[test]
+    fn only_the_holes_that_restic_leaves_save_room() {
+        let kept_kib = |holes_kib: &[u64]| Holes::among(holes_kib.iter().map(|kib| kib << 10)).kept_bytes >> 10;
+        assert_eq!(kept_kib(&[60; 1000]), 0);
+        assert_eq!(kept_kib(&[1000, 1000]), 0);
+        assert_eq!(kept_kib(&[60, 612, 10_512]), 10_100);
+    }
+
+    #[test]
+    fn a_file_with_several_names_counts_once() {
+        let base = tempfile::tempdir().unwrap();
+        let path = base.path().join("volume");
+        fs::create_dir(&path).unwrap();
+        fs::File::create(path.join("image")).unwrap().set_len(64 << 20).unwrap();
+        for name in ["second", "third"] {
+            fs::hard_link(path.join("image"), path.join(name)).unwrap();
+        }
+
+        let found = Omissions::of(&Source::open(path.to_str().unwrap(), &Arc::default()).unwrap()).unwrap();
+        assert_eq!(found.link_bytes(), 128 << 20);
+        assert_eq!(found.hole_bytes(), (64 << 20) - CHUNK_BYTES_MIN);
     }
 
     #[test]
