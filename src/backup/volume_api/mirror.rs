@@ -23,6 +23,9 @@ pub const UNKNOWN_ACTION: u16 = 400;
 /// Repeating the request does not help.
 pub const REFUSED: u16 = 422;
 
+/// Comes before the answer to [`Action::Identify`] for a directory that the node has erased on request.
+pub const ERASED: &str = "erased:";
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     /// Of the operation.
@@ -66,7 +69,7 @@ pub enum Action {
         volume: String,
         replacement: Replacement,
     },
-    /// Asks for a text that tells the directory from any later one at its path; `null` if it is missing.
+    /// Asks for a text that tells the directory from any later one at its path; `null` if it is lost.
     Identify,
     /// Asks for the [`OldDirectory`]s on the file system of the path; with an empty path, for all.
     ListOld,

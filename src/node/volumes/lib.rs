@@ -12,6 +12,7 @@ pub mod context;
 pub mod copies;
 mod copy;
 pub mod csi;
+mod deletions;
 pub mod disk;
 mod empty_dir;
 mod exclusive;
@@ -21,6 +22,7 @@ pub mod in_use;
 mod local;
 pub mod metrics;
 pub mod mirror;
+mod mount_points;
 pub mod mounts;
 pub mod old_directories;
 mod omissions;
@@ -199,6 +201,7 @@ async fn one(
         let kind = host_path.r#type.as_deref().unwrap_or_default();
         // Boxed, so that the workers of all other pods stay small.
         Box::pin(persistent::warn_of_unused_path(ctx, pod, host_path.path.as_ref())).await;
+        Box::pin(keep_old_directories(ctx, pod, volume, host_path.path.as_ref())).await?;
         return persistent::checked_host_path(host_path.path.as_ref(), kind).await.map(MountedVolume::at);
     }
     let wanted = match claims::claim_name(pod, volume) {
@@ -231,6 +234,16 @@ async fn one(
     };
     blocking(&dir, set_up).await?;
     Ok(MountedVolume { read_only: volume.shows_api_data(), may_relabel: true, ..MountedVolume::at(dir) })
+}
+
+/// An old directory that a pod gets through the `hostPath` at `path`, in whole or in part, is never erased.
+async fn keep_old_directories(ctx: &Context, pod: &NodePod, volume: &Volume, path: &Path) -> Result<(), VolumeError> {
+    let mounts = pod.all_containers().flat_map(|(_, container)| &container.volume_mounts);
+    let shown: Vec<PathBuf> =
+        mounts.filter(|mount| mount.name == volume.name).map(|mount| path.join(&mount.sub_path)).collect();
+
+    let state = ctx.paths.kubelet.clone();
+    blocking(path, move |_| shown.iter().try_for_each(|path| old_directories::keep_within(&state, path))).await
 }
 
 /// Runs file operations on a thread. An error is reported for `path`.

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::copies::{Copies, Progress};
+use super::deletions::Deletion;
 use super::quota::{self, Projects};
 use super::volume_dir::{VolumeDir, base_of, if_exists};
-use super::{old_directories, omissions, operations};
+use super::{mount_points, old_directories, omissions, operations};
 use skiff_base::beneath::Dir;
 use skiff_client::volumes::local::LISTED_MAX;
 use skiff_object::Quantity;
@@ -68,16 +69,24 @@ pub fn execute(request: &LocalVolume, state: &Path, copies: &Arc<Copies>) -> Res
         Action::Expand => check_space(outside_of_quota(&path), request.bytes)?,
         Action::Delete => {
             let failed = |source| ProvisionError::Io { what: "remove", path: path.clone(), source };
+            mount_points::confirm_disk(state, marked).map_err(failed)?;
             // A full disk must not prevent an erasure. The volume's object stays until the end, and is a record too.
             let _ = operations::begin(state, marked);
             if !copies.release(marked).map_err(failed)? {
                 return Ok(in_progress);
             }
 
+            // First, or the directory would count as lost during a long erasure. A full disk has room afterwards.
+            let deletion = Deletion::of(marked).ok().flatten();
+            let unsaved = deletion.filter(|deletion| deletion.save(state).is_err());
             erase(state, marked).map_err(failed)?;
+            if let Some(Err(error)) = unsaved.map(|deletion| deletion.save(state)) {
+                tracing::warn!(%error, path = %path.display(), "cannot record a deletion, so old directories stay");
+            }
             return Ok(done);
         }
     }
+    mount_points::note(state, marked);
 
     let limit = if request.action == Action::Expand { quota::resize } else { quota::limit };
     // A snapshot has no size: nothing writes to it.
@@ -96,6 +105,7 @@ pub(super) fn erase(state: &Path, marked: &Path) -> io::Result<()> {
     }
     super::mirror::fence::remove(state, marked)?;
     omissions::remove(state, marked)?;
+    mount_points::forget(state, marked)?;
     quota::release(&marked.components().collect::<PathBuf>(), &Projects::in_dir(state));
     operations::end(state, marked)
 }
@@ -128,8 +138,10 @@ pub(super) fn create_parent(marked: &str) -> Result<(), ProvisionError> {
     create_dirs(&prepare_base(&request, &path)?, parent, &request).map(drop)
 }
 
-/// For a volume that was restored or moved. As for a new one, a limit that cannot be set is no failure.
+/// Records the disk of a volume that was restored or moved, and limits its size. As for a new one, a limit that cannot be
+/// set is no failure.
 pub(super) fn set_quota(path: &Path, bytes: u64, state: &Path) {
+    mount_points::note(state, path);
     let path: PathBuf = path.components().collect();
     if bytes > 0
         && let Err(error) = quota::limit(&path, bytes, &Projects::in_dir(state))

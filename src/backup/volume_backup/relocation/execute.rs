@@ -390,9 +390,13 @@ impl Execution<'_> {
         }
 
         let Some(current) = placement.place_of(snap, volume) else { return Ok(write(step::keeping_old(record))) };
-        // The claim was deleted, and its reclaim policy erases the data.
+        // The claim was deleted, and its reclaim policy erases the data, unless the new directory was lost before.
         if placement::is_unwanted(snap, volume) {
-            return self.erase(&record.source).await;
+            return match pump::identify(&*relocator.ctx.kubelets, &current.node, &current.path).await {
+                Ok(Some(_)) => self.erase(&record.source).await,
+                Ok(None) | Err(MirrorError::Outdated { .. }) => Ok(write(step::keeping_old(record))),
+                Err(error) => Err(error.into()),
+            };
         }
         // Without the new directory, the old one is the only copy.
         if !relocator.inspect(&current).await?.exists {

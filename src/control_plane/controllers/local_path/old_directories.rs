@@ -21,8 +21,8 @@ use skiff_client::volumes::local::path_of;
 use skiff_client::{Change, Snapshot};
 use skiff_object::kind::{NODE, PERSISTENT_VOLUME};
 use skiff_object::view::{Node, PersistentVolume};
-use skiff_object::{Key, Status};
-use skiff_volume_api::mirror::{Action, OldDirectory, Replacement};
+use skiff_object::{Key, Status, TreePath};
+use skiff_volume_api::mirror::{Action, ERASED, OldDirectory, Replacement};
 use skiff_volume_api::relocation::{expiring_directories, records};
 
 /// While a node has old directories, and while it has none.
@@ -37,8 +37,19 @@ enum Verdict {
     Wait,
     /// Depends on whether the directory that has replaced it exists.
     Ask,
-    /// The volume was deleted.
-    Release,
+    /// The volume was deleted. That is an order to erase its old directories only if it had not lost its data before.
+    AskAfterDeletion,
+}
+
+impl Verdict {
+    /// Whether the directory that has replaced the old one is accounted for, given what its node has `found` at its path.
+    fn is_met_by(&self, found: Option<&str>, replacement: &Replacement) -> bool {
+        let Some(found) = found else { return false };
+        // A cluster that was restored may have the volume again, and then needs its old directory.
+        let erased = found.strip_prefix(ERASED).filter(|_| *self == Self::AskAfterDeletion);
+        // After a loss, a user may have made an empty directory in its place.
+        erased.unwrap_or(found) == replacement.identity
+    }
 }
 
 /// The result of one look at a node.
@@ -119,18 +130,16 @@ impl Provisioner {
         let is_released = match verdict {
             Verdict::Keep => false,
             Verdict::Wait => return None,
-            Verdict::Ask => self.exists(&old.replacement).await?,
-            Verdict::Release => true,
+            Verdict::Ask | Verdict::AskAfterDeletion => {
+                verdict.is_met_by(self.identify(&old.replacement).await?.as_deref(), &old.replacement)
+            }
         };
         Some(if is_released { Action::ReleaseOld } else { Action::KeepOld })
     }
 
-    /// Whether the new directory still exists, also as the old directory of a later move; `None` if its node does not say.
-    async fn exists(&self, replacement: &Replacement) -> Option<bool> {
-        // After a loss, a user may have made an empty directory in its place.
-        let asked = self.ask_mirror(&replacement.node, &replacement.path, Action::Identify);
-        let found: Option<String> = asked.await.ok().flatten()?;
-        Some(found.as_ref() == Some(&replacement.identity))
+    /// What is at the path of the new directory, also as the old directory of a later move; `None` if its node does not say.
+    async fn identify(&self, replacement: &Replacement) -> Option<Option<String>> {
+        self.ask_mirror(&replacement.node, &replacement.path, Action::Identify).await.ok().flatten()
     }
 }
 
@@ -146,32 +155,38 @@ fn nodes_to_look_at(key: &Key, change: &Change) -> Vec<Key> {
 
 fn verdict(snap: &Snapshot, node: &str, old: &OldDirectory) -> Verdict {
     let is_in_it = |other: Volume| path_of(&other).is_some_and(|path| Path::new(&path).starts_with(&old.path));
-    if reclaim::on_node(snap, node).any(is_in_it) {
+    if reclaim::on_node(snap, node).any(is_in_it) || has_host_path_in(snap, node, &old.path) {
         return Verdict::Keep;
     }
 
-    let Some(volume) = snap.find::<PersistentVolume>("", &old.volume) else {
-        // Nobody has deleted a volume that is newer than the snapshot from which this cluster was restored.
-        return match Identity::of(snap) {
-            Some(identity) if identity.incarnation() == old.replacement.incarnation => Verdict::Release,
-            Some(_) => Verdict::Keep,
-            None => Verdict::Wait,
-        };
-    };
-    if reclaim::is_unwanted(snap, &volume) {
-        return Verdict::Release;
-    }
-
+    let volume = snap.find::<PersistentVolume>("", &old.volume);
     let place = format!("{node}:{}", old.plain_path());
-    if expiring_directories(volume.meta()).is_some_and(|expiring| !expiring.contains(&place)) {
+    let expiring = volume.as_ref().and_then(|volume| expiring_directories(volume.meta()));
+    if expiring.is_some_and(|expiring| !expiring.contains(&place)) {
         return Verdict::Keep;
     }
 
+    let question = match (&volume, Identity::of(snap)) {
+        (Some(volume), _) if reclaim::is_unwanted(snap, volume) => Verdict::AskAfterDeletion,
+        (Some(_), _) => Verdict::Ask,
+        (None, Some(identity)) if identity.incarnation() == old.replacement.incarnation => Verdict::AskAfterDeletion,
+        // Nobody has deleted a volume that is newer than the snapshot from which this cluster was restored.
+        (None, Some(_)) => return Verdict::Keep,
+        (None, None) => return Verdict::Wait,
+    };
     match snap.find::<Node>("", &old.replacement.node).filter(|node| !node.is_out_of_service()) {
-        Some(node) if node.is_ready() => Verdict::Ask,
+        Some(node) if node.is_ready() => question,
         Some(_) => Verdict::Wait,
         None => Verdict::Keep,
     }
+}
+
+/// The kubelet looks only when it starts a pod, and the directory may not have been an old one then.
+fn has_host_path_in(snap: &Snapshot, node: &str, dir: &str) -> bool {
+    snap.pods_on_node(node).iter().filter(|pod| !pod.is_terminal()).any(|pod| {
+        let tree = pod.object().tree();
+        tree.items("spec.volumes").iter().any(|volume| Path::new(volume.text("hostPath.path")).starts_with(dir))
+    })
 }
 
 #[cfg(test)]
@@ -196,9 +211,31 @@ mod tests {
 
     #[test]
     fn a_missing_volume_was_deleted_only_if_this_incarnation_has_known_it() {
-        assert_eq!(check("ns kube-system metadata.uid=first"), Verdict::Release);
-        assert_eq!(check("ns kube-system metadata.uid=second"), Verdict::Keep);
+        assert_eq!(check("ns kube-system metadata.uid=first\nnode n2 ready"), Verdict::AskAfterDeletion);
+        assert_eq!(check("ns kube-system metadata.uid=second\nnode n2 ready"), Verdict::Keep);
         assert_eq!(check(""), Verdict::Wait);
+    }
+
+    #[test]
+    fn a_deletion_releases_nothing_if_the_volume_was_lost_before() {
+        assert_eq!(check("ns kube-system metadata.uid=first"), Verdict::Keep);
+
+        let replacement = Replacement { identity: "7/1".into(), ..Replacement::default() };
+        let answers = [Some("7/1"), Some("erased:7/1"), Some("erased:8/2"), None];
+        let released = |verdict: Verdict| answers.map(|found| verdict.is_met_by(found, &replacement));
+        assert_eq!(released(Verdict::AskAfterDeletion), [true, true, false, false]);
+        assert_eq!(released(Verdict::Ask), [true, false, false, false]);
+    }
+
+    #[test]
+    fn an_old_directory_is_kept_if_a_pod_of_its_node_names_it() {
+        let with = |node: &str, path: &str| {
+            let volumes = format!(r#"spec.volumes=[{{"hostPath":{{"path":"{path}"}}}}]"#);
+            check(&format!("{MOVED}\nnode n2 labels=two ready\npod p node={node} {volumes}"))
+        };
+        assert_eq!(with("n1", "/srv/old/part"), Verdict::Keep);
+        assert_eq!(with("n1", "/"), Verdict::Ask);
+        assert_eq!(with("n2", "/srv/old"), Verdict::Ask);
     }
 
     #[test]

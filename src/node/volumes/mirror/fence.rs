@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::context::Context;
 use crate::volume_dir::{id_of, if_exists};
 use crate::wanted::{Source, Wanted};
-use crate::{VolumeError, blocking, local, old_directories, operations};
+use crate::{VolumeError, blocking, local, mount_points, old_directories, operations};
 use skiff_client::volumes::PROVISIONED_BY;
 use skiff_client::volumes::local::PROVISIONER;
 use skiff_object::kind::PERSISTENT_VOLUME;
@@ -86,6 +86,8 @@ pub(crate) async fn admit(ctx: &Context, pod: &NodePod, volume: &Tree, wanted: &
             return Ok(false);
         }
         remove(&state, path)?;
+        // Earlier versions have recorded none, and an administrator may have moved the directory to another disk.
+        mount_points::note(&state, path);
         record_use(&pod_dir, &pod_name, path).map(|()| true)
     });
     if entered.await? { Ok(()) } else { Err(GuardError::Lost { volume: wanted.name.clone(), path }.into()) }

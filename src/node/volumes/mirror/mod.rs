@@ -104,7 +104,7 @@ impl Mirrors {
             Action::Retire { ref volume, ref replacement } => {
                 old_directories::retire(&node.state, path, volume, replacement)?
             }
-            Action::Identify => return Ok(encode(&old_directories::identify(path)?, &[])),
+            Action::Identify => return Ok(encode(&crate::deletions::identify(&node.state, path)?, &[])),
             Action::KeepOld => old_directories::keep_within(&node.state, path)?,
             Action::ReleaseOld => old_directories::release(&node.state, path)?,
             Action::Locate => return Ok(encode(&self.locate(path, id)?, &[])),
