@@ -1,24 +1,21 @@
 //! Nodes, the network of their pods, and deletions that do not end.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::containers;
 use crate::pods::{self, State};
 use crate::problem::Problem;
 use crate::reader::{FAILURE_GRACE_SECS, Reader, SLOW_GRACE_SECS, condition, holds, kubectl, mentions, true_condition};
 use skiff_object::kind::{NAMESPACE, NODE, POD};
-use skiff_object::{ObjectRef, Timestamp, TreePath};
+use skiff_object::{ObjectRef, Timestamp, Tree, TreePath};
 
 /// Other programs add conditions for which `True` is the healthy state, so only these count.
 const BAD_CONDITIONS: [&str; 5] =
     ["NetworkUnavailable", "DiskPressure", "MemoryPressure", "PIDPressure", "HostProblem"];
-/// containerd's words for a failure of the CNI plugin.
-const NO_NETWORK: &str = "desc = failed to setup network for sandbox";
+/// The kubelet's message of waiting containers after a failure of the CNI plugin. A tenant can write any Event, but no status.
+pub const NO_NETWORK: &str = "the CNI plugin has failed to set up the pod's network";
 const NETWORK_GRACE_SECS: i64 = 60;
 const NODES_MAX: usize = 20;
-/// Of so many pods without a sandbox the Events are read.
-const WAITING_MAX: usize = 200;
 /// Parts of the annotations with which a pod can ask the impossible of a CNI plugin, such as a network of Multus.
 const NETWORK_WISHES: [&str; 2] = ["cni", "-bandwidth"];
 const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
@@ -53,7 +50,8 @@ pub fn pods_without_network<'a>(reader: &Reader<'a>) -> Vec<&'a ObjectRef> {
     let created = |pod: &ObjectRef| pod.meta().creation_timestamp;
     let all = reader.all(&POD);
 
-    let mut waiting: Vec<&ObjectRef> = all.iter().filter(|pod| lacks_sandbox(reader, pod)).collect();
+    let mut waiting: Vec<&ObjectRef> =
+        all.iter().filter(|pod| lacks_sandbox(reader, pod) && lacks_network(pod)).collect();
     if waiting.is_empty() {
         return waiting;
     }
@@ -68,17 +66,13 @@ pub fn pods_without_network<'a>(reader: &Reader<'a>) -> Vec<&'a ObjectRef> {
     waiting.retain(|pod| last_success.get(&pod.node_name()).is_none_or(|last| *last <= created(pod)));
     waiting.sort_by_key(|pod| Reverse(created(pod)));
 
-    // Only Events tell why there is no sandbox.
-    let mut found: Vec<&ObjectRef> = Vec::new();
-    for pod in waiting.into_iter().take(WAITING_MAX) {
-        if found.len() < NODES_MAX
-            && found.iter().all(|known| known.node_name() != pod.node_name())
-            && containers::last_failure(&reader.events(pod)).is_some_and(|event| event.message.contains(NO_NETWORK))
-        {
-            found.push(pod);
-        }
-    }
-    found
+    let mut nodes = BTreeSet::new();
+    waiting.into_iter().filter(|pod| nodes.insert(pod.node_name())).take(NODES_MAX).collect()
+}
+
+fn lacks_network(pod: &ObjectRef) -> bool {
+    let is_waiting = |status: &Tree| status.text("state.waiting.message") == NO_NETWORK;
+    mentions(pod, NO_NETWORK) && pod.tree().items("status.containerStatuses").iter().any(is_waiting)
 }
 
 fn lacks_sandbox(reader: &Reader<'_>, pod: &ObjectRef) -> bool {
@@ -97,7 +91,10 @@ pub fn of_networks(reader: &Reader<'_>) -> impl Iterator<Item = Problem> {
     let stuck = if reader.objects.namespace.is_empty() { pods_without_network(reader) } else { Vec::new() };
     stuck.into_iter().filter_map(move |pod| {
         let node = reader.find(&NODE, "", pod.node_name()?).found()?;
-        let cause = pods::problem(reader, pod).filter(|problem| problem.reason == "NoPodNetwork")?;
+        // An Event has the plugin's error, but its absence must not hide the problem.
+        let explained = pods::problem(reader, pod).filter(|problem| problem.reason == "NoPodNetwork");
+        let cause =
+            explained.unwrap_or_else(|| Problem::new("NoPodNetwork", pod, NO_NETWORK, "See the log of the node."));
         Some(cause.behind(node, "new pods get no network"))
     })
 }

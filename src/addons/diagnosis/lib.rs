@@ -181,7 +181,7 @@ pub fn explain(objects: &Objects, object: &ObjectRef, now: Timestamp) -> Diagnos
     reader.conclude()
 }
 
-/// One pod of each node on which new pods get no network. It reads only pods and Events.
+/// One pod of each node on which new pods get no network. It reads only pods.
 pub fn pods_without_network(objects: &Objects, now: Timestamp) -> Vec<&ObjectRef> {
     cluster::pods_without_network(&Reader::new(objects, now))
 }

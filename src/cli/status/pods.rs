@@ -1,12 +1,9 @@
 //! Pods for which the cluster lacks memory or a network. The faults of pods themselves are in `skiff_diagnosis`.
 
-use std::collections::HashSet;
-
 use super::report::Problem;
 use skiff_diagnosis::Objects;
-use skiff_kubelet::pods::plan::NO_NETWORK;
-use skiff_object::kind::{EVENT, POD};
-use skiff_object::{ObjectRef, Timestamp, Tree, TreePath};
+use skiff_object::kind::POD;
+use skiff_object::{ObjectRef, Timestamp, TreePath};
 
 /// From the messages of the scheduler and the kubelet.
 const FULL_NODE: [&str; 2] = ["Too many pods", "Insufficient memory"];
@@ -29,16 +26,8 @@ pub fn problems(pods: &[ObjectRef]) -> Vec<Problem> {
 }
 
 /// One error for each node on which new pods get no network.
-pub fn of_networks(pods: &[ObjectRef], events: &[ObjectRef], now: Timestamp) -> Vec<Problem> {
-    // A tenant may write any Event, but no status. Recorders name an Event after its object and its time.
-    let confirmed: HashSet<(&str, &str)> =
-        pods.iter().filter(|pod| lacks_network(pod)).map(|pod| (pod.key().namespace(), pod.key().name())).collect();
-    let is_confirmed = |event: &&ObjectRef| {
-        let key = event.key();
-        key.name().rsplit_once('.').is_some_and(|(pod, _)| confirmed.contains(&(key.namespace(), pod)))
-    };
-    let events = events.iter().filter(is_confirmed).cloned().collect();
-    let objects = Objects { lists: vec![(&POD, pods.to_vec()), (&EVENT, events)], ..Objects::default() };
+pub fn of_networks(pods: &[ObjectRef], now: Timestamp) -> Vec<Problem> {
+    let objects = Objects { lists: vec![(&POD, pods.to_vec())], ..Objects::default() };
 
     let mut problems = Vec::new();
     for pod in skiff_diagnosis::pods_without_network(&objects, now) {
@@ -72,25 +61,21 @@ fn fits_no_node(pod: &ObjectRef) -> bool {
     FULL_NODE.iter().any(|cause| why.contains(cause))
 }
 
-fn lacks_network(pod: &ObjectRef) -> bool {
-    let is_waiting = |status: &Tree| status.text("state.waiting.message") == NO_NETWORK;
-    mentions(pod, NO_NETWORK) && pod.tree().items("status.containerStatuses").iter().any(is_waiting)
-}
-
 fn was_evicted(pod: &ObjectRef) -> bool {
     mentions(pod, LOW_MEMORY) && pod.tree().text("status.message").contains(LOW_MEMORY)
 }
 
 /// Spares parsing nearly all pods.
-fn mentions(pod: &ObjectRef, text: &str) -> bool {
+pub fn mentions(pod: &ObjectRef, text: &str) -> bool {
     std::str::from_utf8(&pod.bytes()).is_ok_and(|json| json.contains(text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skiff_kubelet::pods::plan::NO_NETWORK;
     use skiff_object::tree::json;
-    use skiff_object::{Key, Object, Revision};
+    use skiff_object::{Key, Object, Revision, Tree};
 
     fn pod(name: &str, status: Tree) -> ObjectRef {
         Object::new(Key::of("pods", "web", name), Revision(1), json!({"status": status}).to_string().into())
@@ -113,5 +98,18 @@ mod tests {
         assert_eq!(count(&pods, fits_no_node).unwrap(), "pod web/b and 1 more");
         assert_eq!(count(&pods, was_evicted).unwrap(), "pod web/d");
         assert_eq!(problems(&pods).len(), 2);
+    }
+
+    #[test]
+    fn the_kubelets_message_alone_shows_a_node_without_a_network() {
+        let count = |message: &str| {
+            let status =
+                json!({"phase": "Pending", "containerStatuses": [{"state": {"waiting": {"message": message}}}]});
+            let metadata = json!({"creationTimestamp": "1970-01-01T00:00:00Z"});
+            let tree = json!({"metadata": metadata, "spec": {"nodeName": "n"}, "status": status});
+            let pod = Object::new(Key::of("pods", "web", "a"), Revision(1), tree.to_string().into());
+            of_networks(&[pod], Timestamp::from_secs(60)).len()
+        };
+        assert_eq!([count(NO_NETWORK), count("")], [1, 0]);
     }
 }

@@ -1,8 +1,9 @@
 //! The problems of local volumes: their backups, their moves and restores, and lost directories. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::backups::{self, Completed};
+use super::pods::mentions;
 use super::report::Problem;
 use skiff_client::ObjectView;
 use skiff_client::volumes::local::{is_provisioned, named_node, path_of};
@@ -11,6 +12,7 @@ use skiff_client::volumes::{Claim, Volume};
 use skiff_object::view::Node;
 use skiff_object::{ObjectRef, Timestamp, TreePath};
 use skiff_volume_api::backups::{RelocationPhase, VOLUME_MOVE, VolumeMove};
+use skiff_volumes::mirror::fence::GuardError;
 
 const PROBLEMS_MAX: usize = 20;
 /// Nodes and tenants write messages.
@@ -35,10 +37,9 @@ pub struct Objects {
     pub requests: Vec<ObjectRef>,
     pub nodes: Vec<ObjectRef>,
     pub pods: Vec<ObjectRef>,
-    pub events: Vec<ObjectRef>,
 }
 
-/// Reads every volume and Event, so it may take long.
+/// Reads every volume and pod, so it may take long.
 pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Problem> {
     let volumes = objects.volumes.iter().filter_map(Volume::new);
     let volumes: Vec<Volume> =
@@ -49,7 +50,7 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
     let nodes: HashMap<&str, &ObjectRef> = objects.nodes.iter().map(|node| (node.key().name(), node)).collect();
     let in_service: Vec<ObjectView<Node>> =
         objects.nodes.iter().filter_map(ObjectView::<Node>::new).filter(|node| !node.is_out_of_service()).collect();
-    let failed_mounts = failed_mounts(objects);
+    let awaited = awaited_directories(&objects.pods);
     let claims: HashMap<&str, &ObjectRef> = objects.claims.iter().map(|claim| (claim.meta().uid(), claim)).collect();
     let completed = Completed::of(&objects.backups);
 
@@ -60,17 +61,16 @@ pub fn problems(objects: &Objects, backups: Backups, now: Timestamp) -> Vec<Prob
         let mut own = Vec::new();
 
         let is_lost = |node: &String| nodes.get(node.as_str()).is_none_or(|it| it.view::<Node>().is_out_of_service());
-        // The kubelet's words. A restore changes the path, which ends the problem.
-        let missing = format!("{} of PV {} is missing", path_of(volume).unwrap_or_default(), volume.name());
+        // The kubelet's message. A restore changes the path, which ends the problem.
+        let path = path_of(volume).unwrap_or_default().into();
+        let missing = GuardError::Lost { volume: volume.name().to_owned(), path }.to_string();
         // The affinity of a migrated volume may name a host name that is not the node's name.
         let has_node = || in_service.iter().any(|node| is_reachable(volume, node));
         if let Some(node) = named_node(volume).filter(|node| is_provisioned(volume) && is_lost(node) && !has_node()) {
             let message = format!("the volume of claim {name} is on node {node}, which is gone or out of service");
             let remedy = format!("Bring the node back, or run `skiff volume move --all-from {node} --from-backup`.");
             own.push(Problem::error("VolumeLost", message, remedy));
-        } else if is_provisioned(volume)
-            && failed_mounts.iter().any(|(namespace, text)| *namespace == claim.namespace && text.contains(&missing))
-        {
+        } else if is_provisioned(volume) && awaited.contains(&missing) {
             let remedy = "Mount its disk, or run `skiff volume restore --missing`. If the volume was moved, first look for its \
                           old directory with `skiff volume list`.";
             own.push(Problem::error("VolumeLost", format!("the directory of claim {name} is missing"), remedy));
@@ -133,22 +133,13 @@ fn of_requests(requests: &[ObjectRef], now: Timestamp) -> Vec<Problem> {
     found
 }
 
-/// The namespaces and messages of Events about pods that still wait for a volume.
-fn failed_mounts(objects: &Objects) -> Vec<(&str, String)> {
-    let pods: HashMap<&str, &ObjectRef> = objects.pods.iter().map(|pod| (pod.key().as_str(), pod)).collect();
-    let mut found = Vec::new();
-    // Parsing every Event would take far longer.
-    let mentions_mount = |event: &&ObjectRef| String::from_utf8_lossy(&event.bytes()).contains("FailedMount");
-    for event in objects.events.iter().filter(mentions_mount) {
-        let tree = event.tree();
-        if tree.text("reason") != "FailedMount" {
-            continue;
-        }
-        let namespace = event.key().namespace();
-        let key = skiff_object::kind::POD.key(namespace, tree.text("involvedObject.name"));
-        if pods.get(key.as_str()).is_some_and(|pod| pod.tree().text("status.phase") == "Pending") {
-            found.push((namespace, tree.text("message").to_owned()));
-        }
+/// The messages of containers that may wait for a missing directory. A tenant can write any Event, but no status.
+fn awaited_directories(pods: &[ObjectRef]) -> HashSet<String> {
+    let mut found = HashSet::new();
+    for pod in pods.iter().filter(|pod| mentions(pod, " of PV ")) {
+        let tree = pod.tree();
+        let statuses = tree.items("status.containerStatuses").iter();
+        found.extend(statuses.map(|status| status.text("state.waiting.message").to_owned()));
     }
     found
 }
@@ -240,12 +231,15 @@ mod tests {
         let renamed = object("nodes//b", json!({"metadata": {"labels": {"kubernetes.io/hostname": "a"}}}));
         assert_eq!(reasons(&Objects { nodes: vec![renamed], ..cluster(json!({})) }, Backups::Off), "");
 
-        let message = "the directory /s/v of PV v is missing";
-        let event = json!({"reason": "FailedMount", "message": message, "involvedObject": {"name": "p"}});
-        let mut objects = Objects { events: vec![object("events/shop/e", event)], ..cluster(json!({})) };
-        assert_eq!(reasons(&objects, Backups::Off), "");
-        objects.pods.push(object("pods/shop/p", json!({"status": {"phase": "Pending"}})));
-        assert_eq!(reasons(&objects, Backups::Off), "VolumeLost");
+        let message = GuardError::Lost { volume: "v".into(), path: "/s/v".into() }.to_string();
+        let with_pod = |pod: Value| Objects { pods: vec![object("pods/shop/p", pod)], ..cluster(json!({})) };
+        let waiting =
+            |message: &str| json!({"status": {"containerStatuses": [{"state": {"waiting": {"message": message}}}]}});
+        assert_eq!(reasons(&with_pod(waiting(&message)), Backups::Off), "VolumeLost");
+
+        // A tenant chooses the names that other messages quote.
+        assert_eq!(reasons(&with_pod(waiting(&format!("invalid image {message}"))), Backups::Off), "");
+        assert_eq!(reasons(&with_pod(json!({"metadata": {"annotations": {"a": message}}})), Backups::Off), "");
     }
 
     #[test]

@@ -220,17 +220,22 @@ fn a_lost_node_is_the_cause_only_for_those_who_may_list_nodes() {
 
 #[test]
 fn a_node_is_blamed_for_the_network_only_if_the_pod_cannot_be() {
+    let failed = || waiting("ContainerCreating", crate::cluster::NO_NETWORK);
     let with = |pods: &[ObjectRef]| {
         let events = [event("p", 1, "FailedCreatePodSandBox", NO_NETWORK), event("p", 2, "SandboxChanged", "")];
         pods.iter().cloned().chain(events).chain([node("True")]).collect::<Vec<_>>()
     };
-    check(&with(&[creating(), ready_pod("q")]), "NoPodNetwork n>p, NoPodNetwork p");
-    assert_eq!(pods_without_network(&visible(&with(&[creating()]), &[&POD, &EVENT]), time(60)).len(), 1);
+    check(&with(&[failed(), ready_pod("q")]), "NoPodNetwork n>p, NoPodNetwork p");
+    assert_eq!(pods_without_network(&visible(&with(&[failed()]), &[&POD]), time(60)).len(), 1);
+
+    // A tenant can forge an Event, and delete one.
+    check(&with(&[creating()]), "NoPodNetwork p");
+    assert!(found(&visible(&[failed(), node("True")], &[&POD, &NODE]), 60).starts_with("NoPodNetwork n>p"));
 
     let later = changed(&ready_pod("q"), "metadata.creationTimestamp", json!(time(5)));
-    check(&with(&[creating(), later]), "NoPodNetwork p");
+    check(&with(&[failed(), later]), "NoPodNetwork p");
     for annotations in [json!({"k8s.v1.cni.cncf.io/networks": "x"}), json!({"kubernetes.io/egress-bandwidth": "x"})] {
-        check(&with(&[changed(&creating(), "metadata.annotations", annotations)]), "NoPodNetwork p");
+        check(&with(&[changed(&failed(), "metadata.annotations", annotations)]), "NoPodNetwork p");
     }
 }
 

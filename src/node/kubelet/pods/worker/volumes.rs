@@ -10,6 +10,7 @@ use crate::pods::plan::Eviction;
 use crate::pods::seen::Seen;
 use skiff_base::service::Scope;
 use skiff_pod::spec::NodePod;
+use skiff_volumes::mirror::fence::GuardError;
 use skiff_volumes::tokens::Tokens;
 use skiff_volumes::{Mounted, VolumeError};
 
@@ -50,6 +51,7 @@ impl Executor {
             grace_seconds: 0,
         });
 
+        let lost = errors.iter().find(|error| matches!(error.source, VolumeError::Guard(GuardError::Lost { .. })));
         let needs_refresh = self.volumes.mounted.values().any(|volume| volume.needs_refresh);
         let refresh_at = needs_refresh.then(|| self.ctx.now() + REFRESH_PERIOD);
         SetUp {
@@ -57,6 +59,7 @@ impl Executor {
             has_failed: !errors.is_empty(),
             renew_at: self.volumes.tokens.renew_at().into_iter().chain(refresh_at).min(),
             given_up,
+            lost: lost.map(|error| error.source.to_string()),
         }
     }
 

@@ -194,6 +194,7 @@ impl PodState {
         self.compare_resources(ending.as_ref());
         self.note_resize(&before, ending.as_ref());
         self.steps = next_steps(&pod, ending.as_ref(), &self.seen, &self.memory, now.wall);
+        self.volumes.explain(&pod, &mut self.steps);
         self.memory.note_replaced(&self.steps, &self.seen);
         if ending.is_none() {
             self.memory.note_interrupted(&pod, &self.seen);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Now;
 use super::retry::Retry;
-use crate::pods::plan::Eviction;
+use crate::pods::plan::{Eviction, Step, Steps, Waiting};
 use skiff_base::backoff::Backoff;
 use skiff_object::Timestamp;
 use skiff_pod::spec::{Container, NodePod, Role};
@@ -16,6 +16,7 @@ pub struct VolumeState {
     version: u64,
     applied_version: Option<u64>,
     renew_at: Option<Timestamp>,
+    lost: Option<String>,
     retry: Retry,
 }
 
@@ -29,6 +30,8 @@ pub struct SetUp {
     pub renew_at: Option<Timestamp>,
     /// The pod cannot get its volumes on this node.
     pub given_up: Option<Eviction>,
+    /// The message about a local volume whose directory is missing.
+    pub lost: Option<String>,
 }
 
 impl VolumeState {
@@ -68,6 +71,7 @@ impl VolumeState {
     pub(super) fn record(&mut self, version: u64, set_up: SetUp, now: Now) {
         self.mounted = set_up.mounted;
         self.renew_at = set_up.renew_at;
+        self.lost = set_up.lost;
 
         // A token that could not be renewed stays in its volume, and is overdue.
         if set_up.has_failed || set_up.renew_at.is_some_and(|at| at <= now.wall) {
@@ -76,6 +80,16 @@ impl VolumeState {
             self.applied_version = Some(version);
             self.retry = Retry::default();
         }
+    }
+
+    /// Gives containers that wait for a missing directory its message. Other failures are only in Events, as upstream.
+    pub(super) fn explain(&self, pod: &NodePod, steps: &mut Steps) {
+        let needs_sandbox = steps.steps.iter().any(|step| matches!(step, Step::MakeSandbox { .. }));
+        let Some(message) = self.lost.as_ref().filter(|_| needs_sandbox) else { return };
+
+        let waiting = Waiting::new("ContainerCreating", message.as_str());
+        let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+        steps.waiting.extend(containers.map(|container| (container.name.clone(), waiting.clone())));
     }
 
     pub(super) fn record_failure(&mut self, now: Now) {

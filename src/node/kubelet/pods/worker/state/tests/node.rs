@@ -93,7 +93,7 @@ impl Node {
             self.token_renew_at = Some(call.now + TOKEN_LIFE);
         }
         let mounted = self.files.iter().map(|_| "config".to_owned()).collect();
-        SetUp { mounted, has_failed: !is_done, renew_at: self.token_renew_at, given_up: None }
+        SetUp { mounted, has_failed: !is_done, renew_at: self.token_renew_at, ..SetUp::default() }
     }
 
     fn step(&mut self, step: &Step, begun: &Begun, call: &Call) -> bool {
