@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use super::server_liveness;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
+use skiff_cluster::cluster::PeerClient;
 use skiff_config::ServerConfig;
 use skiff_config::components::{
     Component, Components, GATEWAY_API, HELM_CONTROLLER, LOCAL_STORAGE, TRAEFIK, UPGRADE_CONTROLLER,
 };
 use skiff_controllers::addons::definitions::Definitions;
 use skiff_controllers::helm;
-use skiff_controllers::runtime::{self, Settings};
+use skiff_controllers::runtime::{self, Options, Settings};
 use skiff_ingress as ingress;
 use skiff_ingress::controller::Certificates;
 use skiff_object::User;
@@ -52,10 +54,11 @@ pub struct PackagedControllers {
     certificates: Option<Arc<skiff_acme::Settings>>,
     helm: helm::JobSettings,
     upgrade_command: upgrade::UpgradeCommand,
+    peer_client: PeerClient,
 }
 
 impl PackagedControllers {
-    pub fn of(config: &ServerConfig) -> Self {
+    pub fn of(config: &ServerConfig, peer_client: PeerClient) -> Self {
         let (image, proxy_variables) = (config.helm_job_image.clone(), proxy_variables(config));
         Self {
             components: config.components.clone(),
@@ -63,6 +66,7 @@ impl PackagedControllers {
             certificates: config.certificates.clone(),
             helm: helm::JobSettings { image, api_port: config.port, proxy_variables },
             upgrade_command: config.node.upgrade_command.clone(),
+            peer_client,
         }
     }
 
@@ -81,7 +85,9 @@ impl PackagedControllers {
             skiff_acme::start(scope, cache, client, recorder, settings.clone());
         }
         if self.components.has(&UPGRADE_CONTROLLER) {
-            upgrade::start(scope, cache, client, recorder, self.upgrade_command.clone());
+            let options =
+                Options { servers: Some(server_liveness::follow(scope, cache.clone(), self.peer_client.clone())) };
+            upgrade::start_with(scope, cache, client, recorder, self.upgrade_command.clone(), &options);
         }
         if self.components.has(&HELM_CONTROLLER) {
             let settings = Settings { helm: self.helm.clone(), ..Settings::default() };

@@ -656,3 +656,71 @@ async fn repeated_variables_are_kept_until_the_file_drops_them() {
         assert_eq!(stored["metadata"]["labels"], labels);
     }
 }
+
+#[tokio::test]
+async fn a_file_that_an_interrupted_copy_has_cut_off_changes_nothing() {
+    let block = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {name}\ndata:\n  v: whole\n");
+    let mut c = Cluster::of(&["n1"]).await;
+    c.write("n1", "a.yaml", &[block("a"), block("b")]).await;
+
+    c.write("n1", "a.yaml", &[block("a").replace("whole\n", "who")]).await;
+    c.start("n1", &[]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=whole b=whole");
+    assert_eq!(c.addons().await, "n1:a.yaml:Failed");
+
+    c.write("n1", "a.yaml", &[block("a")]).await;
+    c.settle().await;
+    assert_eq!(c.maps().await, "a=whole");
+}
+
+#[tokio::test]
+async fn a_file_whose_addon_would_be_too_large_fails_with_the_reason() {
+    let mut c = Cluster::of(&["n1"]).await;
+    let maps: Vec<String> = (0..5_000).map(|number| map(&format!("{}{number}", "a".repeat(240)), "1")).collect();
+    fs::write(c.path("n1", "a.yaml"), maps.join("\n---\n")).unwrap();
+
+    assert!(c.running[0].1.resync().await.is_err());
+    assert_eq!(c.addons().await, "n1:a.yaml:Failed");
+    c.expect_event("ApplyManifestFailed", "split the file").await;
+}
+
+#[tokio::test]
+async fn servers_with_copies_of_one_ledger_come_to_rest() {
+    let mut c = Cluster::of(&["n1", "n2"]).await;
+    c.write("n1", "a.yaml", &[map("a", "1")]).await;
+    fs::copy(c.path("n1", "a.yaml"), c.path("n2", "a.yaml")).unwrap();
+    fs::copy(c.root.path().join("n1/ledger"), c.root.path().join("n2/ledger")).unwrap();
+    c.start("n2", &[]).await;
+
+    assert!(c.running[0].1.resync().await.is_err());
+    c.settle().await;
+    assert_eq!(c.addons().await, "n1:a.yaml:Applied n2:a.yaml:Applied");
+    assert_eq!(c.maps().await, "a=1");
+}
+
+#[tokio::test]
+async fn a_component_is_disabled_although_its_file_cannot_be_removed() {
+    let documents = [map("dns", "1")];
+    let mut c = Cluster::of(&["n1"]).await;
+    c.start("n1", &component(&documents, true)).await;
+    c.start("n1", &component(&documents, false)).await;
+
+    c.write("n1", "dns.yaml", &documents).await;
+    assert_eq!(c.maps().await, "");
+}
+
+#[tokio::test]
+async fn a_saved_job_gets_a_selector_of_its_own() {
+    let labels = json!({"controller-uid": "old", "batch.kubernetes.io/controller-uid": "old", "job-name": "j"});
+    let pod = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]});
+    let selector = json!({"matchLabels": {"batch.kubernetes.io/controller-uid": "old"}});
+    let spec = json!({"selector": selector, "template": {"metadata": {"labels": labels}, "spec": pod}});
+    let metadata = json!({"name": "j", "uid": "old", "labels": labels});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec});
+
+    let mut c = Cluster::of(&["n1"]).await;
+    c.write("n1", "job.json", &[job.to_string()]).await;
+    c.start("n1", &[]).await;
+    assert_eq!(c.addons().await, "n1:job.json:Applied");
+}

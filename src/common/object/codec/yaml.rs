@@ -61,6 +61,12 @@ mod tests {
     }
 
     #[test]
+    fn binary_values_are_decoded() {
+        assert_eq!(to_json(b"a: !!binary |\n  b25l\n  IDI=\nb: !!binary MQ==").unwrap(), br#"{"a":"one 2","b":"1"}"#);
+        assert!(to_json(b"a: !!binary '*'").is_err());
+    }
+
+    #[test]
     fn a_key_may_be_an_anchor() {
         assert_eq!(to_json(b"&a x: 1\n&b 2: *a\nc: *b\n").unwrap(), br#"{"x":1,"2":"x","c":2}"#);
         assert_eq!(to_json(b"<<: {&a x: 1}\n*a : 2\n").unwrap(), br#"{"x":2}"#);

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use skiff_object::Kind;
 
+use super::Addons;
+use super::ending::Ending;
 use super::folder::{Absence, Folder};
+use super::ledger::Ledger;
 use super::manifest::{self, Content};
 use super::object_id::{ObjectId, Resolver};
 use super::shipped::Packaged;
@@ -15,6 +18,8 @@ pub(super) struct Files {
     pub folder: Arc<Folder>,
     /// The valid files, including skipped ones.
     manifests: BTreeMap<String, Manifest>,
+    /// The files that parse, but look cut off, with the reason.
+    cut_off: BTreeMap<String, &'static str>,
     disabled: Vec<&'static str>,
     /// Names of users' files and folders in `--disable`.
     skipped: Vec<String>,
@@ -25,6 +30,7 @@ pub(super) struct Files {
 pub(super) struct Manifest {
     pub path: PathBuf,
     pub checksum: String,
+    pub ending: Ending,
     /// It is exactly what skiff wrote for a packaged component.
     pub is_packaged: bool,
     /// The objects in apply order, with their kinds if these are served.
@@ -40,7 +46,7 @@ pub(super) enum FileState<'a> {
         error: &'a str,
         text: &'a str,
     },
-    /// It cannot be read, or a folder above it cannot.
+    /// It cannot be read, or a folder above it cannot, or it looks cut off.
     Unreadable(&'a str),
     /// It has a skip marker, or `--disable` names it.
     Skipped(Option<&'a Manifest>),
@@ -53,18 +59,27 @@ pub(super) enum FileState<'a> {
 }
 
 impl Files {
-    pub fn new(folder: Arc<Folder>, resolver: &Resolver, packaged: &[Packaged], skipped: &[String]) -> Self {
+    pub fn new(folder: Arc<Folder>, resolver: &Resolver, addons: &Addons, ledger: &Ledger) -> Self {
+        let Addons { packaged, skipped, .. } = addons;
         let mut manifests = BTreeMap::new();
+        let mut cut_off = BTreeMap::new();
         for (source, file) in &folder.files {
-            let Content::Valid { checksum, objects } = &*file.content else { continue };
+            let Content::Valid { checksum, objects, ending } = &*file.content else { continue };
             let normalized = objects.iter().map(|(id, digest)| (resolver.normalize(id.clone()), digest.clone()));
             let is_this = |it: &Packaged| it.file == source && manifest::checksum(it.text.as_bytes()) == *checksum;
+
+            let is_packaged = packaged.iter().any(is_this);
+            if let Some(why) = ledger.suspicion(source, *ending).filter(|_| !is_packaged) {
+                cut_off.insert(source.clone(), why);
+                continue;
+            }
 
             let declared: Vec<_> = normalized.collect();
             let manifest = Manifest {
                 path: file.path.clone(),
                 checksum: checksum.clone(),
-                is_packaged: packaged.iter().any(is_this),
+                ending: *ending,
+                is_packaged,
                 objects: declared.iter().map(|(id, _)| (id.clone(), resolver.exact(id))).collect(),
                 digests: declared.into_iter().collect(),
             };
@@ -73,7 +88,7 @@ impl Files {
 
         let disabled = packaged.iter().filter(|it| !it.is_enabled).map(|it| it.file).collect();
         let packaged = packaged.iter().map(|it| it.file).collect();
-        Self { folder, manifests, disabled, skipped: skipped.to_vec(), packaged }
+        Self { folder, manifests, cut_off, disabled, skipped: skipped.to_vec(), packaged }
     }
 
     /// Why the file is skipped, if it is.
@@ -92,6 +107,9 @@ impl Files {
         }
         if let Some(manifest) = manifest {
             return FileState::Valid(manifest);
+        }
+        if let Some(why) = self.cut_off.get(source) {
+            return FileState::Unreadable(why);
         }
 
         match self.folder.files.get(source).map(|file| &*file.content) {

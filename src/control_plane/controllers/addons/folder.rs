@@ -108,11 +108,17 @@ impl Folder {
         scan.found
     }
 
-    /// Adds the enabled packaged manifests that the folder lacks: it may be read-only, or mirror a repository.
+    /// Adds the enabled packaged manifests, and leaves out the disabled ones: the folder may be read-only, or mirror a repository.
     pub fn with_packaged(mut self, root: &Path, packaged: &[Packaged], previous: &Self) -> Self {
         // The skip markers of a folder that cannot be listed are unknown.
         if self.obstacles.contains_key("") {
             return self;
+        }
+        for disabled in packaged.iter().filter(|it| !it.is_enabled) {
+            let is_left_over = |file: &File| manifest::read(&file.path).is_ok_and(|it| disabled.has_opening_of(&it));
+            if self.files.get(disabled.file).is_some_and(is_left_over) {
+                self.files.remove(disabled.file);
+            }
         }
         for Packaged { file, text, .. } in packaged.iter().filter(|it| it.is_enabled) {
             self.files.entry((*file).to_owned()).or_insert_with(|| {

@@ -14,6 +14,7 @@ use skiff_base::error::ErrorChain;
 use skiff_base::fs::{self, FileError};
 use skiff_base::rand::{self, Rand};
 
+use super::ending::Ending;
 use super::files::{FileState, Files};
 use super::object_id::ObjectId;
 
@@ -26,6 +27,9 @@ pub(super) struct Ledger {
     pub marker: String,
     /// The subfolders that were mount points in the last scan.
     mounts: BTreeSet<String>,
+    /// Of the last version of each file that did not look cut off.
+    #[serde(default)]
+    endings: BTreeMap<String, Ending>,
     #[serde(with = "pairs")]
     pub objects: BTreeMap<ObjectId, Applied>,
 }
@@ -49,7 +53,13 @@ impl Ledger {
             Ok(None) => (),
             Err(error) => tracing::warn!(error = %ErrorChain(&error), "replacing {path_text}"),
         }
-        Self { id: random_id(rand), marker: random_id(rand), mounts: BTreeSet::new(), objects: BTreeMap::new() }
+        Self {
+            id: random_id(rand),
+            marker: random_id(rand),
+            mounts: BTreeSet::new(),
+            endings: BTreeMap::new(),
+            objects: BTreeMap::new(),
+        }
     }
 
     /// Blocks.
@@ -97,6 +107,19 @@ impl Ledger {
             applied.is_packaged = manifest.is_packaged;
             true
         });
+
+        // An ending outlasts its file as long as the file's objects do, since a copy may begin with a removal.
+        let sources: BTreeSet<&String> = self.objects.values().map(|applied| &applied.source).collect();
+        self.endings.retain(|source, _| sources.contains(source));
+        self.endings.extend(files.valid().map(|(source, manifest)| (source.clone(), manifest.ending)));
+    }
+
+    /// Why the file looks cut off, if it does.
+    pub fn suspicion(&self, source: &str, ending: Ending) -> Option<&'static str> {
+        let before = self.endings.get(source).copied();
+        // Releases up to 0.4 record no endings.
+        let is_of_older_release = || before.is_none() && self.has_sources_in(source);
+        ending.suspicion(before).filter(|_| !is_of_older_release())
     }
 
     /// Whether objects were applied from files below this subfolder.

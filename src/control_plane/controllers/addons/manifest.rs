@@ -11,6 +11,7 @@ use skiff_base::writers::has_writer;
 use skiff_object::codec::yaml;
 use skiff_object::{Tree, TreePath};
 
+use super::ending::Ending;
 use super::object_id::ObjectId;
 
 const BYTES_MAX: u64 = 16 << 20;
@@ -23,6 +24,7 @@ pub(super) enum Content {
     Valid {
         checksum: String,
         objects: Vec<(ObjectId, String)>,
+        ending: Ending,
     },
     /// The text tells which objects the file may be meant to declare.
     Invalid {
@@ -37,7 +39,9 @@ impl Content {
     pub fn of(bytes: &[u8]) -> Self {
         let checksum = checksum(bytes);
         match parse(bytes) {
-            Ok(objects) => Self::Valid { checksum, objects: objects.into_iter().map(summary).collect() },
+            Ok(objects) => {
+                Self::Valid { checksum, objects: objects.into_iter().map(summary).collect(), ending: Ending::of(bytes) }
+            }
             Err(error) => {
                 let text = String::from_utf8_lossy(&text::to_utf8(bytes)).into_owned();
                 Self::Invalid { checksum, error, text }

@@ -9,6 +9,7 @@ mod apply;
 mod declarations;
 pub mod definitions;
 mod draft;
+mod ending;
 mod files;
 mod folder;
 mod ledger;
@@ -34,7 +35,7 @@ use skiff_base::rand::RandRef;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
 use skiff_object::kind::CUSTOM_RESOURCE_DEFINITION;
-use skiff_object::{Revision, Status};
+use skiff_object::{Reason, Revision, Status};
 
 use apply::Progress;
 use files::{FileState, Files};
@@ -232,7 +233,7 @@ impl Controller {
         let resolver = Resolver { kinds: self.addons.kinds.clone(), snapshot: self.addons.cache.snapshot() };
         let cx = Context {
             now: self.addons.cache.elapsed(),
-            files: Files::new(self.folder.clone(), &resolver, &self.addons.packaged, &self.addons.skipped),
+            files: Files::new(self.folder.clone(), &resolver, &self.addons, &self.ledger),
             resolver,
             membership: (self.addons.membership)(),
         };
@@ -259,6 +260,12 @@ impl Controller {
         }
 
         let records = self.list_records(&cx.resolver, &cx.membership).await?;
+        if records.has_twin {
+            // The next sync takes this server's Addons over by its name, and marks the folder anew.
+            self.ledger.id = ledger::random_id(&*self.addons.rand);
+            self.has_published = false;
+            return Err(Status::new(Reason::Conflict, "another server has a copy of the record of applied manifests"));
+        }
         self.adopt_disabled(cx, &records);
         // A file is applied anew when its content has changed, and when its Addon was deleted.
         self.progress.retain(|source, progress| {

@@ -59,7 +59,13 @@ impl Controller {
                 self.delete_addon(&stored.addon).await?;
             }
         } else if record != *previous || !duplicates.is_empty() {
-            let addon = self.write_addon(stored, &record).await?;
+            let addon = match self.write_addon(stored, &record).await {
+                Err(status) if status.is(Reason::RequestEntityTooLarge) => {
+                    self.report_too_large(stored, record).await?;
+                    return Err(status);
+                }
+                written => written?,
+            };
             let regarding = Reference::to(&KIND, &addon);
             for event in events(&regarding, previous, &record, &cx.files.state(&record.source)) {
                 self.addons.recorder.record(event);
@@ -73,6 +79,24 @@ impl Controller {
 
         for duplicate in duplicates {
             self.delete_addon(duplicate).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps what the Addon has declared, so the file is not applied.
+    async fn report_too_large(&self, stored: Option<&Stored>, refused: Record) -> Result<(), Status> {
+        let previous = stored.map(|stored| stored.record.clone()).unwrap_or_default();
+        let record = Record {
+            source: refused.source,
+            server: refused.server,
+            outcome: Outcome::Failed,
+            message: "the names of the file's objects do not fit into an Addon: split the file".to_owned(),
+            ..previous.clone()
+        };
+        if record != previous {
+            let addon = self.write_addon(stored, &record).await?;
+            let event = ObjectEvent::warning(Reference::to(&KIND, &addon), "ApplyManifestFailed", record.message);
+            self.addons.recorder.record(event);
         }
         Ok(())
     }

@@ -16,6 +16,8 @@ pub(super) struct Records {
     pub own: BTreeMap<String, Stored>,
     /// Those of other members. A server that has left the cluster declares nothing.
     pub others: Vec<Record>,
+    /// A server with another name uses the ID of this one's ledger, so one ledger is a copy of the other.
+    pub has_twin: bool,
 }
 
 /// What is stored about a file of this server.
@@ -73,7 +75,12 @@ impl Controller {
             let is_of_predecessor = !self.has_published && server.name == self.addons.server;
             let is_abandoned = !is_member && membership.role == Role::Leader;
 
-            if server.id == self.ledger.id || is_of_predecessor || is_abandoned {
+            // At the start, another name is this server's former one.
+            let has_own_id = server.id == self.ledger.id;
+            if has_own_id && self.has_published && server.name != self.addons.server {
+                records.has_twin = true;
+                records.others.push(record);
+            } else if has_own_id || is_of_predecessor || is_abandoned {
                 records.add_own(addon, record);
             } else if is_member {
                 records.others.push(record);

@@ -27,6 +27,13 @@ pub struct Packaged {
     pub is_enabled: bool,
 }
 
+impl Packaged {
+    /// Whether skiff has written this content. The manifests of all releases begin with the same words.
+    pub(super) fn has_opening_of(&self, bytes: &[u8]) -> bool {
+        bytes.starts_with(&self.text.as_bytes()[..self.text.len().min(OPENING_BYTES)])
+    }
+}
+
 impl Manifest {
     pub fn filled(&self, values: &[(&str, String)]) -> String {
         values
@@ -43,9 +50,7 @@ pub fn lay_out(folder: &Path, manifests: &[Packaged]) -> Result<(), FileError> {
     for manifest in manifests {
         let path = folder.join(manifest.file);
         let present = std::fs::read(&path).ok();
-        // The manifests of all releases begin with the same words.
-        let opening = &manifest.text.as_bytes()[..manifest.text.len().min(OPENING_BYTES)];
-        let is_packaged = present.as_ref().is_some_and(|bytes| bytes.starts_with(opening));
+        let is_packaged = present.as_ref().is_some_and(|bytes| manifest.has_opening_of(bytes));
 
         if !manifest.is_enabled {
             if is_packaged {

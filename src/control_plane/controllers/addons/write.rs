@@ -1,6 +1,7 @@
 //! Writes one object of a manifest, also if `kubectl apply` takes it and server-side apply does not.
 
 use skiff_client::Client;
+use skiff_object::kind::JOB;
 use skiff_object::tree::json;
 use skiff_object::{Kind, ObjectRef, PatchKind, Status, Tree, TreePath};
 
@@ -9,12 +10,17 @@ use super::MANAGER;
 /// What `kubectl get` saves of the original object's identity.
 const OF_THE_ORIGINAL: [&str; 6] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "selfLink", "managedFields"];
+/// The labels with which a Job selects its own pods.
+const JOB_UID_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 /// The last declaration of an object that is patched instead of applied.
 const LAST_PATCHED: &str = "skiff.io/last-applied";
 
 pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Result<ObjectRef, Status> {
     for field in OF_THE_ORIGINAL {
         object.unset(&format!("metadata.{field}"));
+    }
+    if kind == &JOB && object.flag("spec.manualSelector") != Some(true) {
+        drop_generated_selector(&mut object);
     }
 
     let mut applied = client.apply(kind, object.clone(), MANAGER, true).await;
@@ -32,6 +38,22 @@ pub(super) async fn write(client: &Client, kind: &Kind, mut object: Tree) -> Res
         // Dropping one would change the meaning: a repeated variable may refer to its earlier value.
         Err(status) if status.message.contains("duplicate entries for key") => patch(client, kind, object).await,
         Err(status) => Err(status),
+    }
+}
+
+/// A saved Job selects by the UID of the original, which the API refuses in a new one.
+fn drop_generated_selector(job: &mut Tree) {
+    let selects_uid = |labels: &Tree| JOB_UID_LABELS.iter().any(|label| labels.get(label).is_some());
+    if !job.at("spec.selector.matchLabels").is_some_and(selects_uid) {
+        return;
+    }
+
+    job.unset("spec.selector");
+    for path in ["metadata.labels", "spec.template.metadata.labels"] {
+        let Some(labels) = job.at_mut(path).and_then(Tree::as_object_mut) else { continue };
+        for label in JOB_UID_LABELS {
+            labels.remove(label);
+        }
     }
 }
 

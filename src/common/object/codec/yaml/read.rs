@@ -4,6 +4,8 @@
 
 use std::collections::HashSet;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use libyaml_safer::{Event, EventData, ScalarStyle};
 
 use super::super::super::schema::DecodeError;
@@ -20,6 +22,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// By how much the JSON that aliases and merges copy may exceed the length of the stream.
 pub const COPIED_BYTES_MAX: usize = 4 << 20;
 const TEXT_TAG: &str = "tag:yaml.org,2002:str";
+const BINARY_TAG: &str = "tag:yaml.org,2002:binary";
 
 /// The first document as JSON text; `null` if there is none.
 pub fn to_json(text: &[u8]) -> Result<Vec<u8>, DecodeError> {
@@ -116,6 +119,12 @@ impl<'r> Reader<'r> {
                 let json = self.aliased(&anchor)?;
                 self.out.extend(json);
                 None
+            }
+            EventData::Scalar { anchor, tag: Some(tag), value, .. } if tag == BINARY_TAG => {
+                let decoded = BASE64_STANDARD.decode(value.replace(['\r', '\n'], ""));
+                let bytes = decoded.map_err(|_| bad("!!binary value contains invalid base64 data"))?;
+                self.scalar(&String::from_utf8_lossy(&bytes), false)?;
+                anchor
             }
             EventData::Scalar { anchor, tag, value, style, .. } => {
                 self.scalar(&value, self.is_plain(&value, style, tag.as_deref()))?;
