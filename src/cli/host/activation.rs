@@ -3,6 +3,7 @@
 //! After a rollback the binary may be of any release, so it is asked what it supports.
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,7 +20,7 @@ use super::options::{Options, Switch};
 use super::processes::{self, wait_until};
 use super::quoting::quote_for_unit;
 use super::service::{Role, Service};
-use super::{overrides, say};
+use super::{leases, overrides, say};
 use skiff_base::address::join_host_port;
 use skiff_config::DATA_DIR;
 use skiff_config::host::Locations;
@@ -166,6 +167,7 @@ impl Installation {
 
     /// Restarts the service. Returns whether it became ready in time.
     fn start(&self, awaited: Awaited, wait: Duration) -> bool {
+        self.outwait_leases();
         say(format!("starting {}", self.name));
         let help = self.output_of(&[self.role.as_str(), "--help"]).unwrap_or_default();
         // The Ready condition in the API outlives a restart, so only this file shows that the new process works.
@@ -203,6 +205,34 @@ impl Installation {
                     .is_some()
             }
             None => init.is_active(&self.name),
+        }
+    }
+
+    /// Keeps a single server down until its Leases have run out, if the installed version would not hold them.
+    fn outwait_leases(&self) {
+        let Some(data_dir) = self.data_dir().filter(|_| self.role == Role::Server) else { return };
+        let last = LastProcess::in_dir(&data_dir);
+        let peers = fs::read_to_string(data_dir.join("server/peers.json")).unwrap_or_default();
+        let is_single = data_dir.join("server/db/member").exists() && matches!(peers.trim(), "" | "[]");
+        if !is_single || !last.version.is_some_and(|last| leases::are_at_risk(&last, &self.version())) {
+            return;
+        }
+
+        // The installed binary may have no kubectl. The file of this process may have been replaced.
+        let kubeconfig = format!("--kubeconfig={}", last.kubeconfig.unwrap_or_else(|| self.kubeconfig()).display());
+        let mut kubectl = detached("/proc/self/exe");
+        kubectl.arg0("skiff").args(["kubectl", &kubeconfig, "--request-timeout=5s"]).args(leases::LIST_DURATIONS);
+        let listed = kubectl.output().ok().filter(|output| output.status.success());
+        let pause = leases::pause(listed.as_ref().and_then(|output| str::from_utf8(&output.stdout).ok()));
+
+        if !pause.is_zero() {
+            say(format!(
+                "stopping {} for {} s, until the Leases of leader elections have run out",
+                self.name,
+                pause.as_secs()
+            ));
+            self.init.stop(&self.name);
+            std::thread::sleep(pause);
         }
     }
 

@@ -34,6 +34,7 @@ pub struct Identity {
 #[derive(Default, Deserialize)]
 pub struct LastProcess {
     name: Option<String>,
+    pub version: Option<String>,
     pub kubeconfig: Option<PathBuf>,
 }
 

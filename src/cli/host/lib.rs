@@ -9,12 +9,14 @@ mod backup;
 mod edits;
 mod environment;
 mod erase;
+pub mod foreign;
 mod identity;
 mod init;
 mod install;
 mod k3s;
 mod killall;
 mod layout;
+mod leases;
 mod links;
 pub mod machine;
 #[cfg(test)]

@@ -153,17 +153,24 @@ fn variables_of(name: &str) -> Result<Variables> {
     Ok(variables)
 }
 
-/// The arguments after the role in the last `ExecStart`, with variables expanded as systemd does.
-fn flags_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
+/// The words of the last `ExecStart`, with variables expanded as systemd does.
+pub fn command_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
     let command = exec_start(unit).split("%%").map(|part| part.replace('%', UNKNOWN)).collect::<Vec<_>>().join("%");
 
-    let mut words = Vec::new();
+    let mut words: Vec<String> = Vec::new();
     for word in split_words(&command)? {
         match word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
+            Some(name) if !variables.contains_key(name) && !is_set_by_systemd(name) => (),
             Some(name) => words.extend(split_words(value_of(name, variables))?),
             None => words.push(word.split("$$").map(|part| substitute(part, variables)).collect::<Vec<_>>().join("$")),
         }
     }
+    Ok(words)
+}
+
+/// The arguments after the role in [`command_in`].
+fn flags_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
+    let mut words = command_in(unit, variables)?;
 
     // A wrapper such as `nice` may come first. `env` or a script could set anything.
     let flags = match words.windows(2).position(is_start) {
@@ -176,6 +183,11 @@ fn flags_in(unit: &str, variables: &Variables) -> Result<Vec<String>> {
         ensure!(!is_unknown, "--{long} has a specifier or a variable that the unit does not set; write the path out");
     }
     Ok(flags)
+}
+
+/// Whether a service may have the variable although its unit does not set it. See systemd.exec(5).
+fn is_set_by_systemd(name: &str) -> bool {
+    name.ends_with("_DIRECTORY") || name.starts_with("XDG_") || ["HOME", "LOGNAME", "TMPDIR", "USER"].contains(&name)
 }
 
 fn value_of<'a>(name: &str, variables: &'a Variables) -> &'a str {
@@ -204,6 +216,7 @@ mod tests {
     fn a_drop_in_replaces_the_command_and_variables_are_expanded() {
         assert_eq!(flags_with("Nice=1").unwrap(), "-d|/old");
         assert_eq!(flags_with("ExecStart=\n  ExecStart = /bin/skiff agent $FLAGS $NONE").unwrap(), "-d|/a b");
+        assert_eq!(flags_with("ExecStart=/bin/skiff server --debug $UNSET").unwrap(), "--debug");
         assert_eq!(flags_with("ExecStart=nice /bin/skiff server -d${DISK}/$${DISK}").unwrap(), "-d/mnt/${DISK}");
     }
 

@@ -39,8 +39,11 @@ const VOLUME_FIELDS: &[&str] = &[
 const SOCKETS: &[(&str, &str)] = &[
     ("/run/k3s/containerd", "the containerd of k3s"),
     ("/run/k0s/containerd.sock", "the containerd of k0s"),
-    ("/var/lib/k0s/kubelet", "the kubelet directory of k0s: change that path to /var/lib/kubelet"),
+    ("/var/lib/k0s/kubelet", K0S_KUBELET),
 ];
+const K0S_KUBELET: &str = "the kubelet directory of k0s: change that path to /var/lib/kubelet";
+/// What drivers and device plugins use in a kubelet's directory.
+const OF_KUBELET: [&str; 5] = ["device-plugins", "plugins", "plugins_registry", "pod-resources", "pods"];
 /// kubeadm's static pods, which skiff replaces.
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
@@ -77,6 +80,9 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
         let namespace = workload.object.key().namespace();
         let mut needs = Needs { objects, node, namespace, lacking: BTreeSet::new() };
         needs.of_workload(&workload);
+        if source.distribution == Distribution::K0s && uses_moved_kubelet(&workload, source) {
+            needs.add(K0S_KUBELET);
+        }
 
         let name = top_owner(workload.object, &by_uid).key().to_string();
         for what in needs.lacking {
@@ -98,6 +104,16 @@ pub fn find(source: &Source, node: &NodeSupport<'_>, plan: &mut Plan) {
                       and their volumes unmounted, remove that directory on each node and restart skiff";
         plan.warnings.push(advice.into());
     }
+}
+
+/// The kubelet of k0s works in the data directory, which may be anywhere, and may have been copied since.
+fn uses_moved_kubelet(workload: &Workload<'_>, source: &Source) -> bool {
+    let is_moved = |path: &str| {
+        let parts: Vec<&str> = path.split('/').collect();
+        let is_in_kubelet = parts.windows(2).any(|pair| pair[0] == "kubelet" && OF_KUBELET.contains(&pair[1]));
+        !path.starts_with("/var/lib/kubelet") && (is_in_kubelet || source.path(path) == source.dir.join("kubelet"))
+    };
+    workload.spec().items("volumes").iter().any(|volume| is_moved(volume.text("hostPath.path")))
 }
 
 pub(crate) fn has_device_plugins(objects: &Objects) -> bool {

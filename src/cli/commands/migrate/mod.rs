@@ -2,6 +2,7 @@
 
 mod images;
 mod report;
+mod service;
 mod target;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -29,6 +30,7 @@ pub async fn run(flags: MigrateFlags) -> Result<()> {
         return copy_images(&source, &target, &flags);
     }
 
+    service::refuse_other_settings(&source, &flags.source)?;
     let obstacle = match target.check(&source) {
         Err(error) if !flags.dry_run => return Err(error),
         checked => checked.err(),
@@ -123,6 +125,8 @@ fn find_source(from: Option<Distribution>, flags: &SourceFlags, exists: fn(&Sour
     let distributions = Distribution::value_variants().iter().filter(|it| from.is_none_or(|from| from == **it));
     let sources = distributions.map(|it| Source::new(*it, &flags.root, flags.source_dir.as_deref()));
     let (mut found, missing): (Vec<_>, Vec<_>) = sources.partition(exists);
+    // Also where nothing was found, since that may be the cause.
+    found.iter().chain(&missing).try_for_each(|source| service::refuse_other_dir(source, flags))?;
     let dirs =
         |sources: &[Source]| sources.iter().map(|it| it.dir.display().to_string()).collect::<Vec<_>>().join(", ");
     ensure!(found.len() < 2, "found several clusters, in {}: choose one with --from", dirs(&found));
