@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint as Settings};
 
-use super::error::EtcdErrorKind;
+use super::error::{CERTIFICATE_ALERTS, EtcdErrorKind};
 use skiff_base::address;
 use skiff_transport::{Connector, tls_error};
 
@@ -64,7 +64,7 @@ pub(super) fn channel(endpoint: &Endpoint, tls: Option<&rustls::ClientConfig>) -
 fn classify(error: io::Error) -> ConnectError {
     let kind = match tls_error(&error) {
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => EtcdErrorKind::Untrusted,
-        Some(rustls::Error::AlertReceived(_)) => EtcdErrorKind::Certificate,
+        Some(rustls::Error::AlertReceived(alert)) if CERTIFICATE_ALERTS.contains(alert) => EtcdErrorKind::Certificate,
         Some(_) => EtcdErrorKind::Tls,
         // An etcd without TLS hangs up during the handshake.
         None if matches!(

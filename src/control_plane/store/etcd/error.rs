@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use rustls::AlertDescription;
 use tonic::{Code, Status};
 
 use super::connect::ConnectError;
@@ -73,6 +74,19 @@ impl EtcdErrorKind {
     }
 }
 
+/// The alerts with which a server refuses a client's certificate. Others may pass, or be those of one proxy.
+pub(super) const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
+    AlertDescription::AccessDenied,
+    AlertDescription::BadCertificate,
+    AlertDescription::CertificateExpired,
+    AlertDescription::CertificateRequired,
+    AlertDescription::CertificateRevoked,
+    AlertDescription::CertificateUnknown,
+    AlertDescription::DecryptError,
+    AlertDescription::UnknownCA,
+    AlertDescription::UnsupportedCertificate,
+];
+
 /// Messages of etcd and their meaning. The first match applies.
 const ERROR_MESSAGES: &[(&str, EtcdErrorKind)] = &[
     ("etcdserver: mvcc: database space exceeded", EtcdErrorKind::Full),
@@ -105,13 +119,11 @@ impl EtcdError {
         if let Some(unconnected) = chain().find_map(|error| error.downcast_ref::<ConnectError>()) {
             return Self::new(unconnected.kind, endpoint, &unconnected.why);
         }
-        if let Some(alert) = chain().find_map(|error| error.downcast_ref::<rustls::Error>()) {
-            return Self::new(EtcdErrorKind::Certificate, endpoint, alert);
-        }
         // The last error of the chain is the actual cause.
         let deepest = chain().last().map(ToString::to_string).filter(|_| status.source().is_some());
         // HTTP/2 hides the types of TLS errors but not their messages.
-        if let Some(alert) = deepest.as_ref().filter(|why| why.contains("received fatal alert")) {
+        let mut refusals = CERTIFICATE_ALERTS.iter().map(|alert| rustls::Error::AlertReceived(*alert).to_string());
+        if let Some(alert) = deepest.as_ref().filter(|why| refusals.any(|refusal| why.contains(&refusal))) {
             return Self::new(EtcdErrorKind::Certificate, endpoint, alert);
         }
         let message = status.message();
@@ -188,5 +200,15 @@ mod tests {
     async fn a_proxy_without_its_etcd_is_not_a_foreign_server() {
         assert_eq!(kind_of_answer(503).await, EtcdErrorKind::Lost);
         assert_eq!(kind_of_answer(400).await, EtcdErrorKind::Foreign);
+    }
+
+    #[test]
+    fn only_an_alert_about_a_certificate_blames_ours() {
+        let kind = |alert| {
+            let error = std::io::Error::other(rustls::Error::AlertReceived(alert));
+            EtcdError::of(&Status::from_error(Box::new(error)), &"e".into()).kind
+        };
+        assert_eq!(kind(AlertDescription::UnknownCA), EtcdErrorKind::Certificate);
+        assert_eq!(kind(AlertDescription::InternalError), EtcdErrorKind::Lost);
     }
 }
