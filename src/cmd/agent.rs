@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use tokio::sync::mpsc;
 
 use super::dns;
 use super::node;
@@ -45,13 +46,17 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     let _running = quarantine::open(&root, &config.data_dir.join(super::data_dir::CRASHES));
     let mut signals = Signals::listen()?;
     let mut ranges = Reservation::default();
+    let (expulsion, mut expelled) = mpsc::channel(1);
     let node = tokio::select! {
-        started = start(&root, &config, &mut ranges) => started?,
+        started = start(&root, &config, &mut ranges, expulsion) => started?,
         () = signals.next() => return Ok(()),
     };
     notify::ready();
     super::watchdog::start(&root, None);
-    signals.next().await;
+    tokio::select! {
+        () = signals.next() => (),
+        error = leave_when_expelled(&mut expelled, &node, &root, &config) => return Err(error),
+    }
     notify::stopping();
     signals.stop_pods_with_the_machine(&node).await?;
     tokio::select! {
@@ -60,7 +65,28 @@ pub async fn run(config: AgentConfig) -> Result<()> {
     }
 }
 
-async fn start(root: &Scope, config: &Arc<AgentConfig>, ranges: &mut Reservation) -> Result<Arc<Shutdown>> {
+/// Ends an agent that has started offline as a start with a server would have ended, but stops its pods first.
+async fn leave_when_expelled(
+    expelled: &mut mpsc::Receiver<anyhow::Error>,
+    node: &Shutdown,
+    root: &Scope,
+    config: &AgentConfig,
+) -> anyhow::Error {
+    let Some(error) = expelled.recv().await else { return std::future::pending().await };
+    tracing::warn!("the cluster may have replaced the pods of this node: stopping them");
+    node.expel().await;
+
+    // The copy is written once more when its task stops.
+    root.stop(STOP_LIMIT).await;
+    join::agent::remove_offline_copy(config).err().unwrap_or(error)
+}
+
+async fn start(
+    root: &Scope,
+    config: &Arc<AgentConfig>,
+    ranges: &mut Reservation,
+    expulsion: mpsc::Sender<anyhow::Error>,
+) -> Result<Arc<Shutdown>> {
     super::runtime::prepare(&config.data_dir, &config.node).await?;
     let clock = SystemClock::shared();
     let children = node::adopt_children(&config.data_dir, &config.node, &config.log);
@@ -96,8 +122,13 @@ async fn start(root: &Scope, config: &Arc<AgentConfig>, ranges: &mut Reservation
     let node = config.node.name.clone();
     CertificateManager { certificates, clock: clock.clone(), node, recorder: Some(recorder.clone()) }.start(root);
     if joined.is_offline {
-        root.supervise_with("join response", (config.clone(), joined.credentials.clone()), |(config, credentials)| {
-            Box::pin(join::agent::renew_when_reachable(config, credentials))
+        let state = (config.clone(), joined.credentials.clone(), reader.clone(), expulsion);
+        root.supervise_with("join response", state, |(config, credentials, uplink, expulsion)| {
+            Box::pin(async {
+                if let Err(error) = join::agent::renew_when_reachable(config, credentials, uplink).await {
+                    let _ = expulsion.try_send(error); // only this task sends
+                }
+            })
         });
     }
     // A separate cache: older servers do not let nodes read this ConfigMap, which must not block other watches.

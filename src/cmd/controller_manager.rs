@@ -74,7 +74,7 @@ impl ControllerManager {
             },
             run_controllers: config.run_controllers,
             scheduler: config.run_scheduler.then(|| config.scheduler.clone()),
-            packaged: PackagedControllers::of(config),
+            packaged: PackagedControllers::of(config, server.peer_client.clone()),
             storage_path: config
                 .components
                 .has(&LOCAL_STORAGE)

@@ -110,7 +110,7 @@ impl EndpointReconciler {
                 Some(Verdict::Up) => ready.insert(ip),
                 Some(Verdict::Undecided) if listed.get(&ip) == Some(&true) => ready.insert(ip),
                 Some(Verdict::Undecided | Verdict::Down) => unready.insert(ip),
-                // With etcd, a server votes only while it holds its lease, and no command removes one.
+                // With etcd, a server votes only while it holds its lease.
                 None if self.store.is_external() && listed.contains_key(&ip) && !is_retired => unready.insert(ip),
                 None => continue,
             };

@@ -22,6 +22,7 @@ mod reload;
 mod runtime;
 mod server;
 mod server_addresses;
+mod server_liveness;
 mod signals;
 mod signing;
 mod time_zone;

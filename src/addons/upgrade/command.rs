@@ -9,13 +9,17 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use tokio::process::Command;
 
 use skiff_base::fs::write_atomic;
 
 /// The shell's standard input is the lock, which a service that the command starts must not inherit.
-const RECORD: &str = r#"("$@") </dev/null >"$0/log" 2>&1; echo $? >"$0/exit""#;
+const RECORD: &str = r#"echo $$ >"$0/group"; ("$@") </dev/null >"$0/log" 2>&1; echo $? >"$0/exit""#;
 const LOCK_PERIOD: Duration = Duration::from_millis(250);
+/// For the command to remove its temporary files.
+const END_GRACE: Duration = Duration::from_secs(2);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(300);
 const MESSAGE_BYTES_MAX: usize = 1024;
 
@@ -61,6 +65,21 @@ impl UpgradeCommand {
     }
 }
 
+/// Ends the run for `id` with all its processes, if it still runs. An earlier process of skiff may have started it.
+pub(super) async fn end(dir: &Path, id: &str) {
+    let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default();
+    // While the shell holds the lock, the number is that of its process group.
+    let is_running =
+        File::open(dir.join("lock")).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+    let group = read("group").trim().parse().ok().filter(|group| *group > 1 && is_running && read("id") == id);
+    let Some(group) = group.map(Pid::from_raw) else { return };
+
+    // These fail if all have exited.
+    let _ = killpg(group, Signal::SIGTERM);
+    tokio::time::sleep(END_GRACE).await;
+    let _ = killpg(group, Signal::SIGKILL);
+}
+
 async fn run_once(program: &Path, dir: &Path, id: &str, args: [&str; 2]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let lock = File::create(dir.join("lock"))?;
@@ -74,7 +93,7 @@ async fn run_once(program: &Path, dir: &Path, id: &str, args: [&str; 2]) -> io::
     if fs::read_to_string(dir.join("id")).is_ok_and(|started| started == id) {
         return Ok(());
     }
-    for (file, content) in [("exit", ""), ("id", id)] {
+    for (file, content) in [("exit", ""), ("group", ""), ("id", id)] {
         write_atomic(&dir.join(file), content.as_bytes(), 0o600).map_err(|error| error.into_parts().2)?;
     }
     tracing::info!(?args, log = %dir.join("log").display(), "running the upgrade command");
@@ -130,5 +149,20 @@ mod tests {
         assert!(run(dir, "3", "exit 7").await.unwrap_err().ends_with("exited with 7"));
         fs::write(dir.join("exit"), "").unwrap();
         assert!(run(dir, "3", "true").await.unwrap_err().contains("interrupted"));
+    }
+
+    #[tokio::test]
+    async fn a_run_that_is_ended_lets_the_next_begin() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let ending = async {
+            while !dir.join("started").exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            end(dir, "1").await;
+        };
+        let (result, ()) = tokio::join!(run(dir, "1", ": >started; sleep 600"), ending);
+        assert!(result.is_err());
+        assert_eq!(run(dir, "2", "true").await, Ok(()));
     }
 }

@@ -18,14 +18,26 @@ pub use node::NodeUpgrader;
 
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client, EventRecorder};
-use skiff_controllers::runtime::{self, Settings};
+use skiff_controllers::runtime::{self, Options, Settings};
 use skiff_object::{Kind, User};
 
 pub static PLAN: Kind = Kind::fixed("upgrade.cattle.io", "v1", "Plan", "plans", true);
 
 /// Starts the parts that run on the leader. `command` resolves channels.
 pub fn start(scope: &Scope, cache: &Arc<Cache>, client: &Client, recorder: &EventRecorder, command: UpgradeCommand) {
-    runtime::start(scope, cache, client, recorder, Settings::default(), &[&controller::CONTROLLER]);
+    start_with(scope, cache, client, recorder, command, &Options::default());
+}
+
+/// [`start`], with `options` that tell which servers are up. Otherwise only their Nodes do.
+pub fn start_with(
+    scope: &Scope,
+    cache: &Arc<Cache>,
+    client: &Client,
+    recorder: &EventRecorder,
+    command: UpgradeCommand,
+    options: &Options,
+) {
+    runtime::start_with(scope, cache, client, recorder, Settings::default(), options, &[&controller::CONTROLLER]);
     let client = client.acting_as(User::named(controller::CONTROLLER.name, &["system:authenticated"]));
     let cache = cache.clone();
     scope.supervise("upgrade channels", move || channel::run(cache.clone(), client.clone(), command.clone()));

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::UpgradeCommand;
-use super::request::{Annotation, Phase, Request, Response};
+use super::command::{self, UpgradeCommand};
+use super::request::{Annotation, DOWNLOAD_TIMED_OUT, Phase, Request, Response};
 use super::version::Version;
 use skiff_base::service::Scope;
 use skiff_client::{Cache, Client};
@@ -39,7 +40,16 @@ impl NodeUpgrader {
                 Phase::Install => "install",
                 Phase::Drain | Phase::Delay => continue,
             };
-            let error = self.execute(step, &request).await.err();
+            let result = tokio::select! {
+                result = self.execute(step, &request) => result,
+                why = self.until_unwanted(&request), if request.phase == Phase::Download => {
+                    // Otherwise it would use the link, and keep every later request waiting.
+                    command::end(&self.dir, &request.id()).await;
+                    let Some(why) = why else { continue };
+                    Err(why.to_owned())
+                }
+            };
+            let error = result.err();
             if let Some(error) = &error {
                 tracing::warn!(version = %request.version, error, "cannot {step} the release");
             }
@@ -47,6 +57,20 @@ impl NodeUpgrader {
             let written = self.client.patch(&NODE, node.key(), "", PatchKind::Merge, &patch).await?;
             self.cache.reached(&NODE.resource(), written.revision()).await;
         }
+    }
+
+    /// Waits until the request is overdue, and returns the error, or until it is withdrawn.
+    async fn until_unwanted(&self, request: &Request) -> Option<&'static str> {
+        let id = request.id();
+        let key = NODE.key("", &self.node);
+        let withdrawn = self.cache.until(|snap| {
+            let current = snap.object(&key).and_then(|node| Request::of(node.meta()));
+            current.is_none_or(|current| current.id() != id).then_some(())
+        });
+
+        // The times are of the leader's clock.
+        let limit = request.deadline.map_or(Duration::MAX, |deadline| deadline.since(request.since));
+        tokio::time::timeout(limit, withdrawn).await.err().map(|_| DOWNLOAD_TIMED_OUT)
     }
 
     async fn execute(&self, step: &str, request: &Request) -> Result<(), String> {

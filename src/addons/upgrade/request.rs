@@ -7,6 +7,8 @@ use super::version::Version;
 use skiff_object::tree::json;
 use skiff_object::{Meta, Timestamp, Tree};
 
+pub const DOWNLOAD_TIMED_OUT: &str = "timed out downloading: check the node's log, or raise spec.jobActiveDeadlineSecs";
+
 /// A value that is stored as JSON in an annotation.
 pub trait Annotation: Serialize + DeserializeOwned {
     const NAME: &'static str;

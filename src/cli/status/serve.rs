@@ -27,7 +27,7 @@ use skiff_cluster::join::server::JoinServer;
 use skiff_config::ServerConfig;
 use skiff_config::components::TRAEFIK;
 use skiff_diagnosis::Diagnosis;
-use skiff_object::kind::{EVENT, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use skiff_object::kind::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use skiff_object::{Kind, ObjectRef, Status, User};
 use skiff_recovery::drill;
 use skiff_store::{KeyRange, Role};
@@ -174,12 +174,8 @@ impl StatusServer {
 
     async fn problems_of_pods(&self) -> Vec<Problem> {
         let pods = self.all(&POD);
-        let events = self.all(&EVENT);
         let now = self.cluster().api.now();
-        Scope::blocking(move || {
-            pods::problems(&pods).into_iter().chain(pods::of_networks(&pods, &events, now)).collect()
-        })
-        .await
+        Scope::blocking(move || pods::problems(&pods).into_iter().chain(pods::of_networks(&pods, now)).collect()).await
     }
 
     async fn problems_of_volumes(&self) -> Vec<Problem> {
@@ -190,7 +186,6 @@ impl StatusServer {
             requests: [self.all(&VOLUME_MOVE), self.all(&VOLUME_RESTORE)].concat(),
             nodes: self.all(&NODE),
             pods: self.all(&POD),
-            events: self.all(&EVENT),
         };
 
         let backups = self.backups;

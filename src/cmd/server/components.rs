@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 
-use super::{Server, Stages};
+use super::{Server, Stages, removal};
 use crate::cmd::backend::NodeBackend;
 use crate::cmd::controller_manager::ControllerManager;
 use crate::cmd::damage::DamageReporter;
@@ -96,7 +96,9 @@ pub fn start_clients(root: &Scope, stages: &mut Stages, server: &Server) -> Resu
 
     if config.run_node {
         let scope = stages.next(root, "node");
-        stages.node = Some(start_node(&scope, server, cache, stages.children.clone())?);
+        let node = start_node(&scope, server, cache, stages.children.clone())?;
+        removal::start(&scope, server.peer_client.watch_removal(), api.store.clone(), node.clone());
+        stages.node = Some(node);
     }
     Ok(())
 }

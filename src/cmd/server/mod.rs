@@ -4,6 +4,7 @@
 
 mod bootstrapping;
 mod components;
+mod removal;
 mod serving;
 mod state;
 mod welcome;
@@ -173,9 +174,14 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     let children = super::node::adopt_children(&config.data_dir, &config.node, &config.log);
     let mut stages = Stages { scopes: Vec::new(), lock: None, children, node: None, ranges, _running };
     let (config, state) = state::open(root, &mut stages, config, clock.clone()).await?;
+    // The others check the name of a server that joins, and one that was restored takes the place of any node.
+    let was_member = state.peer_client.directory().stored(state.store.id()).is_some();
     let server = serving::start(root, &mut stages, config, state, listener, is_drill, clock).await?;
     bootstrapping::ensure(&server).await?;
     skiff_cluster::founding::note(&server.config.data_dir.join("server"), &server.api.store);
+    if server.config.run_node && was_member {
+        skiff_cluster::join::own_name::check(&server.api, &server.config).await?;
+    }
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;
     server_addresses::hold_vip(&stages.next(root, "virtual IP"), &server.config, server.api.store.clone());

@@ -114,7 +114,10 @@ pub async fn start(
     cluster.start(&server.http, seed.clone());
     listen(&server, cluster, dialer, listener)?;
     if is_new {
-        cluster::join_members(&server.peer_client, &store, seed).await?;
+        // A removed server goes on to its node, which has to stop the containers that still run.
+        if !*server.peer_client.watch_removal().borrow() {
+            cluster::join_members(&server.peer_client, &store, seed).await?;
+        }
         server.api.is_closed.store(false, Ordering::Release);
     }
     server.api.started.reached(Step::State);

@@ -6,14 +6,16 @@ use super::drain;
 use super::member::Member;
 use super::spec::Spec;
 use super::status::{Progress, State};
-use crate::request::{Phase, Request};
+use crate::request::{DOWNLOAD_TIMED_OUT, Phase, Request};
 use crate::version::Version;
 use skiff_client::Snapshot;
-use skiff_controllers::runtime::Plan;
+use skiff_controllers::runtime::{Plan, Servers};
 use skiff_object::{ObjectRef, Reason};
 
 /// Pods are not watched: that would cost every cluster something, and refused evictions need retries anyway.
 const DRAIN_PERIOD: Duration = Duration::from_secs(2);
+/// No object changes when a server without a Node returns.
+const SERVERS_PERIOD: Duration = Duration::from_secs(2);
 /// Nodes that a status message describes.
 const DESCRIBED_MAX: usize = 5;
 
@@ -36,7 +38,12 @@ impl Rollout<'_> {
     pub fn advance(&self, members: &mut [Member], plan: &mut Plan) -> Progress {
         let failure = members.iter().find_map(|member| Some(format!("{}: {}", member.name(), self.failure(member)?)));
         let is_down = |member: &&Member| member.is_server() && !member.node.is_ready();
-        let servers_down: Vec<String> = members.iter().filter(is_down).map(|it| it.name().to_owned()).collect();
+        let mut servers_down: Vec<String> = members.iter().filter(is_down).map(|it| it.name().to_owned()).collect();
+        // A server may have no Node, and a Node stays Ready for a while after its server has failed.
+        if let Servers::Down(names) = plan.servers() {
+            servers_down.extend(names.iter().cloned());
+        }
+        let knows_servers = *plan.servers() != Servers::Unknown;
 
         let mut activities = Vec::new();
         for member in members.iter_mut() {
@@ -48,6 +55,8 @@ impl Rollout<'_> {
                 member.record_failed_drain(error, plan);
             } else if (failure.is_some() || risks_quorum) && matches!(request.phase, Phase::Download | Phase::Drain) {
                 member.release(plan);
+            } else if !knows_servers && matches!(request.phase, Phase::Download | Phase::Drain) {
+                plan.again_after(SERVERS_PERIOD);
             } else {
                 let activity = self.step(member, &request, plan);
                 activities.push(format!("{}: {activity}", member.name()));
@@ -92,9 +101,7 @@ impl Rollout<'_> {
                     format!("timed out draining{pod}: check PodDisruptionBudgets and finalizers")
                 }),
             },
-            Phase::Download if is_late => {
-                Some("timed out downloading: check the node's log, or raise spec.jobActiveDeadlineSecs".into())
-            }
+            Phase::Download if is_late => Some(DOWNLOAD_TIMED_OUT.into()),
             Phase::Install if is_late && !self.is_installed(member, request) => {
                 Some(format!("timed out waiting for the node to be Ready with {}", self.version))
             }
@@ -175,7 +182,7 @@ impl Rollout<'_> {
             if busy >= self.spec.concurrency {
                 return Some(format!("spec.concurrency is {}", self.spec.concurrency));
             }
-            if let Some(obstacle) = self.obstacle(member, members) {
+            if let Some(obstacle) = self.obstacle(member, members).or_else(|| wait_for_servers(plan)) {
                 first_obstacle.get_or_insert(obstacle);
             } else {
                 self.enter(Phase::Download, &mut members[index], plan);
@@ -216,4 +223,15 @@ impl Rollout<'_> {
         };
         member.send(request, plan);
     }
+}
+
+/// Why no upgrade begins although the Nodes allow it.
+fn wait_for_servers(plan: &mut Plan) -> Option<String> {
+    let why = match plan.servers() {
+        Servers::Up => return None,
+        Servers::Down(names) => format!("server {} is down", names.join(", ")),
+        Servers::Unknown => "checking the servers".to_owned(),
+    };
+    plan.again_after(SERVERS_PERIOD);
+    Some(why)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::request::{Phase, Response};
+use skiff_controllers::runtime::Servers;
 use skiff_object::kind::{DEPLOYMENT, POD};
 use skiff_object::tree::json;
 use skiff_object::{Object, Timestamp, Tree};
@@ -15,6 +16,7 @@ struct Cluster {
     objects: BTreeMap<Key, Tree>,
     now_secs: i64,
     evicted: Vec<String>,
+    servers: Servers,
 }
 
 impl Cluster {
@@ -70,7 +72,7 @@ impl Cluster {
     }
 
     fn reconcile(&mut self) -> bool {
-        let mut plan = Plan::default();
+        let mut plan = Plan::default().with_servers(self.servers.clone());
         reconcile(&self.snapshot(), &all_plans(), &mut plan);
         self.evicted.clear();
         let has_writes = plan.steps.iter().any(|step| matches!(step, Step::Patch { .. } | Step::Status { .. }));
@@ -268,4 +270,17 @@ fn plans_of_tenants_and_of_system_upgrade_controller_upgrade_nothing() {
     assert_eq!([c.settle(), c.status()], ["", ""]);
     c.plan("kube-system", "upgrade: {image: skiff}");
     assert_eq!(c.settle(), "a:Download");
+}
+
+#[test]
+fn a_server_restarts_only_while_the_servers_without_a_node_are_up() {
+    let mut c = Cluster::new("s1 s2", "");
+    c.servers = Servers::Unknown;
+    assert_eq!(c.settle(), "");
+    c.servers = Servers::Up;
+    assert_eq!(c.settle(), "s1:Download");
+
+    c.servers = Servers::Down(vec!["witness".into()]);
+    assert_eq!(c.settle(), "");
+    assert!(c.status().ends_with("server witness is down"), "{}", c.status());
 }

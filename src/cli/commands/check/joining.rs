@@ -1,7 +1,8 @@
-//! Tries `--server` and the token, without joining.
+//! Tries `--server` and the token, without joining, and finds a server that has lost its cluster.
 
 use super::Finding;
 use skiff_client::remote::Endpoint;
+use skiff_cluster::founding;
 use skiff_cluster::join::agent::{self, JoinError, probe};
 use skiff_config::{AgentConfig, ServerConfig};
 
@@ -14,6 +15,10 @@ pub async fn of_agent(config: &AgentConfig, may_wait: bool) -> Finding {
 
 /// Finds nothing for a server that needs no token: the first one, one that has joined, or one with its state in etcd.
 pub async fn of_server(config: &ServerConfig, may_wait: bool) -> Option<Finding> {
+    if let Err(error) = founding::refuse_lost_store(config) {
+        return Some(Finding::Error(format!("{error:#}")));
+    }
+
     let is_member = ["server/joined.json", "server/db"].iter().any(|file| config.data_dir.join(file).exists());
     let server = config.server.as_ref().filter(|_| !is_member && config.datastore.is_none())?;
     Some(match &config.token {

@@ -70,12 +70,8 @@ pub async fn prepare(mut config: ServerConfig) -> Result<Prepared> {
         Some(text) => serde_json::from_str::<JoinedCluster>(&text).context("joined.json is damaged")?,
         None if config.server.is_none() => {
             // A founder that has lost its store still has the CAs, so agents would obey an empty cluster of its own.
-            let lacks_store = config.datastore.is_none() && !datastore::has_embedded(&folder);
-            let joins = lacks_store && !members.is_empty();
-            if lacks_store && !joins {
-                datastore::refuse_external(&folder)?;
-                founding::refuse_without_store(&folder)?;
-            }
+            founding::refuse_lost_store(&config)?;
+            let joins = config.datastore.is_none() && !datastore::has_embedded(&folder) && !members.is_empty();
             if joins {
                 tracing::warn!(
                     "the store is missing, so this server joins the servers that it knew; to found a new cluster instead, \

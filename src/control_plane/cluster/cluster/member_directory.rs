@@ -5,10 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::{Member, hex};
+use super::{Member, MemberView, hex};
+use skiff_object::kind::NODE;
 use skiff_object::tree::{from_tree, json, to_tree};
 use skiff_object::{GroupResource, Key, Tree};
-use skiff_store::{Action, Command, Expect, KeyRange, Payload, Store, Write};
+use skiff_store::{Action, Command, Expect, KeyRange, MemberStatus, Payload, Store, Write};
 
 /// Finds servers by their member ID.
 #[derive(Default)]
@@ -73,6 +74,36 @@ impl MemberDirectory {
         }
         all.into_values().collect()
     }
+
+    /// The members as this server sees them; `None` if the store is closed. A follower hears only from the leader.
+    pub async fn views(&self) -> Option<Vec<MemberView>> {
+        let store = self.store.get()?;
+        let status = store.status().await?;
+        let stored = self.all_stored();
+        let view = |it: &MemberStatus| MemberView {
+            member: stored
+                .iter()
+                .find(|member| member.number() == it.id)
+                .cloned()
+                .unwrap_or_else(|| Member { id: hex(it.id), ..Member::default() }),
+            is_voter: it.is_voter,
+            is_leader: status.leader == Some(it.id),
+            is_restoring: it.is_restoring,
+            behind: it.matched.map(|matched| status.last_index.saturating_sub(matched)),
+            heard_ago_ms: it.heard_ago.map(|ago| ago.as_millis() as u64),
+        };
+        let mut views: Vec<MemberView> = status.members.iter().map(view).collect();
+
+        // etcd knows only the servers that run. One that is down counts until it is removed, or its Node is deleted.
+        if store.is_external() {
+            let state = store.state();
+            let is_running = |member: &Member| status.members.iter().any(|it| it.id == member.number());
+            let counts = |member: &Member| member.is_agentless || state.get(&NODE.key("", &member.name)).is_some();
+            let down = stored.into_iter().filter(|member| !is_running(member) && counts(member));
+            views.extend(down.map(|member| MemberView { member, is_voter: true, ..MemberView::default() }));
+        }
+        Some(views)
+    }
 }
 
 /// A command that stores `member`, replacing the previous object.
@@ -81,6 +112,11 @@ pub fn put_command(member: &Member) -> Command {
     let tree = json!({"metadata": {"name": hex(id), "resourceVersion": ""}, "spec": to_tree(member)});
     let payload = Payload::find(tree.to_string()).expect("the JSON has an empty resourceVersion");
     Command::new(vec![Write { key: key(id), expect: Expect::Any, action: Action::Put(payload) }])
+}
+
+/// A command that forgets a server whose state is in etcd. Its name is its ID, so a mark would lock out its successors.
+pub fn forget_command(member: &Member) -> Command {
+    Command::new(vec![Write { key: key(member.number()), expect: Expect::Any, action: Action::Delete }])
 }
 
 fn key(id: u64) -> Key {

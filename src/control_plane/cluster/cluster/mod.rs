@@ -11,6 +11,7 @@ mod leader_forwarder;
 mod member_directory;
 mod peer_client;
 pub(crate) mod peer_discovery;
+mod removal;
 mod serve;
 mod version;
 mod witness;

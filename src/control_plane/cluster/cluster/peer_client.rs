@@ -29,6 +29,8 @@ const STREAMS: &str = "streams";
 const MESSAGES_TIMEOUT: Duration = Duration::from_secs(3);
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 const OTHER_TIMEOUT: Duration = Duration::from_secs(15);
+const REMOVED: &str = "this server was removed from the cluster: to join again, stop it, move the folder `server` out of \
+    its data directory, and start it with --server and --token";
 
 /// Clones share the connections.
 #[derive(Clone)]
@@ -40,6 +42,7 @@ struct Inner {
     member: watch::Sender<Member>,
     remotes: Mutex<HashMap<String, Arc<RemoteBackend>>>,
     rejection: watch::Sender<Option<String>>,
+    is_removed: watch::Sender<bool>,
 }
 
 struct Identity {
@@ -55,6 +58,7 @@ impl PeerClient {
             member: watch::Sender::default(),
             remotes: Mutex::default(),
             rejection: watch::Sender::default(),
+            is_removed: watch::Sender::default(),
         }))
     }
 
@@ -64,7 +68,17 @@ impl PeerClient {
 
     /// Why the other servers reject this one, while it has no leader.
     pub fn rejection(&self) -> Option<String> {
-        self.0.rejection.borrow().clone()
+        let remembered = || self.0.is_removed.borrow().then(|| REMOVED.to_owned());
+        self.0.rejection.borrow().clone().or_else(remembered)
+    }
+
+    /// Whether another server has shown that this one was removed, and no leader has been heard since.
+    pub fn watch_removal(&self) -> watch::Receiver<bool> {
+        self.0.is_removed.subscribe()
+    }
+
+    pub(super) fn set_removed(&self, is_removed: bool) {
+        self.0.is_removed.send_if_modified(|known| std::mem::replace(known, is_removed) != is_removed);
     }
 
     pub(super) fn set_rejection(&self, why: Option<String>) {
@@ -129,6 +143,19 @@ impl PeerClient {
         let members: Vec<Member> = serde_json::from_slice(&answer).unwrap_or_default();
         members.into_iter().for_each(|member| self.0.directory.learn(member));
         Ok(())
+    }
+
+    /// Asks the server at `address` for the members without naming this one, so that a removed server gets an answer too.
+    pub(super) async fn members_at(&self, address: &str) -> Option<Vec<Member>> {
+        let request = Request::builder().method(Method::POST).uri(HELLO).body(Full::new(Bytes::new())).ok()?;
+        let (remote, mut request) = self.address_to(address, request).ok()?;
+        request.headers_mut().remove(FROM);
+
+        let asking = async {
+            let response = remote.deliver(SERVER, request).await.ok().filter(|it| it.status().is_success())?;
+            serde_json::from_slice(&read(response.into_body()).await.ok()?).ok()
+        };
+        tokio::time::timeout(MESSAGES_TIMEOUT, asking).await.ok()?
     }
 
     pub async fn send(

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::member_directory::put_command;
+use super::removal::{self, Record};
 use super::{MEMBER, Member, PeerClient};
 use skiff_base::fs;
 use skiff_base::service::Scope;
@@ -23,8 +24,13 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until the scope stops. `seed` is the address in `--server`; `folder` holds [`PEERS_FILE`].
 pub fn start(scope: &Scope, peer_client: PeerClient, store: Store, seed: Option<String>, folder: PathBuf) {
-    scope.supervise_with("peer discovery", (peer_client.clone(), store.clone(), seed), |(peer_client, store, seed)| {
-        Box::pin(run(peer_client, store, seed.clone()))
+    // Before the node starts.
+    let removal = Record::of(&folder, store.id());
+    peer_client.set_removed(removal.exists());
+
+    let state = (peer_client.clone(), store.clone(), seed, removal);
+    scope.supervise_with("peer discovery", state, |(peer_client, store, seed, removal)| {
+        Box::pin(run(peer_client, store, seed.clone(), removal))
     });
     scope.supervise_with("peer addresses", (peer_client, store, folder), |(peer_client, store, folder)| {
         Box::pin(keep_peers(peer_client, store, folder))
@@ -63,19 +69,22 @@ async fn keep_peers(peer_client: &PeerClient, store: &Store, folder: &Path) {
     }
 }
 
-async fn run(peer_client: &PeerClient, store: &Store, seed: Option<String>) {
+async fn run(peer_client: &PeerClient, store: &Store, seed: Option<String>, removal: &Record) {
     let (mut role, mut own) = (store.role(), peer_client.watch_own());
     let mut is_registered = false; // a witness has no stored objects to compare with
     loop {
         let now = *role.borrow_and_update();
         if !matches!(now, Role::Follower { leader: None, .. }) {
             peer_client.set_rejection(None);
+            // The refusal came from a server that was reset or restored beside a cluster that still works.
+            peer_client.set_removed(false);
+            removal.set(false);
         }
         let again = match now {
             // After a reset, the known addresses are those of the former cluster.
             Role::Follower { leader: None, .. } if store.is_alone() => None,
             Role::Follower { leader: None, .. } => {
-                call_all(peer_client, seed.as_deref()).await;
+                call_all(peer_client, store.id(), seed.as_deref(), removal).await;
                 Some(CALL_INTERVAL)
             }
             _ if is_registered || is_up_to_date(peer_client, store) => None,
@@ -132,7 +141,7 @@ async fn mark_former_members(peer_client: &PeerClient, store: &Store) {
     }
 }
 
-async fn call_all(peer_client: &PeerClient, seed: Option<&str>) {
+async fn call_all(peer_client: &PeerClient, id: u64, seed: Option<&str>, removal: &Record) {
     let own = peer_client.own().map(|own| own.id.clone());
     let known =
         peer_client.directory().all().into_iter().filter(|it| Some(&it.id) != own.as_ref()).map(|it| it.address);
@@ -142,6 +151,10 @@ async fn call_all(peer_client: &PeerClient, seed: Option<&str>) {
             Ok(()) => (),
             Err(failure) if failure.status.is(Reason::Forbidden) => {
                 tracing::error!(address, why = failure.status.message, "the other servers reject this one");
+                if peer_client.members_at(&address).await.is_some_and(|members| removal::is_shown_by(&members, id)) {
+                    peer_client.set_removed(true);
+                    removal.set(true);
+                }
                 return Some(failure.status.message);
             }
             Err(failure) => tracing::debug!(address, status = %failure.status, "cannot reach a server"),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Uri};
 
 use super::join::{JoinServerRequest, JoinServerResponse};
-use super::member_directory::put_command;
+use super::member_directory::{forget_command, put_command};
 use super::{
     ADDRESS, AddMemberRequest, FROM, HELLO, MEMBER, MEMBERS, MESSAGES, Member, MemberSelector, MemberView, PROMOTE,
     PeerClient, REMOVE, RENEWALS, ROTATE_TOKEN, STATE, VERSION, departures, peer_discovery, version,
@@ -182,21 +182,7 @@ impl ClusterServer {
 
     /// The members as this server sees them. A follower hears only from the leader.
     pub async fn known_members(&self) -> Result<Vec<MemberView>, Status> {
-        let status = self.api.store.status().await.ok_or_else(|| unavailable("the store is closed"))?;
-        let stored = self.peer_client.directory().all_stored();
-        let view = |it: &skiff_store::MemberStatus| MemberView {
-            member: stored
-                .iter()
-                .find(|member| member.number() == it.id)
-                .cloned()
-                .unwrap_or_else(|| Member { id: super::hex(it.id), ..Member::default() }),
-            is_voter: it.is_voter,
-            is_leader: status.leader == Some(it.id),
-            is_restoring: it.is_restoring,
-            behind: it.matched.map(|matched| status.last_index.saturating_sub(matched)),
-            heard_ago_ms: it.heard_ago.map(|ago| ago.as_millis() as u64),
-        };
-        Ok(status.members.iter().map(view).collect())
+        self.peer_client.directory().views().await.ok_or_else(|| unavailable("the store is closed"))
     }
 
     async fn change(&self, context: &RequestContext, body: Bytes, change: fn(u64) -> Change) -> Result<Reply, Status> {
@@ -220,6 +206,10 @@ impl ClusterServer {
             ));
         };
         let change = change(member.number());
+        if self.api.store.is_external() && matches!(change, Change::Remove(_)) && !members.contains(member.number()) {
+            self.api.store.propose(forget_command(member)).await.map_err(unavailable)?;
+            return Ok(Reply::json(member));
+        }
         self.change_as_leader(change).await?;
         if matches!(change, Change::Remove(_)) {
             let removed = Member { is_removed: true, ..member.clone() };

@@ -20,12 +20,13 @@ use skiff_base::backoff::Backoff;
 use skiff_base::clock::SystemClock;
 use skiff_base::fs;
 use skiff_base::hex::hex;
+use skiff_client::Client;
 use skiff_client::remote::{Endpoint, Login, RemoteBackend, read};
 use skiff_config::components::Components;
 use skiff_config::images::ClusterImages;
 use skiff_config::offline::Offline;
 use skiff_config::{AgentConfig, NetworkConfig, node_name, ranges};
-use skiff_object::{Reason, Status, Timestamp};
+use skiff_object::{Reason, Status, Timestamp, kind};
 use skiff_offline::Storage;
 use skiff_security::dynamic_certificate::DynamicCertificate;
 use skiff_security::join::{JoinToken, with_former};
@@ -151,7 +152,13 @@ pub async fn join(config: &AgentConfig) -> Result<JoinedNode> {
                 }
 
                 // A node that was off for long is still the cluster's. One that was deleted is not.
-                let Some(answer) = saved.filter(|answer| files.has_expired(answer)) else { return Err(error) };
+                let Some(answer) = saved.filter(|answer| files.has_expired(answer)) else {
+                    // A later start without a server must not run the pods that this node had.
+                    if error.is::<Rejected>() {
+                        remove_offline_copy(config)?;
+                    }
+                    return Err(error);
+                };
                 tracing::error!("{error:#}. This node's certificates have expired: restart it with a valid --token");
                 return joined(config, &files, answer).map(JoinedNode::offline);
             }
@@ -220,14 +227,37 @@ pub async fn renew(config: &AgentConfig, credentials: &AgentCredentials) -> Resu
 }
 
 /// After an offline start, gets the response that the start has missed. It may have new CAs, which the next start needs.
-pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCredentials) {
-    for failures in 1.. {
-        tokio::time::sleep(OFFLINE_RETRY.delay(failures)).await;
+///
+/// Fails if the cluster has deleted this node, or has given its name to another machine.
+pub async fn renew_when_reachable(config: &AgentConfig, credentials: &AgentCredentials, uplink: &Client) -> Result<()> {
+    let mut failures = 0;
+    let error = loop {
+        failures += 1;
+        let _ = tokio::time::timeout(OFFLINE_RETRY.delay(failures), end_of_outage(uplink)).await;
         match renew(config, credentials).await {
-            Ok(()) => return,
+            Ok(()) => return Ok(()),
             Err(JoinError::Unreachable(status)) => tracing::debug!(%status, "cannot renew the join response yet"),
-            Err(JoinError::Final(error)) => return tracing::warn!("cannot renew the join response: {error:#}"),
+            Err(JoinError::Final(error)) => break error,
         }
+    };
+
+    // A wrong clock or a damaged password gets a node rejected too, and says nothing about its pods.
+    let has_password = AgentFiles(config.data_dir.join("agent")).has_damaged_password().is_ok_and(|damaged| !damaged);
+    let direct = Client::new(credentials.backend.clone(), Arc::new(uplink.user().clone()), "skiff-agent");
+    if error.is::<Rejected>() && has_password && direct.find(&kind::NODE, "", &config.node.name).await.is_ok() {
+        return Err(error);
+    }
+    tracing::warn!("cannot renew the join response: {error:#}");
+    Ok(())
+}
+
+/// Never returns while the servers answer.
+async fn end_of_outage(uplink: &Client) {
+    if !uplink.is_offline() {
+        return std::future::pending().await;
+    }
+    while uplink.is_offline() {
+        tokio::time::sleep(RETRY).await;
     }
 }
 
@@ -251,6 +281,18 @@ pub enum JoinError {
     Unreachable(Status),
     Final(anyhow::Error),
 }
+
+/// The answer of a verified server, as opposed to a failure of this machine.
+#[derive(Debug)]
+struct Rejected(Status);
+
+impl std::fmt::Display for Rejected {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the server rejected this node: {}", self.0)
+    }
+}
+
+impl std::error::Error for Rejected {}
 
 impl<E: Into<anyhow::Error>> From<E> for JoinError {
     fn from(error: E) -> Self {
@@ -453,9 +495,7 @@ pub(crate) async fn ask_as(
     }
     let status = Status::from_wire(code.as_u16(), &bytes);
     match status.reason {
-        Reason::Unauthorized | Reason::Forbidden | Reason::BadRequest => {
-            Err(JoinError::Final(anyhow::anyhow!("the server rejected this node: {status}")))
-        }
+        Reason::Unauthorized | Reason::Forbidden | Reason::BadRequest => Err(JoinError::Final(Rejected(status).into())),
         _ => Err(JoinError::Unreachable(status)),
     }
 }

@@ -9,6 +9,7 @@
 pub mod agent;
 mod api_names;
 mod name_claim;
+pub mod own_name;
 pub mod passwords;
 mod predecessor;
 pub(crate) mod retired;

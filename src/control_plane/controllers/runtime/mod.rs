@@ -15,7 +15,7 @@ pub mod purge;
 mod sweep;
 mod wake;
 
-pub use driver::start;
+pub use driver::{start, start_with};
 pub use plan::{Failure, Plan, StepEvents};
 
 use std::sync::Arc;
@@ -70,6 +70,23 @@ pub struct Settings {
     pub time_zone: Option<skiff_object::zone::Zone>,
     /// Set by [`start`].
     pub started_at: Option<Timestamp>,
+}
+
+/// What controllers cannot read from the API, and what changes while they run.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Without it, [`Plan::servers`] says that all are up.
+    pub servers: Option<tokio::sync::watch::Receiver<Servers>>,
+}
+
+/// Whether the servers and witnesses are up, with or without a Node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Servers {
+    #[default]
+    Up,
+    /// Their names.
+    Down(Vec<String>),
+    Unknown,
 }
 
 /// Signs certificate requests and tokens.

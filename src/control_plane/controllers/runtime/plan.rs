@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Settings;
 use super::attempts::Attempts;
 use super::purge::{Leftovers, Purge};
+use super::{Servers, Settings};
 use skiff_client::{DeleteOptions, EventType, ObjectEvent, ObjectView, Propagation};
 use skiff_object::view::Reference;
 use skiff_object::{Key, Kind, ObjectRef, PatchKind, Reason, Revision, Timestamp, Tree, TreePath, View};
@@ -26,6 +26,7 @@ pub struct Plan {
     pub(crate) memo: Option<Memo>,
     /// The start of the controllers, or the end of the last gap in their time.
     pub(crate) observing_since: Option<Timestamp>,
+    servers: Servers,
     settings: Arc<Settings>,
     failure: Option<Failure>,
 }
@@ -170,6 +171,16 @@ impl Plan {
 
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// A change wakes no controller.
+    pub fn servers(&self) -> &Servers {
+        &self.servers
+    }
+
+    /// Makes this a plan for a time at which the servers are in this state.
+    pub fn with_servers(self, servers: Servers) -> Self {
+        Self { servers, ..self }
     }
 
     /// Why the last attempt at this key ended early, if it did.

@@ -1,4 +1,4 @@
-//! Stops the pods of this node, in order of priority, when the machine shuts down.
+//! Stops the pods of this node, in order of priority, when the machine shuts down, and all at once when it has left the cluster.
 //!
 //! Their objects stay, and they start again after the next boot as they do after a power cut. Only a pod that must not run
 //! twice fails. Nothing here waits for the API server, which may be down already.
@@ -8,10 +8,12 @@ pub mod interrupted;
 pub mod logind;
 pub mod periods;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio_util::sync::CancellationToken;
 
 use self::periods::{Periods, SLACK};
 use crate::context::{Context, ContextRef};
@@ -32,20 +34,29 @@ pub struct Shutdown {
     obstacle: Obstacle,
     /// Set when the runtime is connected.
     kubelet: OnceLock<(ContextRef, Arc<Pods>)>,
+    is_attached: CancellationToken,
+    /// The machine has left the cluster, so a cancelled shutdown starts nothing.
+    is_expelled: AtomicBool,
     /// logind and the service manager may both ask. Says whether the pods are stopped.
     is_done: tokio::sync::Mutex<bool>,
 }
 
 impl Shutdown {
     pub(crate) fn new(periods: Periods, obstacle: Obstacle) -> Self {
-        Self { periods, obstacle, kubelet: OnceLock::new(), is_done: Default::default() }
+        Self {
+            periods,
+            obstacle,
+            kubelet: OnceLock::new(),
+            is_attached: CancellationToken::new(),
+            is_expelled: AtomicBool::new(false),
+            is_done: Default::default(),
+        }
     }
 
     pub(crate) fn attach(self: &Arc<Self>, scope: &Scope, ctx: ContextRef, pods: Arc<Pods>) {
-        if self.kubelet.set((ctx, pods)).is_err()
-            || self.periods.is_off()
-            || !skiff_runtime::cgroup_driver::has_systemd()
-        {
+        let is_first = self.kubelet.set((ctx, pods)).is_ok();
+        self.is_attached.cancel();
+        if !is_first || self.periods.is_off() || !skiff_runtime::cgroup_driver::has_systemd() {
             return;
         }
         let shutdown = self.clone();
@@ -83,6 +94,28 @@ impl Shutdown {
         *is_done = true;
     }
 
+    /// Stops all pods of a machine that has left its cluster, and starts none until [`Self::readmit`]. Erases nothing.
+    ///
+    /// Waits for the container runtime. A repetition stops what the runtime has failed to stop.
+    pub async fn expel(&self) {
+        self.is_attached.cancelled().await;
+        let Some((ctx, pods)) = self.kubelet.get() else { return };
+        self.is_expelled.store(true, Ordering::Relaxed);
+
+        let members = pods.pause(|_| true).await;
+        join_all(members.iter().map(|member| stop(ctx, pods, member, Duration::MAX))).await;
+    }
+
+    /// Starts the pods again that [`Self::expel`] has stopped.
+    pub fn readmit(&self) {
+        if let Some((_, pods)) = self.kubelet.get()
+            && self.is_expelled.swap(false, Ordering::Relaxed)
+            && self.is_done.try_lock().is_ok_and(|is_done| !*is_done)
+        {
+            pods.resume();
+        }
+    }
+
     /// Shuts down only the pods with these sandboxes, and starts them in new ones. To be repeated while any is left.
     pub async fn replace_sandboxes(&self, ids: &[String]) {
         if let Some((_, pods)) = self.kubelet.get() {
@@ -97,7 +130,9 @@ impl Shutdown {
         {
             tracing::info!("the shutdown was cancelled: starting the pods again");
             ctx.recorder.record(Notice::Cancelled.event(&ctx.config.node_name));
-            pods.resume();
+            if !self.is_expelled.load(Ordering::Relaxed) {
+                pods.resume();
+            }
             self.obstacle.send_replace(None);
         }
     }
