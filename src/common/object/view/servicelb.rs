@@ -3,7 +3,10 @@
 //! The mark is a condition whose message lists the assigned addresses. If the status has other addresses, another
 //! controller wrote them.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
 
 use super::{EndpointSlice, Service, condition};
 
@@ -28,6 +31,48 @@ pub const OTHER_CONTROLLER: &str = "OtherController";
 pub const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Names the Service of an EndpointSlice.
 pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+
+/// A second condition, which is present only while something is wrong with the Service's address from a pool.
+pub const PROBLEM_CONDITION: &str = "skiff.io/AddressProblem";
+/// Reason of that condition: a machine outside the cluster answers for the address.
+pub const ADDRESS_IN_USE: &str = "AddressInUse";
+/// Reason of that condition: no Ready node can hold the address.
+pub const ADDRESS_NOT_HELD: &str = "AddressNotHeld";
+/// Reason of that condition: the leading server has no pool with the address.
+pub const POOL_MISSING: &str = "PoolMissing";
+/// A node lists its [`Obstacles`] here, as JSON.
+pub const OBSTACLES_ANNOTATION: &str = "skiff.io/address-obstacles";
+
+pub type Obstacles = BTreeMap<IpAddr, Obstacle>;
+
+/// What is wrong with a floating address, as one machine sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// By the machine with this hardware address.
+    InUse(String),
+    OwnAddress,
+    EndOfNetwork,
+    NoInterface,
+    /// The machine cannot send heartbeats or change its addresses.
+    Failure,
+}
+
+impl Obstacle {
+    pub fn explanation(&self) -> &'static str {
+        match self {
+            Self::InUse(_) => "another machine uses it; the event AddressInUse has that machine's hardware address",
+            Self::OwnAddress => "it is one of the machine's own addresses; choose an unused one",
+            Self::EndOfNetwork => "it is the first or last address of its network; choose another one",
+            Self::NoInterface => "no connected Ethernet interface is in its network; `ip address` lists the networks",
+            Self::Failure => "the machine cannot announce addresses; its log says why",
+        }
+    }
+}
+
+/// The message of an [`ADDRESS_IN_USE`]. Nodes report `mac`, so its length is limited here.
+pub fn in_use_message(ip: IpAddr, mac: &str) -> String {
+    format!("Another machine uses the address {ip}. It has the hardware address {mac:.17}")
+}
 
 /// The reason that the condition has, or is about to get. `None` if the Service is not marked.
 pub fn state(service: &Service) -> Option<&str> {

@@ -5,6 +5,10 @@
 //!
 //! A node that has lost its server still sends heartbeats, but forwards to pods that may be gone. A Ready node therefore
 //! seizes the address from a node that it knows not to be Ready.
+//!
+//! Heartbeats are not authenticated, so they alone take no address away: a holder yields only if another machine also
+//! answers for the address. A candidate follows only the heartbeats of its cluster. Without those it probes, and waits
+//! for as long as anybody answers. A failover needs no probes, which the kernel of the failed holder may still answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +16,9 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
+use super::conflict::OtherUser;
 use super::frame::{Claim, Heartbeat};
+use crate::netlink::Mac;
 
 /// How long the kernel keeps an address that is not renewed.
 pub const LIFETIME: Duration = Duration::from_secs(4);
@@ -24,6 +30,11 @@ const TIMEOUT: Duration = Duration::from_millis(1_100);
 const SKEW_MAX: Duration = Duration::from_millis(400);
 /// Announcements after a takeover, one with each renewal. They outlast the address on the previous holder.
 const ANNOUNCEMENTS: u8 = 6;
+/// They fit into [`TIMEOUT`]. RFC 5227 sends fewer over a longer time, which would delay every start.
+const PROBES: u32 = 5;
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The time for a new holder's kernel to answer the probe of the former holder.
+const RETURN_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -34,40 +45,65 @@ pub enum Action {
     Remove,
     /// Update the neighbours' ARP or NDP caches.
     Announce,
+    /// Ask whether another machine has the address.
+    Probe,
     /// Include the address in a heartbeat.
     Claim(Claim),
 }
 
+/// The machines of the cluster by their IDs, as this machine knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Peers {
+    /// `None` if this machine cannot know them. Every sender then counts as a member.
+    pub members: Option<BTreeSet<u64>>,
+    /// The Ready nodes. Unless this machine is among them, it seizes nothing.
+    pub ready: BTreeSet<u64>,
+}
+
 enum State {
-    /// Becomes the holder at `takeover`, which each heartbeat postpones.
-    Standby { takeover: Duration },
-    /// Returns to standby when it hears a holder of a better rank, or one that seizes the address.
-    Holder { renewal: Duration, announcements: u8, seized_from: Option<u64> },
+    /// The address is still there from before a restart. It stays, unless it has moved in the meantime.
+    Returning { probed: Option<Duration> },
+    /// Sends `probes`, and becomes the holder at `takeover`. Heartbeats postpone that, and so do answers, unless a
+    /// member's heartbeats explain them.
+    Standby { takeover: Duration, probes: u32, follows_member: bool },
+    /// Returns to standby when it hears a holder of a better rank, or one that seizes the address. It `doubts` such a
+    /// holder that has not answered for the address, and probes.
+    Holder { renewal: Duration, announcements: u8, seized_from: Option<u64>, doubts: bool },
+}
+
+struct Address {
+    state: State,
+    /// This machine's delay before a takeover.
+    skew: Duration,
+    /// The last member that has claimed the address. The address is seized from it even after its Node was deleted.
+    claimant: Option<u64>,
+    other: OtherUser,
 }
 
 /// One machine's state. Times count from any fixed moment.
 pub struct Election {
     id: u64,
-    addresses: BTreeMap<IpAddr, State>,
+    addresses: BTreeMap<IpAddr, Address>,
     next_heartbeat: Duration,
-    /// The IDs of the Ready nodes, as this machine knows them. Without its own, it seizes nothing.
-    pub ready: BTreeSet<u64>,
+    pub peers: Peers,
 }
 
 impl Election {
     pub fn new(id: u64) -> Self {
-        Self { id, addresses: BTreeMap::new(), next_heartbeat: Duration::ZERO, ready: BTreeSet::new() }
+        Self { id, addresses: BTreeMap::new(), next_heartbeat: Duration::ZERO, peers: Peers::default() }
     }
 
     /// Becomes a candidate unless it is one. `is_held`: the address is still there from before a restart.
     pub fn enter(&mut self, ip: IpAddr, is_held: bool, now: Duration) {
-        let takeover = if is_held { now } else { now + TIMEOUT + skew(self.id, ip) };
-        self.addresses.entry(ip).or_insert(State::Standby { takeover });
+        let skew = skew(self.id, ip);
+        let state = if is_held { State::Returning { probed: None } } else { State::probing(now + skew) };
+        self.addresses.entry(ip).or_insert(Address { state, skew, claimant: None, other: OtherUser::default() });
     }
 
     pub fn leave(&mut self, ip: IpAddr) -> Vec<(IpAddr, Action)> {
-        match self.addresses.remove(&ip) {
+        match self.addresses.remove(&ip).map(|address| address.state) {
             Some(State::Holder { .. }) => vec![(ip, Action::Remove), (ip, Action::Claim(Claim::Released))],
+            Some(State::Returning { .. }) => vec![(ip, Action::Remove)],
             _ => Vec::new(),
         }
     }
@@ -75,20 +111,33 @@ impl Election {
     pub fn hear(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<(IpAddr, Action)> {
         let mut actions = Vec::new();
         let sender = heartbeat.sender;
-        let is_unready = self.ready.contains(&self.id) && !self.ready.contains(&sender);
+        let Peers { members, ready } = &self.peers;
+        let is_unready = ready.contains(&self.id) && !ready.contains(&sender);
 
         for &(ip, claim) in heartbeat.claims.iter().filter(|_| sender != self.id) {
-            let Some(state) = self.addresses.get_mut(&ip) else { continue };
+            let Some(address) = self.addresses.get_mut(&ip) else { continue };
+            if members.as_ref().is_some_and(|members| members.contains(&sender)) {
+                address.claimant = Some(sender);
+            }
+            let is_member = members.is_none() || address.claimant == Some(sender);
             // Two nodes may each take the other for failed. The address then stays with the first that has seized it.
-            let seizes = is_unready && claim == Claim::Held;
+            let seizes = is_member && is_unready && claim == Claim::Held;
 
-            match state {
-                State::Standby { .. } if seizes => continue,
+            match &mut address.state {
+                // A new holder also answers the probe.
+                State::Returning { .. } => continue,
+                State::Standby { .. } if !is_member => continue,
+                State::Standby { follows_member, .. } if seizes => {
+                    *follows_member = true;
+                    continue;
+                }
                 State::Standby { .. } => (),
-                State::Holder { announcements, seized_from, .. } => {
+                State::Holder { announcements, seized_from, doubts, .. } => {
                     *seized_from = seizes.then_some(sender).or(*seized_from);
                     let own = (seized_from.is_none(), rank(self.id, ip));
-                    if claim == Claim::Released || own < (claim != Claim::Seized, rank(sender, ip)) {
+                    let wins = claim == Claim::Released || own < (claim != Claim::Seized, rank(sender, ip));
+                    if wins || !address.other.has_just_answered(now) {
+                        *doubts |= !wins;
                         // Neighbours may have learnt the other machine's hardware address.
                         *announcements = ANNOUNCEMENTS;
                         continue;
@@ -97,10 +146,34 @@ impl Election {
                     actions.extend([(ip, Action::Remove), (ip, Action::Claim(Claim::Held))]);
                 }
             }
-            let wait = if claim == Claim::Released { Duration::ZERO } else { TIMEOUT };
-            *state = State::Standby { takeover: now + wait + skew(self.id, ip) };
+
+            match is_member {
+                true => address.follow_member(if claim == Claim::Released { now } else { now + TIMEOUT }, now),
+                false => address.wait_until_free(now),
+            }
         }
         actions
+    }
+
+    /// Another machine has shown by ARP or NDP that it has `ip`.
+    pub fn hear_answer(&mut self, ip: IpAddr, mac: Mac, now: Duration) -> Option<(IpAddr, Action)> {
+        let address = self.addresses.get_mut(&ip)?;
+        let is_owner = address.other.owner(now) == Some(mac);
+
+        let removal = match address.state {
+            State::Standby { follows_member: true, .. } if !is_owner => return None,
+            // The address was free when this machine took it, so it stays (RFC 5227 section 2.4, c).
+            State::Holder { .. } if !is_owner => {
+                address.other.note(mac, now);
+                return None;
+            }
+            State::Standby { .. } => None,
+            State::Holder { .. } | State::Returning { .. } => Some((ip, Action::Remove)),
+        };
+        address.other.note(mac, now);
+        address.other.give_way(now);
+        address.wait_until_free(now);
+        removal
     }
 
     pub fn tick(&mut self, now: Duration) -> Vec<(IpAddr, Action)> {
@@ -109,26 +182,43 @@ impl Election {
         if is_heartbeat_due {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;
         }
-        for (&ip, state) in &mut self.addresses {
+        let ready = &self.peers.ready;
+
+        for (&ip, Address { state, other, .. }) in &mut self.addresses {
+            if !state.due().map_or(is_heartbeat_due, |due| now >= due) {
+                continue;
+            }
             match state {
-                State::Standby { takeover } if now >= *takeover => {
-                    *state = State::Holder {
-                        renewal: now + RENEW_INTERVAL,
-                        announcements: ANNOUNCEMENTS,
-                        seized_from: None,
-                    };
+                State::Returning { probed: probed @ None } => {
+                    *probed = Some(now);
+                    actions.push((ip, Action::Probe));
+                }
+                State::Standby { takeover, probes, .. } if *probes > 0 => {
+                    // After a pause of this process, each probe still gets its time.
+                    *takeover = now + PROBE_INTERVAL * *probes;
+                    *probes -= 1;
+                    actions.push((ip, Action::Probe));
+                }
+                State::Returning { .. } | State::Standby { .. } => {
+                    let renewal = now + RENEW_INTERVAL;
+                    *state = State::Holder { renewal, announcements: ANNOUNCEMENTS, seized_from: None, doubts: false };
+                    other.forget_answers();
                     actions.extend([Action::Acquire, Action::Announce, Action::Claim(Claim::Held)].map(|it| (ip, it)));
                 }
-                State::Holder { renewal, announcements, seized_from } if is_heartbeat_due => {
-                    seized_from.take_if(|former| self.ready.contains(former) || !self.ready.contains(&self.id));
+                State::Holder { renewal, announcements, seized_from, doubts } => {
+                    seized_from.take_if(|former| ready.contains(former) || !ready.contains(&self.id));
                     actions.push((ip, Action::Claim(if seized_from.is_some() { Claim::Seized } else { Claim::Held })));
+
+                    let mut should_probe = std::mem::take(doubts);
                     if now >= *renewal {
                         actions.push((ip, Action::Renew));
                         actions.extend((*announcements > 0).then_some((ip, Action::Announce)));
                         (*renewal, *announcements) = (now + RENEW_INTERVAL, announcements.saturating_sub(1));
+                        other.forget_old_answers(now);
+                        should_probe |= other.is_suspected(now);
                     }
+                    actions.extend(should_probe.then_some((ip, Action::Probe)));
                 }
-                _ => (),
             }
         }
         actions
@@ -136,11 +226,41 @@ impl Election {
 
     /// When [`Election::tick`] has something to do.
     pub fn next_tick(&self) -> Option<Duration> {
-        let due = |state: &State| match state {
-            State::Standby { takeover } => *takeover,
-            State::Holder { .. } => self.next_heartbeat,
-        };
-        self.addresses.values().map(due).min()
+        self.addresses.values().map(|address| address.state.due().unwrap_or(self.next_heartbeat)).min()
+    }
+
+    /// The addresses for which a machine outside the cluster answers.
+    pub fn conflicts(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
+        self.addresses.iter().filter_map(|(ip, address)| Some((*ip, address.other.conflict()?)))
+    }
+}
+
+impl Address {
+    /// Stands by for a member, which counts as gone at `expiry`.
+    fn follow_member(&mut self, expiry: Duration, now: Duration) {
+        // Fewer than at first, since none may be due between two heartbeats.
+        let probes = if self.other.owner(now).is_some() { PROBES / 2 } else { 0 };
+        self.state = State::Standby { takeover: expiry + self.skew, probes, follows_member: true };
+        self.other.forget_answers();
+    }
+
+    fn wait_until_free(&mut self, now: Duration) {
+        self.state = State::probing(now + self.other.pause() + self.skew);
+    }
+}
+
+impl State {
+    fn probing(start: Duration) -> Self {
+        Self::Standby { takeover: start + TIMEOUT, probes: PROBES, follows_member: false }
+    }
+
+    /// The time of the next step. A holder acts with each heartbeat.
+    fn due(&self) -> Option<Duration> {
+        match *self {
+            Self::Returning { probed } => Some(probed.map_or(Duration::ZERO, |probed| probed + RETURN_WAIT)),
+            Self::Standby { takeover, probes, .. } => Some(takeover.saturating_sub(PROBE_INTERVAL * probes)),
+            Self::Holder { .. } => None,
+        }
     }
 }
 
@@ -159,128 +279,5 @@ fn skew(id: u64, ip: IpAddr) -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 200));
-
-    struct Lan {
-        machines: Vec<Election>,
-        now: Duration,
-        is_partitioned: bool,
-        last_announcer: u64,
-    }
-
-    impl Lan {
-        /// Three candidates after their first election.
-        fn new() -> Self {
-            let mut lan = Self { machines: Vec::new(), now: Duration::ZERO, is_partitioned: false, last_announcer: 0 };
-            (1..=3).for_each(|id| lan.join(id, false));
-            assert_eq!(lan.run(2_000).len(), 1);
-            lan
-        }
-
-        fn join(&mut self, id: u64, is_held: bool) {
-            let mut machine = Election::new(id);
-            machine.enter(IP, is_held, self.now);
-            self.machines.push(machine);
-        }
-
-        fn remove_holder(&mut self) -> Election {
-            let holder = self.run(0)[0];
-            self.machines.remove(self.machines.iter().position(|it| it.id == holder).unwrap())
-        }
-
-        fn send(&mut self, sender: u64, actions: Vec<(IpAddr, Action)>) {
-            for (ip, action) in actions {
-                match action {
-                    Action::Announce => self.last_announcer = sender,
-                    Action::Claim(claim) if !self.is_partitioned => {
-                        let heartbeat = Heartbeat { sender, claims: vec![(ip, claim)] };
-                        for index in 0..self.machines.len() {
-                            let replies = self.machines[index].hear(&heartbeat, self.now);
-                            self.send(self.machines[index].id, replies);
-                        }
-                    }
-                    _ => (),
-                }
-            }
-        }
-
-        /// The holders after `ms`.
-        fn run(&mut self, ms: u64) -> Vec<u64> {
-            for _ in 0..ms {
-                self.now += Duration::from_millis(1);
-                for index in 0..self.machines.len() {
-                    if self.machines[index].next_tick().is_some_and(|due| due <= self.now) {
-                        let actions = self.machines[index].tick(self.now);
-                        self.send(self.machines[index].id, actions);
-                    }
-                }
-            }
-            let holders = self.machines.iter().filter(|it| matches!(it.addresses[&IP], State::Holder { .. }));
-            holders.map(|it| it.id).collect()
-        }
-    }
-
-    #[test]
-    fn a_failed_holder_is_replaced_in_time_and_does_not_preempt() {
-        let mut lan = Lan::new();
-        let failed = lan.remove_holder();
-        let holders = lan.run(1_500);
-        assert_eq!(holders, [lan.last_announcer]);
-        lan.join(failed.id, false);
-        assert_eq!(lan.run(10_000), holders);
-    }
-
-    #[test]
-    fn a_released_address_moves_without_the_timeout() {
-        let mut lan = Lan::new();
-        let mut holder = lan.remove_holder();
-        lan.send(holder.id, holder.leave(IP));
-        assert_eq!((lan.run(400).len(), holder.next_tick()), (1, None));
-    }
-
-    #[test]
-    fn a_quick_restart_keeps_the_address() {
-        let mut lan = Lan::new();
-        let id = lan.remove_holder().id;
-        assert!(lan.run(700).is_empty());
-        lan.join(id, true);
-        assert_eq!(lan.run(5_000), [id]);
-    }
-
-    #[test]
-    fn an_address_leaves_each_node_that_the_others_know_not_to_be_ready() {
-        let mut lan = Lan::new();
-        for _ in 0..6 {
-            let cut_off = lan.run(0)[0];
-            for machine in &mut lan.machines {
-                machine.ready = (1..=3).filter(|id| *id != cut_off || machine.id == cut_off).collect();
-            }
-            let holders = lan.run(3_000);
-            assert!(holders == [lan.last_announcer] && holders != [cut_off]);
-
-            lan.machines.iter_mut().for_each(|machine| machine.ready = (1..=3).collect());
-            assert_eq!(lan.run(3_000), holders);
-        }
-    }
-
-    #[test]
-    fn nodes_that_take_each_other_for_failed_settle_on_one_holder() {
-        let mut lan = Lan::new();
-        lan.machines.iter_mut().for_each(|machine| machine.ready = [machine.id].into());
-        let holders = lan.run(5_000);
-        assert_eq!(holders.len(), 1);
-        assert!((0..100).all(|_| lan.run(100) == holders));
-    }
-
-    #[test]
-    fn one_holder_remains_after_a_partition_and_announces_itself() {
-        let mut lan = Lan::new();
-        lan.is_partitioned = true;
-        assert_eq!(lan.run(20_000).len(), 3);
-        lan.is_partitioned = false;
-        assert_eq!(lan.run(2_000), [lan.last_announcer]);
-    }
-}
+#[path = "election_tests.rs"]
+mod tests;

@@ -1,6 +1,7 @@
-//! Makes a node a candidate for the addresses that Services have from address pools.
+//! Makes a node a candidate for the addresses that Services have from address pools, and tells the controller
+//! which of them the node cannot hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,24 +9,37 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::OnStop;
-use super::election::id_of;
+use super::{OnStop, Peers, id_of};
 use skiff_base::service::Scope;
 use skiff_client::{Cache, ObjectView, Snapshot};
+use skiff_object::PatchKind;
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
+use skiff_object::tree::json;
+use skiff_object::view::servicelb::{OBSTACLES_ANNOTATION, Obstacle, Obstacles};
 use skiff_object::view::{Node, Service, servicelb};
 
 /// Changes within this time are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 const LINK_CHECK_PERIOD: Duration = Duration::from_secs(5);
+/// Changes of obstacles within this time cost one write.
+const REPORT_DEBOUNCE: Duration = Duration::from_secs(1);
+const REPORT_RETRY: Duration = Duration::from_secs(10);
+/// Limits the size of the annotation.
+const REPORTED_ADDRESSES_MAX: usize = 256;
 
 /// Runs until the scope stops.
 pub fn start(scope: &Scope, cache: Arc<Cache>, node: String) {
     let (wanted, receiver) = watch::channel(BTreeSet::new());
-    let ready = watch::Sender::new(BTreeSet::new());
-    super::start_among(scope, &node, receiver, ready.subscribe(), OnStop::Keep);
+    let peers = watch::Sender::new(Peers::default());
+    let obstacles = super::start_among(scope, &node, receiver, peers.subscribe(), OnStop::Keep);
+
+    scope.supervise_with(
+        "load balancer obstacles",
+        (cache.clone(), node.clone(), obstacles),
+        |(cache, node, found)| Box::pin(report(cache, node, found)),
+    );
     scope.supervise("load balancer addresses", move || {
-        follow(cache.clone(), node.clone(), wanted.clone(), ready.clone())
+        follow(cache.clone(), node.clone(), wanted.clone(), peers.clone())
     });
 }
 
@@ -33,7 +47,7 @@ async fn follow(
     cache: Arc<Cache>,
     node: String,
     wanted: watch::Sender<BTreeSet<IpAddr>>,
-    ready: watch::Sender<BTreeSet<u64>>,
+    peers: watch::Sender<Peers>,
 ) -> Result<(), Infallible> {
     let mut changes = cache.subscribe(&[&SERVICE, &ENDPOINT_SLICE, &NODE]);
     cache.synced().await;
@@ -54,15 +68,50 @@ async fn follow(
             is_ready_stale |= wanted.send_if_modified(|known| std::mem::replace(known, ips) != *known);
         }
         if is_ready_stale && !wanted.borrow().is_empty() {
-            // Without a server, this node does not know which nodes are Ready.
-            ready.send_replace(if is_offline { BTreeSet::new() } else { ready_ids(&cache.snapshot()) });
+            // Without a server, this node does not know which nodes exist or are Ready.
+            peers.send_replace(if is_offline { Peers::default() } else { nodes(&cache.snapshot()) });
         }
         tokio::time::sleep(DEBOUNCE).await;
     }
 }
 
-fn ready_ids(snap: &Snapshot) -> BTreeSet<u64> {
-    snap.list::<Node>("").iter().filter(|node| node.is_ready()).map(|node| id_of(node.name())).collect()
+fn nodes(snap: &Snapshot) -> Peers {
+    let nodes = snap.list::<Node>("");
+    Peers {
+        members: Some(nodes.iter().map(|node| id_of(node.name())).collect()),
+        ready: nodes.iter().filter(|node| node.is_ready()).map(|node| id_of(node.name())).collect(),
+    }
+}
+
+/// Keeps the node's annotation equal to its obstacles.
+async fn report(cache: &Cache, node: &str, obstacles: &mut watch::Receiver<Obstacles>) {
+    let mut nodes = cache.subscribe(&[&NODE]);
+    loop {
+        tokio::time::sleep(REPORT_DEBOUNCE).await;
+        let wanted = annotation(&obstacles.borrow_and_update());
+        let own = cache.snapshot().find::<Node>("", node);
+
+        if own.is_some_and(|own| own.meta().annotation(OBSTACLES_ANNOTATION) != wanted.as_deref()) {
+            let body = json!({"metadata": {"annotations": {OBSTACLES_ANNOTATION: wanted}}});
+            if let Err(error) = cache.client().patch(&NODE, &NODE.key("", node), "", PatchKind::Merge, &body).await {
+                tracing::debug!(%error, "cannot report the addresses that this node cannot hold; retrying");
+                tokio::time::sleep(REPORT_RETRY).await;
+                continue;
+            }
+        }
+        tokio::select! {
+            _ = nodes.next() => (),
+            Ok(()) = obstacles.changed() => (),
+        }
+    }
+}
+
+fn annotation(obstacles: &Obstacles) -> Option<String> {
+    // Conflicts first: the other obstacles are normal for a node outside the network of a pool.
+    let mut all = Vec::from_iter(obstacles);
+    all.sort_by_key(|(_, obstacle)| !matches!(obstacle, Obstacle::InUse(_)));
+    let listed: BTreeMap<_, _> = all.into_iter().take(REPORTED_ADDRESSES_MAX).collect();
+    serde_json::to_string(&listed).ok().filter(|_| !listed.is_empty())
 }
 
 /// The pool addresses that `node` can serve.

@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
+};
 
+use super::survey::AddressState;
 use super::{Links, NetlinkError};
 
 /// An address of this machine that other machines can use.
@@ -46,9 +49,11 @@ impl Links {
         Ok(self.address_messages().await?.iter().filter_map(OwnAddress::of).collect())
     }
 
-    /// Global addresses except floating ones.
+    /// Global addresses except floating ones. Those that will not last come after the others.
     pub async fn own_addresses(&self) -> Result<Vec<OwnAddress>, NetlinkError> {
-        Ok(self.addresses().await?.into_iter().filter(|own| !own.is_floating).collect())
+        let mut messages = self.address_messages().await?;
+        messages.sort_by_key(AddressState::of);
+        Ok(messages.iter().filter_map(OwnAddress::of).filter(|own| !own.is_floating).collect())
     }
 
     /// Adds or renews a floating address.
@@ -59,7 +64,11 @@ impl Links {
         let message = request.message_mut();
         message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
         message.attributes.push(AddressAttribute::CacheInfo(times));
-        message.header.flags.set(AddressHeaderFlags::Nodad, ip.is_ipv6());
+        if ip.is_ipv6() {
+            // The election has probed. A route to the address would outlast its removal.
+            message.header.flags |= AddressHeaderFlags::Nodad;
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        }
         request.execute().await.map_err(NetlinkError::change(format!("add address {ip}")))
     }
 
@@ -68,7 +77,31 @@ impl Links {
         let floating = Some(OwnAddress { ip, network: ip.into(), link, is_floating: true });
         let found = self.address_messages().await?.into_iter().find(|message| OwnAddress::of(message) == floating);
         let Some(message) = found else { return Ok(()) };
-        self.0.address().del(message).execute().await.map_err(NetlinkError::change(format!("remove address {ip}")))
+        self.remove_expiring(ip, message).await
+    }
+
+    /// Removes the floating addresses that have at most `lifetime` left.
+    pub(crate) async fn remove_floating_addresses(&self, lifetime: Duration) -> Result<(), NetlinkError> {
+        let ends_soon = |attribute: &AddressAttribute| match attribute {
+            AddressAttribute::CacheInfo(times) => u64::from(times.ifa_valid) <= lifetime.as_secs(),
+            _ => false,
+        };
+        for message in self.address_messages().await? {
+            if let Some(own) = OwnAddress::of(&message).filter(|own| own.is_floating)
+                && message.attributes.iter().any(ends_soon)
+            {
+                self.remove_expiring(own.ip, message).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_expiring(&self, ip: IpAddr, message: AddressMessage) -> Result<(), NetlinkError> {
+        let removed = self.0.address().del(message).execute().await;
+        match removed.map_err(NetlinkError::change(format!("remove address {ip}"))) {
+            Err(error) if error.errno() == Some(nix::libc::EADDRNOTAVAIL) => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Removes the global addresses of a link for which `is_stale` holds.
@@ -85,7 +118,7 @@ impl Links {
         Ok(())
     }
 
-    async fn address_messages(&self) -> Result<Vec<AddressMessage>, NetlinkError> {
+    pub(super) async fn address_messages(&self) -> Result<Vec<AddressMessage>, NetlinkError> {
         self.0.address().get().execute().try_collect().await.map_err(NetlinkError::change("list addresses"))
     }
 }

@@ -5,6 +5,7 @@ mod mac;
 pub mod monitor;
 mod routes;
 mod shaping;
+pub mod survey;
 mod vxlan;
 pub mod wireguard;
 

@@ -53,10 +53,13 @@ impl Underlay {
                 Some(name) => {
                     let no_interface = || UnderlayError::NoInterface(name.to_owned());
                     let link = links.index(name).await?.ok_or_else(no_interface)?;
-                    let on_link: Vec<IpAddr> = own.iter().filter(|own| own.link == link).map(|own| own.ip).collect();
+                    let mut on_link: Vec<IpAddr> =
+                        own.iter().filter(|own| own.link == link).map(|own| own.ip).collect();
                     if on_link.is_empty() {
                         return Err(UnderlayError::NoAddress(name.to_owned()));
                     }
+                    // Of several addresses on the interface, the node's own is the one that it keeps.
+                    on_link.sort_by_key(|ip| (ip.is_ipv6(), !node_ips.contains(ip)));
                     (one_of_each_family(&on_link), Some(link))
                 }
             };

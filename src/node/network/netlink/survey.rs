@@ -1,0 +1,174 @@
+//! The machine's addresses and default routes, with all that matters to the choice of a node's address.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use futures_util::TryStreamExt;
+use ipnet::IpNet;
+use nix::net::if_::{InterfaceFlags, if_indextoname};
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
+use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+
+use super::{Links, NetlinkError, OwnAddress, here, on_thread, with_netlink};
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// In the kernel's order, without floating addresses.
+    pub addresses: Vec<LocalAddress>,
+    /// Those of the main table that have a next hop.
+    pub default_routes: Vec<DefaultRoute>,
+}
+
+#[derive(Clone, Debug)]
+pub struct LocalAddress {
+    /// The address with the prefix length of its network.
+    pub network: IpNet,
+    pub state: AddressState,
+    pub link: u32,
+    /// The name of the link, or the address's own label, such as `eth0:1`.
+    pub interface: String,
+    pub is_up: bool,
+    pub has_carrier: bool,
+    /// Tunnels and modems have no neighbours.
+    pub has_neighbours: bool,
+}
+
+/// The better states come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AddressState {
+    Preferred,
+    /// It works until its lifetime ends.
+    Deprecated,
+    /// Duplicate address detection has not ended.
+    Tentative,
+    /// For the privacy of outgoing connections; it is replaced every day (RFC 8981).
+    Temporary,
+    /// Another machine has it.
+    Duplicate,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct DefaultRoute {
+    pub is_ipv4: bool,
+    pub link: u32,
+    /// `None` if the next hop is of the other family.
+    pub gateway: Option<IpAddr>,
+    pub preferred_source: Option<IpAddr>,
+    pub metric: u32,
+}
+
+impl Survey {
+    pub async fn take() -> Result<Self, NetlinkError> {
+        with_netlink(read).await
+    }
+
+    /// As [`Survey::take`], with or without a runtime on the calling thread.
+    pub fn take_blocking() -> Result<Self, NetlinkError> {
+        on_thread(|| here(read))
+    }
+}
+
+impl AddressState {
+    pub(super) fn of(message: &AddressMessage) -> Self {
+        let has = |flag: AddressHeaderFlags| message.header.flags.contains(flag);
+        if has(AddressHeaderFlags::Dadfailed) {
+            Self::Duplicate
+        } else if message.header.family == AddressFamily::Inet6 && has(AddressHeaderFlags::Secondary) {
+            // IFA_F_TEMPORARY is the same bit.
+            Self::Temporary
+        } else if has(AddressHeaderFlags::Tentative) {
+            Self::Tentative
+        } else if has(AddressHeaderFlags::Deprecated) {
+            Self::Deprecated
+        } else {
+            Self::Preferred
+        }
+    }
+}
+
+async fn read(links: Links) -> Result<Survey, NetlinkError> {
+    let messages = links.address_messages().await?;
+    let entries = nix::ifaddrs::getifaddrs().map_err(|errno| NetlinkError::Open(errno.into()))?;
+    let flags: BTreeMap<String, InterfaceFlags> = entries.map(|entry| (entry.interface_name, entry.flags)).collect();
+    let addresses = messages.iter().filter_map(|message| local_address(message, &flags)).collect();
+
+    let mut default_routes = Vec::new();
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let mut all = RouteMessage::default();
+        all.header.address_family = family;
+        let mut found = std::pin::pin!(links.0.route().get(all).execute());
+        while let Some(message) = found.try_next().await.map_err(NetlinkError::change("list routes"))? {
+            default_routes.extend(default_routes_in(&message));
+        }
+    }
+    Ok(Survey { addresses, default_routes })
+}
+
+fn local_address(message: &AddressMessage, flags: &BTreeMap<String, InterfaceFlags>) -> Option<LocalAddress> {
+    if OwnAddress::of(message).is_some_and(|own| own.is_floating) {
+        return None;
+    }
+    let (mut local, mut address, mut label) = (None, None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            AddressAttribute::Local(ip) => local = Some(*ip),
+            AddressAttribute::Address(ip) => address = Some(*ip),
+            AddressAttribute::Label(name) => label = Some(name.clone()),
+            _ => (),
+        }
+    }
+
+    let link = message.header.index;
+    let interface = label.or_else(|| if_indextoname(link).ok()?.into_string().ok())?;
+    let flags = *flags.get(&interface)?;
+    Some(LocalAddress {
+        // On a point-to-point link, `Address` is the peer's.
+        network: IpNet::new(local.or(address)?, message.header.prefix_len).ok()?,
+        state: AddressState::of(message),
+        link,
+        interface,
+        is_up: flags.contains(InterfaceFlags::IFF_UP),
+        has_carrier: flags.contains(InterfaceFlags::IFF_RUNNING),
+        has_neighbours: !flags.intersects(InterfaceFlags::IFF_POINTOPOINT | InterfaceFlags::IFF_NOARP),
+    })
+}
+
+/// One for each next hop.
+fn default_routes_in(message: &RouteMessage) -> Vec<DefaultRoute> {
+    let header = &message.header;
+    let is_main = header.table == RouteHeader::RT_TABLE_MAIN && header.kind == RouteType::Unicast;
+    if !is_main || header.destination_prefix_length != 0 {
+        return Vec::new();
+    }
+
+    let (mut hops, mut preferred_source, mut metric) = (Vec::new(), None, 0);
+    for attribute in &message.attributes {
+        match attribute {
+            RouteAttribute::Oif(link) => hops.push((*link, &message.attributes)),
+            RouteAttribute::MultiPath(all) => hops.extend(all.iter().map(|hop| (hop.interface_index, &hop.attributes))),
+            RouteAttribute::PrefSource(address) => preferred_source = ip_of(address),
+            RouteAttribute::Priority(priority) => metric = *priority,
+            _ => (),
+        }
+    }
+
+    let is_ipv4 = header.address_family == AddressFamily::Inet;
+    let routes = hops.into_iter().filter_map(|(link, attributes)| {
+        let gateway = attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Gateway(address) => Some(ip_of(address)),
+            RouteAttribute::Via(_) => Some(None),
+            _ => None,
+        })?;
+        Some(DefaultRoute { is_ipv4, link, gateway, preferred_source, metric })
+    });
+    routes.collect()
+}
+
+fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
+    match address {
+        RouteAddress::Inet(ip) => Some((*ip).into()),
+        RouteAddress::Inet6(ip) => Some((*ip).into()),
+        _ => None,
+    }
+}
