@@ -1,44 +1,93 @@
-//! Detects the node's IP addresses and follows their changes.
+//! Detects the node's IP addresses, remembers them and follows their changes. [`choice`] has the rules.
 
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
-use std::path::Path;
+mod choice;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ipnet::IpNet;
 use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
+use self::choice::{Choice, Remembered, Situation};
 use crate::NodeConfig;
+use crate::values::ServerUrl;
 use skiff_base::error::ErrorChain;
 use skiff_base::fs::write_atomic;
 use skiff_base::service::Scope;
-use skiff_network::netlink::{monitor, with_netlink};
+use skiff_network::netlink::monitor;
+use skiff_network::netlink::survey::Survey;
 
-/// The last addresses of `--flannel-iface`, one on each line.
+/// The node's last addresses, one on each line. Without `--flannel-iface`, the name of its interface follows each.
 const REMEMBERED: &str = "iface-addresses";
+/// A provisional address that has lasted this long is remembered too. DHCP is no longer expected to be late then.
+const SETTLING: Duration = Duration::from_secs(120);
+/// Addresses for documentation, to which only default routes lead.
+const INTERNET: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
+
+/// What the choice of an address depends on, besides the machine's network.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hints {
+    /// The part of the data directory for this role.
+    dir: Option<PathBuf>,
+    /// `--server`, if it is an IP address.
+    server: Option<IpAddr>,
+    has_joined: bool,
+}
+
+impl Hints {
+    pub(crate) fn new(own_dir: &Path, server: Option<&ServerUrl>) -> Self {
+        Self {
+            dir: Some(own_dir.to_owned()),
+            server: server.and_then(|url| url.host.parse().ok()),
+            has_joined: own_dir.join("joined.json").exists(),
+        }
+    }
+
+    /// As [`detect`], for a node that may have run before.
+    pub(crate) fn detect(&self, iface: Option<&str>) -> Option<Vec<IpAddr>> {
+        // The node then follows its addresses, and that task reports the error.
+        let survey = Survey::take_blocking().ok()?;
+        let previous = iface.and(self.dir.as_deref()).and_then(remembered).unwrap_or_default();
+        Some(self.find(survey, iface, &previous)).filter(|ips| !ips.is_empty())
+    }
+
+    /// The addresses that a node with the `current` ones should have. A family that has none is left out.
+    fn find(&self, survey: Survey, iface: Option<&str>, current: &[IpAddr]) -> Vec<IpAddr> {
+        match iface {
+            Some(iface) => choice::of_interface(&survey, iface, current),
+            None => choice::replacements(&choice::choose(&self.situation(survey), &self.memory(), current), current),
+        }
+    }
+
+    fn situation(&self, survey: Survey) -> Situation {
+        let to_internet: Vec<IpAddr> = INTERNET.into_iter().filter_map(source_address).collect();
+        // A server on this machine says nothing about the way to the others.
+        let to_server = self.server.and_then(source_address).filter(|ip| Some(*ip) != self.server && !ip.is_loopback());
+        // Version 0.4 took the source toward the Internet and did not remember it. An upgrade must not move such a node
+        // to its second interface.
+        let to_server = to_server.filter(|ip| !self.has_joined || to_internet.contains(ip));
+        Situation { survey, to_internet, to_server }
+    }
+
+    /// Without the file, or after a start with `--flannel-iface`, the node chooses anew.
+    fn memory(&self) -> Vec<Remembered> {
+        let text = self.dir.as_deref().and_then(read).unwrap_or_default();
+        let entries = text.lines().filter_map(|line| {
+            let (ip, interface) = line.split_once(' ')?;
+            Some(Remembered { ip: ip.parse().ok()?, interface: interface.to_owned() })
+        });
+        entries.collect()
+    }
+}
 
 /// Detects one address of each family, IPv4 first: of the given interface, that of the default route, or the first one.
 pub fn detect(iface: Option<&str>) -> Option<Vec<IpAddr>> {
-    let found = match iface {
-        Some(iface) => of_interface(iface),
-        None => of_default_routes(),
-    };
-    let without_route = || iface.is_none().then(of_first_interface).flatten();
-    (!found.is_empty()).then_some(found).or_else(without_route)
-}
-
-fn of_default_routes() -> Vec<IpAddr> {
-    let probes = [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")];
-    probes.into_iter().filter_map(|(local, remote)| source_address(local, remote)).collect()
-}
-
-/// For a network without a router. The links of containers, skiff's own among them, lead to no other machine.
-fn of_first_interface() -> Option<Vec<IpAddr>> {
-    const VIRTUAL: [&str; 10] = ["lo", "skiff", "veth", "docker", "br-", "virbr", "cni", "flannel", "cali", "cilium"];
-    let up = getifaddrs().ok()?.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP));
-    let names = up.map(|entry| entry.interface_name).filter(|name| !VIRTUAL.iter().any(|it| name.starts_with(it)));
-    names.map(|name| of_interface(&name)).find(|ips| !ips.is_empty())
+    Hints::default().detect(iface)
 }
 
 /// The node's addresses of the families that the cluster uses, in the same order. Returns configured addresses, and those
@@ -54,32 +103,18 @@ fn of_families(ips: &[IpAddr], are_fixed: bool, cluster_cidrs: &[IpNet]) -> Vec<
 }
 
 /// The source address of packets to `remote`. Sends nothing.
-fn source_address(local: &str, remote: &str) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(local).ok()?;
-    socket.connect(remote).ok()?;
+fn source_address(remote: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((remote, 9)).ok()?;
     socket.local_addr().ok().map(|address| address.ip()).filter(|ip| !ip.is_unspecified())
-}
-
-/// The first address of each family that is not link-local. Host addresses come last: they may be floating ones.
-fn of_interface(name: &str) -> Vec<IpAddr> {
-    let mut networks = networks_of(|other| other == name);
-    networks.sort_by_key(|network| network.prefix_len() == network.max_prefix_len());
-    let is_usable = |ip: &IpAddr| match ip {
-        IpAddr::V4(ip) => !ip.is_link_local(),
-        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
-    };
-    let first = |is_ipv4: bool| networks.iter().map(IpNet::addr).find(|ip| ip.is_ipv4() == is_ipv4 && is_usable(ip));
-    first(true).into_iter().chain(first(false)).collect()
 }
 
 /// The machine's addresses with the prefixes of their networks, without those of pods and Services.
 pub(crate) fn networks() -> Vec<IpNet> {
     const OF_PODS: [&str; 12] =
         ["lo", "skiff", "veth", "cni", "flannel", "cali", "cilium", "kube-", "tunl", "vxlan", "weave", "antrea"];
-    networks_of(|name| !OF_PODS.iter().any(|start| name.starts_with(start)))
-}
-
-fn networks_of(is_wanted: impl Fn(&str) -> bool) -> Vec<IpNet> {
+    let is_wanted = |name: &str| !OF_PODS.iter().any(|start| name.starts_with(start));
     let entries = getifaddrs().into_iter().flatten().filter(|entry| is_wanted(&entry.interface_name));
     let ip = |address: SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
@@ -88,42 +123,98 @@ fn networks_of(is_wanted: impl Fn(&str) -> bool) -> Vec<IpNet> {
     entries.filter_map(|entry| IpNet::with_netmask(ip(entry.address?)?, ip(entry.netmask?)?).ok()).collect()
 }
 
-/// Whether one of them is a virtual IP or the address of a load balancer, which may move to another machine at any time.
-async fn has_floating(ips: &[IpAddr]) -> bool {
-    // Without an answer, the node follows what it has detected.
-    let own = with_netlink(|links| async move { links.addresses().await }).await.unwrap_or_default();
-    own.iter().any(|own| own.is_floating && ips.contains(&own.ip))
-}
-
 /// The address of a machine without a network.
 pub fn fallback() -> Vec<IpAddr> {
     vec![Ipv4Addr::LOCALHOST.into()]
 }
 
-/// Keeps the addresses of `--flannel-iface` in `dir`, for a start while the interface is down.
+/// Keeps the node's addresses in `dir`, so that it has the same ones after a restart.
 pub fn remember(scope: &Scope, node: &NodeConfig, dir: &Path) {
-    let Some(iface) = node.iface.clone().filter(|_| !node.has_fixed_ips) else { return };
-    let state = (iface, dir.join(REMEMBERED), monitor::start(scope));
-    scope.supervise_with("interface addresses", state, |(iface, file, changes)| {
-        Box::pin(save_changes(iface, file, changes))
-    });
+    if node.has_fixed_ips {
+        return;
+    }
+    let keeper = Keeper {
+        iface: node.iface.clone(),
+        hints: Hints { dir: Some(dir.to_owned()), ..node.settings().address_hints.clone() },
+        dir: dir.to_owned(),
+        changes: monitor::start(scope),
+        current: node.ips.clone(),
+        settled: Instant::now() + SETTLING,
+    };
+    scope.supervise_with("interface addresses", keeper, |keeper| Box::pin(keeper.save_changes()));
 }
 
-async fn save_changes(iface: &str, file: &Path, changes: &mut watch::Receiver<u64>) {
-    let mut saved = Vec::new();
-    while changes.changed().await.is_ok() {
-        let Some(ips) = detect(Some(iface)).filter(|ips| *ips != saved) else { continue };
-        let lines: Vec<String> = ips.iter().map(IpAddr::to_string).collect();
-        match write_atomic(file, lines.join("\n").as_bytes(), 0o600) {
-            Ok(()) => saved = ips,
-            Err(error) => tracing::warn!(error = %ErrorChain(&error), "cannot save the addresses of --flannel-iface"),
+struct Keeper {
+    iface: Option<String>,
+    hints: Hints,
+    dir: PathBuf,
+    changes: watch::Receiver<u64>,
+    current: Vec<IpAddr>,
+    /// When the current addresses have lasted for [`SETTLING`].
+    settled: Instant,
+}
+
+impl Keeper {
+    async fn save_changes(&mut self) {
+        loop {
+            let is_settling = Instant::now() < self.settled;
+            if let Some(survey) = survey().await {
+                let text = self.lines(survey).join("\n");
+                if !text.is_empty()
+                    && read(&self.dir).as_ref() != Some(&text)
+                    && let Err(error) = write_atomic(&self.dir.join(REMEMBERED), text.as_bytes(), 0o600)
+                {
+                    tracing::warn!(error = %ErrorChain(&error), "cannot save the node's addresses");
+                }
+            }
+
+            tokio::select! {
+                Ok(()) = self.changes.changed() => (),
+                () = sleep_until(self.settled), if is_settling || Instant::now() < self.settled => (),
+                else => return,
+            }
         }
+    }
+
+    /// What the file should have.
+    fn lines(&mut self, survey: Survey) -> Vec<String> {
+        if let Some(iface) = &self.iface {
+            let found = choice::of_interface(&survey, iface, &self.current);
+            self.current = choice::or_current(found.clone(), &self.current);
+            return found.iter().map(IpAddr::to_string).collect();
+        }
+
+        let situation = self.hints.situation(survey);
+        let mut memory = self.hints.memory();
+        let choices = choice::choose(&situation, &memory, &self.current);
+        let ips = choice::or_current(choice::replacements(&choices, &self.current), &self.current);
+        if ips != self.current {
+            self.current = ips;
+            self.settled = Instant::now() + SETTLING;
+        }
+
+        let is_settled = Instant::now() >= self.settled;
+        let lasts = |it: &&Choice<'_>| self.current.contains(&it.ip()) && (is_settled || !it.is_provisional());
+        for lasting in choices.iter().filter(lasts) {
+            choice::remember(&mut memory, lasting);
+        }
+        memory.iter().map(|it| format!("{} {}", it.ip, it.interface)).collect()
     }
 }
 
+/// After a failure, the node keeps its addresses until the next change.
+async fn survey() -> Option<Survey> {
+    let taken = Survey::take().await;
+    taken.inspect_err(|error| tracing::warn!(error = %ErrorChain(error), "cannot read the machine's addresses")).ok()
+}
+
+fn read(dir: &Path) -> Option<String> {
+    std::fs::read_to_string(dir.join(REMEMBERED)).ok()
+}
+
+/// The last addresses of `--flannel-iface`.
 pub(crate) fn remembered(dir: &Path) -> Option<Vec<IpAddr>> {
-    let text = std::fs::read_to_string(dir.join(REMEMBERED)).ok()?;
-    text.lines().map(|line| line.parse().ok()).collect::<Option<Vec<IpAddr>>>().filter(|ips| !ips.is_empty())
+    read(dir)?.lines().map(|line| line.parse().ok()).collect::<Option<Vec<IpAddr>>>().filter(|ips| !ips.is_empty())
 }
 
 /// The node's addresses, updated when they change. Addresses from `--node-ip` are constant.
@@ -145,6 +236,7 @@ pub fn follow_with(
     }
     let follower = Follower {
         iface: node.iface.clone(),
+        hints: node.settings().address_hints.clone(),
         cluster_cidrs: cluster_cidrs.to_vec(),
         changes: monitor::start(scope),
         on_loss: Box::new(on_loss),
@@ -156,6 +248,7 @@ pub fn follow_with(
 
 struct Follower {
     iface: Option<String>,
+    hints: Hints,
     cluster_cidrs: Vec<IpNet>,
     changes: watch::Receiver<u64>,
     on_loss: Box<dyn Fn() + Send>,
@@ -165,19 +258,12 @@ struct Follower {
 impl Follower {
     async fn run(&mut self) {
         while self.changes.changed().await.is_ok() {
-            // Keep the addresses while the network is down: they are usually the same afterwards.
-            let Some(ips) = detect(self.iface.as_deref()) else { continue };
-            let ips = of_families(&ips, false, &self.cluster_cidrs);
-            // It is all that a machine has left after it has lost its lease.
-            if has_floating(&ips).await {
-                continue;
-            }
-            // Losing the uplink's route is no reason to move to another interface.
-            let is_held = |ip: &IpAddr| !ip.is_loopback() && UdpSocket::bind((*ip, 0)).is_ok();
-            if self.iface.is_none() && of_default_routes().is_empty() && self.sender.borrow().iter().all(is_held) {
-                continue;
-            }
-            if self.sender.borrow().iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
+            let Some(survey) = survey().await else { continue };
+            let current = self.sender.borrow().clone();
+            let found = self.hints.find(survey, self.iface.as_deref(), &current);
+            let ips = of_families(&choice::or_current(found, &current), false, &self.cluster_cidrs);
+
+            if current.iter().any(|old| !ips.contains(old) && UdpSocket::bind((*old, 0)).is_err()) {
                 (self.on_loss)();
             }
 

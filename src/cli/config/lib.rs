@@ -331,7 +331,7 @@ fn server(mut flags: ServerFlags, given: Vec<String>, mut warnings: Vec<String>)
             bail!("invalid value '{service}' for '--service-cidr': it overlaps --cluster-cidr {pods}");
         }
     }
-    let mut node = node(flags.node, &data_dir.join("server"), &given, &mut warnings)?;
+    let mut node = node(flags.node, &data_dir.join("server"), flags.cluster.server.as_ref(), &given, &mut warnings)?;
     if !flags.components.disable_agent && !flags.components.safe_mode && !flags.cluster.witness {
         check_labels(&node, &[node_restriction::SERVER_LABEL])?;
     }
@@ -500,7 +500,7 @@ fn datastore(flags: DatastoreFlags) -> Option<DatastoreConfig> {
 
 fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Result<AgentConfig> {
     let data_dir = data_dir(&flags.common)?;
-    let node = node(flags.node, &data_dir.join("agent"), &given, &mut warnings)?;
+    let node = node(flags.node, &data_dir.join("agent"), Some(&flags.join.server), &given, &mut warnings)?;
     check_labels(&node, &[])?;
     let token = match token("--token-file", flags.join.token, flags.join.token_file.as_deref()) {
         Err(error) if data_dir.join("agent/joined.json").exists() => {
@@ -521,7 +521,14 @@ fn agent(flags: AgentFlags, given: Vec<String>, mut warnings: Vec<String>) -> Re
 }
 
 /// `own_dir` is the part of the data directory for this role.
-fn node(flags: NodeFlags, own_dir: &Path, given: &[String], warnings: &mut Vec<String>) -> Result<NodeConfig> {
+fn node(
+    mut flags: NodeFlags,
+    own_dir: &Path,
+    server: Option<&ServerUrl>,
+    given: &[String],
+    warnings: &mut Vec<String>,
+) -> Result<NodeConfig> {
+    flags.containment.address_hints = addresses::Hints::new(own_dir, server);
     let mut resources = resources::read(&flags.resources, given, warnings);
     let kubelet = flags.kubelet.read(flags.container_runtime_endpoint.is_none(), &mut resources.reserved, warnings)?;
     Ok(NodeConfig {
@@ -532,7 +539,7 @@ fn node(flags: NodeFlags, own_dir: &Path, given: &[String], warnings: &mut Vec<S
         cloud: flags.cloud.read(&flags.node_ip),
         has_fixed_ips: !flags.node_ip.is_empty(),
         ips: match flags.node_ip.is_empty() {
-            true => node_ips(flags.flannel_iface.as_deref(), own_dir, warnings)?,
+            true => node_ips(flags.flannel_iface.as_deref(), &flags.containment.address_hints, own_dir, warnings)?,
             false => flags.node_ip,
         },
         iface: flags.flannel_iface,
@@ -618,10 +625,15 @@ fn nth_address(network: &IpNet, n: u32) -> IpAddr {
     }
 }
 
-fn node_ips(iface: Option<&str>, own_dir: &Path, warnings: &mut Vec<String>) -> Result<Vec<IpAddr>> {
+fn node_ips(
+    iface: Option<&str>,
+    hints: &addresses::Hints,
+    own_dir: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<IpAddr>> {
     const DOWN: &str = "this machine has no such interface, or it has no address; `ip address` lists them";
 
-    if let Some(ips) = addresses::detect(iface) {
+    if let Some(ips) = hints.detect(iface) {
         return Ok(ips);
     }
     let Some(iface) = iface else { return Ok(addresses::fallback()) };

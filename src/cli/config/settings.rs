@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use clap::Args;
 
+use crate::addresses::Hints;
 use crate::containment::ContainmentFlags;
 use crate::{NodeConfig, ServerConfig};
 use skiff_controllers::load_balancer::pools::PoolRange;
@@ -32,6 +33,9 @@ pub struct ControlPlaneSettings {
 pub struct NodeSettings {
     #[command(flatten)]
     pub containment: ContainmentFlags,
+    /// Derived from other settings.
+    #[arg(skip)]
+    pub(crate) address_hints: Hints,
 }
 
 impl ServerConfig {

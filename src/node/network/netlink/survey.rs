@@ -89,8 +89,7 @@ impl AddressState {
 
 async fn read(links: Links) -> Result<Survey, NetlinkError> {
     let messages = links.address_messages().await?;
-    let entries = nix::ifaddrs::getifaddrs().map_err(|errno| NetlinkError::Open(errno.into()))?;
-    let flags: BTreeMap<String, InterfaceFlags> = entries.map(|entry| (entry.interface_name, entry.flags)).collect();
+    let flags = interface_flags().map_err(|errno| NetlinkError::Open(errno.into()))?;
     let addresses = messages.iter().filter_map(|message| local_address(message, &flags)).collect();
 
     let mut default_routes = Vec::new();
@@ -103,6 +102,10 @@ async fn read(links: Links) -> Result<Survey, NetlinkError> {
         }
     }
     Ok(Survey { addresses, default_routes })
+}
+
+fn interface_flags() -> nix::Result<BTreeMap<String, InterfaceFlags>> {
+    Ok(nix::ifaddrs::getifaddrs()?.map(|entry| (entry.interface_name, entry.flags)).collect())
 }
 
 fn local_address(message: &AddressMessage, flags: &BTreeMap<String, InterfaceFlags>) -> Option<LocalAddress> {
