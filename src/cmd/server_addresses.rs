@@ -9,29 +9,77 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::server::Server;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
+use skiff_client::{Client, EventRecorder, ObjectEvent};
 use skiff_cluster::cluster::PeerClient;
 use skiff_config::ServerConfig;
 use skiff_config::addresses;
-use skiff_network::lb::{self, OnStop};
+use skiff_network::lb::{self, OnStop, Peers};
 use skiff_object::Timestamp;
+use skiff_object::view::Reference;
+use skiff_object::view::servicelb::{self, Obstacle, Obstacles};
 use skiff_security::pki::Pki;
 use skiff_store::{Health, Role, Store};
 
 /// How long an unhealthy server keeps the virtual IP: an election should not move it.
 const UNHEALTHY_MAX: Duration = Duration::from_secs(3);
+/// Until the others know a new server, they only probe the address that it holds.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Makes this server a candidate for `--control-plane-vip` while it has a leader and a working store.
-pub fn hold_vip(scope: &Scope, config: &ServerConfig, store: Store) {
+pub fn hold_vip(scope: &Scope, server: &Server, client: Client) {
+    let config = &server.config;
     let ips: BTreeSet<IpAddr> = config.load_balancer.control_plane_vip.iter().copied().collect();
     if ips.is_empty() {
         return;
     }
+
     let (wanted, receiver) = watch::channel(BTreeSet::new());
-    lb::start(scope, &config.node.name, receiver, OnStop::Release);
+    let peers = watch::Sender::new(servers(&server.peer_client));
+    let obstacles = lb::start_among(scope, &config.node.name, receiver, peers.subscribe(), OnStop::Release);
+
+    let store = server.api.store.clone();
     scope.supervise("control plane VIP", move || follow_health(store.clone(), ips.clone(), wanted.clone()));
+    scope.supervise_with("candidates for the VIP", (server.peer_client.clone(), peers), |(peer_client, peers)| {
+        Box::pin(follow_servers(peer_client, peers))
+    });
+    let recorder = EventRecorder::start(scope, client, server.clock.clone(), "skiff", &config.node.name);
+    scope.supervise_with("conflicts of the VIP", (recorder, obstacles), |(recorder, obstacles)| {
+        Box::pin(record_conflicts(recorder, obstacles))
+    });
+}
+
+fn servers(peer_client: &PeerClient) -> Peers {
+    let members = peer_client.directory().all().iter().map(|member| lb::id_of(&member.name)).collect();
+    Peers { members: Some(members), ready: BTreeSet::new() }
+}
+
+async fn follow_servers(peer_client: &PeerClient, peers: &watch::Sender<Peers>) {
+    loop {
+        tokio::time::sleep(MEMBERS_INTERVAL).await;
+        peers.send_replace(servers(peer_client));
+    }
+}
+
+async fn record_conflicts(recorder: &EventRecorder, obstacles: &mut watch::Receiver<Obstacles>) {
+    let api = Reference {
+        api_version: "v1".into(),
+        kind: "Service".into(),
+        namespace: "default".into(),
+        name: "kubernetes".into(),
+        ..Reference::default()
+    };
+    while obstacles.changed().await.is_ok() {
+        for (ip, obstacle) in obstacles.borrow_and_update().iter() {
+            if let Obstacle::InUse(mac) = obstacle {
+                let message = format!("{}. Correct --control-plane-vip", servicelb::in_use_message(*ip, mac));
+                recorder.record(ObjectEvent::warning(api.clone(), servicelb::ADDRESS_IN_USE, message));
+            }
+        }
+    }
 }
 
 async fn follow_health(
@@ -74,12 +122,16 @@ pub fn follow(scope: &Scope, config: &ServerConfig, pki: Arc<Pki>, peers: PeerCl
     }
     let ips = addresses::follow(scope, &config.node, &config.network.cluster_cidrs);
     let (first, port, sans) = (config.advertise_address, config.port, skiff_cluster::identities::sans(config));
+    let primary = config.network.cluster_cidrs.first().map(|cidr| cidr.addr());
     scope.supervise("server address", move || {
         let (mut ips, sans, pki, peers, clock) = (ips.clone(), sans.clone(), pki.clone(), peers.clone(), clock.clone());
         async move {
             while ips.changed().await.is_ok() {
                 let current = ips.borrow_and_update().clone();
-                let Some(ip) = current.iter().find(|ip| ip.is_ipv4() == first.is_ipv4()) else { continue };
+                // At its start, the server may not have had an address of the cluster's family yet.
+                let mut families = Some(first).filter(|ip| !ip.is_loopback()).into_iter().chain(primary);
+                let ip = families.find_map(|family| current.iter().find(|ip| ip.is_ipv4() == family.is_ipv4()));
+                let Some(ip) = ip else { continue };
                 let added = current.iter().map(ToString::to_string).filter(|ip| !sans.contains(ip));
                 pki.serving.set_sans(sans.iter().cloned().chain(added).collect());
                 let (pki, now) = (pki.clone(), Timestamp::from_nanos(clock.wall_nanos()).as_secs());

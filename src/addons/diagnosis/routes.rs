@@ -139,6 +139,10 @@ fn of_backend(reader: &Reader<'_>, route: &ObjectRef, backend: Backend<'_>) -> O
 
 pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
     let tree = reader.tree(service);
+    if let Some(problem) = of_pool_address(service, &tree) {
+        return Some(problem);
+    }
+
     // That is somebody's decision, and a problem only for what sends to the Service.
     of_endpoints(reader, &whole(service, &tree)).filter(|problem| problem.reason != SCALED_TO_ZERO).or_else(|| {
         let waits = tree.text("spec.type") == "LoadBalancer" && tree.items("status.loadBalancer.ingress").is_empty();
@@ -155,6 +159,21 @@ pub fn of_service(reader: &Reader<'_>, service: &ObjectRef) -> Option<Problem> {
         };
         Some(Problem::new("NoExternalAddress", service, &message, remedy))
     })
+}
+
+/// Nodes have waited before they reported it, so it needs no grace.
+fn of_pool_address(service: &ObjectRef, tree: &Tree) -> Option<Problem> {
+    let found = condition(tree, servicelb::PROBLEM_CONDITION)?;
+    let remedy = match found.text("reason") {
+        servicelb::ADDRESS_IN_USE => {
+            "Give that machine another address, or take the address out of `--servicelb-pool`."
+        }
+        servicelb::POOL_MISSING => {
+            "Start all servers with the same `--servicelb-pool`, or give the Service another pool."
+        }
+        _ => "Give `--servicelb-pool` unused addresses of the nodes' network, or let a node of that network serve it.",
+    };
+    Some(Problem::new(found.text("reason"), service, found.text("message"), remedy))
 }
 
 fn whole<'a>(service: &'a ObjectRef, tree: &'a Tree) -> Front<'a> {

@@ -312,6 +312,7 @@ fn remove_links_and_routes(names: &KernelNames, data_dir: &Path) -> Result<()> {
         if neighbours::has_other_instance(&names.bridge) {
             return Ok(());
         }
+        skiff_network::lb::remove_leftovers(&links).await?;
         for known in links.routes().await?.iter().filter(|known| known.is_ours) {
             links.remove_route(&known.route).await?;
         }

@@ -184,7 +184,7 @@ async fn start(root: &Scope, config: ServerConfig, is_drill: bool, clock: ClockR
     }
     components::start_upkeep(&server)?;
     components::start_clients(root, &mut stages, &server)?;
-    server_addresses::hold_vip(&stages.next(root, "virtual IP"), &server.config, server.api.store.clone());
+    server_addresses::hold_vip(&stages.next(root, "virtual IP"), &server, server.client.clone());
     Ok((stages, server.api))
 }
 

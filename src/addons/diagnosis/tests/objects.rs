@@ -213,3 +213,10 @@ fn a_job_that_runs_far_longer_than_the_earlier_ones_holds_up_its_cron_job() {
     assert_eq!(with(20), "JobRunsLong c>j");
     assert_eq!(with(300), "");
 }
+
+#[test]
+fn a_pool_address_that_does_not_work_is_a_problem_at_once() {
+    let condition = json!({"type": "skiff.io/AddressProblem", "status": "True", "reason": "PoolMissing"});
+    let service = object(&SERVICE, "s", json!({"status": {"conditions": [condition]}}));
+    assert_eq!(found(&everything(&[service]), 0), "PoolMissing s");
+}

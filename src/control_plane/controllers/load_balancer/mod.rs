@@ -5,6 +5,7 @@
 
 mod nodes;
 pub mod pools;
+mod problems;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -13,13 +14,14 @@ use std::net::IpAddr;
 
 use self::nodes::NodeAllocator;
 use self::pools::{PoolAllocator, PoolRange};
+use self::problems::{NodeReports, Problem};
 use crate::runtime::{Controller, Plan, Wake};
 use crate::shared::conditions::{Conditions, condition};
 use skiff_client::{Change, EventType, Indexer, ObjectView, Snapshot};
 use skiff_object::kind::{ENDPOINT_SLICE, NODE, SERVICE};
 use skiff_object::tree::json;
 use skiff_object::view::servicelb::{
-    self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, NODES_POOL, OTHER_CONTROLLER, POOL_ANNOTATION,
+    self, ADDRESS_POOL, CLASS, CONDITION, NODE_ADDRESSES, OBSTACLES_ANNOTATION, OTHER_CONTROLLER, PROBLEM_CONDITION,
 };
 use skiff_object::view::{Node, Pod, Service};
 use skiff_object::{Key, ObjectRef, Tree, TreePath, View};
@@ -68,7 +70,8 @@ fn on_service(_: &Snapshot, change: &Change) -> Vec<Key> {
 
 fn on_node(_: &Snapshot, change: &Change) -> Vec<Key> {
     let read = |node: &Option<ObjectRef>| Some(nodes::Candidate::of(&ObjectView::<Node>::new(node.as_ref()?)?));
-    wake_if(read(&change.before) != read(&change.after))
+    let report = |node: &Option<ObjectRef>| node.as_ref()?.meta().annotation(OBSTACLES_ANNOTATION).map(str::to_owned);
+    wake_if(read(&change.before) != read(&change.after) || report(&change.before) != report(&change.after))
 }
 
 fn on_slice(snap: &Snapshot, change: &Change) -> Vec<Key> {
@@ -113,6 +116,7 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
     let mut nodes = NodeAllocator::new(snap, &config);
     let reserved = nodes.addresses().chain(config.control_plane_vips.iter().copied()).collect();
     let mut pools = PoolAllocator::new(&config.pools, &services, reserved);
+    let reports = NodeReports::of(snap);
     let foreign =
         services.iter().find(|it| is_eligible(it) && is_foreign(it) && !it.status.load_balancer.ingress.is_empty());
     for service in &services {
@@ -131,18 +135,19 @@ fn reconcile(snap: &Snapshot, _: &Key, plan: &mut Plan) {
             plan.event(service, EventType::Normal, OTHER_CONTROLLER, message);
         } else {
             match pools.assign(service) {
-                Some(Ok(ips)) => publish(snap, service, ADDRESS_POOL, Ok(ips), plan),
+                Some(Ok(ips)) => {
+                    let problem = reports.problem(snap, service, &ips);
+                    publish(snap, service, ADDRESS_POOL, Ok(ips), problem, plan);
+                }
                 // The status is the only record of the address, and a missing flag is no order to erase that.
                 _ if pools.lacks_pool_of(service) => {
-                    let message = format!(
-                        "The Service keeps its address, although the leading server's --servicelb-pool lacks it. For \
-                         the addresses of the nodes, set the annotation {POOL_ANNOTATION}={NODES_POOL}"
-                    );
-                    plan.event(service, EventType::Warning, "PoolMissing", message);
+                    let kept = servicelb::addresses(service);
+                    let problem = Problem::pool_missing(&kept);
+                    publish(snap, service, ADDRESS_POOL, Ok(kept), Some(problem), plan);
                 }
-                Some(pending) => publish(snap, service, ADDRESS_POOL, pending, plan),
+                Some(pending) => publish(snap, service, ADDRESS_POOL, pending, None, plan),
                 None if is_new && nodes.addresses().next().is_none() => (),
-                None => publish(snap, service, NODE_ADDRESSES, nodes.assign(service), plan),
+                None => publish(snap, service, NODE_ADDRESSES, nodes.assign(service), None, plan),
             }
         }
     }
@@ -153,6 +158,7 @@ fn publish(
     service: &ObjectView<Service>,
     source: &str,
     assigned: Result<Vec<IpAddr>, Pending>,
+    problem: Option<Problem>,
     plan: &mut Plan,
 ) {
     let mark = match &assigned {
@@ -161,11 +167,22 @@ fn publish(
     };
     let mut conditions = Conditions::of(&service.status.conditions);
     let has_message = conditions.get(CONDITION).is_some_and(|old| old.message == mark.message);
-    if has_message && servicelb::state(service) == Some(&mark.reason) {
+    let has_mark = has_message && servicelb::state(service) == Some(&mark.reason);
+    let has_problem = Problem::in_conditions(&conditions) == problem;
+    if has_mark && has_problem {
         return;
     }
+
     conditions.set_in_place(mark);
+    match &problem {
+        Some(it) => conditions.set_in_place(condition(PROBLEM_CONDITION, "True", &it.reason, &it.message, snap.now())),
+        None => conditions.remove(PROBLEM_CONDITION),
+    }
     write(service, Some(assigned.as_deref().unwrap_or_default()), &conditions, plan);
+
+    if let Some(problem) = problem {
+        return plan.event(service, EventType::Warning, &problem.reason, problem.message);
+    }
     let of_nodes = assigned.as_deref().ok().filter(|_| source == NODE_ADDRESSES);
     if let Some(message) = of_nodes.and_then(|ips| request::ignored(service, ips)) {
         plan.event(service, EventType::Warning, "RequestIgnored", message);
@@ -182,6 +199,7 @@ fn hand_over(snap: &Snapshot, service: &ObjectView<Service>, plan: &mut Plan) {
     if conditions.get(CONDITION).is_some_and(|mark| mark.reason != OTHER_CONTROLLER) {
         let message = "Another controller changed the addresses. Remove them and this condition to use servicelb again";
         conditions.set_in_place(condition(CONDITION, "False", OTHER_CONTROLLER, message, snap.now()));
+        conditions.remove(PROBLEM_CONDITION);
         write(service, None, &conditions, plan);
     }
 }
@@ -191,6 +209,7 @@ fn release(service: &ObjectView<Service>, plan: &mut Plan) {
     let Some(state) = servicelb::state(service) else { return };
     let mut conditions = Conditions::of(&service.status.conditions);
     conditions.remove(CONDITION);
+    conditions.remove(PROBLEM_CONDITION);
     write(service, (state != OTHER_CONTROLLER).then_some(&[]), &conditions, plan);
 }
 

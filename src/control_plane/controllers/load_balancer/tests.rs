@@ -6,6 +6,7 @@ use super::*;
 use crate::runtime::Settings;
 use crate::runtime::plan::Step;
 use crate::testing::snapshot;
+use skiff_object::view::servicelb::POOL_ANNOTATION;
 
 /// Node `nN` at 192.0.2.N.
 fn node(number: u8, marks: &str) -> String {
@@ -59,9 +60,52 @@ fn ready_nodes_are_used_and_external_addresses_preferred() {
 #[test]
 fn a_pool_address_outlasts_the_flag_until_the_service_asks_for_nodes() {
     let pooled = assigned(ADDRESS_POOL, "192.0.2.201");
-    check(Some(""), &[node(1, ""), service("web", 80, &pooled)], &[]);
+    check(Some(""), &[node(1, ""), service("web", 80, &pooled)], &["web AddressPool PoolMissing 192.0.2.201"]);
     let moved = format!(r#"{pooled} metadata.annotations={{"{POOL_ANNOTATION}":"nodes"}}"#);
     check(Some(""), &[node(1, ""), service("web", 80, &moved)], &["web NodeAddresses 192.0.2.1"]);
+}
+
+const POOL: Option<&str> = Some("192.0.2.200-192.0.2.209");
+
+/// A node that reports this JSON as its obstacle to 192.0.2.201.
+fn node_with_obstacle(number: u8, obstacle: &str) -> String {
+    node(
+        number,
+        &format!("metadata.annotations={}", json!({OBSTACLES_ANNOTATION: format!(r#"{{"192.0.2.201":{obstacle}}}"#)})),
+    )
+}
+
+#[test]
+fn an_address_is_reported_if_no_ready_node_can_hold_it() {
+    let web = || service("web", 80, &assigned(ADDRESS_POOL, "192.0.2.201"));
+    let elsewhere = || node_with_obstacle(1, r#""NoInterface""#);
+    let reported = ["web AddressPool AddressNotHeld 192.0.2.201"];
+
+    check(POOL, &[elsewhere(), node(2, ""), web()], &[]);
+    check(POOL, &[elsewhere(), node(2, "status.conditions=[]"), web()], &reported);
+    check(POOL, &[node(2, &format!("labels={}:true", servicelb::EXCLUDE_LABEL)), web()], &reported);
+}
+
+#[test]
+fn one_node_suffices_to_report_an_address_as_in_use() {
+    let web = service("web", 80, &assigned(ADDRESS_POOL, "192.0.2.201"));
+    let witness = node_with_obstacle(1, r#"{"InUse":"02:00:00:00:00:01"}"#);
+    check(POOL, &[witness, node(2, ""), web], &["web AddressPool AddressInUse 192.0.2.201"]);
+}
+
+#[test]
+fn the_condition_of_a_problem_ends_with_the_problem() {
+    let mark = json!({"type": CONDITION, "status": "True", "reason": ADDRESS_POOL, "message": "192.0.2.201"});
+    let problem = json!({"type": PROBLEM_CONDITION, "status": "True", "reason": "AddressInUse"});
+    let web = || {
+        service(
+            "web",
+            80,
+            &format!("{} status.conditions={}", ingress("192.0.2.201"), json!([mark.clone(), problem.clone()])),
+        )
+    };
+    check(POOL, &[node(1, ""), web()], &["web AddressPool 192.0.2.201"]);
+    check(None, &[node(1, ""), web()], &["web"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A server starts once without --servicelb-pool and then with it again. Each Service has the address that it had before.
+# A server starts once without --servicelb-pool and then with it again. Each Service has the address that it had before,
+# and `skiff status` names the missing pool meanwhile.
 . "$CHECKS/lib.sh"
 pool=198.18.0.200-198.18.0.209
 up 1 --servicelb-pool $pool
@@ -13,5 +14,8 @@ restart() { lab stop $L 1; lab start $L 1 server --write-kubeconfig $D/kc --toke
 
 # A server that refuses to start without the flag is right too.
 restart; within 10 k get --raw /readyz && sleep 4; without=$(addresses)
+says_so() { on 1 skiff status --data-dir $D/1 | grep 'servicelb-pool lacks'; }
+! alive || within 30 says_so || wrong "the status does not name the missing pool"
 restart --servicelb-pool $pool; within 30 k get --raw /readyz || broken "the server does not start"
+within 30 '! says_so' || wrong "the status still names a missing pool"
 sleep 4; [ "$(addresses)" = "$before" ]; verdict $? "before: $before; without the flag: $without; with it again: $(addresses)"
