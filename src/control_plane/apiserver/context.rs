@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Request};
+use futures_util::future::BoxFuture;
 use http::header::{self, HeaderMap};
 use http::request::Parts;
 use http::{Method, Uri};
@@ -23,6 +24,7 @@ use super::authn::ANONYMOUS;
 use super::authz::is_node;
 use super::costly::party;
 use super::flow::Seat;
+use super::layers::revocation::Credential;
 use super::negotiate;
 use super::request::RequestLine;
 
@@ -55,6 +57,8 @@ pub struct RequestState {
     /// Arrival time, relative to process start.
     pub received: Duration,
     user: OnceLock<Arc<User>>,
+    /// Only of long-running requests.
+    credential: OnceLock<Arc<Credential>>,
     seat: Mutex<Option<Seat>>,
 }
 
@@ -62,7 +66,14 @@ impl RequestState {
     pub fn new(request: &Request, peer: Arc<Peer>, received: Duration) -> Arc<Self> {
         let uri = request.uri();
         let line = RequestLine::read(request.method().as_str(), uri.path(), uri.query().unwrap_or_default());
-        Arc::new(Self { line, peer, received, user: OnceLock::new(), seat: Mutex::default() })
+        Arc::new(Self {
+            line,
+            peer,
+            received,
+            user: OnceLock::new(),
+            credential: OnceLock::new(),
+            seat: Mutex::default(),
+        })
     }
 
     /// The request's user, or an empty one before authentication.
@@ -72,6 +83,14 @@ impl RequestState {
 
     pub fn set_user(&self, user: Arc<User>) {
         let _ = self.user.set(user);
+    }
+
+    pub(crate) fn credential(&self) -> Option<Arc<Credential>> {
+        self.credential.get().cloned()
+    }
+
+    pub(crate) fn set_credential(&self, credential: Credential) {
+        let _ = self.credential.set(Arc::new(credential));
     }
 
     pub fn set_seat(&self, seat: Seat) {
@@ -89,6 +108,13 @@ pub struct RequestContext {
     seat: Mutex<Option<Seat>>,
     /// The connection, if the client requested a protocol upgrade.
     pub upgrade: Option<OnUpgrade>,
+}
+
+/// A connection that is about to switch protocols.
+pub(crate) struct Upgrade {
+    pub connection: OnUpgrade,
+    /// Returns when the request's credential has ended. The connection must then be closed.
+    pub revoked: BoxFuture<'static, ()>,
 }
 
 impl<S: Sync> FromRequestParts<S> for RequestContext {
@@ -122,6 +148,15 @@ impl RequestContext {
             upgrade: parts.extensions.remove(),
             progress,
         }
+    }
+
+    pub(crate) fn take_upgrade(&mut self) -> Option<Upgrade> {
+        let connection = self.upgrade.take()?;
+        let revoked: BoxFuture<'static, ()> = match self.credential() {
+            Some(credential) => credential.ended(),
+            None => Box::pin(std::future::pending()),
+        };
+        Some(Upgrade { connection, revoked })
     }
 
     /// The flow control seat, to keep it after the response has started, or to give it up early.

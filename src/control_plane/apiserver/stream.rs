@@ -98,7 +98,7 @@ pub fn watch(api: &Arc<Api>, mut context: RequestContext, resource: Arc<Resource
     });
     // A silent watch would keep its client from looking for a server that has news.
     let no_quorum = rarely(api.store.until_quorum_is(false));
-    if let Some(client) = context.upgrade.take().filter(|_| websocket::is_upgrade(&context.headers)) {
+    if let Some(client) = context.take_upgrade().filter(|_| websocket::is_upgrade(&context.headers)) {
         let messages = Messages { events: frames.take_until(no_quorum).boxed(), encoding: format.encoding };
         return watch_socket::accept(api, &context.headers, client, messages);
     }

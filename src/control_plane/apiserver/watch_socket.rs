@@ -5,7 +5,6 @@ use futures_util::stream::BoxStream;
 use futures_util::{SinkExt, StreamExt};
 use http::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, Response, StatusCode};
-use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::WebSocketStream;
@@ -14,6 +13,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::answer::Answer;
 use crate::body;
+use crate::context::Upgrade;
 use crate::pipeline::Api;
 use skiff_object::{Encoding, Status};
 use skiff_transport::websocket;
@@ -28,8 +28,9 @@ pub struct Messages {
 }
 
 /// Completes the handshake, then sends the events.
-pub fn accept(api: &Api, asked: &HeaderMap, client: OnUpgrade, messages: Messages) -> Result<Answer, Status> {
+pub fn accept(api: &Api, asked: &HeaderMap, client: Upgrade, messages: Messages) -> Result<Answer, Status> {
     let answer = handshake(asked)?;
+    let Upgrade { connection: client, revoked } = client;
     let scope = api.scope.clone();
     let record = crate::audit::current();
     #[expect(clippy::disallowed_methods, reason = "one stream")]
@@ -42,6 +43,7 @@ pub fn accept(api: &Api, asked: &HeaderMap, client: OnUpgrade, messages: Message
         };
         tokio::select! {
             () = work => (),
+            () = revoked => (),
             () = scope.stopping() => (),
         }
     });

@@ -27,7 +27,7 @@ pub async fn serve(api: &Arc<Api>, remote: &Remote, mut context: RequestContext,
         Ok(peer) => peer,
         Err(why) => return unreachable(why),
     };
-    let upgrade = context.upgrade.take();
+    let upgrade = context.take_upgrade();
     let seat = context.take_seat();
     let is_upgrade = upgrade.is_some() && context.headers.contains_key(header::UPGRADE);
     let mut request = Request::new(Bytes::new());

@@ -307,6 +307,11 @@ impl Authn {
     }
 }
 
+/// Whether the request has a bearer token, also in a WebSocket's list of protocols.
+pub(crate) fn has_bearer(headers: &HeaderMap) -> bool {
+    matches!(bearer(headers), Ok(Some(_)))
+}
+
 fn unauthorized(why: Refused) -> Status {
     tracing::debug!(%why, "authentication failed");
     Status::new(Reason::Unauthorized, "Unauthorized")

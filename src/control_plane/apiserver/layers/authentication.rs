@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 
+use super::revocation::Credential;
 use crate::audit;
 use crate::authn::{self, impersonate};
 use crate::context::RequestState;
@@ -13,13 +14,13 @@ use crate::route::{ask, is_long};
 use skiff_object::{Status, User};
 
 /// Rejects unauthenticated requests and hides the credentials from inner layers.
-pub async fn layer(api: &Api, progress: &RequestState, headers: &mut HeaderMap) -> Result<(), Status> {
+pub async fn layer(api: &Arc<Api>, progress: &RequestState, headers: &mut HeaderMap) -> Result<(), Status> {
     progress.set_user(identify(api, progress, headers).await?);
     authn::remove_credentials(headers);
     Ok(())
 }
 
-async fn identify(api: &Api, progress: &RequestState, headers: &HeaderMap) -> Result<Arc<User>, Status> {
+async fn identify(api: &Arc<Api>, progress: &RequestState, headers: &HeaderMap) -> Result<Arc<User>, Status> {
     let RequestState { line, peer, received, .. } = progress;
     let user = api.authn.recognize(headers, &peer.certificates, &line.path).await;
     begin_audit(api, progress, headers, user.as_deref()).await?;
@@ -30,6 +31,11 @@ async fn identify(api: &Api, progress: &RequestState, headers: &HeaderMap) -> Re
     let user = user?;
     peer.identify(&user);
     api.metrics.authenticated.with(&[known_name(&user.name)]).add(1);
+    if is_long(line)
+        && let Some(credential) = Credential::of(api, progress, headers, &user.name)
+    {
+        progress.set_credential(credential);
+    }
     impersonate(&api.authz, &user, &ask(&user, line), headers)
 }
 

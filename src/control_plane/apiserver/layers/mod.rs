@@ -12,6 +12,7 @@ pub mod metrics;
 mod priority;
 mod quorum;
 pub mod request_id;
+pub mod revocation;
 pub mod timeout;
 
 use std::pin::pin;
@@ -61,7 +62,7 @@ impl<'a> Observer<'a> {
 
 /// The layers of requests with the credentials of a user.
 pub async fn guard<F: Future<Output = Answer>>(
-    api: &Api,
+    api: &Arc<Api>,
     progress: &RequestState,
     mut request: Request,
     handler: impl FnOnce(Request) -> F,
@@ -86,5 +87,5 @@ pub async fn guard<F: Future<Output = Answer>>(
         }
     });
     let seated = pin!(priority::layer(api, progress, current));
-    timeout::layer(api, progress, seated).await
+    timeout::layer(api, progress, seated).await.map(|answer| revocation::layer(progress, answer))
 }

@@ -75,7 +75,7 @@ pub async fn serve(
     mut context: RequestContext,
     body: Body,
 ) -> Result<Answer, Status> {
-    let upgrade = context.upgrade.take();
+    let upgrade = context.take_upgrade();
     let seat = context.take_seat();
     let context = &context;
     create::check(api, connect, context).await?;

@@ -11,7 +11,6 @@ use futures_util::stream::{self, BoxStream};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -19,6 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::answer::Answer;
 use crate::body;
+use crate::context::Upgrade;
 use crate::flow::Seat;
 use crate::pipeline::Api;
 use crate::watch_socket::send_all;
@@ -33,7 +33,7 @@ pub fn send(
     api: &Arc<Api>,
     asked: &HeaderMap,
     response: Response<Incoming>,
-    client: OnUpgrade,
+    client: Upgrade,
     seat: Option<Seat>,
 ) -> Result<Answer, Status> {
     let protocol = websocket::select_protocol(asked, &[BINARY, BASE64_TEXT]);
@@ -42,6 +42,7 @@ pub fn send(
     }
     let headers = websocket::accept(asked, protocol);
     let headers = headers.ok_or_else(|| Status::bad_request("Sec-WebSocket-Key is missing"))?;
+    let Upgrade { connection: client, revoked } = client;
     let (scope, record) = (api.scope.clone(), crate::audit::current());
     #[expect(clippy::disallowed_methods, reason = "one stream")]
     api.scope.spawn("messages", async move {
@@ -53,6 +54,7 @@ pub fn send(
         };
         tokio::select! {
             () = work => (),
+            () = revoked => (),
             () = scope.stopping() => (),
         }
     });

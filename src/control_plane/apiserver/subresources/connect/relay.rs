@@ -8,14 +8,13 @@ use http::Response;
 use http::header::{self, HeaderValue};
 use http_body_util::BodyStream;
 use hyper::body::Incoming;
-use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use super::html::{LinkMapping, PageRewriter};
 use super::{Location, strip};
 use crate::answer::Answer;
 use crate::body::BoxError;
-use crate::context::RequestContext;
+use crate::context::{RequestContext, Upgrade};
 use crate::flow::Seat;
 use crate::pipeline::Api;
 use skiff_object::Status;
@@ -85,10 +84,11 @@ pub fn pass(response: Response<Incoming>, place: Option<LinkMapping>, seat: Opti
 pub fn join(
     api: &Arc<Api>,
     mut response: Response<Incoming>,
-    client: Option<OnUpgrade>,
+    client: Option<Upgrade>,
     seat: Option<Seat>,
 ) -> Result<Answer, Status> {
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
+    let Upgrade { connection: client, revoked } = client;
     let server = hyper::upgrade::on(&mut response);
     let (scope, record) = (api.scope.clone(), crate::audit::current());
     #[expect(clippy::disallowed_methods, reason = "one stream")]
@@ -104,6 +104,7 @@ pub fn join(
             done = work => if let Err(error) = done {
                 tracing::debug!(%error, "cannot switch protocols");
             },
+            () = revoked => (),
             () = scope.stopping() => (),
         }
     });
