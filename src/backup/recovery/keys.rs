@@ -2,6 +2,7 @@
 //!
 //! Keys that a KMS plugin encrypted stay encrypted: the key file has them in no other form.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,14 +15,16 @@ use serde::{Deserialize, Serialize};
 use super::lineage::Lineage;
 use skiff_backup::{KeyError, KeySource};
 use skiff_base::service::Scope;
+use skiff_cluster::join::token_record;
 use skiff_cluster::join::tokens::JoinTokens;
 use skiff_config::file::Settings;
 use skiff_config::{ServerConfig, restored};
+use skiff_object::Key;
 use skiff_security::encryption::Keyring;
-use skiff_security::join::{self, JoinToken};
+use skiff_security::join;
 use skiff_security::pki::{Pki, SharedFiles};
 use skiff_security::{rotation, sealed};
-use skiff_store::State;
+use skiff_store::{PendingReset, State};
 
 /// The identity of a cluster.
 #[derive(Serialize, Deserialize)]
@@ -32,6 +35,9 @@ pub struct ClusterKeys {
     /// The CAs for the next start, during a rotation. Other machines may use them already.
     pub staged: Option<SharedFiles>,
     pub agent_token: Option<String>,
+    /// The records with the present and the retired tokens, by name. Earlier versions left them among the objects.
+    #[serde(default)]
+    token_records: BTreeMap<String, String>,
     /// The key file of encryption at rest.
     pub encryption_keys: String,
     /// The EncryptionConfiguration.
@@ -50,6 +56,20 @@ pub struct SealedKeys {
     pub lineage: Option<Lineage>,
     /// In base64.
     sealed: String,
+}
+
+impl ClusterKeys {
+    /// Adds the records of the tokens to a restored state, except those among `kept` that the present state has.
+    pub fn restore_token_records(&self, pending: &mut PendingReset, kept: &[Key]) -> Result<()> {
+        for key in token_record::keys() {
+            let is_kept = kept.contains(&key) && pending.existing().is_some_and(|state| state.get(&key).is_some());
+            if let Some(text) = self.token_records.get(key.name()).filter(|_| !is_kept) {
+                let payload = token_record::payload(&key, text)?;
+                pending.add(key, payload);
+            }
+        }
+        Ok(())
+    }
 }
 
 impl SealedKeys {
@@ -88,11 +108,12 @@ impl ServerKeys {
         })
     }
 
-    async fn seal(&self, lineage: Option<Lineage>) -> Result<Vec<u8>> {
+    async fn seal(&self, lineage: Option<Lineage>, token_records: BTreeMap<String, String>) -> Result<Vec<u8>> {
         let keys = ClusterKeys {
             files: self.files.clone(),
             staged: rotation::staged(&self.tls_dir)?,
-            agent_token: self.tokens.agent.as_ref().map(JoinToken::reveal),
+            agent_token: self.tokens.agent.reveal(),
+            token_records,
             encryption_keys: self.keyring.text(),
             encryption_config: self.keyring.config_text(),
             settings: self.settings.clone(),
@@ -108,18 +129,25 @@ impl ServerKeys {
 
 impl KeySource for ServerKeys {
     fn sealed(&self) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
-        Box::pin(async { self.seal(None).await.map_err(KeyError::from) })
+        Box::pin(async { self.seal(None, BTreeMap::new()).await.map_err(KeyError::from) })
     }
 
     fn sealed_for(&self, state: &State) -> BoxFuture<'_, Result<Vec<u8>, KeyError>> {
         let lineage = Lineage::of(state);
-        Box::pin(async move { self.seal(lineage).await.map_err(KeyError::from) })
+        let record = |key: Key| Some((key.name().to_owned(), token_record::sealed_text(state.get(&key)?)));
+        let records = token_record::keys().into_iter().filter_map(record).collect();
+        Box::pin(async move { self.seal(lineage, records).await.map_err(KeyError::from) })
+    }
+
+    fn sealed_objects(&self) -> Vec<Key> {
+        token_record::keys()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use skiff_security::join::JoinToken;
 
     #[tokio::test]
     async fn keys_that_are_sealed_without_a_state_open_with_the_token_and_have_no_lineage() {

@@ -18,7 +18,7 @@ use skiff_base::fs;
 use skiff_base::rand::{self, SystemRand};
 use skiff_base::seal::SealRef;
 use skiff_client::identity::Identity;
-use skiff_cluster::join::tokens;
+use skiff_cluster::join::token_record;
 use skiff_cluster::{datastore, encryption};
 use skiff_config::{EncryptionConfig, restored, snapshots};
 use skiff_object::Timestamp;
@@ -137,8 +137,11 @@ pub async fn replace_state(
     let (kept, mut note) = match (&snapshot.keys, choice) {
         (Keys::Open(keys), Choice::TakeKeys) => (Vec::new(), take_keys(source, keys)?),
         // A token that was retired after the snapshot stays retired.
-        _ => (vec![tokens::key()], note_on_kept_keys(authorities).to_owned()),
+        _ => (token_record::keys(), note_on_kept_keys(authorities).to_owned()),
     };
+    if let Some(keys) = snapshot.keys.cluster() {
+        keys.restore_token_records(&mut pending, &kept)?;
+    }
     if let Some(path) = rules_file {
         let mut settings = restored::read(&source.data_dir)?;
         settings.insert("encryption-provider-config".into(), vec![path.to_string_lossy().into_owned()]);

@@ -68,6 +68,11 @@ pub trait KeySource: Send + Sync {
     fn sealed_for(&self, _state: &State) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, KeyError>> + Send + '_>> {
         self.sealed()
     }
+
+    /// The objects that [`KeySource::sealed_for`] encrypts with the keys. The snapshot must not have them otherwise.
+    fn sealed_objects(&self) -> Vec<skiff_object::Key> {
+        Vec::new()
+    }
 }
 
 pub type KeyError = Box<dyn std::error::Error + Send + Sync>;
@@ -186,6 +191,7 @@ impl Backup {
         // First, so that a crash leaves no file that nobody would delete.
         ledger.add(prefix, name.file());
         ledger.write(&self.config.ledger);
+        let export = export.without(&self.keys.sealed_objects());
         let revision = export.write(path.clone(), self.config.compress, keys).await?.0;
 
         let bytes = std::fs::metadata(&path).map_or(0, |data| data.len());

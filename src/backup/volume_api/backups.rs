@@ -27,7 +27,12 @@ pub const HELD: &str = "volume.skiff.io/held-by";
 /// Annotation of a PersistentVolume: its [`BackupState`].
 pub const BACKUP_STATE: &str = "volume.skiff.io/backup-state";
 
+const GENERATION: &str = ".key-";
+
 /// The restic repository of one claim. As text, `CLUSTER/NAMESPACE/CLAIM_UID`, which is safe in paths and URLs.
+///
+/// After a rotation of the token, the claim's backups go to a further repository, `CLAIM_UID.key-GENERATION`. Version
+/// 0.4 reads that as a UID, so its nodes can use the repository.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RepositoryId {
@@ -35,6 +40,8 @@ pub struct RepositoryId {
     namespace: String,
     claim: String,
     claim_uid: String,
+    /// Empty for the claim's first repository.
+    generation: String,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -212,6 +219,23 @@ impl RepositoryId {
     pub fn claim_uid(&self) -> &str {
         &self.claim_uid
     }
+
+    /// Names the key of the repository. Empty for the claim's first repository.
+    pub fn generation(&self) -> &str {
+        &self.generation
+    }
+
+    /// The claim's first repository, which also stands for all of them.
+    #[must_use]
+    pub fn first(&self) -> Self {
+        Self { generation: String::new(), ..self.clone() }
+    }
+
+    /// The claim's repository for the key with this fingerprint.
+    #[must_use]
+    pub fn with_key(&self, fingerprint: [u8; 4]) -> Self {
+        Self { generation: format!("{:08x}", u32::from_be_bytes(fingerprint)), ..self.clone() }
+    }
 }
 
 impl TryFrom<String> for RepositoryId {
@@ -222,11 +246,14 @@ impl TryFrom<String> for RepositoryId {
             let (cluster, rest) = text.split_once('/')?;
             let (namespace, rest) = rest.split_once('/')?;
             let (claim, uid) = rest.split_once('_')?;
-            [cluster, namespace, claim, uid].into_iter().all(is_plain_name).then(|| Self {
+            let is_plain = [cluster, namespace, claim, uid].into_iter().all(is_plain_name);
+            let (uid, generation) = uid.split_once(GENERATION).filter(|(_, it)| !it.is_empty()).unwrap_or((uid, ""));
+            is_plain.then(|| Self {
                 cluster: cluster.into(),
                 namespace: namespace.into(),
                 claim: claim.into(),
                 claim_uid: uid.into(),
+                generation: generation.into(),
             })
         };
         parse().ok_or(InvalidRepositoryId(text))
@@ -241,7 +268,8 @@ impl From<RepositoryId> for String {
 
 impl fmt::Display for RepositoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}_{}", self.cluster, self.namespace, self.claim, self.claim_uid)
+        write!(f, "{}/{}/{}_{}", self.cluster, self.namespace, self.claim, self.claim_uid)?;
+        if self.generation.is_empty() { Ok(()) } else { write!(f, "{GENERATION}{}", self.generation) }
     }
 }
 
@@ -270,6 +298,10 @@ mod tests {
     fn the_name_of_a_repository_cannot_leave_its_directory() {
         let parse = |text: &str| RepositoryId::try_from(text.to_owned());
         assert_eq!(parse("c1/shop/db.data_u-1").unwrap().to_string(), "c1/shop/db.data_u-1");
+
+        let later = parse("c1/shop/db_u1").unwrap().with_key([0, 1, 2, 255]);
+        assert_eq!(parse("c1/shop/db_u1.key-000102ff"), Ok(later.clone()));
+        assert_eq!(later.first().to_string(), "c1/shop/db_u1");
 
         for text in ["c1/../db_u1", "c1/shop/db_u1/..", "/shop/db_u1", "c1/shop/db", "c1/shop/db_u%2f"] {
             assert!(parse(text).is_err(), "{text}");

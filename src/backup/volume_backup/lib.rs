@@ -6,6 +6,7 @@
 mod activity;
 mod catalog;
 mod choice;
+mod generations;
 mod maintenance;
 mod metrics;
 pub mod pump;

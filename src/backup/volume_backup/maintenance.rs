@@ -447,8 +447,9 @@ impl Maintenance<'_> {
         memory.prune_due = memory.prune_due.map(|due| due.max(earliest));
 
         if memory.prune_due.is_some_and(|due| due <= self.ctx.cache.elapsed()) {
-            let repository = self.backups.open(id).await?;
-            repository.prune().await?;
+            for repository in self.backups.open_all(id).await? {
+                repository.prune().await?;
+            }
             memory.pruned = Some(self.ctx.cache.elapsed());
             memory.prune_due = None;
         }

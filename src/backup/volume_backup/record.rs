@@ -38,7 +38,9 @@ pub struct Record {
 impl Record {
     /// `None` for a status that this program cannot have written.
     pub fn read(object: &ObjectRef) -> Option<Self> {
-        let VolumeBackup { spec, status } = VolumeBackup::read(object).ok()?;
+        let VolumeBackup { spec, mut status } = VolumeBackup::read(object).ok()?;
+        // A claim's first repository stands for all of them.
+        status.repository = status.repository.as_ref().map(RepositoryId::first);
         Some(Self { object: object.clone(), spec, status, provenance: Provenance::of(object) })
     }
 
@@ -151,7 +153,7 @@ pub async fn write_status_and_provenance(
     status: &BackupStatus,
     provenance: Option<&Provenance>,
 ) -> Result<(), Status> {
-    let mut fields = serde_json::to_value(status).map_err(Status::internal)?;
+    let mut fields = serde_json::to_value(crate::generations::shown(ctx, status).await).map_err(Status::internal)?;
     fields["provenance"] = serde_json::to_value(provenance).map_err(Status::internal)?;
     if let Some(fields) = fields.as_object_mut() {
         fields.retain(|_, value| !value.is_null());

@@ -20,7 +20,7 @@ use skiff_volume_api::jobs::Access;
 pub struct Backups {
     pub(crate) config: VolumeBackupConfig,
     pub(crate) activity: Activity,
-    repositories: Arc<Repositories>,
+    pub(crate) repositories: Arc<Repositories>,
     cache_dir: PathBuf,
     /// One restic at a time creates or lists a repository. Only that of the maintenance runs beside it.
     short_commands: Mutex<()>,
@@ -69,7 +69,7 @@ impl Backups {
         Ok(ids.into_iter().collect())
     }
 
-    pub(crate) async fn open(&self, id: &RepositoryId) -> Result<Repository, RepositoryError> {
+    pub(crate) async fn open_one(&self, id: &RepositoryId) -> Result<Repository, RepositoryError> {
         let password = self.repositories.password(id).await.map_err(destination)?;
         Ok(Repository {
             id: id.clone(),
@@ -81,7 +81,7 @@ impl Backups {
     }
 
     pub(crate) async fn init(&self, id: &RepositoryId) -> Result<(), RepositoryError> {
-        let repository = self.open(id).await?;
+        let repository = self.open_current(id).await?;
         let _turn = self.short_commands.lock().await;
         Ok(repository.init().await?)
     }
@@ -89,11 +89,13 @@ impl Backups {
     pub(crate) async fn list(&self, id: &RepositoryId) -> Result<Listing, RepositoryError> {
         // restic skips a snapshot that it cannot read, which is not the same as one that is gone.
         let mut listing = Listing { ids: self.snapshot_ids(id).await?, ..Listing::default() };
-        let repository = self.open(id).await?;
+        let repositories = self.open_all(id).await?;
 
         let _turn = self.short_commands.lock().await;
-        for snapshot in repository.snapshots().await? {
-            listing.add_snapshot(&snapshot);
+        for repository in repositories {
+            for snapshot in repository.snapshots().await? {
+                listing.add_snapshot(&snapshot);
+            }
         }
         Ok(listing)
     }
@@ -107,6 +109,6 @@ impl Backups {
     }
 }
 
-fn destination(error: impl std::error::Error + 'static) -> RepositoryError {
+pub(crate) fn destination(error: impl std::error::Error + 'static) -> RepositoryError {
     RepositoryError::Destination(ErrorChain(&error).to_string())
 }

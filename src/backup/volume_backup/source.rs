@@ -79,6 +79,7 @@ pub async fn find_backup(ctx: &Context, claim: &Claim, name: &str) -> Result<Bac
     records.retain(|record| record.status.repository.as_ref() == Some(&repository));
 
     // After the restore of a snapshot, the objects lack the newest backups.
+    crate::generations::refuse_locked(ctx, backups, &repository).await?;
     let listing = listing_of(backups, &repository).await?;
     let evidence = Evidence { listing: &listing, records: &records, identity: &identity, now: ctx.cache.now() };
     let none = if listing.entries.is_empty() { FindError::NoBackup } else { FindError::OnlyByName };
@@ -139,7 +140,8 @@ pub async fn advance_restore(
     backup: &Backup,
 ) -> Result<JobState, Status> {
     let backups = ctx.backups.as_ref().ok_or_else(|| unavailable(FindError::NotConfigured))?;
-    let access = backups.access(node, &backup.repository, Rights::Read).await.map_err(unavailable)?;
+    let holder = backups.holder(&backup.repository, &backup.snapshot_id).await.map_err(unavailable)?;
+    let access = backups.access(node, &holder, Rights::Read).await.map_err(unavailable)?;
     if !backups.activity.admit(id, &backup.repository, Rights::Read, ctx.cache.elapsed()) {
         return Ok(JobState::Waiting);
     }

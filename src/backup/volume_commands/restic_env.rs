@@ -21,7 +21,7 @@ pub async fn run(flags: ResticEnvFlags) -> Result<()> {
         all.retain(|id| flags.namespace.as_ref().is_none_or(|name| name.0 == id.namespace()));
         return print(all.iter().map(|id| format!("{id}\n")).collect::<String>());
     };
-    let id = select(&all, wanted, flags.namespace.as_ref())?;
+    let selected = select(&all, wanted, flags.namespace.as_ref())?;
 
     let from = &flags.site.from;
     let token = match from.token()? {
@@ -30,12 +30,21 @@ pub async fn run(flags: ResticEnvFlags) -> Result<()> {
             fs::read_if_exists(&from.dir.data_dir.join("server/token"))?.context("set --token to the server token")?
         }
     };
+
+    // A claim has a further repository for each rotation of the token.
+    let mut generations = storage.generations(selected, token.trim()).await?;
+    generations.retain(|id| all.contains(id));
+    let id = if selected.to_string() == *wanted { selected } else { generations.last().unwrap_or(selected) };
+    for other in all.iter().filter(|other| other.first() == id.first() && *other != id) {
+        eprintln!("the claim also has backups in {other}");
+    }
+
     let password = storage.password(id, token.trim()).await?;
     let location = storage.location(id);
     print(format!("export RESTIC_REPOSITORY={}\nexport RESTIC_PASSWORD={}\n", quoted(&location), quoted(&password)))
 }
 
-/// `wanted` is a repository or a claim.
+/// `wanted` is a repository, or a claim of which any repository will do.
 fn select<'a>(all: &'a [RepositoryId], wanted: &str, namespace: Option<&DnsName>) -> Result<&'a RepositoryId> {
     if let Ok(id) = RepositoryId::try_from(wanted.to_owned()) {
         return all.iter().find(|other| **other == id).with_context(|| format!("there is no repository {id}"));
@@ -46,7 +55,7 @@ fn select<'a>(all: &'a [RepositoryId], wanted: &str, namespace: Option<&DnsName>
     let fitting: Vec<&RepositoryId> =
         all.iter().filter(|id| id.namespace() == claim.namespace && id.claim() == name).collect();
     match fitting[..] {
-        [id] => Ok(id),
+        [id, ..] if fitting.iter().all(|other| other.first() == id.first()) => Ok(id),
         [] => bail!("the claim {claim} has no repository; without an argument, this command lists all"),
         _ => {
             let names: Vec<String> = fitting.iter().map(ToString::to_string).collect();

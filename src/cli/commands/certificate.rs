@@ -14,13 +14,13 @@ use skiff_cluster::certificate::serve::{self, RotateCaRequest};
 use skiff_config::certificate::CertificateCommand;
 use skiff_config::flags::AdminFlags;
 use skiff_object::Timestamp;
-use skiff_security::pki::{AUTHORITIES, SharedFiles};
+use skiff_security::pki::{AUTHORITIES, SERVICE_KEY, SharedFiles};
 use skiff_security::{read_pem, rotation};
 
 const RESTART: &str = "Restart the servers one at a time, then the agents. Containers keep running. Save a snapshot \
                        afterwards: older ones contain the old CAs.";
-const FINISH: &str = "Then distribute the new kubeconfig and restart the pods that use the API. Old CAs with other keys are \
-                      trusted until `skiff certificate rotate-ca --finish`.";
+const FINISH: &str = "Then distribute the new kubeconfig and restart the pods that use the API. Old CAs with other keys, and the old \
+                      tokens of service accounts, are trusted until `skiff certificate rotate-ca --finish`.";
 
 const COLUMNS: &[(&str, fn(&Row) -> String)] = &[
     ("NAME", |row| row.name.clone()),
@@ -88,16 +88,12 @@ async fn send(flags: &AdminFlags, path: &str, request: &impl Serialize, action: 
 }
 
 fn read_authorities(dir: &Path) -> Result<SharedFiles> {
-    ensure!(
-        !dir.join("service.key").exists(),
-        "--path {} has a service.key, which this command does not replace: move it away",
-        dir.display()
-    );
-
     let mut files = SharedFiles::new();
     for name in AUTHORITIES.iter().flat_map(|name| [format!("{name}.crt"), format!("{name}.key")]) {
         files.extend(read_pem(&dir.join(&name))?.map(|pem| (name, pem)));
     }
     ensure!(!files.is_empty(), "--path {} has no .crt and .key files of {}", dir.display(), AUTHORITIES.join(", "));
+
+    files.extend(read_pem(&dir.join(SERVICE_KEY))?.map(|pem| (SERVICE_KEY.to_owned(), pem)));
     Ok(files)
 }

@@ -7,6 +7,7 @@ mod acme;
 mod ask;
 mod backups;
 mod bundle;
+mod credentials;
 mod explain;
 mod machine;
 mod observe;

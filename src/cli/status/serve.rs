@@ -129,6 +129,7 @@ impl StatusServer {
         let address = member.map_or_else(|| self.address.clone(), |member| member.address);
         report.api = ApiState { url: format!("https://{address}"), reachable: true };
         report.add(self.own_problems());
+        report.add(super::credentials::problems(self.cluster()));
         for ip in &self.virtual_ips {
             report.add(skiff_network::lb::obstacle(*ip).await.map(|why| problems::of_virtual_ip(*ip, why)));
         }

@@ -27,14 +27,19 @@ const SHARED: &[&str] = &[
     "client-ca.key",
     "request-header-ca.crt",
     "request-header-ca.key",
-    "service.key",
+    SERVICE_KEY,
 ];
 
 /// Hashes of the server CA's earlier files, which existing join tokens contain. Exists after a rotation of the CAs.
 pub const FORMER_HASHES: &str = "server-ca.former";
-/// Encrypts the join token in the store. Until the first rotation of the CAs, the server CA's key does.
+/// Encrypts the join tokens in the store: the server CA's key, but during a rotation still the old one. Exists after the
+/// first rotation of the CAs.
 pub(super) const SEALING_KEY: &str = "join-token.key";
-const SHARED_IF_PRESENT: [&str; 2] = [FORMER_HASHES, SEALING_KEY];
+/// The keys that [`SEALING_KEY`] had before, as a list in JSON with the newest first. They only decrypt.
+pub(super) const FORMER_SEALING_KEYS: &str = "join-token.former";
+const SHARED_IF_PRESENT: [&str; 3] = [FORMER_HASHES, SEALING_KEY, FORMER_SEALING_KEYS];
+/// Signs and verifies the tokens of service accounts.
+pub const SERVICE_KEY: &str = "service.key";
 
 /// File names of the certificate authorities, without the extension.
 pub const AUTHORITIES: [&str; 3] = ["server-ca", "client-ca", "request-header-ca"];
@@ -82,7 +87,7 @@ impl Pki {
         let leaf = |authority: &Arc<Authority>, name: &'static str, subject: Subject| {
             ManagedCertificate::open(authority, folder, name, subject, now_secs)
         };
-        Ok(Self {
+        let pki = Self {
             serving: leaf(&server_ca, "serving-kube-apiserver", Subject::server("kube-apiserver", sans))?,
             admin: leaf(&client_ca, "client-admin", Subject::client("system:admin", "system:masters"))?,
             kubelet_client: leaf(
@@ -92,13 +97,19 @@ impl Pki {
             )?,
             proxy_client: leaf(&request_header_ca, "client-auth-proxy", Subject::client("system:auth-proxy", ""))?,
             server_client: leaf(&client_ca, "client-skiff-server", Subject::client(SERVER_USER, ""))?,
-            token_key: Arc::new(TokenKey::open(&at("service.key"))?),
+            token_key: Arc::new(TokenKey::open(&at(SERVICE_KEY))?),
             server_ca,
             client_ca,
             request_header_ca,
             kubelet: OnceLock::new(),
             folder: folder.to_owned(),
-        })
+        };
+
+        // A full disk has kept the staged files from being installed.
+        if let Some(staged) = rotation::staged(folder)? {
+            rotation::accept_tokens_of(&pki, &staged)?;
+        }
+        Ok(pki)
     }
 
     /// The shared files by name, for a joining server.
@@ -111,11 +122,20 @@ impl Pki {
         SHARED.iter().chain(present).map(read).collect()
     }
 
-    /// A secret that all servers have and that never changes.
+    /// A secret that all servers have. It changes when a rotation of the CAs is finished.
     pub fn sealing_key(&self) -> Result<String, SecurityError> {
         let mut files = self.shared()?;
         let key = files.remove(SEALING_KEY).or_else(|| files.remove("server-ca.key"));
         key.ok_or_else(|| SecurityError::damaged("server-ca.key", "the file is missing"))
+    }
+
+    /// [`Pki::sealing_key`], followed by the keys with which other servers encrypt or have encrypted.
+    pub fn sealing_keys(&self) -> Result<Vec<String>, SecurityError> {
+        let mut files = self.shared()?;
+        let former = rotation::former_sealing_keys(&files)?;
+        let mut keys = Vec::from_iter([SEALING_KEY, "server-ca.key"].into_iter().filter_map(|name| files.remove(name)));
+        keys.dedup();
+        Ok([keys, former].concat())
     }
 
     pub fn folder(&self) -> &Path {
@@ -171,7 +191,7 @@ pub fn lineage(folder: &Path) -> Vec<String> {
     let read = |name: &str| read_pem(&folder.join(name)).ok().flatten().unwrap_or_default();
     let is_valid =
         |name: &&str| Authority::from_pem(&read(&format!("{name}.crt")), &read(&format!("{name}.key"))).is_ok();
-    if !AUTHORITIES.iter().all(is_valid) || TokenKey::from_pem(&read("service.key")).is_err() {
+    if !AUTHORITIES.iter().all(is_valid) || TokenKey::from_pem(&read(SERVICE_KEY)).is_err() {
         return Vec::new();
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,6 +28,8 @@ pub struct TokenKey {
     signing: EncodingKey,
     header: Header,
     verifying: Vec<VerifyingKey>,
+    /// The key that signs after the next start. Servers that have restarted sign with it already.
+    next: RwLock<Option<VerifyingKey>>,
 }
 
 struct VerifyingKey {
@@ -60,7 +63,15 @@ impl TokenKey {
             _ => EncodingKey::from_ec_der(pair.serialized_der()),
         };
         let header = Header { typ: None, kid: Some(first.id.clone()), ..Header::new(first.algorithm) };
-        Ok(Self { signing, header, verifying })
+        Ok(Self { signing, header, verifying, next: RwLock::default() })
+    }
+
+    /// Also accepts the tokens that the key file `pem` signs.
+    pub(crate) fn accept_next(&self, pem: &str) -> Result<(), KeyError> {
+        let signer = Self::from_pem(pem)?.verifying.into_iter().next();
+        let signer = signer.filter(|signer| self.verifying.iter().all(|known| known.id != signer.id));
+        *self.next.write() = signer;
+        Ok(())
     }
 
     pub fn sign(&self, claims: &impl Serialize) -> Result<String, TokenError> {
@@ -82,7 +93,8 @@ impl TokenKey {
             return Err(failure);
         }
         // Tokens of old Kubernetes versions have no key ID, so every key is tried.
-        for VerifyingKey { algorithm, key, .. } in &self.verifying {
+        let next = self.next.read();
+        for VerifyingKey { algorithm, key, .. } in self.verifying.iter().chain(next.as_ref()) {
             let mut validation = Validation::new(*algorithm);
             // The library would read the system clock, so expiry and audience are checked elsewhere.
             validation.validate_exp = false;
@@ -98,7 +110,8 @@ impl TokenKey {
 
     /// The response to `/openid/v1/jwks`.
     pub fn jwks(&self) -> Value {
-        json!({"keys": self.verifying.iter().map(|key| &key.jwk).collect::<Vec<_>>()})
+        let next = self.next.read();
+        json!({"keys": self.verifying.iter().chain(next.as_ref()).map(|key| &key.jwk).collect::<Vec<_>>()})
     }
 
     /// The response to `/.well-known/openid-configuration`.

@@ -1,4 +1,4 @@
-//! The Secret with the sealed master key of volume backups, and the tokens that may open it.
+//! The Secrets with the sealed keys of volume backups, and the tokens that may open them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,16 @@ use futures_util::future::BoxFuture;
 
 use crate::join::tokens::JoinTokens;
 use skiff_backup::KeyError;
-use skiff_backup::repositories::{KEY_SECRET, KeyState, KeyStore, Repositories, StoredKey, TOKEN_SECRET};
+use skiff_backup::repositories::{
+    KEY_SECRET, KeyState, KeyStore, LATER_KEYS_SECRET, Repositories, RotationState, StoredKey, TOKEN_SECRET,
+};
 use skiff_base::backoff::Backoff;
 use skiff_base::error::ErrorChain;
 use skiff_base::service::Scope;
 use skiff_client::{Client, DeleteOptions};
 use skiff_object::kind::{NAMESPACE, SECRET};
 use skiff_object::tree::json;
-use skiff_object::{ObjectRef, TreePath};
+use skiff_object::{ObjectRef, Tree, TreePath};
 use skiff_security::join::JoinToken;
 
 const SYSTEM: &str = "kube-system";
@@ -27,6 +29,25 @@ const RESEAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct KeySecret {
     pub client: Client,
     pub tokens: Arc<JoinTokens>,
+}
+
+impl KeySecret {
+    /// Creates the Secret if `expected_version` is empty. Returns its new version.
+    async fn put(&self, name: &str, expected_version: &str, data: Tree) -> Result<String, KeyError> {
+        let secret = json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": {"namespace": SYSTEM, "name": name, "resourceVersion": expected_version},
+            "type": "Opaque",
+            "data": data,
+        });
+        let written = if expected_version.is_empty() {
+            self.client.create(&SECRET, secret).await?
+        } else {
+            self.client.update(&SECRET, secret).await?
+        };
+        Ok(version(&written))
+    }
 }
 
 impl KeyStore for KeySecret {
@@ -43,36 +64,30 @@ impl KeyStore for KeySecret {
                 token,
                 retired_tokens,
                 offered_token: offered.map(|it| JoinToken::parse(text(&it, "data.token").trim()).secret().to_owned()),
-                stored: stored.map(|secret| StoredKey {
-                    sealed: bytes(&secret, "data.key"),
-                    fingerprint: text(&secret, "data.fingerprint"),
-                    destination: text(&secret, "data.destination"),
-                    version: version(&secret),
-                }),
+                stored: stored.as_ref().map(stored_key),
             })
         })
     }
 
     fn write<'a>(&'a self, key: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
+        let data = json!({
+            "key": BASE64.encode(&key.sealed),
+            "fingerprint": BASE64.encode(&key.fingerprint),
+            "destination": BASE64.encode(&key.destination),
+        });
+        Box::pin(self.put(KEY_SECRET, &key.version, data))
+    }
+
+    fn read_rotations(&self) -> BoxFuture<'_, Result<RotationState, KeyError>> {
         Box::pin(async move {
-            let secret = json!({
-                "apiVersion": "v1",
-                "kind": "Secret",
-                "metadata": {"namespace": SYSTEM, "name": KEY_SECRET, "resourceVersion": key.version.as_str()},
-                "type": "Opaque",
-                "data": {
-                    "key": BASE64.encode(&key.sealed),
-                    "fingerprint": BASE64.encode(&key.fingerprint),
-                    "destination": BASE64.encode(&key.destination),
-                },
-            });
-            let written = if key.version.is_empty() {
-                self.client.create(&SECRET, secret).await?
-            } else {
-                self.client.update(&SECRET, secret).await?
-            };
-            Ok(version(&written))
+            let stored = self.client.find(&SECRET, SYSTEM, LATER_KEYS_SECRET).await?;
+            let inherited_tokens = self.tokens.inherited_secrets().await?;
+            Ok(RotationState { stored: stored.as_ref().map(stored_key), inherited_tokens })
         })
+    }
+
+    fn write_later_keys<'a>(&'a self, keys: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
+        Box::pin(self.put(LATER_KEYS_SECRET, &keys.version, json!({"key": BASE64.encode(&keys.sealed)})))
     }
 
     fn delete_offered_token(&self) -> BoxFuture<'_, Result<(), KeyError>> {
@@ -113,6 +128,15 @@ async fn reseal_after_rotations(repositories: &Repositories, tokens: &JoinTokens
         if rotations.changed().await.is_err() {
             return;
         }
+    }
+}
+
+fn stored_key(secret: &ObjectRef) -> StoredKey {
+    StoredKey {
+        sealed: bytes(secret, "data.key"),
+        fingerprint: text(secret, "data.fingerprint"),
+        destination: text(secret, "data.destination"),
+        version: version(secret),
     }
 }
 

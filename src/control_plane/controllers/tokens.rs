@@ -1,6 +1,7 @@
 //! Populates Secrets of type `kubernetes.io/service-account-token`.
 //!
-//! Such a Secret is deleted if its ServiceAccount is missing or has a different UID.
+//! Such a Secret is deleted if its ServiceAccount is missing or has a different UID. Its token is replaced once the key
+//! that signed it is retired.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -99,7 +100,8 @@ fn fill(secret: &ObjectView<Secret>, account: &ObjectView<ServiceAccount>, plan:
     plan.update(secret, |object| {
         object.set_default("data", json!({}));
         let data = &mut object["data"];
-        if data.text("token").is_empty()
+        let is_retired = |token: Vec<u8>| signer.is_retired_token(&String::from_utf8_lossy(&token), account.uid());
+        if (data.text("token").is_empty() || BASE64.decode(data.text("token")).is_ok_and(is_retired))
             && let Ok(token) = signer.account_token(secret.key(), account.name(), account.uid())
         {
             data["token"] = BASE64.encode(token).into();

@@ -214,6 +214,15 @@ impl Export {
         &self.base.state
     }
 
+    /// Leaves these objects out of the snapshot.
+    #[must_use]
+    pub fn without(mut self, keys: &[skiff_object::Key]) -> Self {
+        for key in keys {
+            self.base.state.remove(key);
+        }
+        self
+    }
+
     /// Writes a snapshot to a file of its own and returns the revision. The store does not interpret `keys`.
     pub async fn write(self, path: PathBuf, compress: bool, keys: Vec<u8>) -> Result<Revision, SnapshotError> {
         let revision = self.base.state.revision();

@@ -1,12 +1,13 @@
 //! The master key, from which passwords and tickets are derived, and its copies in a Secret and in the destination.
 //!
 //! A key is created only where no trace of another exists. A copy is deleted only if a retired token of this cluster
-//! seals it, and only after one with the current token was read back.
+//! seals it that no other cluster is known to have, and only after one with the current token was read back.
 
 use futures_util::future::BoxFuture;
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 
+use super::later_keys::{self, Keys, LaterKeys, RotationState};
 use super::storage::VOLUMES;
 use super::{Error, Storage};
 use crate::KeyError;
@@ -27,6 +28,16 @@ pub trait KeyStore: Send + Sync {
     /// Fails unless the Secret has the version of `key`. Returns its new version.
     fn write<'a>(&'a self, key: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>>;
     fn delete_offered_token(&self) -> BoxFuture<'_, Result<(), KeyError>>;
+
+    /// A store without this method and the next one leaves the later keys to the destination alone.
+    fn read_rotations(&self) -> BoxFuture<'_, Result<RotationState, KeyError>> {
+        Box::pin(async { Ok(RotationState::default()) })
+    }
+
+    /// As [`KeyStore::write`], for the Secret with the later keys.
+    fn write_later_keys<'a>(&'a self, _keys: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
+        Box::pin(async { Ok(String::new()) })
+    }
 }
 
 /// Tokens are given by their secrets.
@@ -54,7 +65,7 @@ pub struct StoredKey {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct MasterKey([u8; 32]);
+pub(super) struct MasterKey(pub [u8; 32]);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IfMissing {
@@ -69,8 +80,24 @@ impl MasterKey {
 
     /// Stored data depends on this: a change loses every backup.
     pub fn derive(&self, purpose: &str, text: &str) -> String {
+        hex(&self.derive_bytes(purpose, text))
+    }
+
+    fn derive_bytes(&self, purpose: &str, text: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        hex(hmac::sign(&key, format!("{purpose}\n{text}").as_bytes()).as_ref())
+        let tag = hmac::sign(&key, format!("{purpose}\n{text}").as_bytes());
+        std::array::from_fn(|at| tag.as_ref()[at])
+    }
+
+    /// The key of the repositories that are begun while the cluster has `token`.
+    pub fn successor(&self, token: &str) -> Self {
+        Self(self.derive_bytes("successor", token))
+    }
+
+    /// The repository that this later key has for the claim of `id`.
+    pub fn repository(&self, id: &RepositoryId) -> RepositoryId {
+        let [a, b, c, d, ..] = self.derive_bytes("fingerprint", "");
+        id.with_key([a, b, c, d])
     }
 
     fn fingerprint(&self) -> String {
@@ -78,7 +105,7 @@ impl MasterKey {
     }
 
     /// All servers give the copy for one token the same name.
-    fn copy_name(&self, token: &str) -> String {
+    pub fn copy_name(&self, token: &str) -> String {
         format!("{}-{}", self.fingerprint(), &self.derive("copy", token)[..16])
     }
 
@@ -88,19 +115,20 @@ impl MasterKey {
         Scope::blocking(move || sealed::seal(&token, &key)).await.map_err(Error::Seal)
     }
 
-    /// The key, and the index of the token that opens it. Slow on purpose.
+    /// The key, and the index of the token that opens it.
     async fn open(text: &[u8], tokens: &[String]) -> Option<(Self, usize)> {
-        let text = text.to_vec();
-        let tokens = tokens.to_vec();
-        Scope::blocking(move || {
-            // A damaged copy is one that does not open.
-            tokens.iter().enumerate().find_map(|(index, token)| {
-                let key = sealed::open(token, &text).ok()??;
-                Some((Self(key.try_into().ok()?), index))
-            })
-        })
-        .await
+        let (key, index) = unseal(text, tokens).await?;
+        Some((Self(key.try_into().ok()?), index))
     }
+}
+
+/// The content, and the index of the token that opens it. Slow on purpose.
+pub(super) async fn unseal(text: &[u8], tokens: &[String]) -> Option<(Vec<u8>, usize)> {
+    let text = text.to_vec();
+    let tokens = tokens.to_vec();
+    // A damaged copy is one that does not open.
+    let open = move |(index, token): (usize, &String)| Some((sealed::open(token, &text).ok()??, index));
+    Scope::blocking(move || tokens.iter().enumerate().find_map(open)).await
 }
 
 /// Brings both places to one key that the current token opens. Any step may be the last: the next call continues.
@@ -111,22 +139,26 @@ pub(super) async fn synchronize(
     storage: &Storage,
     known: Option<MasterKey>,
     if_missing: IfMissing,
-) -> Result<Option<MasterKey>, Error> {
+) -> Result<Option<Keys>, Error> {
     let state = store.read().await.map_err(Error::Cluster)?;
     let mut tokens = vec![state.token.clone()];
     tokens.extend(state.offered_token.clone());
     tokens.extend(state.retired_tokens.clone());
+    // Read after the master key and written before it, so that no server sees a rotation without its key.
+    let rotations = store.read_rotations().await.map_err(Error::Cluster)?;
+    let mut later = LaterKeys::of_secret(rotations.stored, &tokens).await;
 
     // The Secret comes first, so that snapshots have it with the new token while the destination is unreachable.
     let mut stored = state.stored.clone().unwrap_or_default();
     let opened = MasterKey::open(&stored.sealed, &tokens).await;
     if storage.is_read_only() {
-        return match opened {
-            Some((key, _)) => Ok(Some(key)),
-            None => read_copy(storage, &state, &tokens).await,
-        };
+        let found = if opened.is_some() { opened } else { read_copy(storage, &state, &tokens).await? };
+        let Some((key, _)) = found else { return Ok(None) };
+        later.add_copies(storage, &state.cluster, &key, &tokens).await?;
+        return Ok(Some(later.with(key)));
     }
     if let Some((key, 1..)) = &opened {
+        later.save(store, key, &state.token, true).await?;
         seal_into_secret(store, &mut stored, key, &state.token).await?;
     }
 
@@ -143,10 +175,13 @@ pub(super) async fn synchronize(
     let location = storage.locate(&format!("{VOLUMES}/{}", state.cluster));
     let is_in_secret = opened.is_some();
     let found = match opened {
-        Some((key, _)) => Some(key),
-        None => open_copies(storage, &state.cluster, &copies, &tokens).await?.or(known),
+        Some(opened) => Some(opened),
+        None => open_copies(storage, &state.cluster, &copies, &tokens).await?,
     };
-    let key = match found {
+    let opener = found.as_ref().map(|(_, index)| &tokens[*index]);
+    // A key that no token opens any more was sealed with an earlier one.
+    let is_exposed = opener.map_or(known.is_some() && !copies.is_empty(), |token| *token != state.token);
+    let key = match found.map(|(key, _)| key).or(known) {
         Some(key) => key,
         None if state.stored.is_some() || !copies.is_empty() => return Err(Error::OtherToken),
         None if if_missing == IfMissing::Leave => return Ok(None),
@@ -159,15 +194,28 @@ pub(super) async fn synchronize(
     if secret_has_other || copies.iter().any(|name| !name.starts_with(&fingerprint)) {
         return Err(Error::OtherKey(location));
     }
+
+    // An offered token may be newer than this cluster's. Its keys must not be sealed with one that it has replaced.
+    let mut own_tokens = tokens.clone();
+    own_tokens.retain(|token| Some(token) == opener || *token == state.token || state.retired_tokens.contains(token));
+    later.add_copies(storage, &state.cluster, &key, &own_tokens).await?;
+    later.save(store, &key, &state.token, is_exposed).await?;
+
     // Of two servers that create a key, this write stops one before its key reaches the destination.
     if !is_in_secret {
         seal_into_secret(store, &mut stored, &key, &state.token).await?;
     }
 
-    store_copy(storage, &state, &key, &stored.sealed).await?;
-    for token in state.retired_tokens.iter().filter(|token| **token != state.token) {
+    if let Some(text) = later.sealed() {
+        store_copy(storage, &state.cluster, &later_keys::copy_name(&key, &state.token), text).await?;
+    }
+    store_copy(storage, &state.cluster, &key.copy_name(&state.token), &stored.sealed).await?;
+
+    let is_unused = |token: &&String| **token != state.token && !rotations.inherited_tokens.contains(token);
+    for token in state.retired_tokens.iter().filter(is_unused) {
         let name = key.copy_name(token);
         if copies.contains(&name) {
+            storage.delete(&copy_path(&state.cluster, &later_keys::copy_name(&key, token))).await?;
             storage.delete(&copy_path(&state.cluster, &name)).await?;
         }
     }
@@ -178,11 +226,15 @@ pub(super) async fn synchronize(
     if state.offered_token.is_some() {
         store.delete_offered_token().await.map_err(Error::Cluster)?;
     }
-    Ok(Some(key))
+    Ok(Some(later.with(key)))
 }
 
 /// The key from the destination alone, for a snapshot that is older than the Secret.
-async fn read_copy(storage: &Storage, state: &KeyState, tokens: &[String]) -> Result<Option<MasterKey>, Error> {
+async fn read_copy(
+    storage: &Storage,
+    state: &KeyState,
+    tokens: &[String],
+) -> Result<Option<(MasterKey, usize)>, Error> {
     let copies = copies(storage, &state.cluster).await?;
     match open_copies(storage, &state.cluster, &copies, tokens).await? {
         None if state.stored.is_some() || !copies.is_empty() => Err(Error::OtherToken),
@@ -192,22 +244,27 @@ async fn read_copy(storage: &Storage, state: &KeyState, tokens: &[String]) -> Re
 
 /// The names of the copies in the destination.
 pub(super) async fn copies(storage: &Storage, cluster: &str) -> Result<Vec<String>, Error> {
-    let listing = storage.list(&format!("{VOLUMES}/{cluster}/_keys"), Depth::Children).await?;
     let is_copy = |name: &String| name.len() == 33 && name.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
-    Ok(listing.files.into_iter().map(|(name, _)| name).filter(is_copy).collect())
+    Ok(files(storage, cluster).await?.into_iter().filter(is_copy).collect())
 }
 
+pub(super) async fn files(storage: &Storage, cluster: &str) -> Result<Vec<String>, Error> {
+    let listing = storage.list(&format!("{VOLUMES}/{cluster}/_keys"), Depth::Children).await?;
+    Ok(listing.files.into_iter().map(|(name, _)| name).collect())
+}
+
+/// The key, and the index of the token that opens it.
 pub(super) async fn open_copies(
     storage: &Storage,
     cluster: &str,
     copies: &[String],
     tokens: &[String],
-) -> Result<Option<MasterKey>, Error> {
+) -> Result<Option<(MasterKey, usize)>, Error> {
     for name in copies {
         if let Some(text) = storage.read_small(&copy_path(cluster, name)).await?
-            && let Some((key, _)) = MasterKey::open(&text, tokens).await
+            && let Some(opened) = MasterKey::open(&text, tokens).await
         {
-            return Ok(Some(key));
+            return Ok(Some(opened));
         }
     }
     Ok(None)
@@ -225,9 +282,9 @@ async fn seal_into_secret(
     Ok(())
 }
 
-/// `text` is `key`, sealed with the current token.
-async fn store_copy(storage: &Storage, state: &KeyState, key: &MasterKey, text: &[u8]) -> Result<(), Error> {
-    let path = copy_path(&state.cluster, &key.copy_name(&state.token));
+/// `text` is sealed with the current token.
+async fn store_copy(storage: &Storage, cluster: &str, name: &str, text: &[u8]) -> Result<(), Error> {
+    let path = copy_path(cluster, name);
     if storage.read_small(&path).await?.as_deref() == Some(text) {
         return Ok(());
     }
@@ -240,7 +297,7 @@ async fn store_copy(storage: &Storage, state: &KeyState, key: &MasterKey, text: 
     Err(Error::KeyNotStored(storage.locate(&path)))
 }
 
-fn copy_path(cluster: &str, name: &str) -> String {
+pub(super) fn copy_path(cluster: &str, name: &str) -> String {
     format!("{VOLUMES}/{cluster}/_keys/{name}")
 }
 

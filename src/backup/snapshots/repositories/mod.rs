@@ -6,13 +6,15 @@
 mod config;
 mod directory;
 mod error;
+mod generations;
 mod keys;
+mod later_keys;
 mod locks;
 mod rest;
 mod storage;
 mod ticket;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,7 +25,8 @@ use http::{Request, Response};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use keys::{IfMissing, MasterKey};
+use keys::IfMissing;
+use later_keys::Keys;
 use rest::Session;
 use skiff_base::clock::ClockRef;
 use skiff_base::error::ErrorChain;
@@ -35,7 +38,9 @@ use skiff_volume_api::jobs::{Access, REPOSITORIES_PATH, TICKET_HEADER};
 pub use config::{Destination, InvalidRetention, Retention, VolumeBackupConfig};
 pub(crate) use directory::Directory;
 pub use error::Error;
+pub use generations::Generation;
 pub use keys::{KEY_SECRET, KeyState, KeyStore, StoredKey, TOKEN_SECRET};
+pub use later_keys::{LATER_KEYS_SECRET, RotationState};
 pub use storage::Storage;
 
 /// Locks, keys and configurations are far smaller.
@@ -59,7 +64,9 @@ pub struct Repositories {
     storage: Storage,
     key_store: Box<dyn KeyStore>,
     clock: ClockRef,
-    key: Mutex<Option<MasterKey>>,
+    key: Mutex<Option<Keys>>,
+    /// By the first repository of a claim, and the ID of a snapshot.
+    holders: Mutex<HashMap<(RepositoryId, String), RepositoryId>>,
     /// When the copies of the key were last found in order. Held while they are checked.
     checked: tokio::sync::Mutex<Option<Duration>>,
     upload_memory: Semaphore,
@@ -94,6 +101,7 @@ impl Repositories {
             key_store,
             clock,
             key: Mutex::default(),
+            holders: Mutex::default(),
             checked: tokio::sync::Mutex::default(),
             upload_memory: Semaphore::new(rest::UPLOAD_BYTES_MAX as usize),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
@@ -107,17 +115,21 @@ impl Repositories {
     }
 
     /// Lets `node` use a repository for an hour. Creates the master key on first use.
+    ///
+    /// New backups go to the claim's [current](Self::current) repository, whichever one `id` names.
     pub async fn access(&self, node: &str, id: &RepositoryId, rights: Rights) -> Result<Access, Error> {
         if self.is_read_only() && rights != Rights::Read {
             return Err(Error::Forbidden(storage::READ_ONLY));
         }
         let key = self.checked_key().await?;
-        let ticket = ticket::issue(&key, node, id, rights, self.now_secs());
-        Ok(Access { repository: id.clone(), password: key.password(id), ticket })
+        let repository = if rights == Rights::Append { key.current(id) } else { id.clone() };
+        let password = key.password(&repository).ok_or(Error::OtherToken)?;
+        let ticket = ticket::issue(&key.master, node, &repository, rights, self.now_secs());
+        Ok(Access { repository, password, ticket })
     }
 
     pub async fn password(&self, id: &RepositoryId) -> Result<String, Error> {
-        Ok(self.checked_key().await?.password(id))
+        self.checked_key().await?.password(id).ok_or(Error::OtherToken)
     }
 
     /// For a restic of this server.
@@ -125,34 +137,41 @@ impl Repositories {
         Arc::new(LocalBackend { repositories: self.clone(), id: id.clone(), rights })
     }
 
-    /// The repositories of a namespace, or with an empty name of all.
+    /// The first repository of each claim of a namespace, or with an empty name of all.
     pub async fn list(&self, cluster: &str, namespace: &str) -> Result<Vec<RepositoryId>, Error> {
         self.prepare_directory().await?;
-        match namespace {
-            "" => self.storage.repositories(cluster).await,
-            _ => self.storage.repositories_in(cluster, namespace).await,
-        }
+        let all = match namespace {
+            "" => self.storage.repositories(cluster).await?,
+            _ => self.storage.repositories_in(cluster, namespace).await?,
+        };
+        Ok(all.iter().map(RepositoryId::first).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
-    /// Sorted. They are file names, so this needs no restic.
+    /// Of all the claim's repositories, and sorted. They are file names, so this needs no restic.
     pub async fn snapshot_ids(&self, id: &RepositoryId) -> Result<Vec<String>, Error> {
-        self.prepare_directory().await?;
-        let files = self.session(id, Rights::Read).files(rest::SNAPSHOTS).await?;
-        Ok(files.into_iter().map(|(name, _)| name).collect())
+        let mut ids = Vec::from_iter(self.generations(id).await?.into_iter().flat_map(|it| it.snapshot_ids));
+        ids.sort();
+        Ok(ids)
     }
 
     /// Removes snapshots, but not their data. `restic forget` does the same under an exclusive lock, which would keep out
     /// backups if the leader died with it. The caller has to exclude the jobs that need these snapshots.
     pub async fn forget(&self, id: &RepositoryId, snapshot_ids: &[String]) -> Result<(), Error> {
-        self.session(id, Rights::All).delete_where(rest::SNAPSHOTS, |name| snapshot_ids.contains(name)).await
+        for Generation { id, .. } in self.generations(id).await? {
+            self.session(&id, Rights::All).delete_where(rest::SNAPSHOTS, |name| snapshot_ids.contains(name)).await?;
+        }
+        Ok(())
     }
 
     /// Removes also the locks that restic does not take for stale yet. The caller has to know that nobody holds them.
     pub async fn remove_locks(&self, id: &RepositoryId) -> Result<(), Error> {
-        self.session(id, Rights::All).clear(rest::LOCKS).await
+        for Generation { id, .. } in self.generations(id).await? {
+            self.session(&id, Rights::All).clear(rest::LOCKS).await?;
+        }
+        Ok(())
     }
 
-    /// Seals the master key with the current token in both places, if there is a key.
+    /// Seals the keys with the current token in both places, if there are any. A rotated token gets a key of its own.
     pub async fn reseal(&self) -> Result<(), Error> {
         let mut checked = self.checked.lock().await;
         self.synchronize(&mut checked, IfMissing::Leave).await.map(drop)
@@ -195,7 +214,9 @@ impl Repositories {
             }
         }
         let key = self.known_key().ok_or(Error::InvalidTicket)?;
-        let rights = ticket::verify(&key, node, &id, ticket, self.now_secs())?;
+        let verify = |id: &RepositoryId| ticket::verify(&key.master, node, id, ticket, self.now_secs());
+        // A backup that runs while the token is rotated gets the tickets of the next repository.
+        let rights = verify(&id).or_else(|error| verify(&key.current(&id)).map_err(|_| error))?;
         Ok((id, rights, path))
     }
 
@@ -233,7 +254,7 @@ impl Repositories {
     }
 
     /// No backup is made with a key that the destination lacks.
-    async fn checked_key(&self) -> Result<MasterKey, Error> {
+    async fn checked_key(&self) -> Result<Keys, Error> {
         let mut checked = self.checked.lock().await;
         let is_fresh = checked.is_some_and(|at| self.clock.elapsed() < at + KEY_CHECK_INTERVAL);
         if let Some(key) = self.known_key().filter(|_| is_fresh) {
@@ -253,13 +274,10 @@ impl Repositories {
         Ok(key)
     }
 
-    async fn synchronize(
-        &self,
-        checked: &mut Option<Duration>,
-        if_missing: IfMissing,
-    ) -> Result<Option<MasterKey>, Error> {
+    async fn synchronize(&self, checked: &mut Option<Duration>, if_missing: IfMissing) -> Result<Option<Keys>, Error> {
         *checked = None;
-        let key = keys::synchronize(&*self.key_store, &self.storage, self.known_key(), if_missing).await?;
+        let known = self.known_key().map(|keys| keys.master);
+        let key = keys::synchronize(&*self.key_store, &self.storage, known, if_missing).await?;
         let Some(key) = key else { return Ok(None) };
         *self.key.lock() = Some(key.clone());
         *checked = Some(self.clock.elapsed());
@@ -272,7 +290,7 @@ impl Repositories {
         Ok(Some(key))
     }
 
-    fn known_key(&self) -> Option<MasterKey> {
+    fn known_key(&self) -> Option<Keys> {
         self.key.lock().clone()
     }
 

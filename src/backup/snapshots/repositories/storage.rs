@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! volumes/CLUSTER/_keys/COPY              the master key, sealed with a token
-//! volumes/CLUSTER/NAMESPACE/CLAIM_UID/    a repository, as stock restic lays it out
+//! volumes/CLUSTER/_keys/later-COPY        the later keys, sealed with the same token
+//! volumes/CLUSTER/NAMESPACE/CLAIM_UID/    a repository, as stock restic lays it out; with `.key-GENERATION`, a later one
 //! ```
 
 use std::fs::File;
@@ -17,6 +18,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::directory::Directory;
+use super::later_keys::{Keys, LaterKeys};
 use super::locks::MemoryLocks;
 use super::{Destination, Error, SMALL_BYTES_MAX, keys};
 use crate::s3::{Depth, Listing, S3, S3Error};
@@ -99,14 +101,26 @@ impl Storage {
 
     /// The value of `RESTIC_PASSWORD`. `token` is the server token, or its secret.
     pub async fn password(&self, id: &RepositoryId, token: &str) -> Result<String, Error> {
+        let password = self.keys(id.cluster(), token).await?.password(id);
+        password.ok_or_else(|| Error::WrongToken(self.location(id)))
+    }
+
+    /// The repositories that `token` would open for the claim of `id`, the newest last. They need not exist.
+    pub async fn generations(&self, id: &RepositoryId, token: &str) -> Result<Vec<RepositoryId>, Error> {
+        Ok(self.keys(id.cluster(), token).await?.generations(id))
+    }
+
+    async fn keys(&self, cluster: &str, token: &str) -> Result<Keys, Error> {
         let tokens = [JoinToken::parse(token).secret().to_owned()];
-        let copies = keys::copies(self, id.cluster()).await?;
-        let location = self.locate(&format!("{VOLUMES}/{}", id.cluster()));
-        match keys::open_copies(self, id.cluster(), &copies, &tokens).await? {
-            Some(key) => Ok(key.password(id)),
-            None if copies.is_empty() => Err(Error::KeyLost(location)),
-            None => Err(Error::WrongToken(location)),
-        }
+        let copies = keys::copies(self, cluster).await?;
+        let Some((master, _)) = keys::open_copies(self, cluster, &copies, &tokens).await? else {
+            let location = self.locate(&format!("{VOLUMES}/{cluster}"));
+            return Err(if copies.is_empty() { Error::KeyLost(location) } else { Error::WrongToken(location) });
+        };
+
+        let mut later = LaterKeys::default();
+        later.add_copies(self, cluster, &master, &tokens).await?;
+        Ok(later.with(master))
     }
 
     pub(super) fn locate(&self, name: &str) -> String {

@@ -11,7 +11,7 @@ use skiff_base::clock::ManualClock;
 
 /// Without an ID, it is unreachable.
 #[derive(Clone)]
-struct Cluster(Arc<Mutex<KeyState>>);
+struct Cluster(Arc<Mutex<KeyState>>, Arc<Mutex<RotationState>>);
 
 impl KeyStore for Cluster {
     fn read(&self) -> BoxFuture<'_, Result<KeyState, KeyError>> {
@@ -30,6 +30,15 @@ impl KeyStore for Cluster {
         self.0.lock().offered_token = None;
         Box::pin(async { Ok(()) })
     }
+
+    fn read_rotations(&self) -> BoxFuture<'_, Result<RotationState, KeyError>> {
+        Box::pin(async { Ok(self.1.lock().clone()) })
+    }
+
+    fn write_later_keys<'a>(&'a self, keys: &'a StoredKey) -> BoxFuture<'a, Result<String, KeyError>> {
+        self.1.lock().stored = Some(keys.clone());
+        Box::pin(async { Ok(String::new()) })
+    }
 }
 
 pub(crate) struct Site {
@@ -41,7 +50,7 @@ pub(crate) struct Site {
 impl Site {
     pub fn new() -> Self {
         let state = KeyState { cluster: "c1".into(), token: "old".into(), ..KeyState::default() };
-        let cluster = Cluster(Arc::new(Mutex::new(state)));
+        let cluster = Cluster(Arc::new(Mutex::new(state)), Arc::default());
         Self { dir: tempfile::tempdir().unwrap(), cluster, clock: ManualClock::starting_at(0) }
     }
 
@@ -53,6 +62,20 @@ impl Site {
 
     fn state(&self) -> parking_lot::MutexGuard<'_, KeyState> {
         self.cluster.0.lock()
+    }
+
+    fn rotate(&self, token: &str) {
+        let mut state = self.state();
+        let retired = std::mem::replace(&mut state.token, token.into());
+        state.retired_tokens.insert(0, retired);
+    }
+
+    /// Stores a snapshot whose content is `text`, as a node does.
+    async fn back_up(&self, text: &str) -> Access {
+        let server = self.server();
+        let access = server.access("n1", &id(), Rights::Append).await.unwrap();
+        assert_eq!(status(&server, &access, &format!("POST /snapshots/{}", hash(text)), text).await, 200);
+        access
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -218,6 +241,80 @@ async fn rotating_the_token_and_going_back_keep_the_key() {
 }
 
 #[tokio::test]
+async fn each_token_has_its_own_repository_and_opens_the_earlier_ones() {
+    let site = Site::new();
+    let first = site.back_up("a").await;
+    site.rotate("second");
+    let second = site.back_up("b").await;
+    site.rotate("third");
+    let third = site.back_up("c").await;
+
+    let server = site.server();
+    for (access, text) in [(&first, "a"), (&second, "b"), (&third, "c")] {
+        assert_eq!(server.holder(&id(), &hash(text)).await.unwrap().as_ref(), Some(&access.repository));
+        assert_eq!(server.storage.password(&access.repository, "third").await.unwrap(), access.password);
+    }
+    assert_eq!(server.generations(&id()).await.unwrap().len(), 3);
+    assert_eq!(server.list("c1", "").await.unwrap(), [id()]);
+
+    server.forget(&id(), &[hash("a"), hash("c")]).await.unwrap();
+    assert_eq!(server.snapshot_ids(&id()).await.unwrap(), [hash("b")]);
+}
+
+#[tokio::test]
+async fn a_snapshot_with_a_retired_token_neither_opens_nor_erases_later_backups() {
+    let site = Site::new();
+    site.back_up("a").await;
+    let snapshot = site.state().clone();
+    site.rotate("new");
+    let later = site.back_up("b").await;
+
+    *site.state() = snapshot;
+    site.cluster.1.lock().stored = None;
+    let restored = site.server();
+    restored.forget(&id(), &[hash("b")]).await.unwrap();
+    assert!(restored.has_locked_backups(&id()).await.unwrap());
+    assert!(restored.password(&later.repository).await.is_err());
+    assert!(restored.storage.password(&later.repository, "old").await.is_err());
+
+    site.rotate("new");
+    assert_eq!(site.server().password(&later.repository).await.unwrap(), later.password);
+    assert_eq!(site.server().snapshot_ids(&id()).await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn an_emptied_destination_gets_no_repository_for_the_first_key_again() {
+    let site = Site::new();
+    site.back_up("a").await;
+    site.rotate("new");
+    let later = site.back_up("b").await;
+
+    std::fs::remove_dir_all(site.path("volumes/c1")).unwrap();
+    assert_eq!(site.back_up("c").await.repository, later.repository);
+}
+
+#[tokio::test]
+async fn a_backup_that_runs_during_a_rotation_goes_on() {
+    let site = Site::new();
+    let running = site.back_up("a").await;
+    site.rotate("new");
+
+    let renewed = Access { ticket: site.back_up("b").await.ticket, ..running };
+    assert_eq!(status(&site.server(), &renewed, &format!("POST /data/{}", hash("d")), "d").await, 200);
+}
+
+#[tokio::test]
+async fn a_restored_cluster_that_rotates_leaves_the_copy_of_its_original() {
+    let site = Site::new();
+    let password = site.server().password(&id()).await.unwrap();
+
+    site.rotate("new");
+    site.cluster.1.lock().inherited_tokens = vec!["old".into()];
+    site.server().reseal().await.unwrap();
+    assert_eq!(site.password_with("old").await.unwrap(), password);
+}
+
+#[tokio::test]
 async fn a_verified_key_outlasts_an_outage_but_not_a_refusal() {
     let site = Site::new();
     let server = site.server();
@@ -247,7 +344,7 @@ async fn a_key_that_does_not_open_is_never_replaced() {
     site.state().offered_token = Some("old".into());
     assert_eq!(site.server().password(&id()).await.unwrap(), password);
     assert!(site.state().offered_token.is_none());
-    assert_eq!(count(&site.path("volumes/c1/_keys")), 2, "the other cluster keeps its copy");
+    assert_eq!(site.password_with("old").await.unwrap(), password, "the other cluster keeps its copy");
 }
 
 #[tokio::test]

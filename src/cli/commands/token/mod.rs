@@ -26,6 +26,13 @@ use skiff_security::join::JoinToken;
 
 /// Prints the server token from the server's directory.
 pub fn print(data_dir: &Path) -> Result<()> {
+    // A witness keeps no objects, and so does not learn of rotations.
+    if data_dir.join("server/db/witness").exists() {
+        bail!(
+            "this is a witness, which does not know the cluster's present token: run `skiff token` on another server"
+        );
+    }
+
     let path = data_dir.join("server/token");
     let token = fs::read_if_exists(&path).context("cannot read the token: run this as root")?;
     let Some(token) = token else {
@@ -129,7 +136,7 @@ async fn rotate(flags: RotateTokenFlags) -> Result<()> {
     );
     eprintln!(
         "older snapshots need the old token to restore on a new machine: keep it as long as you keep them, and run \
-         `skiff snapshot save` now."
+         `skiff snapshot save` now. The next backup of each volume is a whole one, under a new key."
     );
     Ok(())
 }

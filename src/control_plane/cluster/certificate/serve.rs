@@ -7,6 +7,7 @@ use axum::extract::State;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::agents;
 use crate::cluster::{ClusterServer, Member, parse_body};
 use skiff_apiserver::answer::read_body;
 use skiff_apiserver::extension::Reply;
@@ -54,8 +55,12 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     static ROTATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let request = parse_body(&read_body(body).await?)?;
     let _rotating = ROTATING.lock().await;
+    let is_finish = matches!(request, RotateCaRequest::Finish);
     let (pki, now_secs) = (server.pki.clone(), server.api.now().as_secs());
     let (files, is_generated) = Scope::blocking(move || next_files(&pki, request, now_secs)).await.map_err(conflict)?;
+    if is_finish {
+        check_agents(&server).await?;
+    }
 
     let (store, peers) = (&server.api.store, &server.peer_client);
     let members = store.members().borrow().clone();
@@ -85,6 +90,17 @@ pub async fn rotate_ca(State(server): Server, body: Body) -> Result<Reply, Statu
     let shared = server.tokens.share_in_etcd(files).await;
     shared.map_err(|error| Status::internal(format!("{error:#}; repeat the command before you restart a server")))?;
     Ok(Reply::json(&servers.iter().map(|member| &member.name).collect::<Vec<_>>()))
+}
+
+/// An agent that has only the old CAs would be locked out.
+async fn check_agents(server: &ClusterServer) -> Result<(), Status> {
+    server.api.fresh("").await?;
+    let Some(names) = agents::lagging(&server.api.state(), &server.pki) else { return Ok(()) };
+    let why = format!(
+        "these agents do not have the new CAs: {names}. Restart them after all servers, or run `kubectl delete node` for \
+         those that are gone; nothing was changed"
+    );
+    Err(Status::new(Reason::Conflict, why))
 }
 
 pub async fn stage(State(server): Server, body: Body) -> Result<Reply, Status> {

@@ -11,6 +11,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use http::{HeaderMap, Uri};
 
 use super::join::{JoinServerRequest, JoinServerResponse};
@@ -22,6 +23,7 @@ use super::{
 use crate::certificate::serve as certificate;
 use crate::certificate_manager::ServerCertificates;
 use crate::encryption::{self, Encryption};
+use crate::join::agent_token;
 use crate::join::tokens::JoinTokens;
 use crate::{backup_key, snapshot};
 use skiff_apiserver::Api;
@@ -63,10 +65,11 @@ pub struct ClusterServer {
 }
 
 impl ClusterServer {
-    /// Starts the tasks that keep addresses and encryption keys in sync with the other servers.
+    /// Starts the tasks that keep addresses, the agent token and encryption keys in sync with the other servers.
     pub fn start(&self, scope: &Scope, seed: Option<String>) {
         let folder = self.data_dir.join("server");
         peer_discovery::start(scope, self.peer_client.clone(), self.api.store.clone(), seed, folder);
+        self.tokens.agent.start(scope, self.api.store.clone(), self.peer_client.clone());
         if !self.api.store.is_external() {
             departures::start(scope, self.peer_client.clone(), self.api.store.clone());
         }
@@ -87,7 +90,7 @@ impl ClusterServer {
         tracing::info!(name = own.name, "a server is joining");
         let network = (&self.network).into();
         let keys = self.encryption.as_ref().map(|it| it.keyring.text()).unwrap_or_default();
-        let agent_token = self.tokens.agent.as_ref().map(JoinToken::reveal).unwrap_or_default();
+        let agent_token = self.tokens.agent.reveal().unwrap_or_default();
         Ok(Reply::json(&JoinServerResponse {
             files,
             network,
@@ -106,6 +109,7 @@ impl ClusterServer {
             .route(STATE, post(state))
             .route(HELLO, post(hello))
             .route(MEMBER, post(add_member))
+            .route(agent_token::ANNOUNCE, post(announce_agent_token))
             .route(certificate::STAGE, post(certificate::stage))
             .route(encryption::KEYS, post(answer_encryption))
             .route(encryption::VIEW, post(answer_encryption))
@@ -372,14 +376,27 @@ async fn rotate_token(State(server): ServerState, context: RequestContext, body:
     }
 
     let rotated = server.tokens.rotate(token.secret()).await?;
-    if let Some(repositories) = &server.repositories {
-        backup_key::reseal_soon(repositories).await;
-        // The destination and the new token restore a site only with a snapshot that this token opens.
-        if let Some(backup) = &server.backup {
-            backup.take_soon();
-        }
+
+    // The old token opens the keys in earlier snapshots and at the destination, so later data needs others.
+    let encrypting = OptionFuture::from(server.encryption.as_ref().map(Encryption::rotate_generated_key));
+    let resealing = OptionFuture::from(server.repositories.as_deref().map(backup_key::reseal_soon));
+    let (encrypted, _) = tokio::join!(encrypting, resealing);
+
+    // The destination and the new token restore a site only with a snapshot that this token opens.
+    if let Some(backup) = server.backup.as_ref().filter(|_| server.repositories.is_some()) {
+        backup.take_soon();
     }
+    encrypted.transpose()?;
     Ok(Reply::text(rotated.reveal()))
+}
+
+async fn announce_agent_token(State(server): ServerState, body: Body) -> Result<Reply, Status> {
+    // A follower's state may lack the latest token.
+    if !server.api.store.leads() {
+        return Err(unavailable("this server is not the leader"));
+    }
+    server.tokens.agent.accept(&parse_body(&read_body(body).await?)?).await?;
+    Ok(Reply::text(String::new()))
 }
 
 async fn save(State(server): ServerState, body: Body) -> Result<Reply, Status> {

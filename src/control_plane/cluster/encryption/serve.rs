@@ -89,6 +89,16 @@ impl Encryption {
         Ok(Reply::json(&EncryptionStatus { servers }))
     }
 
+    /// Gives new data a new key, if skiff generates the keys. A server that is down gets the key when it returns.
+    pub async fn rotate_generated_key(&self) -> Result<(), Status> {
+        match self.keyring.rotate(now_secs()) {
+            Ok(()) => drop(self.exchange().await),
+            Err(EncryptionError::Configured | EncryptionError::Disabled) => (),
+            Err(error) => return Err(Status::internal(skiff_base::error::ErrorChain(&error))),
+        }
+        Ok(())
+    }
+
     /// A server with other rules rewrites its data too, but goes on needing its old key.
     async fn compare_rules(&self) -> Vec<ServerStatus> {
         let own = rules_of(self.keyring.view());

@@ -7,6 +7,7 @@
 //! lifetime is left, to renew them. Then the node certificate replaces the token, which may have expired.
 
 pub mod agent;
+pub mod agent_token;
 mod api_names;
 mod name_claim;
 pub mod own_name;
@@ -16,6 +17,7 @@ pub(crate) mod retired;
 pub mod server;
 #[cfg(test)]
 mod tests;
+pub mod token_record;
 pub mod tokens;
 
 use std::net::IpAddr;

@@ -14,6 +14,7 @@ use super::api_names::ApiNames;
 use super::name_claim::{Grant, NameClaim, NodeState, Password, Refusal, Token, decide_for_server};
 use super::passwords::StoredPassword;
 use super::{AUTHORITIES, JoinRequest, JoinResponse, NODE, NODE_AT_START, PROXY_USER};
+use crate::certificate::agents;
 use crate::certificate_manager;
 use crate::cluster::{ClusterServer, JoinServerRequest, SERVER, parse_body};
 use crate::dashboard;
@@ -230,6 +231,7 @@ impl JoinServer {
         if grant == Grant::StorePassword || (claim.password == Password::Matches && stored.is_of_k3s()) {
             stored.replace(&self.client, &request.password).await?;
         }
+        agents::note(&self.client, &state, &self.pki, name).await;
         tracing::info!(node = name, "node joined");
         Ok(answer)
     }

@@ -1,82 +1,39 @@
 //! The tokens that this server accepts from machines that join.
 //!
-//! The server token is in a file on each server. `skiff token rotate` writes the new one to the store, encrypted with a
-//! key that all servers have, together with the retired ones. A server that still has a retired token switches to the
+//! The server token is in a file on each server. `skiff token rotate` writes the new one to a
+//! [record](super::token_record) in the store, together with the retired ones. A server that still has a retired token switches to the
 //! new one, also after downtime. So does a server that had yet another token when the rotation reached it.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use arc_swap::ArcSwap;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
+use super::agent_token::AgentToken;
 use super::retired;
+use super::token_record::{self, Rotation, TokenRecord};
 use crate::datastore;
 use skiff_base::service::Scope;
-use skiff_object::tree::json;
-use skiff_object::{GroupResource, Key, ObjectRef, Reason, Revision, Status, TreePath};
-use skiff_security::join::{AGENT, JoinToken, SERVER};
+use skiff_client::identity::Identity;
+use skiff_object::{Revision, Status};
+use skiff_security::join::{JoinToken, SERVER};
 use skiff_security::pki::{Pki, SharedFiles};
-use skiff_security::{random_bytes, sealed};
-use skiff_store::{Action, Command, Etcd, Expect, KeyRange, Payload, Store, WatchEnd, WatchError, Write};
+use skiff_security::random_bytes;
+use skiff_store::{Etcd, KeyRange, Store, WatchEnd, WatchError};
 
-/// How many former tokens are remembered.
-const RETIRED_MAX: usize = 64;
 const RETRY: Duration = Duration::from_secs(5);
-
-/// The record that `skiff token rotate` stores for all servers.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-struct Rotation {
-    secret: String,
-    /// Secrets that are no longer accepted, the newest last.
-    retired: Vec<String>,
-}
-
-impl Rotation {
-    async fn open(stored: &ObjectRef, sealing: String) -> Result<Self> {
-        let text = BASE64.decode(stored.tree().text("spec.sealed")).context("the stored join token is damaged")?;
-        match Scope::blocking(move || sealed::open(&sealing, &text)).await? {
-            Some(opened) => serde_json::from_slice(&opened).context("the stored join token is damaged"),
-            // It came with the snapshot of another cluster, and says nothing about the tokens of this one.
-            None => Ok(Self::default()),
-        }
-    }
-
-    /// The secret of a server that has `own`.
-    fn current<'a>(&'a self, own: &'a str) -> &'a str {
-        if self.retired.iter().any(|retired| retired == own) { &self.secret } else { own }
-    }
-
-    /// The record after `new` replaces `own`.
-    fn next(&self, own: &str, new: &str) -> Self {
-        let mut retired = self.retired.clone();
-        retired.extend([self.secret.clone(), own.to_owned()]);
-        retired.retain(|secret| !secret.is_empty() && secret != new);
-        retired.dedup();
-        let surplus = retired.len().saturating_sub(RETIRED_MAX);
-        Self { secret: new.to_owned(), retired: retired.split_off(surplus) }
-    }
-}
 
 pub struct JoinTokens {
     server: ArcSwap<JoinToken>,
-    /// The token that admits agents but not servers.
-    pub agent: Option<JoinToken>,
+    pub agent: Arc<AgentToken>,
     authority_pem: String,
     folder: PathBuf,
     store: Store,
     /// The external datastore, if any.
     etcd: Option<Etcd>,
-    /// The key that encrypts rotations.
-    sealing: String,
-    /// The last rotation that was read, and its revision.
-    known: Mutex<(Revision, Rotation)>,
+    record: TokenRecord,
     /// The revision of the first state that this process had. An earlier rotation does not override a changed `--token`.
     first_revision: OnceLock<Revision>,
     /// The secret with which this process started.
@@ -96,19 +53,18 @@ impl JoinTokens {
         (store, etcd): (Store, Option<Etcd>),
     ) -> Result<Arc<Self>> {
         let authority_pem = pki.server_ca.pem().to_owned();
-        let agent = JoinToken::keep_if_any(&folder.join("agent-token"), agent, AGENT, &authority_pem);
-        let sealing = pki.sealing_key()?;
+        let agent = Arc::new(AgentToken::open(agent, folder, pki, store.clone())?);
+        let record = TokenRecord::new(token_record::server_key(), store.clone(), pki)?;
         Ok(Arc::new(Self {
             first_revision: OnceLock::new(),
             first_secret: server.secret().to_owned(),
             server: ArcSwap::from_pointee(server),
-            agent: agent.context("cannot save --agent-token")?,
+            agent,
             authority_pem,
             folder: folder.to_owned(),
             store,
             etcd,
-            sealing,
-            known: Mutex::default(),
+            record,
             adopting: tokio::sync::Mutex::default(),
             rotations: tokio::sync::watch::Sender::new(()),
         }))
@@ -127,7 +83,7 @@ impl JoinTokens {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
-            let range = KeyRange::resource(&GroupResource::new("skiff.io", "jointokens"));
+            let range = KeyRange::resource(&token_record::resource());
             let ended = match self.store.watch(range, state.revision()) {
                 Ok(mut watch) => matches!(watch.next().await, Err(WatchEnd::Closed)),
                 Err(error) => error == WatchError::Closed,
@@ -139,13 +95,16 @@ impl JoinTokens {
     }
 
     async fn apply_rotation(&self) -> Result<()> {
-        let (rotation, _) = self.rotation().await?;
-        if rotation.secret.is_empty() {
-            return Ok(());
-        }
-        self.catch_up().await?;
-
         // The files come second, so that a full disk does not keep a retired token valid.
+        let (rotation, _) = self.rotation().await?;
+        self.catch_up().await?;
+        if !rotation.secret.is_empty() {
+            self.save(rotation)?;
+        }
+        self.agent.save()
+    }
+
+    fn save(&self, rotation: Rotation) -> Result<()> {
         let token = JoinToken::clone(&self.server.load()).kept(&self.folder.join("token"))?;
         let former = [rotation.retired, vec![self.first_secret.clone()]].concat();
         Ok(retired::add(&self.folder, &former, token.secret())?)
@@ -156,10 +115,10 @@ impl JoinTokens {
         let state = self.store.state();
         // A server that joins has no state at first.
         let first_revision = (!state.is_empty()).then(|| *self.first_revision.get_or_init(|| state.revision()));
-        let stored = state.get(&key()).cloned();
+        let stored = state.get(&token_record::server_key()).cloned();
         let is_new = stored.as_ref().zip(first_revision).is_some_and(|(stored, first)| stored.revision() > first);
 
-        let rotation = self.read(stored).await?.unwrap_or_default();
+        let rotation = self.record.open(stored).await?;
         let current = match is_new && !rotation.secret.is_empty() {
             true => rotation.secret.clone(),
             false => rotation.current(self.server.load().secret()).to_owned(),
@@ -176,20 +135,7 @@ impl JoinTokens {
             self.rotations.send_replace(());
             tracing::info!("the join token was rotated; if --token is set here, set it to what `skiff token` prints");
         }
-        Ok(())
-    }
-
-    async fn read(&self, stored: Option<ObjectRef>) -> Result<Option<Rotation>> {
-        let Some(stored) = stored else { return Ok(None) };
-        {
-            let known = self.known.lock();
-            if known.0 == stored.revision() {
-                return Ok(Some(known.1.clone()));
-            }
-        }
-        let rotation = Rotation::open(&stored, self.sealing.clone()).await?;
-        *self.known.lock() = (stored.revision(), rotation.clone());
-        Ok(Some(rotation))
+        self.agent.catch_up().await
     }
 
     /// The secret of the server token, also if it was rotated a moment ago.
@@ -207,6 +153,18 @@ impl JoinTokens {
         Ok((current, former))
     }
 
+    /// The secrets that this cluster has from a snapshot. The cluster that saved it may still use them.
+    pub(crate) async fn inherited_secrets(&self) -> Result<Vec<String>> {
+        Ok(self.record.read().await?.inherited_by(&self.incarnation()))
+    }
+
+    /// Empty for a cluster that was never restored.
+    fn incarnation(&self) -> String {
+        let state = self.store.state();
+        let identity = Identity::find(|key| state.get(key));
+        identity.and_then(|identity| identity.restores().last().cloned()).unwrap_or_default()
+    }
+
     /// Changes when this server adopts a rotated token.
     pub(crate) fn rotations(&self) -> tokio::sync::watch::Receiver<()> {
         self.rotations.subscribe()
@@ -218,21 +176,11 @@ impl JoinTokens {
         // Of two rotations at once, the second has to retire the token of the first.
         let adopting = self.adopting.lock().await;
         let (stored, own) = self.rotation().await.map_err(failed)?;
-        let next = stored.next(&own, new);
-        let (sealing, text) = (self.sealing.clone(), serde_json::to_vec(&next).map_err(Status::internal)?);
-        let sealed = Scope::blocking(move || sealed::seal(&sealing, &text)).await.map_err(Status::internal)?;
-        let name = key().name().to_owned();
-        let tree = json!({
-            "metadata": {"name": name, "resourceVersion": ""}, "spec": {"sealed": BASE64.encode(sealed)},
-        });
-        let payload =
-            Payload::find(tree.to_string()).ok_or_else(|| Status::internal("the JSON has no empty resourceVersion"))?;
-        let write = Write { key: key(), expect: Expect::Any, action: Action::Put(payload) };
+        let command = self.record.command(&stored.next(&own, new).written_by(&self.incarnation())).await?;
         if let Some(etcd) = &self.etcd {
             datastore::reseal(etcd, own, new.to_owned()).await.map_err(failed)?;
         }
-        let written = self.store.propose(Command::new(vec![write])).await;
-        written.map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))?;
+        self.record.propose(command).await?;
 
         // With etcd, a restart needs the new token on this disk. If that fails now, `follow` logs it and tries again.
         drop(adopting);
@@ -254,19 +202,14 @@ impl JoinTokens {
 
     /// Whether an agent that offers this secret may join. The API server authenticates bootstrap tokens.
     pub fn accepts_agent(&self, secret: &str) -> bool {
-        self.accepts_server(secret) || self.agent.as_ref().is_some_and(|token| token.accepts_secret(secret))
+        self.accepts_server(secret) || self.agent.accepts(secret)
     }
 }
 
 /// Whether a rotation in `store` has retired `secret`.
 pub(crate) async fn is_retired(store: &Store, pki: &Pki, secret: &str) -> Result<bool> {
-    let Some(stored) = store.state().get(&key()).cloned() else { return Ok(false) };
-    Ok(Rotation::open(&stored, pki.sealing_key()?).await?.current(secret) != secret)
-}
-
-/// Where the store keeps the rotations.
-pub fn key() -> Key {
-    Key::new(&GroupResource::new("skiff.io", "jointokens"), "", "server")
+    let record = TokenRecord::new(token_record::server_key(), store.clone(), pki)?;
+    Ok(record.read().await?.current(secret) != secret)
 }
 
 /// A new secret for all servers.
@@ -277,18 +220,6 @@ pub fn new_secret() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_retired_token_maps_to_the_current_one() {
-        let first = Rotation::default().next("a", "b");
-        assert_eq!((first.current("a"), first.current("b"), first.current("other")), ("b", "b", "other"));
-        let second = first.next("b", "c");
-        assert_eq!((second.current("a"), second.current("b")), ("c", "c"));
-        let back = second.next("c", "a");
-        assert_eq!((back.current("a"), back.current("c")), ("a", "a"));
-        let many = (0..200).fold(back, |all, number| all.next("", &format!("t{number}")));
-        assert_eq!((many.retired.len(), many.current("t198")), (RETIRED_MAX, "t199"));
-    }
 
     #[tokio::test]
     async fn a_rotation_reaches_every_server_that_has_the_old_token() {

@@ -94,6 +94,11 @@ pub trait Signer: Send + Sync + 'static {
     /// Issues the token for a Secret of the service account with this UID.
     fn account_token(&self, secret: &Key, account: &str, uid: &str) -> Result<String, String>;
 
+    /// Whether `token` was issued for the service account with this UID, by a key that no longer verifies tokens.
+    fn is_retired_token(&self, _token: &str, _uid: &str) -> bool {
+        false
+    }
+
     /// The node's user name in a kubelet client CSR, or `None` for other CSRs.
     fn node_of(&self, request: &CertificateRequestSpec) -> Option<String>;
 
